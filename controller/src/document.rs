@@ -13,10 +13,10 @@ use crate::api::environments::SecretCipher;
 
 /// Maximum cached documents. They are the newest ones, as readers that are not behind read a change
 /// within milliseconds.
-const KEPT_MAX: usize = 32;
+const CACHED_MAX: usize = 32;
 /// Maximum metadata in the cached documents, bytes. With the derived encodings, about three times
 /// as much memory is held.
-const KEPT_BYTES: usize = 16 * 1024 * 1024;
+const CACHED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// A function after a change.
 #[derive(Debug)]
@@ -69,17 +69,19 @@ impl DocumentCache {
     /// Returns the document of a function in its current state. A cached document of the same state
     /// is reused.
     pub(crate) fn get_or_build(&self, function: &Function) -> Arc<FunctionDocument> {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = kept.iter().rev().find(|(_, d)| d.function == *function);
+        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = cached.iter().rev().find(|(_, d)| d.function == *function);
         if let Some((_, document)) = known {
             return Arc::clone(document);
         }
         let document = Arc::new(FunctionDocument::new(function.clone()));
         let bytes =
             function.published_bytes() + function.latest.metadata_bytes() + function.copied_bytes();
-        kept.push_back((bytes, Arc::clone(&document)));
-        while kept.len() > KEPT_MAX || kept.iter().map(|(n, _)| n).sum::<usize>() > KEPT_BYTES {
-            kept.pop_front();
+        cached.push_back((bytes, Arc::clone(&document)));
+        while cached.len() > CACHED_MAX
+            || cached.iter().map(|(n, _)| n).sum::<usize>() > CACHED_BYTES_MAX
+        {
+            cached.pop_front();
         }
         document
     }
@@ -118,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn few_documents_are_kept() {
+    fn few_documents_are_cached() {
         let documents = DocumentCache::default();
         let mut machine = ReplicatedState::default();
         for (index, command) in (1..3).zip(history()) {
@@ -130,9 +132,9 @@ mod tests {
             function.changed = changed;
             documents.get_or_build(&function);
         }
-        assert_eq!(documents.0.lock().unwrap().len(), KEPT_MAX);
+        assert_eq!(documents.0.lock().unwrap().len(), CACHED_MAX);
         let mut large = function.clone();
-        large.latest.config.description = "x".repeat(KEPT_BYTES);
+        large.latest.config.description = "x".repeat(CACHED_BYTES_MAX);
         documents.get_or_build(&large);
         assert!(documents.0.lock().unwrap().is_empty());
     }

@@ -16,7 +16,7 @@ const EVERY: Duration = Duration::from_millis(500);
 
 /// Runs until `stop`.
 pub(crate) async fn run(consensus: Consensus<ReplicatedState>, stop: CancellationToken) {
-    let own = NodeId(consensus.node_id());
+    let local_id = NodeId(consensus.node_id());
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
@@ -27,14 +27,14 @@ pub(crate) async fn run(consensus: Consensus<ReplicatedState>, stop: Cancellatio
             consensus.read(|m| {
                 let nodes = &m.state().nodes;
                 let is_free =
-                    |id: &u64| !nodes.is_drain_wanted(ClusterRole::Controller, NodeId(*id));
+                    |id: &u64| !nodes.is_drain_requested(ClusterRole::Controller, NodeId(*id));
                 voters.keys().any(is_free)
             })
         };
         let is_wanted = consensus.read(|m| {
             m.state()
                 .nodes
-                .is_drain_wanted(ClusterRole::Controller, own)
+                .is_drain_requested(ClusterRole::Controller, local_id)
         });
         // If all controllers are draining, one must lead anyway.
         if is_wanted && consensus.leadership().is_leader && nodes_are_left() {

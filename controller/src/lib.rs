@@ -13,7 +13,7 @@
 //! | `backup` | the file of a backup: writing, checking, restoring |
 //! | `messages` | the message log, in Raft groups of its own |
 //! | `leader` | the leader's soft state: sessions, permits, capacity |
-//! | `joining` | the promotion of added controllers to voters |
+//! | `promotion` | the promotion of added controllers to voters |
 //! | `rules` | pure decisions outside the state: the times of elections |
 //! | `reconcile` | desired versus observed state: pure plan, execution |
 //! | `api` | gRPC services |
@@ -22,12 +22,11 @@
 
 mod api;
 pub mod backup;
+mod blob_gc;
 pub mod blobs;
-mod collect;
 mod document;
 mod drain;
 mod encryption;
-mod joining;
 mod leader;
 mod machine;
 mod messages;
@@ -35,6 +34,7 @@ mod metrics;
 mod mirror;
 mod net_dialer;
 mod options;
+mod promotion;
 mod proposals;
 pub mod raft;
 mod reconcile;

@@ -24,7 +24,7 @@ use crate::state::snapshot::Snapshot;
 /// Number of changes that a catalog reader may lag before it gets a new full snapshot: a few
 /// seconds of the busiest deploy. Changes of functions carry only the names, as a function may take
 /// megabytes.
-const CHANGES_KEPT: usize = 4_096;
+const CHANGES_RETAINED: usize = 4_096;
 
 /// A change of the catalog, in log order.
 #[derive(Clone, Debug)]
@@ -82,7 +82,7 @@ impl Default for ReplicatedState {
         Self {
             state: State::default(),
             applied: 0,
-            changes: broadcast::Sender::new(CHANGES_KEPT),
+            changes: broadcast::Sender::new(CHANGES_RETAINED),
             watched: Mutex::default(),
             pending: Mutex::default(),
             broken: watch::Sender::default(),
@@ -179,7 +179,7 @@ impl ReplicatedState {
                 index,
                 id,
                 worker: self.state.nodes.worker(id).cloned().map(Arc::new),
-                drain: self.state.nodes.is_drain_wanted(ClusterRole::Worker, id),
+                drain: self.state.nodes.is_drain_requested(ClusterRole::Worker, id),
             },
             Effect::Drain => CatalogChange::Drain { index },
         }
@@ -298,9 +298,9 @@ mod tests {
         let mut machine = ReplicatedState::default();
         for (index, command) in (1..).zip(golden_log::all_commands()) {
             let reply = decode(&machine.apply(index, &encode(&command))).unwrap();
-            let is_refused = matches!(reply, Reply::Refused(_));
+            let is_rejected = matches!(reply, Reply::Refused(_));
             let is_meant = matches!(&command, Command::Once { token, .. } if token == "t-refused");
-            assert_eq!(is_refused, is_meant, "{command:?}: {reply:?}");
+            assert_eq!(is_rejected, is_meant, "{command:?}: {reply:?}");
         }
         machine
     }

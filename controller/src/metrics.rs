@@ -57,7 +57,7 @@ impl ControllerMetrics {
             needs: counter("capacity_needs", "Requests of gateways for capacity"),
             throttled: counter(
                 "capacity_at_limit",
-                "Requests for capacity refused at the limit",
+                "Requests for capacity rejected at the limit",
             ),
             workers: gauge(
                 "workers_in_session",

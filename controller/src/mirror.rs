@@ -28,7 +28,7 @@ const HERE_ROUNDS: u32 = 600;
 const COPIES_TIMEOUT: Duration = Duration::from_secs(50);
 /// Maximum concurrent blob queries per controller. The number is large enough to hide the network
 /// latency.
-const ASKED_AT_ONCE: usize = 32;
+const CONCURRENT_QUERIES_MAX: usize = 32;
 
 /// Fetches missing blobs, one after the other, until `stop`. `store` keeps a copy here of each blob
 /// that it returns.
@@ -90,7 +90,7 @@ impl MirrorState {
                     self.here.insert(digest);
                 }
                 FetchOutcome::Nowhere => {}
-                FetchOutcome::NoRoom => {
+                FetchOutcome::NoSpace => {
                     tracing::warn!(%digest, "a blob cannot be copied: the disk is full");
                     self.full.insert(digest, FULL_ROUNDS);
                 }
@@ -132,14 +132,14 @@ impl ReplicaChecker {
     pub(crate) async fn missing_at(&self, addrs: &[String], safe: &mut BTreeSet<Digest>) -> usize {
         let mut open = referenced_blobs(&self.consensus);
         open.retain(|digest| !safe.contains(digest));
-        let ask = |addr: &str, digest: Digest| self.ask(addr, digest);
-        let found = at_majority(&open, addrs, &ask).await;
+        let query_blob = |addr: &str, digest: Digest| self.query_blob(addr, digest);
+        let found = at_majority(&open, addrs, &query_blob).await;
         let missing = open.len().saturating_sub(found.len());
         safe.extend(found);
         missing
     }
 
-    fn ask(&self, addr: &str, digest: Digest) -> BlobQuery {
+    fn query_blob(&self, addr: &str, digest: Digest) -> BlobQuery {
         let channel = self.controllers.channel(addr);
         let request = pb::HasBlobRequest {
             cluster_id: self.cluster_id.clone(),
@@ -166,15 +166,15 @@ type BlobQuery = BoxFuture<'static, (Digest, Option<bool>)>;
 async fn at_majority(
     digests: &BTreeSet<Digest>,
     addrs: &[String],
-    ask: &(dyn Fn(&str, Digest) -> BlobQuery + Sync),
+    query_blob: &(dyn Fn(&str, Digest) -> BlobQuery + Sync),
 ) -> BTreeSet<Digest> {
     let majority = addrs.len() / 2 + 1;
     let mut copies: BTreeMap<Digest, usize> = digests.iter().map(|&digest| (digest, 0)).collect();
     for addr in addrs {
         let open = copies.iter().filter(|(_, count)| **count < majority);
         let open: Vec<Digest> = open.map(|(digest, _)| *digest).collect();
-        let questions = open.into_iter().map(|digest| ask(addr, digest));
-        let mut responses = stream::iter(questions).buffer_unordered(ASKED_AT_ONCE);
+        let questions = open.into_iter().map(|digest| query_blob(addr, digest));
+        let mut responses = stream::iter(questions).buffer_unordered(CONCURRENT_QUERIES_MAX);
         while let Some((digest, Some(is_there))) = responses.next().await {
             *copies.entry(digest).or_default() += usize::from(is_there);
         }
@@ -191,7 +191,7 @@ enum FetchOutcome {
     /// No controller has the blob yet.
     Nowhere,
     /// Other controllers have the blob, but it could not be stored locally.
-    NoRoom,
+    NoSpace,
 }
 
 async fn fetch(local: &LocalBlobs, store: &dyn BlobStore, digest: Digest) -> FetchOutcome {
@@ -206,7 +206,7 @@ async fn fetch(local: &LocalBlobs, store: &dyn BlobStore, digest: Digest) -> Fet
         tracing::info!(%digest, "a blob was copied from another controller");
         return FetchOutcome::Here;
     }
-    FetchOutcome::NoRoom
+    FetchOutcome::NoSpace
 }
 
 #[cfg(test)]
@@ -226,15 +226,15 @@ mod tests {
             .map(|n| Digest::of(&n.to_le_bytes()))
             .collect();
         let request = Mutex::new(BTreeMap::<String, usize>::new());
-        let ask = |addr: &str, digest: Digest| -> BlobQuery {
+        let query_blob = |addr: &str, digest: Digest| -> BlobQuery {
             *request.lock().unwrap().entry(addr.to_owned()).or_default() += 1;
             let response = (addr != "lost").then_some(true);
             Box::pin(std::future::ready((digest, response)))
         };
-        let found = at_majority(&digests, &addrs(&["lost", "a", "b", "c"]), &ask).await;
+        let found = at_majority(&digests, &addrs(&["lost", "a", "b", "c"]), &query_blob).await;
         assert_eq!(found, digests);
         let request = request.lock().unwrap();
-        assert!(request["lost"] <= ASKED_AT_ONCE, "{request:?}");
+        assert!(request["lost"] <= CONCURRENT_QUERIES_MAX, "{request:?}");
         assert_eq!(request["c"], digests.len(), "three of four are a majority");
     }
 
@@ -242,13 +242,13 @@ mod tests {
     async fn copies_count_until_they_are_a_majority_and_half_is_none() {
         let (safe, half) = (Digest::of(b"safe"), Digest::of(b"half"));
         let request = Mutex::new(Vec::new());
-        let ask = |addr: &str, digest: Digest| -> BlobQuery {
+        let query_blob = |addr: &str, digest: Digest| -> BlobQuery {
             request.lock().unwrap().push((addr.to_owned(), digest));
             let is_there = digest == safe || ["a", "b"].contains(&addr);
             Box::pin(std::future::ready((digest, Some(is_there))))
         };
         let digests = BTreeSet::from([safe, half]);
-        let found = at_majority(&digests, &addrs(&["a", "b", "c", "d"]), &ask).await;
+        let found = at_majority(&digests, &addrs(&["a", "b", "c", "d"]), &query_blob).await;
         assert_eq!(found, BTreeSet::from([safe]));
         let request = request.lock().unwrap();
         assert!(request.contains(&("d".to_owned(), half)));
@@ -263,7 +263,7 @@ mod tests {
         let digest = Digest::of(b"code");
         assert_eq!(fetch(&local, &other, digest).await, FetchOutcome::Nowhere);
         other.put(digest, b"code".as_slice().into()).await.unwrap();
-        assert_eq!(fetch(&local, &other, digest).await, FetchOutcome::NoRoom);
+        assert_eq!(fetch(&local, &other, digest).await, FetchOutcome::NoSpace);
         assert_eq!(fetch(&other, &local, digest).await, FetchOutcome::Here);
     }
 

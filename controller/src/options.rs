@@ -455,7 +455,7 @@ mod tests {
 
     #[test]
     fn the_log_reaches_back_to_the_snapshot_before_the_newest() {
-        for (snapshot_every, keep_applied, kept) in
+        for (snapshot_every, keep_applied, retained) in
             [(5_000, 6_000, 6_000), (5_000, 2_000, 6_000), (5, 50, 50)]
         {
             let options = RaftOptions {
@@ -463,7 +463,7 @@ mod tests {
                 keep_applied,
                 ..RaftOptions::default()
             };
-            assert_eq!(options.retained_commands(), kept);
+            assert_eq!(options.retained_commands(), retained);
         }
         assert_eq!(RaftOptions::default().keep_applied, 6_000);
     }

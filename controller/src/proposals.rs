@@ -35,6 +35,6 @@ impl Consensus<ReplicatedState> {
 /// Decodes the state machine's reply.
 pub(crate) fn decode_reply(reply: &[u8]) -> Result<Reply, ProposeError> {
     machine::decode(reply).map_err(|error| {
-        ProposeError::OutcomeUnknown(format!("the leader's answer cannot be read: {error}"))
+        ProposeError::OutcomeUnknown(format!("the leader's response cannot be read: {error}"))
     })
 }

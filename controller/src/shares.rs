@@ -74,14 +74,14 @@ impl Usage<'_> {
         let (Growth { account, .. }, QuotaService(service)) = (growth, growth.service);
         let pool = capacity / 2;
         let (in_pool, in_service) = self.sums(None, growth.service);
-        let (in_account, own) = self.sums(Some(account), growth.service);
+        let (in_account, of_account) = self.sums(Some(account), growth.service);
         let in_pool = in_pool + growth.bytes;
         let overdraft = u64::from(growth.may_overdraw) * (pool / OVERDRAFT_DIVISOR);
         let exceeded = |consumer: String| Err(ShareExceeded { consumer });
         if in_pool > pool + overdraft {
             return exceeded("the group of services that share this pool".to_owned());
         }
-        if own + growth.bytes <= pool / GUARANTEED_DIVISOR {
+        if of_account + growth.bytes <= pool / GUARANTEED_DIVISOR {
             return Ok(());
         }
         // An overdraft starts at the largest share, since others may have shrunk the current one.
@@ -92,7 +92,7 @@ impl Usage<'_> {
                 used + growth.bytes > pool.saturating_sub(in_pool) * factor
             }
         };
-        if exceeds(own, 1) {
+        if exceeds(of_account, 1) {
             exceeded(format!("the service {service} in account {account}"))
         } else if exceeds(in_account, 3) {
             exceeded(format!("account {account}"))
@@ -157,11 +157,11 @@ impl FunctionSizes {
             Some(_) => self.each.insert(key, new),
             None => self.each.remove(&key),
         };
-        let own = self.accounts.entry(account.clone()).or_default();
-        for sum in [&mut self.all, &mut *own] {
+        let of_account = self.accounts.entry(account.clone()).or_default();
+        for sum in [&mut self.all, &mut *of_account] {
             *sum = (*sum + new).saturating_sub(old.unwrap_or(0));
         }
-        if *own == 0 {
+        if *of_account == 0 {
             self.accounts.remove(account);
         }
     }

@@ -25,8 +25,8 @@ use hearth_node::tls::{NodeRole, Tls, TlsError};
 use tokio::sync::watch;
 
 use crate::api::backup::RunningBackup;
+use crate::blob_gc::BlobCollector;
 use crate::blobs::{BlobError, BlobPeers, BlobStore, LocalBlobs, ObjectBlobs, ReplicatedBlobs};
-use crate::collect::BlobCollector;
 use crate::encryption::KeyError;
 use crate::leader::{self, Deps, LeaderOptions};
 use crate::machine::ReplicatedState;
@@ -153,11 +153,11 @@ impl Controller {
     /// controllers stop, a leader would wait for successors that have stopped.
     pub async fn shutdown_with_all(self) -> Result<(), ShutdownTimeout> {
         self.shutdown.start();
-        let ended = self.shutdown.wait_with_deadline(SHUTDOWN_LIMIT).await;
+        let completed = self.shutdown.wait_with_deadline(SHUTDOWN_LIMIT).await;
         let groups = self.messages.groups.iter();
         join_all(groups.map(|group| group.consensus.stop())).await;
         self.consensus.stop().await;
-        ended
+        completed
     }
 
     /// Transfers leadership to the voter that has most of the log. A voter that has just come back
@@ -212,14 +212,14 @@ struct BlobStores {
 }
 
 /// Starts a controller. Returns once it listens; the cluster is formed in the background.
-pub async fn start(options: Options, seams: NodeEnv) -> Result<Controller, StartError> {
-    start_on(options, seams, Arc::new(MachineStorage)).await
+pub async fn start(options: Options, node_env: NodeEnv) -> Result<Controller, StartError> {
+    start_on(options, node_env, Arc::new(MachineStorage)).await
 }
 
 /// Does the same as [`start`], with the log and the snapshots on another disk.
 pub async fn start_on(
     mut options: Options,
-    mut seams: NodeEnv,
+    mut node_env: NodeEnv,
     storage: Arc<dyn Storage>,
 ) -> Result<Controller, StartError> {
     options.validate().map_err(StartError::Options)?;
@@ -227,17 +227,19 @@ pub async fn start_on(
     let admin = options.admin_addr().map_err(StartError::Options)?;
     let identity = ClusterIdentity::known(&options.cluster_id).map_err(StartError::ClusterId)?;
     let data_dir = claim(&options).map_err(StartError::DataDir)?;
-    let me = (
-        options.cluster_id.as_str(),
+    let tls = Tls::open(
+        &options.tls,
+        Some(&options.data_dir),
+        &options.cluster_id,
         NodeRole::Controller,
         options.node_id,
+        &node_env.clock,
     );
-    let tls = Tls::open(&options.tls, Some(&options.data_dir), me, &seams.clock);
     let tls = tls.map_err(StartError::Tls)?;
     // All ports but the admin port are for nodes only.
-    let plain = seams.net.clone();
-    seams.net = tls.net(&plain, NodeRole::Controller);
-    let listener = seams.net.listen(listen).await;
+    let plain = node_env.net.clone();
+    node_env.net = tls.net(&plain, NodeRole::Controller);
+    let listener = node_env.net.listen(listen).await;
     let listener = listener.map_err(StartError::Listen)?;
     let admin_listener = plain.listen(admin).await;
     let admin_listener = admin_listener.map_err(StartError::Listen)?;
@@ -245,21 +247,21 @@ pub async fn start_on(
     set_advertised_addr(&mut options, addr);
 
     let dialer = NetDialer {
-        net: seams.net.clone(),
+        net: node_env.net.clone(),
     };
     // The blobs come first: this clears the remains of interrupted writes, and the logs need disk
     // space to start.
     let local = LocalBlobs::open(options.data_dir.join("blobs")).map_err(StartError::Blobs)?;
-    let storage = storage::open(&options, storage, &seams.random).await?;
+    let storage = storage::open(&options, storage, &node_env.random).await?;
     let consensus = Consensus::start(
-        raft_options(&options, dialer.clone(), Arc::clone(&storage), &seams),
+        raft_options(&options, dialer.clone(), Arc::clone(&storage), &node_env),
         ReplicatedState::default(),
     )
     .await
     .map_err(StartError::Consensus)?;
-    let health = Health::new(seams.clock.clone());
+    let health = Health::new(node_env.clock.clone());
     let shutdown = Shutdown::new(health.clone());
-    let messages = messages::start(&options, &dialer, &storage, &seams, &shutdown).await?;
+    let messages = messages::start(&options, &dialer, &storage, &node_env, &shutdown).await?;
     let stores = stores(&options, &consensus, dialer, local)?;
     let registry = Metrics::new("controller");
     let metrics = Arc::new(ControllerMetrics::new(&registry));
@@ -272,9 +274,9 @@ pub async fn start_on(
     .spawn(admin_listener, &shutdown);
 
     let parts = ControllerComponents {
-        freshness: Freshness::new(&seams.clock),
+        freshness: Freshness::new(&node_env.clock),
         options,
-        seams,
+        node_env,
         tls,
         identity,
         consensus: consensus.clone(),
@@ -325,7 +327,7 @@ fn raft_options(
     options: &Options,
     dialer: NetDialer,
     storage: Arc<dyn Storage>,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
 ) -> raft::Options {
     let mut raft = raft::Options::new(
         options.node_id,
@@ -335,8 +337,8 @@ fn raft_options(
     );
     raft.dialer = Arc::new(dialer);
     raft.storage = storage;
-    raft.clock = seams.clock.clone();
-    raft.random = seams.random.clone();
+    raft.clock = node_env.clock.clone();
+    raft.random = node_env.random.clone();
     raft.request_timeout = options.raft.request_timeout.0;
     raft.leader_timeout = LEADER_TIMEOUT.min(raft.request_timeout);
     raft.snapshot_every = options.raft.snapshot_every;
@@ -391,7 +393,7 @@ fn stores(
 struct ControllerComponents {
     freshness: Freshness,
     options: Options,
-    seams: NodeEnv,
+    node_env: NodeEnv,
     tls: Tls,
     identity: ClusterIdentity,
     consensus: Consensus<ReplicatedState>,
@@ -410,8 +412,8 @@ impl ControllerComponents {
         };
         Deps {
             consensus: self.consensus.clone(),
-            clock: self.seams.clock.clone(),
-            random: self.seams.random.clone(),
+            clock: self.node_env.clock.clone(),
+            random: self.node_env.random.clone(),
             options: LeaderOptions {
                 timing,
                 silent_after_ms: workers.silent_after.as_millis(),
@@ -438,7 +440,7 @@ impl ControllerComponents {
         let stop = self.shutdown.token();
         self.shutdown.spawn("grpc", async move {
             if let Err(error) = grpc::serve(router, listener, &options, stop).await {
-                tracing::error!(%error, "the gRPC server ended");
+                tracing::error!(%error, "the gRPC server exited");
             }
         });
     }
@@ -466,9 +468,9 @@ impl ControllerComponents {
         }
         let collector = BlobCollector {
             consensus: self.consensus.clone(),
-            clock: self.seams.clock.clone(),
+            clock: self.node_env.clock.clone(),
             metrics: Arc::clone(&self.metrics),
-            random: self.seams.random.clone(),
+            random: self.node_env.random.clone(),
             shared: stores.shared,
             store: stores.collected,
             backups: stores.backups,

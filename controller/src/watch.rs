@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use hearth_core::behind;
 use hearth_core::ids::MonotonicMs;
+use hearth_core::staleness;
 use hearth_node::clock::SharedClock;
 use hearth_node::health::Health;
 use tokio::sync::SetOnce;
@@ -23,7 +23,7 @@ const CONSENSUS: &str = "consensus";
 /// Name of the condition on `/readyz` that this controller votes.
 const MEMBERSHIP: &str = "membership";
 /// Interval at which the leader is asked again. It also bounds the age of the gauges.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The last time at which this controller had all committed commands. Clones share it.
 #[derive(Clone, Debug)]
@@ -55,7 +55,7 @@ impl Freshness {
     /// Its state may be days old before that.
     pub(crate) async fn wait_for_initial_sync(&self) {
         while !self.is_behind() {
-            let waited = tokio::time::timeout(ASK_EVERY, self.caught_up_once.wait());
+            let waited = tokio::time::timeout(POLL_INTERVAL, self.caught_up_once.wait());
             if waited.await.is_ok() {
                 return;
             }
@@ -65,7 +65,7 @@ impl Freshness {
     /// Whether other controllers may have changes that this one does not get.
     pub(crate) fn is_behind(&self) -> bool {
         let caught_up_at = MonotonicMs(self.caught_up_at.load(Ordering::Relaxed));
-        behind::is_behind(caught_up_at, MonotonicMs(self.clock.monotonic_ms()))
+        staleness::is_behind(caught_up_at, MonotonicMs(self.clock.monotonic_ms()))
     }
 }
 
@@ -143,7 +143,7 @@ pub(crate) async fn run(
             // An error means that the sender is dropped, so consensus has stopped. The next round
             // reports it.
             _ = leadership.changed() => {}
-            () = tokio::time::sleep(ASK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
 }
@@ -176,7 +176,7 @@ mod tests {
         let shared: SharedClock = clock.clone();
         let (first, second) = (Freshness::new(&shared), Freshness::new(&shared));
         let is_settled = async |one: &Freshness| {
-            let waited = tokio::time::timeout(ASK_EVERY * 3, one.wait_for_initial_sync());
+            let waited = tokio::time::timeout(POLL_INTERVAL * 3, one.wait_for_initial_sync());
             waited.await.is_ok()
         };
         assert!(!is_settled(&first).await);

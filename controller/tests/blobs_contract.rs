@@ -38,7 +38,7 @@ fn content(length: usize) -> Bytes {
 
 async fn contract(store: &dyn BlobStore) {
     stored_blobs_can_be_read(store).await;
-    nothing_wrong_is_kept(store).await;
+    nothing_wrong_is_stored(store).await;
     deleting_and_listing(store).await;
 }
 
@@ -58,7 +58,7 @@ async fn stored_blobs_can_be_read(store: &dyn BlobStore) {
     }
 }
 
-async fn nothing_wrong_is_kept(store: &dyn BlobStore) {
+async fn nothing_wrong_is_stored(store: &dyn BlobStore) {
     let before = store.list().await.unwrap();
     for length in [10, 12_000_000] {
         let digest = Digest::of(b"something else");
@@ -119,8 +119,8 @@ async fn deleting_and_listing(store: &dyn BlobStore) {
     assert!(!store.exists(digest).await.unwrap());
     assert_eq!(store.list().await.unwrap(), old);
     // All blobs but one are deleted.
-    let kept = old[0].digest;
-    let referenced = async || Ok(BTreeSet::from([kept]));
+    let retained = old[0].digest;
+    let referenced = async || Ok(BTreeSet::from([retained]));
     let later = SystemTime::UNIX_EPOCH + Duration::from_secs(1 << 40);
     let collected = gc::collect(store, referenced, later, hour).await.unwrap();
     assert_eq!(collected.deleted.len(), old.len() - 1);
@@ -163,7 +163,7 @@ async fn endpoint(rejection: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     tokio::spawn(async move {
-        let mut kept: Option<String> = None;
+        let mut retained: Option<String> = None;
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut request = String::new();
@@ -180,14 +180,14 @@ async fn endpoint(rejection: &'static str) -> String {
             let is_put = head.starts_with("PUT");
             let has_condition = head.to_lowercase().contains("if-none-match");
             if is_put && !has_condition {
-                kept = Some(body.to_owned());
+                retained = Some(body.to_owned());
             }
-            let status = match &kept {
+            let status = match &retained {
                 _ if has_condition => rejection,
                 None => "404 Not Found",
                 Some(_) => "200 OK",
             };
-            let response = kept.as_deref().filter(|_| !is_put).unwrap_or_default();
+            let response = retained.as_deref().filter(|_| !is_put).unwrap_or_default();
             let response = format!(
                 "HTTP/1.1 {status}\r\netag: \"e\"\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{response}",
                 response.len()
@@ -410,16 +410,20 @@ async fn a_controller_hands_out_what_the_shared_store_has() {
     serve(listener, local, Some(shared));
 
     let mut client = BlobPeerClient::new(PlainDialer.dial(&address).unwrap());
-    let wanted = |digest: Digest| pb::GetBlobRequest {
+    let expected = |digest: Digest| pb::GetBlobRequest {
         cluster_id: "c".to_owned(),
         sha256: Bytes::copy_from_slice(digest.as_bytes()),
     };
-    let chunks = client.get_blob(wanted(digest)).await.unwrap().into_inner();
+    let chunks = client
+        .get_blob(expected(digest))
+        .await
+        .unwrap()
+        .into_inner();
     let chunks: Vec<pb::BlobChunk> = chunks.try_collect().await.unwrap();
     assert!(chunks.iter().all(|chunk| chunk.data.len() <= CHUNK_BYTES));
     let got: Bytes = chunks.into_iter().flat_map(|chunk| chunk.data).collect();
     assert_eq!(got, bytes);
-    let unknown = client.get_blob(wanted(Digest::of(b"unknown"))).await;
+    let unknown = client.get_blob(expected(Digest::of(b"unknown"))).await;
     assert_eq!(unknown.unwrap_err().code(), Code::NotFound);
 }
 

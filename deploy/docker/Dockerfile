@@ -7,8 +7,8 @@ COPY . .
 # The target directory is a cache and no part of the layer: what is wanted is copied out of it.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo build --locked --release --package hearth --bin hearth \
- && cp target/release/hearth /usr/local/bin/hearth
+    cargo build --locked --profile dist --package hearth --bin hearth \
+ && cp target/dist/hearth /usr/local/bin/hearth
 
 # Debian 12, as `hearth runtime install` builds runtime packs from its packages: apt-get, dpkg-deb and tar are in the base image.
 FROM debian:12-slim

@@ -23,7 +23,7 @@ pub(crate) struct App {
     /// This app, for handlers that borrow it and need the platform of the kit.
     pub(crate) me: Weak<Self>,
     pub(crate) options: Options,
-    pub(crate) seams: NodeEnv,
+    pub(crate) node_env: NodeEnv,
     /// The owner of the tasks that outlive a request.
     pub(crate) tasks: Shutdown,
     pub(crate) admission: Admission,
@@ -41,12 +41,12 @@ pub(crate) struct App {
 impl App {
     /// Returns the monotonic time.
     pub(crate) fn now(&self) -> MonotonicMs {
-        MonotonicMs(self.seams.clock.monotonic_ms())
+        MonotonicMs(self.node_env.clock.monotonic_ms())
     }
 
     /// Returns the wall-clock time.
     pub(crate) fn unix_ms(&self) -> u64 {
-        self.seams.clock.unix_ms()
+        self.node_env.clock.unix_ms()
     }
 }
 

@@ -126,10 +126,10 @@ impl Authenticator {
             };
             (name, Verifier::new(scope))
         };
-        let outside = proxy::SERVICES.iter().map(|(name, _)| *name);
+        let external = proxy::SERVICES.iter().map(|(name, _)| *name);
         // Clients sign requests to API Gateway APIs for a separate service.
-        let own = services.iter().copied().chain(["execute-api"]);
-        let verifiers = own.chain(outside).map(verifier);
+        let local = services.iter().copied().chain(["execute-api"]);
+        let verifiers = local.chain(external).map(verifier);
         Self {
             mode: options.auth,
             root,
@@ -261,10 +261,10 @@ impl Authenticator {
             let caller = Caller::root(self.root.clone());
             return (AccessKeyLookup::Caller(caller), Some(self.secret.0.clone()));
         }
-        let Some((account, user, sealed)) = directory.user_of(key) else {
+        let Some((account, user, encrypted)) = directory.user_of(key) else {
             return (self.missing(), None);
         };
-        let secret = vault.open(&access_key_purpose(&account, key), &sealed);
+        let secret = vault.open(&access_key_purpose(&account, key), &encrypted);
         let Some(secret) = secret.and_then(|bytes| String::from_utf8(bytes).ok()) else {
             return (AccessKeyLookup::Nobody, None);
         };
@@ -313,15 +313,15 @@ impl Authenticator {
     /// Returns the caller of a gRPC method, by the value of `authorization`.
     pub(crate) fn basic(&self, authorization: Option<&str>) -> Option<Caller> {
         let encoded = authorization.and_then(|text| text.strip_prefix("Basic "));
-        let given = encoded.and_then(|text| STANDARD.decode(text.trim()).ok());
+        let provided = encoded.and_then(|text| STANDARD.decode(text.trim()).ok());
         match self.mode {
             Auth::Any => {
-                let text = String::from_utf8(given.unwrap_or_default()).unwrap_or_default();
+                let text = String::from_utf8(provided.unwrap_or_default()).unwrap_or_default();
                 let caller = self.account_of(text.split(':').next().unwrap_or_default());
                 (!caller.account.is_platform()).then_some(caller)
             }
             Auth::Sigv4 => {
-                let is_root = given?.ct_eq(&self.basic.0);
+                let is_root = provided?.ct_eq(&self.basic.0);
                 bool::from(is_root).then(|| Caller::root(self.root.clone()))
             }
         }
@@ -382,7 +382,7 @@ mod tests {
             vaults: Arc::new(Vaults {
                 keys: Vault::new(["k"], "c"),
                 sessions: Vault::new(["k"], "c"),
-                seams: NodeEnv::system(),
+                node_env: NodeEnv::system(),
             }),
             discovery: Default::default(),
         });
@@ -401,21 +401,25 @@ mod tests {
 
     #[test]
     fn access_keys_of_users_open_in_a_cluster_with_another_id() {
-        let seams = NodeEnv::system();
+        let node_env = NodeEnv::system();
         let vaults = |cluster_id: &str| {
             let options = Options {
                 cluster_id: cluster_id.into(),
                 secret_access_key: Secret("hush".into()),
                 ..Options::default()
             };
-            crate::iam(&options, &seams, Arc::new(Mirror::new([]))).0
+            crate::iam(&options, &node_env, Arc::new(Mirror::new([]))).0
         };
         let (old, restored) = (vaults("old"), vaults("restored"));
-        let sealed = old.vaults.keys.encrypt("p", b"key", &seams.random).unwrap();
-        assert_eq!(restored.vaults.keys.open("p", &sealed).unwrap(), b"key");
+        let encrypted = old
+            .vaults
+            .keys
+            .encrypt("p", b"key", &node_env.random)
+            .unwrap();
+        assert_eq!(restored.vaults.keys.open("p", &encrypted).unwrap(), b"key");
         let with_id = Vault::new(["hush"], "old");
-        let sealed = with_id.encrypt("p", b"key", &seams.random).unwrap();
-        assert_eq!(old.vaults.keys.open("p", &sealed).unwrap(), b"key");
+        let encrypted = with_id.encrypt("p", b"key", &node_env.random).unwrap();
+        assert_eq!(old.vaults.keys.open("p", &encrypted).unwrap(), b"key");
     }
 
     #[test]
@@ -439,9 +443,16 @@ mod tests {
     #[test]
     fn any_takes_a_session_of_this_cluster_for_its_account() {
         let auth = authenticator(Auth::Any);
-        let whose = ("123456789012".to_owned(), SessionOwner::Root);
         let random = NodeEnv::system().random;
-        let issued = Session::issue(whose, (1, 2), &auth.iam.vaults.sessions, &random).unwrap();
+        let issued = Session::issue(
+            "123456789012".to_owned(),
+            SessionOwner::Root,
+            1,
+            2,
+            &auth.iam.vaults.sessions,
+            &random,
+        )
+        .unwrap();
         let key = &issued.access_key_id;
         let mut request = parts(&format!("AWS4-HMAC-SHA256 Credential={key}/2030/x"));
         let account = |request: &Parts| {
@@ -464,13 +475,13 @@ mod tests {
                 .insert(ORIGIN, HeaderValue::from_static(origin));
             auth.begin("lambda", &request, 0).is_ok()
         };
-        for own in [
+        for local in [
             "http://localhost:3000",
             "https://app.localhost",
             "http://127.0.0.1:9000",
             "http://[::1]:80",
         ] {
-            assert!(is_taken(own), "{own}");
+            assert!(is_taken(local), "{local}");
         }
         for other in [
             "https://a.example",

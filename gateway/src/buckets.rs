@@ -268,16 +268,16 @@ async fn with_events(
     // The server may execute the request even if the client has disconnected. The events are still
     // delivered in that case.
     let (sender, response) = oneshot::channel();
-    let (own, cx) = (Arc::clone(app), cx.into_owned());
+    let (shared_app, cx) = (Arc::clone(app), cx.into_owned());
     app.tasks.spawn("events of a bucket", async move {
-        let following = AssertUnwindSafe(follow(&own, &cx, followed, head, body));
+        let following = AssertUnwindSafe(follow(&shared_app, &cx, followed, head, body));
         match following.catch_unwind().await {
             Ok(response) => drop(sender.send(response)),
             Err(_) => error!("a request with events panicked"),
         }
     });
     response.await.unwrap_or_else(|_| {
-        let text = "The request ended without an answer.";
+        let text = "The request terminated without a response.";
         Err(ApiError::internal_failure(text))
     })
 }
@@ -324,8 +324,8 @@ async fn read_request_document(
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Bytes, ApiError> {
-    let room = app.admission.body_memory.take(length(&body));
-    let _room = room.ok_or_else(too_busy)?;
+    let reservation = app.admission.body_memory.take(length(&body));
+    let _room = reservation.ok_or_else(too_busy)?;
     let body = read_document(body).await?;
     check_digest(headers, &body)?;
     let declared = headers.get(CONTENT_MD5);

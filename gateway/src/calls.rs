@@ -1,5 +1,5 @@
 //! Calls from services of this cluster to external servers. Clients' own requests are forwarded by
-//! `http/outside.rs`.
+//! `http/proxy.rs`.
 
 use bytes::Bytes;
 use hearth_aws_client::{Body, Service};
@@ -18,7 +18,7 @@ use crate::{buckets, proxy};
 const RESPONSE_MAX_BYTES: usize = 32 << 20;
 
 /// Calls an operation of an external service, with the permissions of the caller.
-pub(crate) async fn outside(
+pub(crate) async fn call_external(
     app: &App,
     cx: &Context,
     call: ServiceCall<'_>,
@@ -76,8 +76,9 @@ pub(crate) async fn send(
         let address = s3::S3Target::from_request(&parts, "", &[])?;
         let address = Box::pin(buckets::authorize(app, cx, address, &mut parts)).await?;
         let app = app.me.upgrade();
-        let app =
-            app.ok_or_else(|| CallError::new("ServiceUnavailable", "The gateway ends.", 503))?;
+        let app = app.ok_or_else(|| {
+            CallError::new("ServiceUnavailable", "The gateway is shutting down.", 503)
+        })?;
         let request = Request::from_parts(parts, Body::from(body));
         Box::pin(buckets::send(&app, cx, &address, request)).await?
     } else {

@@ -2,7 +2,7 @@
 //! gateway keeps soft state only, and nothing here is durable. Any number of gateways serve one
 //! cluster side by side.
 //!
-//! [`start`] is the whole interface. A caller passes [`Options`] and the seams (clock, randomness,
+//! [`start`] is the whole interface. A caller passes [`Options`] and a `NodeEnv` (clock, randomness,
 //! network) and gets a running [`Gateway`]. The caller sets up the telemetry of the process, from
 //! `Options::telemetry`.
 
@@ -140,14 +140,14 @@ impl Gateway {
         let _ = tokio::join!(served, worked);
         self.shutdown.start();
         if let Err(error) = self.shutdown.wait_with_deadline(SHUTDOWN_SLACK).await {
-            warn!(%error, "the gateway ended before all its tasks");
+            warn!(%error, "the gateway exited before all its tasks");
         }
     }
 }
 
 /// Starts a gateway. Its ports are open when this returns. The gateway is ready (`/readyz`) when it
 /// has the catalog and a worker.
-pub async fn start(options: Options, seams: NodeEnv) -> Result<Gateway, StartError> {
+pub async fn start(options: Options, node_env: NodeEnv) -> Result<Gateway, StartError> {
     options.validate().map_err(StartError::Options)?;
     if options.auth == Auth::Any {
         warn!(
@@ -155,13 +155,13 @@ pub async fn start(options: Options, seams: NodeEnv) -> Result<Gateway, StartErr
             options.listen
         );
     }
-    let tls = init_tls(&options, &seams)?;
-    let listener = seams.net.listen(options.listen).await;
+    let tls = init_tls(&options, &node_env)?;
+    let listener = node_env.net.listen(options.listen).await;
     let listener = listener.map_err(StartError::Listen)?;
-    let admin = seams.net.listen(options.admin_listen).await;
+    let admin = node_env.net.listen(options.admin_listen).await;
     let admin = admin.map_err(StartError::AdminListen)?;
     let (addr, admin_addr) = (listener.local_addr(), admin.local_addr());
-    let health = Health::new(seams.clock.clone());
+    let health = Health::new(node_env.clock.clone());
     health.set_ready("catalog", false, "not yet received");
     health.set_ready("workers", false, "none connected");
     let shutdown = Shutdown::new(health.clone());
@@ -169,7 +169,7 @@ pub async fn start(options: Options, seams: NodeEnv) -> Result<Gateway, StartErr
     tls.register(&node_metrics);
     shutdown.spawn("tls", tls.clone().watch(shutdown.token()));
     let node = Node {
-        seams: &seams,
+        node_env: &node_env,
         tls: &tls,
         health: &health,
         shutdown: &shutdown,
@@ -216,19 +216,22 @@ pub async fn start(options: Options, seams: NodeEnv) -> Result<Gateway, StartErr
 }
 
 /// Sets up TLS to the other nodes. Connections with clients do not change.
-fn init_tls(options: &Options, seams: &NodeEnv) -> Result<Tls, StartError> {
-    let me = (
-        options.cluster_id.as_str(),
+fn init_tls(options: &Options, node_env: &NodeEnv) -> Result<Tls, StartError> {
+    Tls::open(
+        &options.tls,
+        None,
+        &options.cluster_id,
         NodeRole::Gateway,
         options.node_id,
-    );
-    Tls::open(&options.tls, None, me, &seams.clock).map_err(StartError::Tls)
+        &node_env.clock,
+    )
+    .map_err(StartError::Tls)
 }
 
 /// The components of this node that its crates share.
 #[derive(Debug)]
 struct Node<'a> {
-    seams: &'a NodeEnv,
+    node_env: &'a NodeEnv,
     tls: &'a Tls,
     health: &'a Health,
     shutdown: &'a Shutdown,
@@ -251,15 +254,15 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
         id => ClusterIdentity::known(id).map_err(StartError::ClusterId)?,
     };
     let Node {
-        seams, shutdown, ..
+        node_env, shutdown, ..
     } = node;
-    let dialer = |callee| Dialer::new(node.tls.net(&seams.net, callee), identity.clone());
+    let dialer = |callee| Dialer::new(node.tls.net(&node_env.net, callee), identity.clone());
     let root: AccountId = options
         .account_id
         .parse()
         .map_err(|_| StartError::Options(OptionsError::Account(options.account_id.clone())))?;
-    let is_outside = |service: &str| options.endpoints.names(service);
-    let table = services::ServiceRegistry::except(is_outside);
+    let is_external = |service: &str| options.endpoints.names(service);
+    let table = services::ServiceRegistry::except(is_external);
     let routing = Routing::new(RoutingConfig {
         node_id: NodeId(options.node_id),
         region: options.region.clone(),
@@ -269,14 +272,14 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
         mirror: Arc::clone(&table.mirror),
         to_controllers: dialer(NodeRole::Controller),
         to_workers: dialer(NodeRole::Worker),
-        seams,
+        node_env,
         health: node.health,
         shutdown,
         metrics: node.metrics,
     });
     let routing = routing.map_err(StartError::Controllers)?;
-    let (iam, token_issuer) = iam(options, seams, Arc::clone(&table.mirror));
-    let clients = Services::new(&options.endpoints, &options.region, root.as_str(), seams)
+    let (iam, token_issuer) = iam(options, node_env, Arc::clone(&table.mirror));
+    let clients = Services::new(&options.endpoints, &options.region, root.as_str(), node_env)
         .map_err(StartError::Services)?;
     let feeding = EventsConfig {
         options: &options.events,
@@ -287,7 +290,7 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
     };
     let events = EventRunner::new(&routing, feeding);
     let controllers = Arc::clone(&routing.controllers);
-    let lambda = lambda(options, seams, &routing, events)?;
+    let lambda = lambda(options, node_env, &routing, events)?;
     let readers = LogReaders::new(
         Arc::clone(&routing.functions.invoker),
         dialer(NodeRole::Worker),
@@ -304,7 +307,7 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
     let app = |me: &Weak<App>| App {
         me: me.clone(),
         options: options.clone(),
-        seams: seams.clone(),
+        node_env: node_env.clone(),
         tasks: shutdown.clone(),
         admission: Admission::new(options, routing.drain.clone(), metrics),
         auth: Authenticator::new(options, root, Arc::clone(&iam), table.names()),
@@ -346,13 +349,13 @@ fn parts(options: &Options) -> NodeComponents {
 
 fn lambda(
     options: &Options,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
     routing: &Routing,
     events: Arc<EventRunner>,
 ) -> Result<Arc<LambdaComponents>, StartError> {
     let controllers = Arc::clone(&routing.controllers);
     let blobs = BlobClient::new(Arc::clone(&controllers), options.cluster_id.clone());
-    let links = CodeUrlSigner::new(&link_secret(options, seams), &options.cluster_id);
+    let links = CodeUrlSigner::new(&link_secret(options, node_env), &options.cluster_id);
     let sources = CodeOptions {
         registries: &options.registries,
         signing_profiles: &options.signing_profiles,
@@ -362,16 +365,20 @@ fn lambda(
         controllers,
         events,
         code: CodeTransfers::new(&sources, blobs, links).map_err(StartError::Signing)?,
-        seams: seams.clone(),
+        node_env: node_env.clone(),
         url_domain: options.url_domain.clone(),
         enforce_roles: options.iam.enforce_roles,
         timeout_max_s: options.max_function_timeout_s(),
     }))
 }
 
-fn iam(options: &Options, seams: &NodeEnv, mirror: Arc<Mirror>) -> (Arc<Iam>, Option<TokenIssuer>) {
+fn iam(
+    options: &Options,
+    node_env: &NodeEnv,
+    mirror: Arc<Mirror>,
+) -> (Arc<Iam>, Option<TokenIssuer>) {
     let key = match options.iam.key.0.as_str() {
-        "" => link_secret(options, seams),
+        "" => link_secret(options, node_env),
         key => key.to_owned(),
     };
     let session_key = match options.iam.session_key.0.as_str() {
@@ -387,14 +394,18 @@ fn iam(options: &Options, seams: &NodeEnv, mirror: Arc<Mirror>) -> (Arc<Iam>, Op
     let keys: Vec<String> = std::iter::once(key).chain(old()).collect();
     let vault =
         |keys: &[String], cluster_id: &str| Vault::new(keys.iter().map(String::as_str), cluster_id);
-    let place = (options.cluster_id.as_str(), options.region.as_str());
-    let token_issuer = TokenIssuer::new(&options.iam.issuer, &session_keys[0], place);
+    let token_issuer = TokenIssuer::new(
+        &options.iam.issuer,
+        &session_keys[0],
+        &options.cluster_id,
+        &options.region,
+    );
     let vaults = Vaults {
         // Users' access keys are in backups, and a restored cluster has another id. So the keys are
         // encrypted without the id. Keys that were encrypted with the id can be decrypted too.
         keys: vault(&keys, "").with_decryption_keys(vault(&keys, &options.cluster_id)),
         sessions: vault(&session_keys, &options.cluster_id),
-        seams: seams.clone(),
+        node_env: node_env.clone(),
     };
     let iam = Iam {
         directory: Directory::new(mirror),
@@ -406,9 +417,9 @@ fn iam(options: &Options, seams: &NodeEnv, mirror: Arc<Mirror>) -> (Arc<Iam>, Op
 
 /// Returns the secret for links and encrypted data. Without credentials (`auth = "any"`) they are
 /// valid only at this gateway, until it exits.
-fn link_secret(options: &Options, seams: &NodeEnv) -> String {
+fn link_secret(options: &Options, node_env: &NodeEnv) -> String {
     match options.secret_access_key.0.as_str() {
-        "" => hex::encode(seams.random.bytes(32)),
+        "" => hex::encode(node_env.random.bytes(32)),
         secret => secret.to_owned(),
     }
 }

@@ -345,7 +345,9 @@ pub enum OptionsError {
     #[error("auth = \"sigv4\" needs access_key_id and secret_access_key")]
     NoCredentials,
     /// Every client of the network would be accepted.
-    #[error("auth = \"any\" accepts everyone and is refused on {0}: listen on a loopback address")]
+    #[error(
+        "auth = \"any\" accepts everyone and is not allowed on {0}: listen on a loopback address"
+    )]
     AnyOnNetwork(SocketAddr),
     /// Other services could not find the keys at this issuer.
     #[error("iam.issuer {0}")]

@@ -34,11 +34,11 @@ use crate::web::OutboundClient;
 use crate::{calls, proxy};
 
 /// Returns the context in which handlers serve a caller's request.
-pub(crate) fn context(app: &Arc<App>, caller: &Caller, asked: RequestInfo) -> Context {
+pub(crate) fn context(app: &Arc<App>, caller: &Caller, request_info: RequestInfo) -> Context {
     Context {
         caller: caller.clone(),
         permissions: permissions(app, caller.clone()),
-        asked,
+        request: request_info,
         region: app.functions.catalog.region.as_str().into(),
         platform: Arc::clone(app) as Arc<dyn Platform>,
         journal: None,
@@ -147,7 +147,7 @@ impl PermissionEvaluator for CallerPolicies {
 
 fn unexpected(reply: &ControlReply) -> Error {
     let text = format!(
-        "a controller answered another question: {}",
+        "a controller returned an unexpected response: {}",
         reply.variant()
     );
     Error::new(ErrorCode::Internal, text)
@@ -173,7 +173,7 @@ impl App {
     ) -> Result<InvokeCall> {
         let request = Invocation {
             caller,
-            request_id: &self.seams.random.uuid(),
+            request_id: &self.node_env.random.uuid(),
             function_name: target.function_arn,
             qualifier: None,
             payload,
@@ -195,7 +195,7 @@ impl App {
     ) -> Result<InvokeCall> {
         let (account, function_arn) = (cx.account(), &*streamed.function_arn);
         let trace = Trace {
-            id: &cx.asked.trace_id,
+            id: &cx.request.trace_id,
             parent: "",
         };
         let service = ResourceInvoker(Invoking {
@@ -259,7 +259,9 @@ impl Platform for App {
         match self.me.upgrade() {
             Some(app) => permissions(&app, caller.clone()),
             None => Permissions::from_evaluator(|_: &AccessQuery<'_>| {
-                Err(ApiError::service_unavailable("The gateway ends."))
+                Err(ApiError::service_unavailable(
+                    "The gateway is shutting down.",
+                ))
             }),
         }
     }
@@ -333,7 +335,7 @@ impl Platform for App {
     ) -> std::result::Result<Map<String, Value>, CallError> {
         let service = self.services.find_operation(call.service, call.operation);
         let Some((service, operation)) = service else {
-            return calls::outside(self, cx, call).await;
+            return calls::call_external(self, cx, call).await;
         };
         check_started(self)?;
         let members = InputMembers::from_internal_call(operation, call.input);
@@ -412,7 +414,8 @@ impl Platform for App {
         let access_key_id = claimed.access_key_id().to_owned();
         let caller = claimed.finish(body)?;
         let app = self.me.upgrade();
-        let app = app.ok_or_else(|| ApiError::service_unavailable("The gateway ends."))?;
+        let app =
+            app.ok_or_else(|| ApiError::service_unavailable("The gateway is shutting down."))?;
         Ok(Signer {
             permissions: permissions(&app, caller.clone()),
             caller,
@@ -425,10 +428,10 @@ impl Platform for App {
     }
 
     fn unix_ms(&self) -> u64 {
-        self.seams.clock.unix_ms()
+        self.node_env.clock.unix_ms()
     }
 
     fn fill_random(&self, buffer: &mut [u8]) {
-        self.seams.random.fill(buffer);
+        self.node_env.random.fill(buffer);
     }
 }

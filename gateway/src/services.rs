@@ -12,7 +12,7 @@ use hearth_aws_protocol::{ApiError, sigv4};
 use hearth_core::ids::AccountId;
 use hearth_kit::cloudformation::ResourceTypes;
 use hearth_kit::{
-    BackgroundTaskFn, Caller, Mirror, NodeComponents as Own, RequestInfo, Service, deliveries,
+    BackgroundTaskFn, Caller, Mirror, NodeComponents, RequestInfo, Service, deliveries,
 };
 use hearth_node::shutdown::Shutdown;
 use http::Method;
@@ -36,7 +36,7 @@ const ACCOUNTS_AT_A_TIME: usize = 8;
 pub(crate) struct ServiceRegistry {
     all: Vec<Arc<Service>>,
     /// The services with endpoints of their own.
-    fronts: Vec<Arc<Service>>,
+    frontends: Vec<Arc<Service>>,
     /// The documents that the services watch.
     pub(crate) mirror: Arc<Mirror>,
     pub(crate) resource_types: ResourceTypes,
@@ -50,7 +50,7 @@ impl ServiceRegistry {
     }
 
     /// Returns the services that are not provided by external servers.
-    pub(crate) fn except(is_outside: impl Fn(&str) -> bool) -> Self {
+    pub(crate) fn except(is_external: impl Fn(&str) -> bool) -> Self {
         let all = [
             // First, because most requests look for it.
             hearth_lambda::service(),
@@ -81,13 +81,13 @@ impl ServiceRegistry {
         let resource_types =
             ResourceTypes::new(providers.chain([&hearth_storage_resources::PROVIDER]));
         let all = all.into_iter();
-        let all: Vec<_> = all.filter(|one| !is_outside(one.model.name)).collect();
+        let all: Vec<_> = all.filter(|one| !is_external(one.model.name)).collect();
         let watched = all.iter().flat_map(Service::watched);
         let mirror = Mirror::new(watched.chain(hearth_lambda::sources::watched_kinds()));
         let all: Vec<_> = all.into_iter().map(Arc::new).collect();
-        let has_front = |service: &&Arc<Service>| service.front().is_some();
+        let has_frontend = |service: &&Arc<Service>| service.frontend().is_some();
         Self {
-            fronts: all.iter().filter(has_front).cloned().collect(),
+            frontends: all.iter().filter(has_frontend).cloned().collect(),
             all,
             mirror: Arc::new(mirror),
             resource_types,
@@ -95,7 +95,7 @@ impl ServiceRegistry {
     }
 
     /// Adds the components that only the services use to this node's components.
-    pub(crate) fn with_parts(&self, parts: Own) -> Own {
+    pub(crate) fn with_parts(&self, parts: NodeComponents) -> NodeComponents {
         self.all
             .iter()
             .fold(parts, |parts, service| service.with_parts(parts))
@@ -196,9 +196,9 @@ impl ServiceRegistry {
 
     /// Finds the service and account that own the request's endpoint.
     pub(crate) fn route_frontend(&self, parts: &Parts) -> Option<(&Arc<Service>, AccountId)> {
-        self.fronts.iter().find_map(|service| {
-            let front = service.front()?;
-            Some((service, (front.owner)(&self.mirror, parts)?))
+        self.frontends.iter().find_map(|service| {
+            let frontend = service.frontend()?;
+            Some((service, (frontend.owner)(&self.mirror, parts)?))
         })
     }
 

@@ -36,7 +36,7 @@ pub(crate) fn connect(app: &Arc<App>) {
 impl SourceSupport for OfGateway {
     async fn pass(&self, batch: PipeBatch<'_>) -> PipeBatchOutcome {
         let Some(cx) = self.context(batch.account, batch.trace_id) else {
-            return PipeBatchOutcome::Refused;
+            return PipeBatchOutcome::Rejected;
         };
         match hearth_pipes::pass(&cx, batch.pipe, &batch.event).await {
             Ok(response) => PipeBatchOutcome::Done(response.into()),
@@ -52,7 +52,7 @@ impl SourceSupport for OfGateway {
                     code, kind, denial, "a pipe cannot pass events on, and they come again"
                 );
                 if failure.is_retryable() {
-                    PipeBatchOutcome::Refused
+                    PipeBatchOutcome::Rejected
                 } else {
                     PipeBatchOutcome::Failed
                 }
@@ -65,7 +65,7 @@ impl SourceSupport for OfGateway {
     }
 
     async fn check_servers(&self, servers: &[String]) -> Result<(), String> {
-        let app = self.app.upgrade().ok_or("the gateway ends")?;
+        let app = self.app.upgrade().ok_or("the gateway is shutting down")?;
         let checked = async {
             OutboundClient::ready(&app)
                 .await?
@@ -78,7 +78,7 @@ impl SourceSupport for OfGateway {
     fn context(&self, account: &AccountId, trace_id: &str) -> Option<Context> {
         let app = self.app.upgrade()?;
         let request = RequestInfo {
-            id: app.seams.random.uuid(),
+            id: app.node_env.random.uuid(),
             origin: format!("http://{}", app.address()),
             trace_id: trace_id.to_owned(),
         };

@@ -44,7 +44,7 @@ fn messages_of_the_release_before_are_read() {
         ..pb::ControlAnswer::default()
     };
     let Ok(ControlReply::Cluster(cluster)) = decode_response(&response) else {
-        panic!("an answer of the release before");
+        panic!("a response of the previous release");
     };
     let node = &cluster.nodes[0];
     assert_eq!(

@@ -68,7 +68,7 @@ pub fn decode_response(response: &pb::ControlAnswer) -> Result<ControlReply> {
     let unreadable = |e: &dyn std::fmt::Display| {
         Error::new(
             ErrorCode::Internal,
-            format!("unreadable answer of a controller: {e}"),
+            format!("unreadable response from a controller: {e}"),
         )
     };
     match &response.result {

@@ -48,7 +48,7 @@ pub fn from_status(status: &Status) -> Error {
     Error::new(
         ErrorCode::Unavailable,
         format!(
-            "a node of the cluster could not answer: {}",
+            "a node of the cluster could not respond: {}",
             status.message()
         ),
     )

@@ -78,9 +78,9 @@ fn each(
 ) -> anyhow::Result<Vec<u64>> {
     let mut times = Vec::new();
     for index in 0..writes {
-        let begun = now();
+        let started = now();
         write(index).context("writing")?;
-        times.push(u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX));
+        times.push(u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX));
     }
     times.sort_unstable();
     Ok(times)

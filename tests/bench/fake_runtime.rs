@@ -14,14 +14,14 @@ use tokio::net::TcpListener;
 use tokio::process::Command;
 use tokio::sync::Notify;
 
-async fn answer(
+async fn respond(
     request: Request<Incoming>,
-    answered: Arc<Notify>,
+    responded: Arc<Notify>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let is_next = request.method() == Method::GET;
     let _ = request.into_body().collect().await;
     if !is_next {
-        answered.notify_one();
+        responded.notify_one();
         return Ok(Response::builder()
             .status(202)
             .body(Full::new(Bytes::new()))
@@ -53,7 +53,7 @@ pub(crate) async fn time_first_response(mut command: Command) -> anyhow::Result<
         .await
         .context("listening")?;
     let addr = listener.local_addr().context("reading the address")?;
-    let answered = Arc::new(Notify::new());
+    let responded = Arc::new(Notify::new());
     let begin = crate::now();
     let mut child = command
         .env("AWS_LAMBDA_RUNTIME_API", addr.to_string())
@@ -63,12 +63,12 @@ pub(crate) async fn time_first_response(mut command: Command) -> anyhow::Result<
         .spawn()
         .context("starting the program")?;
     let serve = {
-        let answered = answered.clone();
+        let responded = responded.clone();
         async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let answered = answered.clone();
+                let responded = responded.clone();
                 let service =
-                    hyper::service::service_fn(move |request| answer(request, answered.clone()));
+                    hyper::service::service_fn(move |request| respond(request, responded.clone()));
                 tokio::spawn(
                     hyper::server::conn::http1::Builder::new()
                         .serve_connection(TokioIo::new(stream), service),
@@ -77,10 +77,10 @@ pub(crate) async fn time_first_response(mut command: Command) -> anyhow::Result<
         }
     };
     let took = tokio::select! {
-        () = answered.notified() => begin.elapsed(),
+        () = responded.notified() => begin.elapsed(),
         () = serve => anyhow::bail!("the listener ended"),
-        status = child.wait() => anyhow::bail!("the program ended without an answer: {status:?}"),
-        () = tokio::time::sleep(std::time::Duration::from_secs(20)) => anyhow::bail!("no answer in 20 s"),
+        status = child.wait() => anyhow::bail!("the program exited without a response: {status:?}"),
+        () = tokio::time::sleep(std::time::Duration::from_secs(20)) => anyhow::bail!("no response in 20 s"),
     };
     let _ = child.kill().await;
     Ok(u64::try_from(took.as_micros()).unwrap_or(u64::MAX))

@@ -142,7 +142,7 @@ impl TestCluster {
             {
                 break ready;
             }
-            if running.ended() || clock.monotonic_ms() - begin > READY_MS {
+            if running.has_exited() || clock.monotonic_ms() - begin > READY_MS {
                 let log = std::fs::read_to_string(self.data_dir.join("up.log")).unwrap_or_default();
                 bail!("the cluster did not come up:\n{log}");
             }
@@ -157,7 +157,7 @@ impl TestCluster {
 struct StartupGuard(Option<Child>);
 
 impl StartupGuard {
-    fn ended(&mut self) -> bool {
+    fn has_exited(&mut self) -> bool {
         self.0
             .as_mut()
             .is_none_or(|child| !matches!(child.try_wait(), Ok(None)))

@@ -95,7 +95,7 @@ impl Connection {
             .split(' ')
             .nth(1)
             .and_then(|s| s.parse().ok())
-            .context("an answer without a status")?;
+            .context("a response without a status")?;
         let length: usize = head
             .lines()
             .filter_map(|line| line.split_once(':'))

@@ -60,7 +60,7 @@ def controllers(*words):
             [str(HEARTH), "controllers", *map(str, words)], capture_output=True, text=True, timeout=150
         )
         # It looks for one that responds within three seconds before it asks for anything.
-        return "no controller answers" not in done.stderr and done
+        return "no controller responds" not in done.stderr and done
 
     done = until(answered, f"an answer to controllers {words}")
     return done.returncode, done.stdout, done.stderr

@@ -433,8 +433,8 @@ mod architecture {
         let mut anchors = BTreeSet::new();
         for heading in prose(text).filter(|line| line.starts_with('#')) {
             let title = heading.trim_start_matches('#').trim().to_lowercase();
-            let kept = |c: &char| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_');
-            let anchor: String = title.chars().filter(kept).collect();
+            let retained = |c: &char| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_');
+            let anchor: String = title.chars().filter(retained).collect();
             let anchor = anchor.replace(' ', "-");
             let numbered = (1..).map(|n| format!("{anchor}-{n}"));
             let mut names = std::iter::once(anchor.clone()).chain(numbered);

@@ -54,7 +54,7 @@ mod untrusted_input {
             "services/cloudwatch/src/store.rs",
             "the response of a worker",
         ),
-        ("crates/kit/src/sealed.rs", "a stored document"),
+        ("crates/kit/src/secret_members.rs", "a stored document"),
         ("services/lambda/src/durable/store.rs", "a stored history"),
     ];
 

@@ -21,7 +21,7 @@ pub(crate) struct Controllers {
     addrs: Arc<Vec<String>>,
     /// The addresses from the catalog, besides those of the options.
     learned: Arc<Mutex<Vec<String>>>,
-    seams: NodeEnv,
+    node_env: NodeEnv,
     options: ChannelOptions,
     identity: ClusterIdentity,
     channels: Arc<Mutex<HashMap<String, ClusterChannel>>>,
@@ -30,14 +30,14 @@ pub(crate) struct Controllers {
 impl Controllers {
     pub(crate) fn new(
         addrs: Vec<String>,
-        seams: NodeEnv,
+        node_env: NodeEnv,
         options: ChannelOptions,
         identity: ClusterIdentity,
     ) -> Self {
         Self {
             addrs: Arc::new(addrs),
             learned: Arc::default(),
-            seams,
+            node_env,
             options,
             identity,
             channels: Arc::default(),
@@ -54,14 +54,14 @@ impl Controllers {
     }
 
     /// Returns all addresses, starting at a random one.
-    pub(crate) fn in_random_order(&self, seams: &NodeEnv) -> Vec<String> {
+    pub(crate) fn in_random_order(&self, node_env: &NodeEnv) -> Vec<String> {
         let mut addrs = self.addrs.as_ref().clone();
         let learned = self.learned.lock().unwrap_or_else(PoisonError::into_inner);
         addrs.extend(learned.iter().cloned());
         drop(learned);
         if !addrs.is_empty() {
             let count = addrs.len() as u64;
-            let first = usize::try_from(seams.random.u64() % count).unwrap_or(0);
+            let first = usize::try_from(node_env.random.u64() % count).unwrap_or(0);
             addrs.rotate_left(first);
         }
         addrs
@@ -73,12 +73,12 @@ impl Controllers {
         if let Some(channel) = channels.get(addr) {
             return Ok(channel.clone());
         }
-        let made = channel(&self.seams.net, addr, &self.options, &self.identity)?;
+        let created = channel(&self.node_env.net, addr, &self.options, &self.identity)?;
         if channels.len() >= CHANNELS_MAX {
             channels.clear();
         }
-        channels.insert(addr.to_owned(), made.clone());
-        Ok(made)
+        channels.insert(addr.to_owned(), created.clone());
+        Ok(created)
     }
 }
 
@@ -88,16 +88,16 @@ mod tests {
 
     #[test]
     fn learned_controllers_come_and_go_and_configured_ones_stay() {
-        let seams = NodeEnv::system();
+        let node_env = NodeEnv::system();
         let known = |names: &[&str]| names.iter().map(|n| (*n).to_owned()).collect::<Vec<_>>();
         let controllers = Controllers::new(
             known(&["a:1", "b:1"]),
-            seams.clone(),
+            node_env.clone(),
             ChannelOptions::default(),
             ClusterIdentity::unknown(),
         );
         let all = || {
-            let mut all = controllers.in_random_order(&seams);
+            let mut all = controllers.in_random_order(&node_env);
             all.sort_unstable();
             all
         };

@@ -127,17 +127,17 @@ mod tests {
         let report = |stalls| {
             reported.send_replace(Some((stalls, rounds.load(Ordering::Relaxed))));
         };
-        let mut heard = reported.subscribe();
-        let hear = async {
-            heard.changed().await.unwrap();
-            assert_eq!(*heard.borrow_and_update(), Some((true, 1)));
+        let mut received = reported.subscribe();
+        let receive = async {
+            received.changed().await.unwrap();
+            assert_eq!(*received.borrow_and_update(), Some((true, 1)));
             hangs.send_replace(false);
-            heard.changed().await.unwrap();
-            assert_eq!(*heard.borrow(), Some((false, 1 + QUICK_ROUNDS)));
+            received.changed().await.unwrap();
+            assert_eq!(*received.borrow(), Some((false, 1 + QUICK_ROUNDS)));
         };
         tokio::select! {
             () = repeat(Duration::from_millis(1), write_one, || false, report) => {}
-            () = hear => {}
+            () = receive => {}
         }
     }
 

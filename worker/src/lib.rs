@@ -6,6 +6,7 @@
 //! call gateways through `endpoint`.
 
 mod catalog;
+mod cloudwatch;
 mod code;
 mod controllers;
 mod cpu;
@@ -13,7 +14,6 @@ mod disk;
 mod endpoint;
 mod invoke;
 mod logs;
-mod measured;
 mod metrics;
 mod options;
 mod pool;

@@ -35,7 +35,7 @@ pub(crate) struct StartLabel {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct EndedLabel {
+pub(crate) struct OutcomeLabels {
     outcome: OutcomeLabel,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct WorkerMetrics {
     pub(crate) disk_stalls: Gauge,
     pub(crate) cache: CacheMetrics,
     pub(crate) output: OutputMetrics,
-    invocations: Family<EndedLabel, Counter>,
+    invocations: Family<OutcomeLabels, Counter>,
     starts: Family<StartLabel, Counter>,
     usage: Family<ItemLabel, Counter>,
 }
@@ -165,7 +165,7 @@ impl WorkerMetrics {
 
     pub(crate) fn ended(&self, outcome: OutcomeLabel) {
         self.invocations
-            .get_or_create(&EndedLabel { outcome })
+            .get_or_create(&OutcomeLabels { outcome })
             .inc();
     }
 }

@@ -206,7 +206,7 @@ impl Client {
 
     pub(crate) async fn send(&mut self, method: &str, path: &str, body: Vec<u8>) -> ApiResponse {
         let path = format!("/2018-06-01/runtime/{path}");
-        self.call(method, &path, ("x-test", ""), body).await
+        self.call(method, &path, "x-test", "", body).await
     }
 
     /// Sends a request with an additional header and the full path.
@@ -214,7 +214,8 @@ impl Client {
         &mut self,
         method: &str,
         path: &str,
-        (name, value): (&str, &str),
+        name: &str,
+        value: &str,
         body: Vec<u8>,
     ) -> ApiResponse {
         use http_body_util::BodyExt as _;

@@ -29,7 +29,7 @@ use crate::sandbox::driver::Driver;
 use crate::sandbox::private::{PrivateInterface, SandboxNetwork};
 
 /// The time between two requests for the firewalls.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum wait for one controller.
 const DEADLINE: Duration = Duration::from_secs(2);
 /// The maximum response size, in bytes. It has the firewalls of all interfaces.
@@ -47,7 +47,7 @@ pub(crate) struct VpcInterfaces {
     bandwidth_bytes: u64,
     driver: Arc<dyn Driver>,
     controllers: Controllers,
-    seams: NodeEnv,
+    node_env: NodeEnv,
     open: Mutex<Vec<Arc<OpenInterface>>>,
     /// The lock is held during each request to the controllers, and until its response is applied.
     agreed: tokio::sync::Mutex<ControllerView>,
@@ -137,14 +137,14 @@ impl VpcInterfaces {
         options: &Options,
         driver: Arc<dyn Driver>,
         controllers: Controllers,
-        seams: NodeEnv,
+        node_env: NodeEnv,
     ) -> Self {
         Self {
             node_id: options.node_id,
             bandwidth_bytes: options.network.bandwidth.0,
             driver,
             controllers,
-            seams,
+            node_env,
             open: Mutex::default(),
             agreed: tokio::sync::Mutex::default(),
         }
@@ -182,7 +182,7 @@ impl VpcInterfaces {
     }
 
     fn take(&self, key: &VersionKey, config: &VpcConfig) -> Option<AddressLease> {
-        let now_ms = self.seams.clock.monotonic_ms();
+        let now_ms = self.node_env.clock.monotonic_ms();
         let open = lock(&self.open);
         let mut fitting = open.iter().filter(|open| open.fits(&key.account, config));
         fitting.find_map(|open| open.take(key, now_ms))
@@ -201,7 +201,7 @@ impl VpcInterfaces {
             let fitting = open.iter().filter(|open| open.fits(&key.account, config));
             fitting.map(|open| open.interface.secondary.len()).sum()
         };
-        let id = vpc::id("eni", self.seams.random.u64());
+        let id = vpc::id("eni", self.node_env.random.u64());
         let wanted = InterfaceSpec {
             account: key.account.clone(),
             id: id.clone(),
@@ -212,27 +212,29 @@ impl VpcInterfaces {
         };
         let reply = self.query_controllers(agreed, Some(wanted)).await;
         let mut reply = reply.map_err(|status| no_response(status.message()))?;
-        let made = reply.interfaces.iter().find(|one| one.interface.id == id);
-        let Some((made, subnet)) = made.and_then(|made| Some((made, made.subnet.as_ref()?))) else {
+        let created = reply.interfaces.iter().find(|one| one.interface.id == id);
+        let Some((created, subnet)) =
+            created.and_then(|created| Some((created, created.subnet.as_ref()?)))
+        else {
             let rejection = reply.refusal.take();
             self.apply(agreed, reply).await;
             return Err(rejection.unwrap_or_else(|| "its subnet was removed".to_owned()));
         };
-        let failed = |error| format!("its network interface could not be made: {error}");
-        let router = networks.open(&made.interface, subnet, self.bandwidth_bytes);
-        let now_ms = self.seams.clock.monotonic_ms();
+        let failed = |error| format!("its network interface could not be created: {error}");
+        let router = networks.open(&created.interface, subnet, self.bandwidth_bytes);
+        let now_ms = self.node_env.clock.monotonic_ms();
         let open = Arc::new(OpenInterface {
-            account: made.account.clone(),
-            interface: made.interface.clone(),
+            account: created.account.clone(),
+            interface: created.interface.clone(),
             router: router.await.map_err(failed)?,
             usage: Mutex::new(InterfaceUsage {
-                free: made.interface.secondary.iter().copied().collect(),
+                free: created.interface.secondary.iter().copied().collect(),
                 last_user: key.clone(),
                 used_ms: now_ms,
                 firewall: Firewall::default(),
             }),
         });
-        let loaded = open.set_firewall(made.firewall.clone());
+        let loaded = open.set_firewall(created.firewall.clone());
         loaded.await.map_err(failed)?;
         let lease = open.take(key, now_ms);
         lock(&self.open).push(open);
@@ -247,7 +249,7 @@ impl VpcInterfaces {
         agreed: &mut ControllerView,
         is_due: impl Fn(&InterfaceUsage) -> bool,
     ) -> bool {
-        let (now_ms, before) = (self.seams.clock.monotonic_ms(), agreed.unused.len());
+        let (now_ms, before) = (self.node_env.clock.monotonic_ms(), agreed.unused.len());
         lock(&self.open).retain(|open| {
             let mut usage = lock(&open.usage);
             if usage.free.len() < open.interface.secondary.len() {
@@ -303,7 +305,7 @@ impl VpcInterfaces {
         };
         agreed.is_exact = false;
         let mut last = Status::unavailable("no controller is known");
-        for controller in self.controllers.in_random_order(&self.seams) {
+        for controller in self.controllers.in_random_order(&self.node_env) {
             let channel = self.controllers.channel(&controller).map_err(internal)?;
             let mut client = CatalogClient::new(channel).max_decoding_message_size(RESPONSE_MAX);
             match hearth_node::grpc::with_deadline(client.interfaces(call.clone()), DEADLINE).await
@@ -342,12 +344,12 @@ impl VpcInterfaces {
         }
         let following = async {
             loop {
-                let now_ms = self.seams.clock.monotonic_ms();
+                let now_ms = self.node_env.clock.monotonic_ms();
                 let is_old =
                     |usage: &InterfaceUsage| now_ms.saturating_sub(usage.used_ms) >= IDLE_MS;
                 self.reconcile(|usage| is_old(usage) || !catalog.is_current(&usage.last_user))
                     .await;
-                tokio::time::sleep(ASK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         ended.run_until_cancelled(following).await;

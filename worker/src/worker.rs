@@ -27,16 +27,16 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use crate::catalog::Catalog;
+use crate::cloudwatch::MetricsRecorder;
+use crate::cloudwatch::serve::MetricService;
 use crate::code::fetch::RemotePackageSource;
 use crate::code::{CodeError, CodeStore, PackageSource};
 use crate::controllers::Controllers;
 use crate::cpu::CpuMonitor;
 use crate::endpoint::Endpoint;
 use crate::invoke::InvocationService;
-use crate::logs::keep::Logs;
 use crate::logs::serve::LogService;
-use crate::measured::MetricsRecorder;
-use crate::measured::serve::MetricService;
+use crate::logs::storage::Logs;
 use crate::metrics::WorkerMetrics;
 use crate::options::{Options, OptionsError, usable_memory_mib};
 use crate::pool::changes::ChangeTracker;
@@ -120,23 +120,23 @@ pub struct Worker {
 /// The reason for the failure. Nothing is left running.
 pub async fn start(
     options: Options,
-    mut seams: NodeEnv,
+    mut node_env: NodeEnv,
     driver: Arc<dyn Driver>,
 ) -> Result<Worker, StartError> {
-    let tls = open_tls(&options, &seams)?;
-    let plain = seams.net.clone();
-    seams.net = tls.net(&plain, NodeRole::Controller);
+    let tls = open_tls(&options, &node_env)?;
+    let plain = node_env.net.clone();
+    node_env.net = tls.net(&plain, NodeRole::Controller);
     let identity = ClusterIdentity::known(&options.cluster_id).map_err(StartError::ClusterId)?;
     let controllers = Controllers::new(
         options.controllers.clone(),
-        seams.clone(),
+        node_env.clone(),
         options.channel.clone(),
         identity,
     );
     let source = RemotePackageSource {
         controllers: controllers.clone(),
         cluster_id: options.cluster_id.clone(),
-        seams: seams.clone(),
+        node_env: node_env.clone(),
         registry: Registry::new(options.registries.clone()),
     };
     let parts = WorkerDeps {
@@ -146,16 +146,19 @@ pub async fn start(
         tls,
         plain,
     };
-    start_with(options, seams, parts).await
+    start_with(options, node_env, parts).await
 }
 
-fn open_tls(options: &Options, seams: &NodeEnv) -> Result<Tls, StartError> {
-    let me = (
-        options.cluster_id.as_str(),
+fn open_tls(options: &Options, node_env: &NodeEnv) -> Result<Tls, StartError> {
+    Tls::open(
+        &options.tls,
+        Some(&options.data_dir),
+        &options.cluster_id,
         NodeRole::Worker,
         options.node_id,
-    );
-    Tls::open(&options.tls, Some(&options.data_dir), me, &seams.clock).map_err(StartError::Tls)
+        &node_env.clock,
+    )
+    .map_err(StartError::Tls)
 }
 
 /// The replaceable parts of a worker.
@@ -164,14 +167,14 @@ pub(crate) struct WorkerDeps {
     pub(crate) controllers: Controllers,
     pub(crate) source: Arc<dyn PackageSource>,
     pub(crate) tls: Tls,
-    /// The network for the admin port. The network in `seams` is for connections between nodes.
+    /// The network for the admin port. The network in `node_env` is for connections between nodes.
     pub(crate) plain: SharedNet,
 }
 
 /// Does the same as [`start`], with packages from another source.
 pub(crate) async fn start_with(
     options: Options,
-    seams: NodeEnv,
+    node_env: NodeEnv,
     parts: WorkerDeps,
 ) -> Result<Worker, StartError> {
     let WorkerDeps {
@@ -184,23 +187,28 @@ pub(crate) async fn start_with(
     options.validate().map_err(StartError::Options)?;
     check_host(&*driver)?;
     let data_dir = open_data_dir(&options)?;
-    let listener = listen(&seams.net, &options.listen).await?;
+    let listener = listen(&node_env.net, &options.listen).await?;
     let admin_listener = listen(&plain, &options.admin_listen).await?;
     let (addr, admin_addr) = (listener.local_addr(), admin_listener.local_addr());
-    let incarnation = incarnation::next(data_dir.path(), seams.clock.unix_ms())
+    let incarnation = incarnation::next(data_dir.path(), node_env.clock.unix_ms())
         .map_err(StartError::Incarnation)?;
     let metrics = Metrics::new("worker");
-    let (logs, writer) = open_logs(&options, &seams).await?;
+    let (logs, writer) = open_logs(&options, &node_env).await?;
     let endpoint = Endpoint::new(&options, plain, driver.endpoint_tls());
     let interfaces = VpcInterfaces::new(
         &options,
         Arc::clone(&driver),
         controllers.clone(),
-        seams.clone(),
+        node_env.clone(),
     );
-    let kept = (source, logs, endpoint, interfaces);
-    let engine = engine(&options, &seams, driver, kept, incarnation, &metrics)?;
-    let health = Health::new(Arc::clone(&seams.clock));
+    let parts = EngineParts {
+        source,
+        logs,
+        endpoint,
+        interfaces,
+    };
+    let engine = engine(&options, &node_env, driver, parts, incarnation, &metrics)?;
+    let health = Health::new(Arc::clone(&node_env.clock));
     let shutdown = Shutdown::new(health.clone());
     tls.register(&metrics);
     shutdown.spawn("tls", tls.watch(shutdown.token()));
@@ -226,7 +234,7 @@ pub(crate) async fn start_with(
     .spawn(admin_listener, &worker.shutdown);
     worker.serve(listener, &options);
     worker.spawn_maintenance(&options);
-    worker.follow(&options, &seams, controllers, health);
+    worker.follow(&options, &node_env, controllers, health);
     info!(%addr, %admin_addr, %incarnation, node = options.node_id, "the worker started");
     Ok(worker)
 }
@@ -262,15 +270,15 @@ fn open_data_dir(options: &Options) -> Result<DataDir, StartError> {
 
 async fn open_logs(
     options: &Options,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
 ) -> Result<(Logs, Option<Writer>), StartError> {
     let (logs, dir) = (options.logs.clone(), options.data_dir.clone());
-    let (node_id, seams) = (options.node_id, seams.clone());
+    let (node_id, node_env) = (options.node_id, node_env.clone());
     let (path, metrics) = (dir.clone(), options.metrics.clone());
     let opened = blocking::run(move || {
-        let measured = MetricsRecorder::open(&metrics, &dir, Arc::clone(&seams.clock));
+        let measured = MetricsRecorder::open(&metrics, &dir, Arc::clone(&node_env.clock));
         let measured = Arc::new(measured.map_err(StartError::Metrics)?);
-        Logs::open(&logs, &dir, node_id, &seams, measured).map_err(StartError::Logs)
+        Logs::open(&logs, &dir, node_id, &node_env, measured).map_err(StartError::Logs)
     });
     let ended = |ended| {
         Err(StartError::Logs(StoreError::Io {
@@ -294,19 +302,28 @@ fn in_memory_dir(options: &Options) -> PathBuf {
     Path::new("/run/hearth").join(name)
 }
 
+/// The components that the engine takes ownership of.
+struct EngineParts {
+    source: Arc<dyn PackageSource>,
+    logs: Logs,
+    endpoint: Arc<Endpoint>,
+    interfaces: VpcInterfaces,
+}
+
 fn engine(
     options: &Options,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
     driver: Arc<dyn Driver>,
-    (source, logs, endpoint, interfaces): (
-        Arc<dyn PackageSource>,
-        Logs,
-        Arc<Endpoint>,
-        VpcInterfaces,
-    ),
+    parts: EngineParts,
     incarnation: Incarnation,
     metrics: &Metrics,
 ) -> Result<Arc<Engine>, StartError> {
+    let EngineParts {
+        source,
+        logs,
+        endpoint,
+        interfaces,
+    } = parts;
     let metrics = WorkerMetrics::new(metrics);
     let code = CodeStore::open(
         options.data_dir.join("code"),
@@ -326,10 +343,10 @@ fn engine(
         NodeId(options.node_id),
         incarnation,
         options.lease.as_millis(),
-        Arc::clone(&seams.clock),
+        Arc::clone(&node_env.clock),
         Arc::clone(&changes),
     );
-    let clock = || Arc::clone(&seams.clock);
+    let clock = || Arc::clone(&node_env.clock);
     Ok(Arc::new(Engine {
         settings: EngineSettings {
             labels: options.all_labels(),
@@ -339,7 +356,7 @@ fn engine(
             init_timeout_us: options.init_timeout.as_millis() * 1_000,
             freeze_after_us: options.freeze_after.as_millis() * 1_000,
         },
-        seams: seams.clone(),
+        node_env: node_env.clone(),
         sources: SandboxSources {
             driver,
             code,

@@ -268,7 +268,7 @@ mod tests {
         .unwrap();
         assert_eq!(sandbox.control.wait().await.status, ExitStatus::Signaled(9));
         until("the sleeper has ended", || processes_with(&mark).is_empty()).await;
-        until("a new spawner", || has_spawner_ended(spawner)).await;
+        until("a new spawner", || has_spawner_exited(spawner)).await;
         assert_eq!(bench.sh("echo alive").await.0, "alive\n");
         bench.driver.shutdown().await;
         assert_eq!(groups(&bench.worker_id), Vec::<PathBuf>::new());
@@ -370,10 +370,10 @@ mod tests {
             TestBench::with(|config| config.scratch_dir = Some("/proc/no/such".into())).await;
         let lacks = bench.driver.diagnose();
         // A host with few descriptors has another problem in the list.
-        let said = lacks
+        let output = lacks
             .iter()
             .any(|lack| !lack.fatal && lack.message.contains("tmpfs"));
-        assert!(said, "{lacks:?}");
+        assert!(output, "{lacks:?}");
         assert_eq!(
             bench
                 .sh("grep -c ' /tmp .*- tmpfs' /proc/self/mountinfo")
@@ -384,7 +384,7 @@ mod tests {
         bench.driver.shutdown().await;
     }
 
-    fn has_spawner_ended(pid: i32) -> bool {
+    fn has_spawner_exited(pid: i32) -> bool {
         !Path::new(&format!("/proc/{pid}")).exists()
     }
 
@@ -399,7 +399,7 @@ mod tests {
         let spawner = spawner_of_this_process(&state_dir);
         let sandbox = bench.start(&["/bin/sleep", &mark]).await;
         bench.driver.shutdown().await;
-        assert!(has_spawner_ended(spawner));
+        assert!(has_spawner_exited(spawner));
         assert_eq!(sandbox.control.wait().await.status, ExitStatus::Signaled(9));
         assert!(matches!(
             bench.driver.start(bench.spec(&["/bin/true"])).await,
@@ -418,7 +418,7 @@ mod tests {
         let spawner = spawner_of_this_process(&std::env::temp_dir().join(&bench.worker_id));
         drop(bench.driver);
         assert_eq!(sandbox.control.wait().await.status, ExitStatus::Signaled(9));
-        until("the spawner has ended", || has_spawner_ended(spawner)).await;
+        until("the spawner has ended", || has_spawner_exited(spawner)).await;
         until("the sleepers have ended", || {
             processes_with(&mark).is_empty()
         })

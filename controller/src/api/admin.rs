@@ -14,11 +14,11 @@ use tonic::{Code, Request, Response, Status};
 use super::control::unavailable;
 use super::forward::{ControllerChannels, forwarded, is_forwarded};
 use super::readers::Readers;
-use crate::joining::{LearnerPromoter, VOTERS_MAX};
 use crate::leader::LeaderWatch;
 use crate::machine::ReplicatedState;
 use crate::messages::log::MessageLog;
 use crate::messages::members;
+use crate::promotion::{LearnerPromoter, VOTERS_MAX};
 use crate::raft::{Consensus, MembershipError, ProposeError};
 use crate::state::command::{ClusterRole, Command};
 
@@ -32,12 +32,12 @@ const FOLLOW_TIMEOUT: Duration = Duration::from_secs(30);
 /// caller then retries.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which an add request checks whether the new controller has become a voter.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of polls after which the member list is certain to include a committed addition.
-const LAGGING_LOOKS: u32 = 60;
+const LAGGING_POLLS: u32 = 60;
 
 /// Timeout for the leader's response to a forwarded request.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pause between attempts while no leader is known. A change of leadership ends it early.
 const TRY_PAUSE: Duration = Duration::from_millis(100);
@@ -97,7 +97,7 @@ impl AdminService {
             return self.change_as_leader(&change).await;
         }
         let mut leadership = self.consensus.watch_leadership();
-        let mut last = Status::unavailable("no leader made the change");
+        let mut last = Status::unavailable("no leader applied the change");
         for _ in 0..TRIES_MAX {
             leadership.mark_unchanged();
             match self.change_at_leader(&change).await {
@@ -148,8 +148,8 @@ impl AdminService {
     /// Waits for the message log's groups, so that the operator does not stop a controller that
     /// they still need.
     async fn wait_for_message_log(&self) -> Result<(), Status> {
-        let wanted = self.consensus.members().voters;
-        if members::wait_for_voters(&self.messages, &wanted, FOLLOW_TIMEOUT).await {
+        let requested = self.consensus.members().voters;
+        if members::wait_for_voters(&self.messages, &requested, FOLLOW_TIMEOUT).await {
             return Ok(());
         }
         Err(Status::deadline_exceeded(
@@ -178,7 +178,7 @@ impl AdminService {
     async fn wait_until_voter(&self, id: u64, addr: &str) -> Result<(), Status> {
         // The local member list may briefly lag behind the addition. A quick removal may happen
         // before the first poll.
-        let (mut was_member, mut looks) = (false, 0);
+        let (mut was_member, mut checks) = (false, 0);
         let voting = async {
             loop {
                 let members = self.consensus.members();
@@ -196,9 +196,9 @@ impl AdminService {
                         "controller {id} was removed meanwhile"
                     )));
                 }
-                looks += 1;
-                was_member = is_member || looks >= LAGGING_LOOKS;
-                tokio::time::sleep(LOOK_EVERY).await;
+                checks += 1;
+                was_member = is_member || checks >= LAGGING_POLLS;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         if let Ok(done) = tokio::time::timeout(JOIN_TIMEOUT, voting).await {
@@ -289,7 +289,7 @@ impl ClusterAdmin for AdminService {
         if self.leader.borrow().is_none() && !is_forwarded(&request) {
             let mut client = ClusterAdminClient::new(self.controllers.to_leader()?);
             let call = client.forget_worker(forwarded(request.into_inner()));
-            return grpc::with_deadline(call, ASK_TIMEOUT).await;
+            return grpc::with_deadline(call, FORWARD_TIMEOUT).await;
         }
         let request = request.into_inner();
         let known = self.consensus.read(|m| {
@@ -353,7 +353,7 @@ impl AdminService {
 
 fn status(error: &MembershipError) -> Status {
     match error {
-        MembershipError::Refused(_) => Status::failed_precondition(error.to_string()),
+        MembershipError::Rejected(_) => Status::failed_precondition(error.to_string()),
         // Another leader would not reach the controller either.
         MembershipError::Silent { .. } => Status::deadline_exceeded(error.to_string()),
         MembershipError::Busy

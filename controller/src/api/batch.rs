@@ -36,13 +36,14 @@ impl ChangeBatch {
     /// applies a deletion as of the update's index.
     pub(super) fn add(
         &mut self,
-        key: (AccountId, FunctionName),
+        account: AccountId,
+        name: FunctionName,
         now: Option<Bytes>,
         is_deleted: bool,
     ) {
         if now.is_none() == is_deleted {
             self.bytes += now.as_ref().map_or(0, Bytes::len);
-            self.functions.insert(key, now);
+            self.functions.insert((account, name), now);
         }
     }
 
@@ -89,16 +90,16 @@ mod tests {
     /// A reader that is behind gets a function in a later state than the change it has reached.
     #[test]
     fn a_deletion_is_sent_with_its_own_change() {
-        let key = || ("123456789012".parse().unwrap(), "f".parse().unwrap());
         let counts = |now: Option<&'static str>, is_deleted| {
             let mut batch = ChangeBatch::default();
-            batch.add(key(), now.map(Bytes::from), is_deleted);
+            let (account, name) = ("123456789012".parse().unwrap(), "f".parse().unwrap());
+            batch.add(account, name, now.map(Bytes::from), is_deleted);
             let update = batch.into_update();
             (update.functions.len(), update.deleted_functions.len())
         };
         assert_eq!(counts(Some("{}"), false), (1, 0));
         assert_eq!(counts(None, true), (0, 1));
         assert_eq!(counts(None, false), (0, 0), "deleted since");
-        assert_eq!(counts(Some("{}"), true), (0, 0), "made anew since");
+        assert_eq!(counts(Some("{}"), true), (0, 0), "recreated since");
     }
 }

@@ -299,7 +299,7 @@ impl CatalogFeed {
             .chain(members.learners.into_values());
         let drain = self.gateway.is_some_and(|id| {
             self.consensus
-                .read(|m| m.state().nodes.is_drain_wanted(ClusterRole::Gateway, id))
+                .read(|m| m.state().nodes.is_drain_requested(ClusterRole::Gateway, id))
         });
         sent.add_changed(all.collect(), drain, update);
     }
@@ -323,7 +323,7 @@ impl CatalogFeed {
                     (
                         id,
                         w.clone(),
-                        nodes.is_drain_wanted(ClusterRole::Worker, id),
+                        nodes.is_drain_requested(ClusterRole::Worker, id),
                     )
                 })
                 .collect();
@@ -424,7 +424,7 @@ impl CatalogFeed {
                 batch.update.index = index;
                 let function = self.consensus.read(|m| m.document(&account, &name));
                 let document = function.map(|function| self.encoded(&function));
-                batch.add((account, name), document, is_deleted);
+                batch.add(account, name, document, is_deleted);
             }
             CatalogChange::Document {
                 index,

@@ -24,7 +24,7 @@ use super::forward::{ControllerChannels, forwarded};
 use super::operations::Operations;
 use crate::leader::{LeaderEvent, LeaderWatch, NEED_DEADLINE_MS, WorkerStatus};
 use crate::state::command::ClusterRole;
-use crate::state::once::TOKEN_MAX;
+use crate::state::dedup::TOKEN_MAX;
 
 /// Timeout for a capacity request. It is longer than the leader holds the request.
 const NEED_TIMEOUT: Duration = Duration::from_millis(NEED_DEADLINE_MS + 500);
@@ -49,17 +49,17 @@ impl Control for ControlService {
     ) -> Result<Response<pb::ControlAnswer>, Status> {
         let request = convert::decode_request(call.get_ref())
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let said = |response: pb::ControlAnswer| {
+        let reported = |response: pb::ControlAnswer| {
             Ok(Response::new(pb::ControlAnswer {
                 takes_once: true,
                 ..response
             }))
         };
         if request == ControlRequest::ClusterStatus {
-            return said(self.status(call).await?.into_inner());
+            return reported(self.status(call).await?.into_inner());
         }
         if let ControlRequest::GetProvisioned { account, name } = request {
-            return said(self.provisioned(call, account, name).await?.into_inner());
+            return reported(self.provisioned(call, account, name).await?.into_inner());
         }
         let call = call.into_inner();
         if call.once && (call.token.is_empty() || call.token.len() > TOKEN_MAX) {
@@ -67,7 +67,7 @@ impl Control for ControlService {
         }
         let token = call.once.then_some(call.token);
         let response = self.operations.execute(request, token).await;
-        said(convert::encode_response(&response))
+        reported(convert::encode_response(&response))
     }
 
     async fn need_capacity(
@@ -89,17 +89,17 @@ impl Control for ControlService {
         // report that there are none.
         if self.operations.consensus.has_lost_quorum() {
             return Err(Status::unavailable(
-                "this leader cannot reach a majority of the controllers; ask another one",
+                "this leader cannot reach a majority of the controllers; try another one",
             ));
         }
         let (reply, response) = oneshot::channel();
-        let asked = leader.send(LeaderEvent::Need {
+        let pending = leader.send(LeaderEvent::Need {
             request: request.into_inner(),
             reply,
         });
         let response = async {
-            let lost = || Status::unavailable("the leader did not answer in time; ask again");
-            if !asked.await {
+            let lost = || Status::unavailable("the leader did not respond in time; try again");
+            if !pending.await {
                 return Err(lost());
             }
             response.await.map_err(|_| lost())
@@ -161,7 +161,7 @@ impl ControlService {
             Ok(ControlReply::Function(function)) => function,
             Ok(_) => {
                 return Err(Status::internal(
-                    "the log gave an unexpected answer to a function",
+                    "the log returned an unexpected response to a function",
                 ));
             }
             Err(error) => return Ok(Response::new(convert::encode_response(&Err(error)))),
@@ -191,7 +191,7 @@ impl ControlService {
             let known = &m.state().nodes;
             let summary = |(id, worker): (NodeId, &crate::state::nodes::RegisteredWorker)| {
                 let status = status.get(&id);
-                let is_wanted = known.is_drain_wanted(ClusterRole::Worker, id);
+                let is_wanted = known.is_drain_requested(ClusterRole::Worker, id);
                 NodeSummary {
                     id: id.0,
                     role: "worker".to_owned(),
@@ -225,29 +225,29 @@ impl ControlService {
         members: impl Iterator<Item = (u64, String)>,
     ) -> Vec<NodeSummary> {
         let consensus = &self.operations.consensus;
-        let wanted = |role, id| {
+        let requested = |role, id| {
             let id = NodeId(id);
-            consensus.read(|m| m.state().nodes.is_drain_wanted(role, id))
+            consensus.read(|m| m.state().nodes.is_drain_requested(role, id))
         };
         let request = members.map(async |(id, addr)| {
-            let said = self.ask_members(&addr).await;
-            (id, addr, said)
+            let response = self.query_members(&addr).await;
+            (id, addr, response)
         });
         let mut nodes = Vec::new();
         let mut gateways = BTreeMap::new();
-        for (id, addr, said) in join_all(request).await {
+        for (id, addr, response) in join_all(request).await {
             nodes.push(NodeSummary {
                 id,
                 role: "controller".to_owned(),
                 addr,
-                alive: said.is_some() || id == consensus.node_id(),
-                draining: wanted(ClusterRole::Controller, id),
-                release: said
+                alive: response.is_some() || id == consensus.node_id(),
+                draining: requested(ClusterRole::Controller, id),
+                release: response
                     .as_ref()
                     .map_or_else(String::new, |s| s.release.clone()),
                 ..NodeSummary::default()
             });
-            for gateway in said.into_iter().flat_map(|said| said.gateways) {
+            for gateway in response.into_iter().flat_map(|response| response.gateways) {
                 gateways.insert(gateway.id, gateway);
             }
         }
@@ -256,14 +256,14 @@ impl ControlService {
             role: "gateway".to_owned(),
             addr: gateway.addr,
             alive: true,
-            draining: wanted(ClusterRole::Gateway, gateway.id),
+            draining: requested(ClusterRole::Gateway, gateway.id),
             release: gateway.release,
             ..NodeSummary::default()
         }));
         nodes
     }
 
-    async fn ask_members(&self, addr: &str) -> Option<pb::MembersReply> {
+    async fn query_members(&self, addr: &str) -> Option<pb::MembersReply> {
         let channel = self.controllers.channel(addr).ok()?;
         let mut client = ClusterAdminClient::new(channel);
         let call = client.members(pb::MembersRequest {});

@@ -46,7 +46,7 @@ impl SecretCipher {
         random: &SharedRandom,
     ) -> ControlRequest {
         if let Some(vault) = &self.0 {
-            seal_in(&mut request, vault, random);
+            encrypt_secrets_in(&mut request, vault, random);
         }
         request
     }
@@ -82,10 +82,10 @@ impl SecretCipher {
     pub(crate) fn decrypt_documents(&self, account: &AccountId, page: &mut Page) {
         let Some(vault) = &self.0 else { return };
         for (key, document) in &mut page.documents {
-            let Some(Secret::Sealed(sealed)) = &document.content.secret else {
+            let Some(Secret::Sealed(encrypted)) = &document.content.secret else {
                 continue;
             };
-            let plain = vault.open(&document_purpose(account, key), sealed);
+            let plain = vault.open(&document_purpose(account, key), encrypted);
             match plain.and_then(|plain| String::from_utf8(plain).ok()) {
                 Some(plain) => document.content.secret = Some(Secret::Plain(plain)),
                 None => {
@@ -97,13 +97,13 @@ impl SecretCipher {
 
     /// Decrypts the variables of one configuration. Returns whether all were decrypted.
     fn decrypt_config(&self, purpose: &str, config: &mut FunctionConfig) -> bool {
-        let Some(sealed) = &config.sealed_environment else {
+        let Some(encrypted) = &config.sealed_environment else {
             return true;
         };
         let plain = self
             .0
             .as_ref()
-            .and_then(|vault| vault.open(purpose, sealed));
+            .and_then(|vault| vault.open(purpose, encrypted));
         let Some(variables) = plain.and_then(|plain| serde_json::from_slice(&plain).ok()) else {
             return false;
         };
@@ -113,12 +113,12 @@ impl SecretCipher {
     }
 }
 
-fn seal_in(request: &mut ControlRequest, vault: &Vault, random: &SharedRandom) {
+fn encrypt_secrets_in(request: &mut ControlRequest, vault: &Vault, random: &SharedRandom) {
     let seal = |account: &AccountId, name: &FunctionName, plain: &mut Option<Variables>| {
         let json = serde_json::to_vec(plain.as_ref()?).ok()?;
-        let sealed = vault.encrypt(&purpose(account, name), &json, random)?;
+        let encrypted = vault.encrypt(&purpose(account, name), &json, random)?;
         *plain = None;
-        Some(sealed)
+        Some(encrypted)
     };
     match request {
         ControlRequest::CreateFunction {
@@ -133,17 +133,17 @@ fn seal_in(request: &mut ControlRequest, vault: &Vault, random: &SharedRandom) {
             patch,
             ..
         } => patch.sealed_environment = seal(account, name, &mut patch.environment),
-        ControlRequest::ThenPublish { first } => seal_in(first, vault, random),
-        ControlRequest::Transact { transaction } => seal_documents(transaction, vault, random),
+        ControlRequest::ThenPublish { first } => encrypt_secrets_in(first, vault, random),
+        ControlRequest::Transact { transaction } => encrypt_documents(transaction, vault, random),
         ControlRequest::WithDocuments { first, transaction } => {
-            seal_in(first, vault, random);
-            seal_documents(transaction, vault, random);
+            encrypt_secrets_in(first, vault, random);
+            encrypt_documents(transaction, vault, random);
         }
         _ => {}
     }
 }
 
-fn seal_documents(transaction: &mut Transaction, vault: &Vault, random: &SharedRandom) {
+fn encrypt_documents(transaction: &mut Transaction, vault: &Vault, random: &SharedRandom) {
     for write in &mut transaction.writes {
         let secret = write
             .content
@@ -152,9 +152,9 @@ fn seal_documents(transaction: &mut Transaction, vault: &Vault, random: &SharedR
         if let Some(secret) = secret
             && let Secret::Plain(plain) = secret
             && let purpose = document_purpose(&transaction.account, &write.key)
-            && let Some(sealed) = vault.encrypt(&purpose, plain.as_bytes(), random)
+            && let Some(encrypted) = vault.encrypt(&purpose, plain.as_bytes(), random)
         {
-            *secret = Secret::Sealed(sealed);
+            *secret = Secret::Sealed(encrypted);
         }
     }
 }
@@ -210,11 +210,11 @@ mod tests {
         let own = environments("s", "", &[]);
         let request = own.encrypt_request(update("f", "hush"), &SystemRandom::shared());
         assert!(!serde_json::to_string(&request).unwrap().contains("hush"));
-        let sealed = config(&request);
+        let encrypted = config(&request);
         let purpose =
             |name: &str| purpose(&"123456789012".parse().unwrap(), &name.parse().unwrap());
         let opens = |by: &SecretCipher, name: &str| {
-            let mut config = sealed.clone();
+            let mut config = encrypted.clone();
             by.decrypt_config(&purpose(name), &mut config)
                 .then_some(config)
         };
@@ -246,10 +246,10 @@ mod tests {
             writes: vec![write],
         };
         let request = ControlRequest::Transact { transaction };
-        let sealed = own.encrypt_request(request, &SystemRandom::shared());
-        assert!(!serde_json::to_string(&sealed).unwrap().contains("hush"));
-        let ControlRequest::Transact { transaction } = sealed else {
-            panic!("{sealed:?}")
+        let encrypted = own.encrypt_request(request, &SystemRandom::shared());
+        assert!(!serde_json::to_string(&encrypted).unwrap().contains("hush"));
+        let ControlRequest::Transact { transaction } = encrypted else {
+            panic!("{encrypted:?}")
         };
         let content = transaction.writes[0].content.clone().unwrap();
         let open = |name: &str| {

@@ -241,7 +241,7 @@ struct SentValues {
     /// Credentials that the reader was given, for functions that it follows.
     roles: BTreeMap<Key, IssuedCredentialsByRole>,
     /// The last check of all roles: the IAM change count, and the time.
-    roles_looked_at: (u64, MonotonicMs),
+    roles_checked_at: (u64, MonotonicMs),
 }
 
 /// The lookup result for one function.
@@ -302,8 +302,8 @@ impl FollowFeed {
             if !following.follows(&key) {
                 continue;
             }
-            let given = update.roles.len();
-            match self.answer(&key, sent) {
+            let issued = update.roles.len();
+            match self.build_response(&key, sent) {
                 FunctionLookup::Known => self.add_role_credentials(&key, sent, &mut update),
                 FunctionLookup::Absent => update.absent.push(pb::FunctionKey {
                     account: key.0.as_str().to_owned(),
@@ -315,7 +315,7 @@ impl FollowFeed {
                     self.add_role_credentials(&key, sent, &mut update);
                 }
             }
-            bytes += (update.roles.len() - given) * CREDENTIALS_BYTES;
+            bytes += (update.roles.len() - issued) * CREDENTIALS_BYTES;
             if bytes >= UPDATE_BYTES {
                 bytes = 0;
                 let full = std::mem::replace(&mut update, self.empty());
@@ -345,7 +345,7 @@ impl FollowFeed {
             .map_err(|_| Disconnected)
     }
 
-    fn answer(&self, key: &Key, sent: &mut SentValues) -> FunctionLookup {
+    fn build_response(&self, key: &Key, sent: &mut SentValues) -> FunctionLookup {
         let Some(document) = self.consensus.read(|m| m.document(&key.0, &key.1)) else {
             sent.documents.remove(key);
             sent.roles.remove(key);
@@ -370,12 +370,12 @@ impl FollowFeed {
         if !self.issuer.is_on() {
             return;
         }
-        let given = sent.roles.entry(key.clone()).or_default();
+        let issued = sent.roles.entry(key.clone()).or_default();
         let due = self.consensus.read(|m| {
             let function = m.state().functions.function(&key.0, &key.1)?;
             Some(
                 self.issuer
-                    .due_credentials(function, &m.state().documents, given),
+                    .due_credentials(function, &m.state().documents, issued),
             )
         });
         update.roles.extend(due.unwrap_or_default());
@@ -385,7 +385,7 @@ impl FollowFeed {
     /// intervals.
     fn renew_roles(&self, sent: &mut SentValues, update: &mut pb::FollowUpdate) {
         let changes = self.followers.iam_changes.load(Ordering::Acquire);
-        let (seen, at) = sent.roles_looked_at;
+        let (seen, at) = sent.roles_checked_at;
         let now = MonotonicMs(self.issuer.now_ms());
         if seen == changes && now.since(at) < ROLES_EVERY_MS {
             return;
@@ -398,7 +398,7 @@ impl FollowFeed {
             }
             self.add_role_credentials(&key, sent, update);
         }
-        sent.roles_looked_at = (changes, now);
+        sent.roles_checked_at = (changes, now);
     }
 
     /// Adds the addresses of the controllers, if they have changed.

@@ -32,13 +32,13 @@ pub(super) async fn sync_interfaces(
     }
     // A partitioned controller must not respond with stale firewall rules.
     catch_up(log).await?;
-    let refusal = match &request.open {
-        Some(wanted) => open(log, worker, wanted).await?.err(),
+    let rejection = match &request.open {
+        Some(requested) => open(log, worker, requested).await?.err(),
         None => None,
     };
     let reply = log.read(|machine| InterfacesReply {
         interfaces: vpc::assigned(&machine.state().documents, worker),
-        refusal,
+        refusal: rejection,
     });
     let reply = serde_json::to_vec(&reply).map_err(|error| Status::internal(error.to_string()))?;
     Ok(pb::InterfacesAnswer {
@@ -58,13 +58,13 @@ pub(super) async fn close_all(log: &MetadataLog, worker: NodeId) -> Result<(), S
 async fn open(
     log: &MetadataLog,
     worker: NodeId,
-    wanted: &InterfaceSpec,
+    requested: &InterfaceSpec,
 ) -> Result<Result<(), String>, Status> {
     for _ in 0..ATTEMPTS {
         let planned = log.read(|machine| {
             let state = machine.state();
             let is_member = |id| id == worker || state.nodes.worker(id).is_some();
-            vpc::open(&state.documents, (worker, wanted), is_member)
+            vpc::open(&state.documents, worker, requested, is_member)
         });
         match planned {
             Ok(Some(transaction)) => commit(log, transaction).await?,

@@ -20,7 +20,7 @@ type Key = (AccountId, GroupName);
 pub(super) fn keys(request: pb::LogGroupsRequest) -> Result<Vec<Key>, Status> {
     if request.groups.len() > KEYS_MAX {
         return Err(Status::invalid_argument(format!(
-            "at most {KEYS_MAX} log groups can be asked for at a time"
+            "at most {KEYS_MAX} log groups can be requested at a time"
         )));
     }
     request.groups.into_iter().map(key).collect()
@@ -62,7 +62,7 @@ fn to_proto(account: &AccountId, rule: &LogGroupRule) -> pb::LogGroupRule {
 mod tests {
     use super::*;
 
-    fn asked(account: &str, name: &str) -> pb::LogGroupKey {
+    fn group_key(account: &str, name: &str) -> pb::LogGroupKey {
         pb::LogGroupKey {
             account: account.to_owned(),
             name: name.to_owned(),
@@ -72,12 +72,12 @@ mod tests {
     #[test]
     fn malformed_and_too_many_keys_are_rejected() {
         let read = |groups| keys(pb::LogGroupsRequest { groups });
-        let good = asked("123456789012", "/aws/lambda/f");
+        let good = group_key("123456789012", "/aws/lambda/f");
         assert_eq!(read(vec![good.clone(); KEYS_MAX]).unwrap().len(), KEYS_MAX);
         for groups in [
             vec![good.clone(); KEYS_MAX + 1],
-            vec![good.clone(), asked("", "/aws/lambda/f")],
-            vec![good, asked("123456789012", "a b")],
+            vec![good.clone(), group_key("", "/aws/lambda/f")],
+            vec![good, group_key("123456789012", "a b")],
         ] {
             let rejected = read(groups).unwrap_err();
             assert_eq!(rejected.code(), tonic::Code::InvalidArgument);

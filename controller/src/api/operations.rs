@@ -57,14 +57,14 @@ impl Operations {
             ControlRequest::QueryDocuments { account, .. } => Some(account.clone()),
             _ => None,
         };
-        let mut reply = self.execute_sealed(request, token).await?;
+        let mut reply = self.execute_encrypted(request, token).await?;
         if let (ControlReply::Documents(page), Some(account)) = (&mut reply, owner) {
             self.environments.decrypt_documents(&account, page);
         }
         Ok(self.environments.decrypt_reply(reply))
     }
 
-    async fn execute_sealed(
+    async fn execute_encrypted(
         &self,
         request: ControlRequest,
         token: Option<String>,
@@ -351,10 +351,10 @@ fn execute_read(state: &State, request: &ControlRequest) -> Result<ControlReply>
             after,
             limit,
         } => {
-            let range = (after.as_ref(), (*limit).clamp(1, PAGE_MAX));
+            let limit = (*limit).clamp(1, PAGE_MAX);
             let mut page = PageBudget::new();
             let fits = |function: &Function| page.try_add(function);
-            let (functions, more) = state.functions.page(account, range, fits);
+            let (functions, more) = state.functions.page(account, after.as_ref(), limit, fits);
             Ok(ControlReply::Functions { functions, more })
         }
         ControlRequest::ListDependents {
@@ -363,8 +363,7 @@ fn execute_read(state: &State, request: &ControlRequest) -> Result<ControlReply>
             after,
             limit,
         } => {
-            let range = (after.as_ref(), *limit);
-            let (versions, more) = state.list_dependents(account, arn, range);
+            let (versions, more) = state.list_dependents(account, arn, after.as_ref(), *limit);
             Ok(ControlReply::Dependents { versions, more })
         }
         ControlRequest::QueryDocuments { account, query } => Ok(ControlReply::Documents(

@@ -27,7 +27,7 @@ const RENEWED_BEFORE_MS: u64 = LIFE_MS / 2;
 pub(crate) struct CredentialIssuer {
     vault: Option<Vault>,
     identity: Option<IdentityTokenIssuer>,
-    seams: NodeEnv,
+    node_env: NodeEnv,
 }
 
 /// The issuer of identity tokens, which prove to outside services that a function is genuine.
@@ -47,15 +47,27 @@ impl std::fmt::Debug for CredentialIssuer {
 impl IdentityTokenIssuer {
     /// Returns the identity token of a function. It lasts as long as credentials that are issued
     /// now. It is empty if it cannot be created.
-    fn token(&self, function: &Function, role: &IamEntity, now_ms: u64, seams: &NodeEnv) -> String {
+    fn token(
+        &self,
+        function: &Function,
+        role: &IamEntity,
+        now_ms: u64,
+        node_env: &NodeEnv,
+    ) -> String {
         let parameters = TokenParameters {
             issuer: &self.issuer,
             audiences: &self.audiences,
             region: &self.region,
         };
-        let whose = (&function.account, &function.name);
-        let life = (UnixMs(now_ms), UnixMs(now_ms + LIFE_MS));
-        let claims = Claims::for_function(parameters, whose, role, seams.random.uuid(), life);
+        let claims = Claims::for_function(
+            parameters,
+            &function.account,
+            &function.name,
+            role,
+            node_env.random.uuid(),
+            UnixMs(now_ms),
+            UnixMs(now_ms + LIFE_MS),
+        );
         self.key.sign(&claims).unwrap_or_default()
     }
 }
@@ -78,7 +90,7 @@ impl CredentialIssuer {
         options: &IamOptions,
         cluster_id: &str,
         region: &str,
-        seams: NodeEnv,
+        node_env: NodeEnv,
     ) -> Self {
         let key = options.session_key.0.as_str();
         let has_issuer = !key.is_empty() && !options.issuer.is_empty();
@@ -90,7 +102,7 @@ impl CredentialIssuer {
                 audiences: options.audiences.clone(),
                 region: region.to_owned(),
             }),
-            seams,
+            node_env,
         }
     }
 
@@ -99,7 +111,7 @@ impl CredentialIssuer {
     }
 
     pub(super) fn now_ms(&self) -> u64 {
-        self.seams.clock.monotonic_ms()
+        self.node_env.clock.monotonic_ms()
     }
 
     /// Returns the credentials that a reader needs now for a function that it follows, besides
@@ -108,30 +120,30 @@ impl CredentialIssuer {
         &self,
         function: &Function,
         documents: &Documents,
-        given: &mut IssuedCredentialsByRole,
+        provided: &mut IssuedCredentialsByRole,
     ) -> Vec<pb::RoleCredentials> {
         let Some(vault) = &self.vault else {
             return Vec::new();
         };
-        let now_ms = self.seams.clock.unix_ms();
+        let now_ms = self.node_env.clock.unix_ms();
         let published = function.versions.values().map(|v| &v.snapshot);
         let current = std::iter::once(&function.latest).chain(&function.serving);
         let roles = current.chain(published).map(|v| v.config.role.as_str());
         let roles: BTreeSet<&str> = roles.collect();
-        given.retain(|role, _| roles.contains(role.as_str()));
+        provided.retain(|role, _| roles.contains(role.as_str()));
         let mut due = Vec::new();
         for arn in roles {
             let Some(role) = find_trusting_role(documents, &function.account, arn) else {
-                given.remove(arn);
+                provided.remove(arn);
                 continue;
             };
-            let is_good = given.get(arn).is_some_and(|given| {
-                given.role_id == role.id && given.expires_ms > now_ms + RENEWED_BEFORE_MS
+            let is_good = provided.get(arn).is_some_and(|provided| {
+                provided.role_id == role.id && provided.expires_ms > now_ms + RENEWED_BEFORE_MS
             });
             if is_good {
                 continue;
             }
-            let whose = SessionOwner::Role {
+            let owner = SessionOwner::Role {
                 name: role.name.clone(),
                 id: role.id.clone(),
                 session: function.name.to_string(),
@@ -139,15 +151,20 @@ impl CredentialIssuer {
                 arns: Vec::new(),
                 attributes: Default::default(),
             };
-            let owner = (function.account.to_string(), whose);
-            let issued =
-                Session::issue(owner, (now_ms, now_ms + LIFE_MS), vault, &self.seams.random);
+            let issued = Session::issue(
+                function.account.to_string(),
+                owner,
+                now_ms,
+                now_ms + LIFE_MS,
+                vault,
+                &self.node_env.random,
+            );
             let Some(issued) = issued else { continue };
             let new = IssuedCredentials {
                 role_id: role.id.clone(),
                 expires_ms: issued.expires_ms,
             };
-            given.insert(arn.to_owned(), new);
+            provided.insert(arn.to_owned(), new);
             due.push(pb::RoleCredentials {
                 function: Some(pb::FunctionKey {
                     account: function.account.to_string(),
@@ -159,7 +176,7 @@ impl CredentialIssuer {
                 session_token: issued.token,
                 expires_ms: issued.expires_ms,
                 identity_token: self.identity.as_ref().map_or_else(String::new, |identity| {
-                    identity.token(function, &role, now_ms, &self.seams)
+                    identity.token(function, &role, now_ms, &self.node_env)
                 }),
             });
         }
@@ -285,7 +302,7 @@ mod tests {
 
     #[test]
     fn a_role_has_to_be_there_and_to_trust_lambda() {
-        for (principal, role, wanted) in [
+        for (principal, role, requested) in [
             (LAMBDA_SERVICE, "OWN:role/r", true),
             ("ec2.amazonaws.com", "OWN:role/r", false),
             (LAMBDA_SERVICE, "OWN:role/x", false),
@@ -296,7 +313,7 @@ mod tests {
             let mut state = configured();
             create(&mut state, 50, principal);
             let found = find_trusting_role(&state.documents, &account(), &arn(role));
-            assert_eq!(found.is_some(), wanted, "{principal} {role}");
+            assert_eq!(found.is_some(), requested, "{principal} {role}");
         }
     }
 
@@ -305,7 +322,7 @@ mod tests {
     #[test]
     fn credentials_are_given_once_and_renewed_in_time() {
         let clock = Arc::new(ManualClock::new(UNIX_MS));
-        let seams = NodeEnv {
+        let node_env = NodeEnv {
             clock: clock.clone(),
             ..NodeEnv::system()
         };
@@ -314,13 +331,13 @@ mod tests {
             issuer: "https://h".into(),
             ..IamOptions::default()
         };
-        let issuer = CredentialIssuer::new(&options, "c", "us-east-1", seams);
+        let issuer = CredentialIssuer::new(&options, "c", "us-east-1", node_env);
         let mut state = configured();
         create(&mut state, 50, LAMBDA_SERVICE);
         let name = "f".parse().unwrap();
         let function = state.functions.function(&account(), &name).unwrap().clone();
-        let mut given = IssuedCredentialsByRole::default();
-        let due = issuer.due_credentials(&function, &state.documents, &mut given);
+        let mut issued = IssuedCredentialsByRole::default();
+        let due = issuer.due_credentials(&function, &state.documents, &mut issued);
         let [first] = due.as_slice() else {
             panic!("{} given", due.len());
         };
@@ -339,26 +356,26 @@ mod tests {
         clock.advance_ms(LIFE_MS / 2 - 1);
         assert!(
             issuer
-                .due_credentials(&function, &state.documents, &mut given)
+                .due_credentials(&function, &state.documents, &mut issued)
                 .is_empty()
         );
         clock.advance_ms(1);
         assert_eq!(
             issuer
-                .due_credentials(&function, &state.documents, &mut given)
+                .due_credentials(&function, &state.documents, &mut issued)
                 .len(),
             1
         );
         change(&mut state, 51, None);
         assert!(
             issuer
-                .due_credentials(&function, &state.documents, &mut given)
+                .due_credentials(&function, &state.documents, &mut issued)
                 .is_empty()
         );
         create(&mut state, 52, LAMBDA_SERVICE);
         assert_eq!(
             issuer
-                .due_credentials(&function, &state.documents, &mut given)
+                .due_credentials(&function, &state.documents, &mut issued)
                 .len(),
             1
         );

@@ -51,7 +51,7 @@ impl TrustService {
     async fn authority(&self, bundle: CaBundle) -> Result<CertificateAuthority, Status> {
         if self.ca_key.as_os_str().is_empty() {
             return Err(Status::failed_precondition(
-                "this controller has no CA key (tls.ca_key) and signs nothing; ask another one",
+                "this controller has no CA key (tls.ca_key) and signs nothing; try another one",
             ));
         }
         let path = self.ca_key.clone();
@@ -168,7 +168,7 @@ impl Trust for TrustService {
             at,
         };
         let rejected = |rejection: Error| {
-            tracing::warn!(node = %name, reason = %rejection, "a node was refused");
+            tracing::warn!(node = %name, reason = %rejection, "a node was rejected");
             to_status(&rejection)
         };
         let checked = self.check_token(&name, &joining).await;
@@ -229,9 +229,9 @@ impl Trust for TrustService {
         &self,
         request: Request<pb::CreateTokenRequest>,
     ) -> Result<Response<pb::CreateTokenReply>, Status> {
-        let wanted = request.into_inner();
-        let role = node_role(&wanted.role)?;
-        let ttl = Duration::from_millis(wanted.ttl_ms);
+        let requested = request.into_inner();
+        let role = node_role(&requested.role)?;
+        let ttl = Duration::from_millis(requested.ttl_ms);
         if ttl.is_zero() || ttl > TTL_MAX {
             return Err(Status::invalid_argument(
                 "a join token is good for up to 7 days",
@@ -248,17 +248,17 @@ impl Trust for TrustService {
             })?;
         let secret = hex::encode(self.operations.random.bytes(SECRET_BYTES));
         let now_ms = self.now_ms();
-        let expires_at_ms = now_ms.saturating_add(wanted.ttl_ms);
+        let expires_at_ms = now_ms.saturating_add(requested.ttl_ms);
         let command = Command::CreateJoinToken {
             hash: fingerprint(secret.as_bytes()),
             role: role.as_str().to_owned(),
-            node: (wanted.node_id != 0).then_some(wanted.node_id),
+            node: (requested.node_id != 0).then_some(requested.node_id),
             expires_at: UnixMs(expires_at_ms),
             at: UnixMs(now_ms),
         };
         let created = self.operations.write(&command, false).await;
         created.map_err(|rejection| to_status(&rejection))?;
-        tracing::info!(%role, node = wanted.node_id, "a join token was created");
+        tracing::info!(%role, node = requested.node_id, "a join token was created");
         Ok(Response::new(pb::CreateTokenReply {
             token: format!("{TOKEN_PREFIX}.{pin}.{secret}"),
             expires_at_ms,

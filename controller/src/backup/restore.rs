@@ -45,7 +45,7 @@ pub struct RestoreSummary {
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The directory is not empty.
-    #[error("{} is not empty: restore makes a new data directory", .0.display())]
+    #[error("{} is not empty: restore creates a new data directory", .0.display())]
     NotEmpty(PathBuf),
     /// The file is not a complete backup.
     #[error(transparent)]
@@ -66,7 +66,7 @@ pub enum RestoreError {
         source: io::Error,
     },
     /// The directory cannot be claimed.
-    #[error("the data directory cannot be made")]
+    #[error("the data directory cannot be created")]
     DataDir(#[source] DataDirError),
     /// The blobs cannot be written.
     #[error("the code cannot be written")]

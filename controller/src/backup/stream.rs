@@ -59,31 +59,31 @@ fn written(taken: MetadataSnapshot, store: Arc<dyn BlobStore>) -> (u64, ChunkStr
             .chain(blobs)
             .collect(),
     };
-    let front = whole(MANIFEST, manifest.encode().into());
+    let prefix = whole(MANIFEST, manifest.encode().into());
     let metadata = whole(super::METADATA, metadata);
     let blobs = stream::iter(taken.blobs)
         .map(move |(digest, bytes)| blob(Arc::clone(&store), digest, bytes))
         .flatten();
-    let content = front.chain(metadata).chain(blobs);
+    let content = prefix.chain(metadata).chain(blobs);
     (manifest.file_bytes(), with_digest(content.boxed()))
 }
 
 /// Returns a member that is in memory.
 fn whole(path: &str, content: Bytes) -> ChunkStream {
     let bytes = content.len() as u64;
-    let front = Bytes::copy_from_slice(&header(path, bytes));
+    let prefix = Bytes::copy_from_slice(&header(path, bytes));
     let pieces = stream::unfold(content, |mut rest| async move {
         (!rest.is_empty()).then(|| {
             let piece = rest.split_to(rest.len().min(CHUNK_BYTES));
             (Ok(piece), rest)
         })
     });
-    one(front).chain(pieces).chain(fill(bytes)).boxed()
+    one(prefix).chain(pieces).chain(fill(bytes)).boxed()
 }
 
 /// Returns the member of a blob. The blob is opened when its turn comes.
 fn blob(store: Arc<dyn BlobStore>, digest: Digest, bytes: u64) -> ChunkStream {
-    let front = Bytes::copy_from_slice(&header(&Member::blob(digest, bytes).path, bytes));
+    let prefix = Bytes::copy_from_slice(&header(&Member::blob(digest, bytes).path, bytes));
     let opened = async move { store.get_stream(digest).await };
     let content = stream::once(opened)
         .try_flatten()
@@ -110,7 +110,7 @@ fn blob(store: Arc<dyn BlobStore>, digest: Digest, bytes: u64) -> ChunkStream {
             }
         },
     );
-    one(front).chain(counted).chain(fill(bytes)).boxed()
+    one(prefix).chain(counted).chain(fill(bytes)).boxed()
 }
 
 fn one(piece: Bytes) -> ChunkStream {

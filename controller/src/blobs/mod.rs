@@ -137,7 +137,7 @@ pub enum BlobError {
         detail: String,
     },
     /// Too few controllers responded to be sure that no majority has the blob.
-    #[error("too few controllers answer to say whether blob {0} exists")]
+    #[error("too few controllers respond to determine whether blob {0} exists")]
     Unsure(Digest),
     /// The disk or the store failed.
     #[error("cannot {action} blob {digest}")]

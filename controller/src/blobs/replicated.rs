@@ -25,7 +25,7 @@ use crate::raft::{Consensus, Dialer, Machine};
 /// Deadline of one transfer: 256 MiB at a few MB per second.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Deadline for a query to a peer.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The current controllers with id and address, this one included.
 pub trait BlobPeers: Send + Sync + fmt::Debug + 'static {
@@ -116,7 +116,7 @@ impl ReplicatedBlobs {
         match tokio::time::timeout(TRANSFER_TIMEOUT, put).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(status)) => Err(format!("{address}: {}", status.message())),
-            Err(_) => Err(format!("{address}: no answer in {TRANSFER_TIMEOUT:?}")),
+            Err(_) => Err(format!("{address}: no response in {TRANSFER_TIMEOUT:?}")),
         }
     }
 
@@ -131,7 +131,7 @@ impl ReplicatedBlobs {
             TRANSFER_TIMEOUT,
         );
         let mut client = self.client(address).ok()?;
-        let reply = tokio::time::timeout(ASK_TIMEOUT, client.get_blob(request)).await;
+        let reply = tokio::time::timeout(QUERY_TIMEOUT, client.get_blob(request)).await;
         let chunks = match reply.ok()? {
             Ok(reply) => reply.into_inner(),
             Err(status) => {
@@ -157,8 +157,8 @@ impl ReplicatedBlobs {
             let Some(content) = self.fetch(address, digest).await else {
                 continue;
             };
-            let kept = self.local.put_stream(digest, content);
-            match tokio::time::timeout(TRANSFER_TIMEOUT, kept).await {
+            let stored = self.local.put_stream(digest, content);
+            match tokio::time::timeout(TRANSFER_TIMEOUT, stored).await {
                 Ok(Ok(())) => return self.local.get_stream(digest).await,
                 Ok(Err(BlobError::Full(_))) => {
                     if let Some(content) = self.fetch(address, digest).await {
@@ -181,11 +181,11 @@ impl ReplicatedBlobs {
                 cluster_id: self.cluster_id.clone(),
                 sha256: Self::sha256(digest),
             },
-            ASK_TIMEOUT,
+            QUERY_TIMEOUT,
         );
         let mut client = self.client(address).ok()?;
-        let asked = tokio::time::timeout(ASK_TIMEOUT, client.has_blob(request)).await;
-        Some(asked.ok()?.ok()?.get_ref().present)
+        let pending = tokio::time::timeout(QUERY_TIMEOUT, client.has_blob(request)).await;
+        Some(pending.ok()?.ok()?.get_ref().present)
     }
 }
 
@@ -289,7 +289,7 @@ impl BlobStore for ReplicatedBlobs {
             return Ok(true);
         }
         let mut others = self.peers.controllers();
-        let most_absent = others.len().saturating_sub(1) / 2;
+        let max_absent = others.len().saturating_sub(1) / 2;
         let mut absent = usize::from(others.remove(&self.node_id).is_some());
         let mut request: FuturesUnordered<_> = others
             .values()
@@ -302,7 +302,7 @@ impl BlobStore for ReplicatedBlobs {
                 None => {}
             }
         }
-        if absent > most_absent {
+        if absent > max_absent {
             return Ok(false);
         }
         Err(BlobError::Unsure(digest))

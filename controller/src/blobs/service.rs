@@ -44,14 +44,14 @@ impl BlobPeerService {
 
     fn check(&self, cluster_id: &str, sha256: &[u8]) -> Result<Digest, Status> {
         if cluster_id != self.cluster_id {
-            return Err(refusal(
+            return Err(error_status(
                 ErrorCode::PreconditionFailed,
                 format!("this is cluster {}, not {cluster_id}", self.cluster_id),
             ));
         }
-        let bytes = sha256
-            .try_into()
-            .map_err(|_| refusal(ErrorCode::InvalidParameterValue, "a SHA-256 has 32 bytes"))?;
+        let bytes = sha256.try_into().map_err(|_| {
+            error_status(ErrorCode::InvalidParameterValue, "a SHA-256 has 32 bytes")
+        })?;
         Ok(Digest::from_bytes(bytes))
     }
 }
@@ -68,7 +68,7 @@ impl BlobPeer for BlobPeerService {
         let mut parts = request.into_inner();
         let first = parts.message().await?.and_then(|message| message.part);
         let Some(Part::Start(start)) = first else {
-            return Err(refusal(
+            return Err(error_status(
                 ErrorCode::InvalidParameterValue,
                 "a blob begins with its digest",
             ));
@@ -135,7 +135,7 @@ fn received(digest: Digest, parts: Streaming<pb::PutBlobRequest>) -> BlobStream 
             Some(pb::PutBlobRequest {
                 part: Some(Part::Chunk(chunk)),
             }) => Ok(Some((chunk, parts))),
-            Some(_) => Err(interrupted(refusal(
+            Some(_) => Err(interrupted(error_status(
                 ErrorCode::InvalidParameterValue,
                 "a chunk is missing",
             ))),
@@ -144,22 +144,22 @@ fn received(digest: Digest, parts: Streaming<pb::PutBlobRequest>) -> BlobStream 
     .boxed()
 }
 
-fn refusal(code: ErrorCode, message: impl Into<String>) -> Status {
+fn error_status(code: ErrorCode, message: impl Into<String>) -> Status {
     to_status(&Error::new(code, message.into()))
 }
 
 fn status(error: &BlobError) -> Status {
     let message = error.to_string();
     match error {
-        BlobError::NotFound(_) => refusal(ErrorCode::NotFound, message),
+        BlobError::NotFound(_) => error_status(ErrorCode::NotFound, message),
         BlobError::Mismatch { .. } | BlobError::TooLarge { .. } => {
-            refusal(ErrorCode::InvalidParameterValue, message)
+            error_status(ErrorCode::InvalidParameterValue, message)
         }
         BlobError::Full(_) | BlobError::NoMajority { .. } | BlobError::Unsure(_) => {
-            refusal(ErrorCode::Unavailable, message)
+            error_status(ErrorCode::Unavailable, message)
         }
         BlobError::Corrupted(_) | BlobError::Io { .. } | BlobError::Store { .. } => {
-            refusal(ErrorCode::Internal, message)
+            error_status(ErrorCode::Internal, message)
         }
     }
 }

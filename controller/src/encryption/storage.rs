@@ -83,8 +83,8 @@ impl LogEngine for EncryptionLayer<dyn LogEngine> {
 }
 
 impl Files for EncryptionLayer<dyn Files> {
-    fn make_dir(&self, dir: &Path) -> io::Result<()> {
-        self.inner.make_dir(dir)
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
+        self.inner.create_dir(dir)
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {

@@ -24,8 +24,8 @@ use crate::state::reply::Reply;
 /// How many of a pool's permit holders, and how many other workers, a decision checks first. Most
 /// pools have no more holders than this, and permits can be spread over far fewer workers. All
 /// workers are checked only when these are not enough.
-const HOLDERS_LOOKED_AT: usize = 64;
-const OTHERS_LOOKED_AT: usize = 32;
+const HOLDERS_EXAMINED: usize = 64;
+const OTHERS_EXAMINED: usize = 32;
 /// The number of waiting invocations for each further worker that is checked. So a large burst is
 /// spread over more workers.
 const WAITING_EACH: u32 = 32;
@@ -51,8 +51,8 @@ fn unreported(
     since: MonotonicMs,
 ) -> Vec<NodeId> {
     let is_unreported = |(worker, granted): &(NodeId, CommittedShare)| {
-        let heard = observed.worker(*worker).filter(|w| w.last_heard >= since);
-        let is_behind = heard.is_some_and(|w| {
+        let reported = observed.worker(*worker).filter(|w| w.last_heard >= since);
+        let is_behind = reported.is_some_and(|w| {
             let report = permits.report(*worker, &need.pool);
             // The worker's report from before its new connection may be old.
             !w.has_reported() || report.map(|r| r.sequence) != Some(granted.sequence)
@@ -67,7 +67,8 @@ fn unreported(
 /// worker that lost its connection, or has not found this leader yet, may have some. Permits that a
 /// worker has released are free after their commit, unless the limit has fallen.
 fn may_spare(
-    (worker, granted): (NodeId, CommittedShare),
+    worker: NodeId,
+    granted: CommittedShare,
     table: &GrantTable,
     pool: &PoolKey,
     permits: &LeaderPermits,
@@ -85,9 +86,9 @@ fn may_spare(
     }
 }
 
-fn others_looked_at(wanted: u32) -> usize {
-    let others = usize::try_from(wanted / WAITING_EACH);
-    others.map_or(usize::MAX, |others| others.max(OTHERS_LOOKED_AT))
+fn others_examined(requested: u32) -> usize {
+    let others = usize::try_from(requested / WAITING_EACH);
+    others.map_or(usize::MAX, |others| others.max(OTHERS_EXAMINED))
 }
 
 /// Returns the configuration of a version that invocations run with.
@@ -130,21 +131,21 @@ impl LeaderTerm {
         let key = (account, function, version);
         let now = self.now();
         self.needs.push(key.clone(), waiter);
-        if let Some(wanted) = self.needs.missing_permits(&key, now) {
-            self.plan_one(&key, wanted, now);
+        if let Some(requested) = self.needs.missing_permits(&key, now) {
+            self.plan_one(&key, requested, now);
         }
     }
 
     /// Plans all pending requests.
     pub(super) fn plan_needs(&mut self) {
         let now = self.now();
-        for (key, wanted) in self.needs.plannable(now) {
-            self.plan_one(&key, wanted, now);
+        for (key, requested) in self.needs.plannable(now) {
+            self.plan_one(&key, requested, now);
         }
     }
 
-    fn plan_one(&mut self, key: &NeedKey, wanted: u32, now: MonotonicMs) {
-        match self.plan_need(key, wanted, now) {
+    fn plan_one(&mut self, key: &NeedKey, requested: u32, now: MonotonicMs) {
+        match self.plan_need(key, requested, now) {
             PlanOutcome::NotFound => self
                 .needs
                 .respond(key, |_| needs::without_workers(Outcome::NotFound)),
@@ -156,9 +157,9 @@ impl LeaderTerm {
         }
     }
 
-    fn plan_need(&mut self, key: &NeedKey, wanted: u32, now: MonotonicMs) -> PlanOutcome {
+    fn plan_need(&mut self, key: &NeedKey, requested: u32, now: MonotonicMs) -> PlanOutcome {
         let since = self.heard_since(now);
-        let asked_mib = self.needs.memory_mib(key);
+        let requested_mib = self.needs.memory_mib(key);
         let ejected = Some(self.needs.ejected(key));
         let (permits, observed) = (&mut self.permits, &self.observed);
         self.deps.consensus.read(|m| {
@@ -167,7 +168,7 @@ impl LeaderTerm {
                 return PlanOutcome::NotFound;
             };
             let config = serving_config(function, key.2);
-            let memory_mib = asked_mib.unwrap_or(config.memory_mib);
+            let memory_mib = requested_mib.unwrap_or(config.memory_mib);
             let place = config.place.as_deref();
             let table = state.grants.table();
             let pool = function.pool();
@@ -179,7 +180,7 @@ impl LeaderTerm {
             let outside = outside.map(|(worker, _)| worker).filter(is_outside);
             let need = CapacityNeed {
                 outside: outside.collect(),
-                count: wanted,
+                count: requested,
                 pool,
             };
             // A function that may not run at all is rejected, however many permits workers hold.
@@ -187,17 +188,18 @@ impl LeaderTerm {
             let ejected = ejected.filter(|_| may_run).unwrap_or_default();
             let holders = || table.shares(&need.pool).map(|(worker, _)| worker);
             let some = observed.candidates(
-                (memory_mib, place),
+                memory_mib,
+                place,
                 since,
                 &ejected,
-                holders().take(HOLDERS_LOOKED_AT),
-                others_looked_at(wanted),
+                holders().take(HOLDERS_EXAMINED),
+                others_examined(requested),
             );
-            let has_holders = holders().nth(HOLDERS_LOOKED_AT).is_none();
+            let has_holders = holders().nth(HOLDERS_EXAMINED).is_none();
             let plan = permits.plan_grow_with_subset(table, &need, &some, has_holders, now);
             let plan = plan.unwrap_or_else(|| {
-                let request = (memory_mib, place);
-                let all = observed.candidates(request, since, &ejected, holders(), usize::MAX);
+                let all =
+                    observed.candidates(memory_mib, place, since, &ejected, holders(), usize::MAX);
                 permits.plan_grow(table, &need, &all, now)
             });
             let is_throttled = plan == GrowPlan::Throttle;
@@ -209,7 +211,9 @@ impl LeaderTerm {
             // Permits may be idle on workers that no gateway sends to. They move away once they are
             // reported.
             let may_move = unreported.iter().any(|worker| ejected.contains(worker));
-            let may_spare = |share| may_spare(share, table, &need.pool, permits, observed, now);
+            let may_spare = |(worker, granted)| {
+                may_spare(worker, granted, table, &need.pool, permits, observed, now)
+            };
             let may_return = is_throttled && may_run && table.shares(&need.pool).any(may_spare);
             PlanOutcome::Grow {
                 pool: need.pool.clone(),
@@ -235,7 +239,7 @@ impl LeaderTerm {
             |worker: &NodeId| self.proposals.commits.has_pending_change(*worker, &pool);
         match plan {
             GrowPlan::Commit(changes) => {
-                self.note_given(&changes);
+                self.record_granted(&changes);
                 self.push_urgent(changes);
                 self.needs.await_grant(key, pool, now);
             }
@@ -245,7 +249,7 @@ impl LeaderTerm {
             }
             GrowPlan::UseIdle(workers) => self.respond_with_workers(key, &pool, &workers),
             GrowPlan::Move(_) => {
-                self.next_tick.is_move_wanted = true;
+                self.next_tick.is_move_needed = true;
                 self.needs.await_change(key, pool, now);
             }
             GrowPlan::Wait => self.needs.await_change(key, pool, now),
@@ -257,7 +261,7 @@ impl LeaderTerm {
         }
     }
 
-    fn note_given(&mut self, changes: &[GrantChange]) {
+    fn record_granted(&mut self, changes: &[GrantChange]) {
         for change in changes {
             let GrantChange::Grow {
                 worker, pool, n, ..
@@ -287,7 +291,7 @@ impl LeaderTerm {
             if left.is_empty() {
                 throttled.inc();
                 // If no worker rejected the request, all permits are in use.
-                tracing::debug!(%pool, refused = workers.len(), "a gateway was notified of the limit");
+                tracing::debug!(%pool, rejected = workers.len(), "a gateway was notified of the limit");
                 needs::at_limit(pool)
             } else {
                 needs::granted(left)
@@ -391,7 +395,7 @@ impl LeaderTerm {
                 Vec::new()
             }
             Ok(other) => {
-                tracing::error!(?other, "the log gave an unexpected answer to grants");
+                tracing::error!(?other, "the log returned an unexpected response to grants");
                 Vec::new()
             }
             Err(error) => {
@@ -409,7 +413,7 @@ impl LeaderTerm {
                 }
                 rejected => {
                     if let Some(Err(error)) = rejected {
-                        tracing::debug!(?change, %error, "the change of a grant was refused");
+                        tracing::debug!(?change, %error, "the change of a grant was rejected");
                     }
                     self.permits.on_commit_failed(change.key().1);
                     self.needs.on_commit_failed(change.key().1);
@@ -511,15 +515,15 @@ mod tests {
                 sequence: GrantSequence(2),
                 incarnation,
             };
-            let may_spare = may_spare((id, granted), &table, &pool, &permits, &observed, now);
+            let may_spare = may_spare(id, granted, &table, &pool, &permits, &observed, now);
             assert_eq!(may_spare, expected, "{draining} {ceiling} {in_flight}");
         }
     }
 
     #[test]
     fn a_large_burst_is_offered_to_many_workers() {
-        for (wanted, others) in [(1, 32), (1_055, 32), (1_056, 33), (5_000, 156)] {
-            assert_eq!(others_looked_at(wanted), others, "{wanted} wait");
+        for (requested, others) in [(1, 32), (1_055, 32), (1_056, 33), (5_000, 156)] {
+            assert_eq!(others_examined(requested), others, "{requested} wait");
         }
     }
 }

@@ -14,7 +14,7 @@ const BATCH_MAX: usize = 128;
 /// repeats the important ones.
 const QUEUE_MAX: usize = 65_536;
 /// Maximum number of queued changes that are searched. More are queued only after an outage.
-const LOOKED_AT_MAX: usize = 8 * BATCH_MAX;
+const EXAMINED_MAX: usize = 8 * BATCH_MAX;
 
 /// The queue of changes for the log.
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ impl GrantCommitQueue {
 
     /// Whether a change of the share is in the in-flight entry, or waits for one of the next few.
     pub(crate) fn has_pending_change(&self, worker: NodeId, pool: &PoolKey) -> bool {
-        let mut next = self.queue.iter().take(LOOKED_AT_MAX);
+        let mut next = self.queue.iter().take(EXAMINED_MAX);
         let share = (worker, pool.clone());
         self.in_flight.iter().any(|shares| shares.contains(&share))
             || next.any(|change| change.key() == (worker, pool))

@@ -18,7 +18,7 @@ const TAKEN_WITHIN_MS: u64 = 500;
 /// The time after which a unresolved request is planned again, milliseconds. Workers may have
 /// reported idle permits since. After a commit of the pool, this happens at once. Each plan scans
 /// all workers.
-const LOOK_AGAIN_MS: u64 = 100;
+const REPLAN_AFTER_MS: u64 = 100;
 /// Maximum number of waiting gateways, over all functions. A gateway sends one request for each
 /// function, so this limits functions x gateways.
 const WAITING_MAX: usize = 10_000;
@@ -55,7 +55,7 @@ impl AwaitedChange {
         let timeout_ms = if self.is_grant {
             TAKEN_WITHIN_MS
         } else {
-            LOOK_AGAIN_MS
+            REPLAN_AFTER_MS
         };
         now.since(self.since) >= timeout_ms
     }
@@ -79,8 +79,8 @@ impl WaiterGroup {
     }
 
     fn wanted(&self) -> u32 {
-        let wanted = self.pending().map(|w| w.wanted.max(1));
-        wanted.fold(0, u32::saturating_add)
+        let requested = self.pending().map(|w| w.wanted.max(1));
+        requested.fold(0, u32::saturating_add)
     }
 
     /// Ends the wait of a group that could get no permit. Returns whether the group still waits for
@@ -319,18 +319,21 @@ mod tests {
         }
     }
 
-    fn ask(needs: &mut CapacityRequests, wanted: u32) -> oneshot::Receiver<pb::NeedCapacityReply> {
-        ask_without(needs, wanted, &[])
+    fn request_capacity(
+        needs: &mut CapacityRequests,
+        requested: u32,
+    ) -> oneshot::Receiver<pb::NeedCapacityReply> {
+        request_without(needs, requested, &[])
     }
 
-    fn ask_without(
+    fn request_without(
         needs: &mut CapacityRequests,
-        wanted: u32,
+        requested: u32,
         ejected: &[u64],
     ) -> oneshot::Receiver<pb::NeedCapacityReply> {
         let (reply, response) = oneshot::channel();
         let waiter = Waiter {
-            wanted,
+            wanted: requested,
             memory_mib: 0,
             refused_by: BTreeSet::new(),
             ejected: ejected.iter().copied().map(NodeId).collect(),
@@ -344,7 +347,11 @@ mod tests {
     #[test]
     fn questions_about_one_function_are_one_need() {
         let mut needs = CapacityRequests::default();
-        let mut responses = [ask(&mut needs, 2), ask(&mut needs, 0), ask(&mut needs, 3)];
+        let mut responses = [
+            request_capacity(&mut needs, 2),
+            request_capacity(&mut needs, 0),
+            request_capacity(&mut needs, 3),
+        ];
         assert_eq!(needs.plannable(MonotonicMs(0)), [(key(), 6)]);
         needs.await_grant(&key(), pool(), MonotonicMs(0));
         assert_eq!(needs.plannable(MonotonicMs(TAKEN_WITHIN_MS - 1)), []);
@@ -358,7 +365,7 @@ mod tests {
     #[test]
     fn a_grant_that_was_lost_is_planned_again() {
         let mut needs = CapacityRequests::default();
-        let _response = ask(&mut needs, 1);
+        let _response = request_capacity(&mut needs, 1);
         needs.await_grant(&key(), pool(), MonotonicMs(0));
         assert_eq!(needs.plannable(MonotonicMs(TAKEN_WITHIN_MS)).len(), 1);
         needs.await_grant(&key(), pool(), MonotonicMs(TAKEN_WITHIN_MS));
@@ -369,17 +376,17 @@ mod tests {
     #[test]
     fn unmet_requests_are_retried_after_a_commit_or_a_pause() {
         let mut needs = CapacityRequests::default();
-        let mut first = ask(&mut needs, 1);
+        let mut first = request_capacity(&mut needs, 1);
         let at = MonotonicMs;
         needs.await_change(&key(), pool(), at(0));
-        assert_eq!(needs.missing_permits(&key(), at(LOOK_AGAIN_MS - 1)), None);
-        assert_eq!(needs.missing_permits(&key(), at(LOOK_AGAIN_MS)), Some(1));
+        assert_eq!(needs.missing_permits(&key(), at(REPLAN_AFTER_MS - 1)), None);
+        assert_eq!(needs.missing_permits(&key(), at(REPLAN_AFTER_MS)), Some(1));
         needs.on_committed(&pool());
         assert_eq!(needs.missing_permits(&key(), at(0)), Some(1));
         assert!(needs.awaiting.is_empty());
 
         needs.await_change(&key(), pool(), at(0));
-        let _second = ask(&mut needs, 1);
+        let _second = request_capacity(&mut needs, 1);
         assert_eq!(
             needs.missing_permits(&key(), at(0)),
             Some(2),
@@ -404,8 +411,8 @@ mod tests {
     #[test]
     fn requests_of_disconnected_gateways_do_not_count() {
         let mut needs = CapacityRequests::default();
-        drop(ask(&mut needs, 5));
-        let _open = ask_without(&mut needs, 1, &[7]);
+        drop(request_capacity(&mut needs, 5));
+        let _open = request_without(&mut needs, 1, &[7]);
         assert_eq!(needs.ejected(&key()), BTreeSet::from([NodeId(7)]));
         assert_eq!(needs.missing_permits(&key(), MonotonicMs(0)), Some(1));
     }
@@ -413,8 +420,8 @@ mod tests {
     #[test]
     fn late_and_disconnected_requests_are_dropped() {
         let mut needs = CapacityRequests::default();
-        let mut late = ask(&mut needs, 1);
-        drop(ask(&mut needs, 1));
+        let mut late = request_capacity(&mut needs, 1);
+        drop(request_capacity(&mut needs, 1));
         assert_eq!(needs.plannable(MonotonicMs(0)), [(key(), 1)]);
         assert_eq!(needs.plannable(MonotonicMs(NEED_DEADLINE_MS)), []);
         assert!(late.try_recv().is_err());
@@ -424,7 +431,7 @@ mod tests {
     #[test]
     fn the_pools_that_a_function_awaits_are_dropped_with_it() {
         let mut needs = CapacityRequests::default();
-        let _response = ask(&mut needs, 1);
+        let _response = request_capacity(&mut needs, 1);
         assert_eq!(needs.missing_permits(&key(), MonotonicMs(0)), Some(1));
         needs.await_grant(&key(), pool(), MonotonicMs(0));
         assert_eq!(needs.missing_permits(&key(), MonotonicMs(0)), None);

@@ -127,7 +127,7 @@ impl LeaderTerm {
         match result {
             Ok(Reply::Done) => {}
             Ok(Reply::Superseded) => {
-                tracing::warn!(%worker, "an older incarnation of the worker was refused");
+                tracing::warn!(%worker, "an older incarnation of the worker was rejected");
                 let order = superseded(self.has_successor(worker));
                 let _closed = opening.orders.try_send(order);
                 return;
@@ -231,28 +231,28 @@ impl LeaderTerm {
             pools: pools(&heartbeat.pools),
         };
         let permits = &mut self.permits;
-        let (reply, is_drain_wanted) = self.deps.consensus.read(|m| {
+        let (reply, is_drain_requested) = self.deps.consensus.read(|m| {
             let state = m.state();
             let reply = permits.on_renewal(state.grants.table(), renewal, now);
             (
                 reply,
-                state.nodes.is_drain_wanted(ClusterRole::Worker, worker),
+                state.nodes.is_drain_requested(ClusterRole::Worker, worker),
             )
         });
         observed.last_heard = now;
         observed.free_memory_mib = heartbeat.free_memory_mib;
         observed.sandboxes = heartbeat.sandboxes;
-        observed.draining = heartbeat.draining || is_drain_wanted;
-        self.next_tick.is_move_wanted |= self.permits.set_draining(worker, observed.draining);
-        let is_new = observed.drain_sent != Some(is_drain_wanted);
-        observed.drain_sent = Some(is_drain_wanted);
+        observed.draining = heartbeat.draining || is_drain_requested;
+        self.next_tick.is_move_needed |= self.permits.set_draining(worker, observed.draining);
+        let is_new = observed.drain_sent != Some(is_drain_requested);
+        observed.drain_sent = Some(is_drain_requested);
         if let Some(runtimes) = heartbeat.runtimes
             && are_runtimes(&runtimes.names)
         {
             tracing::info!(%worker, runtimes = ?runtimes.names, "the runtimes of a worker changed");
             observed.runtimes = runtimes.names;
         }
-        observed.kept = kept(&heartbeat.kept);
+        observed.kept = provisioned_sandboxes(&heartbeat.kept);
         let in_flight = heartbeat.pools.iter().map(|used| used.in_flight);
         let in_flight = in_flight.fold(0, u32::saturating_add);
         self.observed.on_load(worker, in_flight);
@@ -276,7 +276,7 @@ impl LeaderTerm {
         }
         self.note_health(worker, incarnation, true, heartbeat.draining, now);
         if is_new {
-            let draining = is_drain_wanted;
+            let draining = is_drain_requested;
             self.order(worker, Order::SetDraining(pb::SetDraining { draining }));
         }
     }
@@ -469,17 +469,22 @@ fn registration(register: pb::RegisterWorker) -> Option<Registration> {
 }
 
 /// Returns the retained sandboxes in a report.
-fn kept(kept: &[pb::Kept]) -> BTreeMap<PoolKey, ProvisionedSandboxes> {
-    kept.iter()
-        .filter_map(|kept| {
-            let pool = convert::required_pool(kept.pool.as_ref()).ok()?;
-            let failure = kept.failure.chars().take(TEXT_MAX).collect::<String>();
-            let kept = ProvisionedSandboxes {
-                ready: kept.ready,
-                starting: kept.starting,
+fn provisioned_sandboxes(provisioned: &[pb::Kept]) -> BTreeMap<PoolKey, ProvisionedSandboxes> {
+    provisioned
+        .iter()
+        .filter_map(|provisioned| {
+            let pool = convert::required_pool(provisioned.pool.as_ref()).ok()?;
+            let failure = provisioned
+                .failure
+                .chars()
+                .take(TEXT_MAX)
+                .collect::<String>();
+            let provisioned = ProvisionedSandboxes {
+                ready: provisioned.ready,
+                starting: provisioned.starting,
                 failure: Some(failure).filter(|text| !text.is_empty()),
             };
-            Some((pool, kept))
+            Some((pool, provisioned))
         })
         .collect()
 }

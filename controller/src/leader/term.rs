@@ -111,7 +111,7 @@ pub(super) struct LeadershipConfirmation {
 #[derive(Debug, Default)]
 pub(super) struct NextTick {
     /// Whether idle permits are wanted elsewhere. Shrinks are then planned.
-    pub(super) is_move_wanted: bool,
+    pub(super) is_move_needed: bool,
     /// Whether unknown limits have changed. The tick then checks all pools.
     pub(super) are_limits_unsure: bool,
 }
@@ -219,8 +219,8 @@ impl LeaderTerm {
             LeaderEvent::Closed { session, worker } => self.on_closed(session, NodeId(worker)),
             LeaderEvent::Status { reply } => {
                 let now = self.now();
-                let heard = self.observed.iter().filter(|(_, w)| w.has_reported());
-                let status = heard.map(|(id, w)| WorkerStatus {
+                let reported = self.observed.iter().filter(|(_, w)| w.has_reported());
+                let status = reported.map(|(id, w)| WorkerStatus {
                     id,
                     sandboxes: w.sandboxes,
                     free_memory_mib: w.free_memory_mib,
@@ -254,7 +254,7 @@ impl LeaderTerm {
                     let table = m.state().grants.table();
                     on_function_changed(permits, table, &account, &name)
                 });
-                self.next_tick.is_move_wanted |= is_lower;
+                self.next_tick.is_move_needed |= is_lower;
             }
             // These changes concern no limit.
             Ok(
@@ -289,7 +289,7 @@ impl LeaderTerm {
     fn has_fast_work(&self) -> bool {
         !self.needs.is_empty()
             || !self.confirmation.renewals.is_empty()
-            || self.next_tick.is_move_wanted
+            || self.next_tick.is_move_needed
             || self.next_tick.are_limits_unsure
     }
 
@@ -297,21 +297,21 @@ impl LeaderTerm {
         if !self.needs.is_empty() {
             self.plan_needs();
         }
-        let is_move_wanted = std::mem::take(&mut self.next_tick.is_move_wanted);
+        let is_move_needed = std::mem::take(&mut self.next_tick.is_move_needed);
         if std::mem::take(&mut self.next_tick.are_limits_unsure) {
             self.plan_shrinks();
-        } else if is_move_wanted {
+        } else if is_move_needed {
             self.plan_urgent_shrinks();
         }
         self.flush_renewals();
     }
 
-    /// Proposes a command in the background. `make` turns the reply into the result for
+    /// Proposes a command in the background. `build` turns the reply into the result for
     /// [`Self::on_done`].
     pub(crate) fn propose(
         &mut self,
         command: &Command,
-        make: impl FnOnce(Result<Reply, ProposeError>) -> TaskResult + Send + 'static,
+        build: impl FnOnce(Result<Reply, ProposeError>) -> TaskResult + Send + 'static,
     ) {
         let consensus = self.deps.consensus.clone();
         let admitted = consensus.admit(command);
@@ -321,7 +321,7 @@ impl LeaderTerm {
                 Ok(bytes) => consensus.propose(bytes).await,
                 Err(error) => Err(error),
             };
-            make(proposed.and_then(|proposed| proposals::decode_reply(&proposed.reply)))
+            build(proposed.and_then(|proposed| proposals::decode_reply(&proposed.reply)))
         });
     }
 }

@@ -33,7 +33,7 @@ impl MessageGauges {
             bytes: gauge("events_bytes", "Payloads and entries of event invocations"),
             oldest_seconds: gauge(
                 "events_oldest_seconds",
-                "Age of the oldest event invocation that has not ended",
+                "Age of the oldest event invocation that has not completed",
             ),
         }
     }

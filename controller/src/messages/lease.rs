@@ -151,12 +151,12 @@ impl Leases {
     /// Returns due messages. `None`: there were none in time. It returns an error if this
     /// controller does not lead or is stopping, so that a consumer tries another one, after a
     /// pause.
-    pub(crate) async fn next(&self, mut ask: LeaseQuery) -> Result<Option<LeasedBatch>, Error> {
-        ask.want.count = ask.want.count.clamp(1, COUNT_MAX);
-        let mut over = std::pin::pin!(tokio::time::sleep(ask.wait.min(WAIT_MAX)));
-        let line = self.lines.queue_for(&ask.want);
+    pub(crate) async fn next(&self, mut query: LeaseQuery) -> Result<Option<LeasedBatch>, Error> {
+        query.want.count = query.want.count.clamp(1, COUNT_MAX);
+        let mut over = std::pin::pin!(tokio::time::sleep(query.wait.min(WAIT_MAX)));
+        let line = self.lines.queue_for(&query.want);
         let turn = async {
-            if ask.wait.is_zero() {
+            if query.wait.is_zero() {
                 None
             } else {
                 Some(line.turn.lock().await)
@@ -176,13 +176,13 @@ impl Leases {
             self.grace.ensure_granted().await?;
             let mut order = line.order.lock().await;
             let now = UnixMs(self.clock.unix_ms());
-            self.check_in_flight(&ask.want, now)?;
-            ask.want.except = line.leasing().clone();
-            let (chosen, due) = self.choose(&mut order, &ask.want, now);
+            self.check_in_flight(&query.want, now)?;
+            query.want.except = line.leasing().clone();
+            let (chosen, due) = self.choose(&mut order, &query.want, now);
             if !chosen.is_empty() {
-                let leasing = ask.want.only.as_ref();
+                let leasing = query.want.only.as_ref();
                 let _leasing = leasing.map(|_| LeasingGuard::begin(&line, &chosen));
-                let _order = match ask.want.only {
+                let _order = match query.want.only {
                     None => Some(order),
                     Some(_) => {
                         drop(order);
@@ -190,7 +190,7 @@ impl Leases {
                         None
                     }
                 };
-                let leased = self.lease(&ask, chosen, now).await?;
+                let leased = self.lease(&query, chosen, now).await?;
                 if !leased.messages.as_slice().is_empty() {
                     return Ok(Some(leased));
                 }
@@ -237,7 +237,10 @@ impl Leases {
                 .filter(|m| m.terms.is_none() && matches!(m.phase, MessagePhase::Leased { .. }));
             let lost = lost.count();
             if lost > 0 {
-                info!(lost, "leases ended without an answer from their consumers");
+                info!(
+                    lost,
+                    "leases expired without a response from their consumers"
+                );
             }
             let chosen = chosen.into_iter().map(Message::lease_id).collect();
             (chosen, group.due_after(now))
@@ -249,17 +252,17 @@ impl Leases {
     /// expires.
     async fn lease(
         &self,
-        ask: &LeaseQuery,
+        query: &LeaseQuery,
         chosen: Vec<LeaseId>,
         now: UnixMs,
     ) -> Result<LeasedBatch, Error> {
-        let lease_ms = match &ask.want.only {
+        let lease_ms = match &query.want.only {
             Some(_) if planted::is_planted(PlantedBug::HeldMessageLeased) => 0,
-            Some(_) => ask.lease_ms.min(LEASE_OF_TARGET_MAX_MS),
-            None => ask.lease_ms.clamp(*LEASE_MS.start(), *LEASE_MS.end()),
+            Some(_) => query.lease_ms.min(LEASE_OF_TARGET_MAX_MS),
+            None => query.lease_ms.clamp(*LEASE_MS.start(), *LEASE_MS.end()),
         };
         let step = MessageStep::Lease {
-            holder: ask.holder,
+            holder: query.holder,
             until: UnixMs(now.0.saturating_add(lease_ms)),
         };
         let (consumer, response) = oneshot::channel();
@@ -398,7 +401,7 @@ mod tests {
         while leases.grace.ensure_granted().await.is_err() {
             tokio::task::yield_now().await;
         }
-        let ask = LeaseQuery {
+        let query = LeaseQuery {
             want: LeaseFilter {
                 kind: KIND.to_owned(),
                 count: 1,
@@ -409,12 +412,12 @@ mod tests {
             wait: WAIT_MAX,
         };
         // The consumer disconnects while the lease is committed.
-        let cancelled = tokio::time::timeout(Duration::ZERO, leases.next(ask.clone())).await;
+        let cancelled = tokio::time::timeout(Duration::ZERO, leases.next(query.clone())).await;
         drop(cancelled);
         // The consumer disconnects as the response arrives.
-        let untaken = leases.next(ask.clone()).await.unwrap();
+        let untaken = leases.next(query.clone()).await.unwrap();
         drop(untaken.expect("it is due again"));
-        let mut taken = leases.next(ask).await.unwrap().expect("and once more");
+        let mut taken = leases.next(query).await.unwrap().expect("and once more");
         let (message, _) = taken.next().unwrap();
         assert_eq!((message.id.as_str(), message.progress.attempts), ("r", 1));
         leases.consensus.shutdown().await;

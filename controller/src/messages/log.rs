@@ -58,8 +58,8 @@ impl MessageLog {
         &self,
         message: &NewMessage,
     ) -> Result<GroupCapacity, AppendRejection> {
-        if let Ok(room) = self.check(message) {
-            return Ok(room);
+        if let Ok(capacity) = self.check(message) {
+            return Ok(capacity);
         }
         // There may be free space that this controller does not know of yet. A group without a
         // leader cannot report any.
@@ -76,25 +76,25 @@ impl MessageLog {
             *sum = *sum + held;
         }
         let bytes = message.bytes();
-        let room = self.limits.room(here, elsewhere, bytes);
-        let room = room.and_then(|room| match message.terms {
+        let capacity = self.limits.room(here, elsewhere, bytes);
+        let capacity = capacity.and_then(|capacity| match message.terms {
             Some(_) => {
                 let fits = self.limits.check_queue(here + elsewhere, bytes);
-                fits.map(|()| room)
+                fits.map(|()| capacity)
             }
-            None => Ok(room),
+            None => Ok(capacity),
         });
         self.groups[at].consensus.read(|machine| {
             let group = machine.group();
             // A message that is in the log already needs no space.
-            let room = match room {
+            let capacity = match capacity {
                 Err(_) if group.get(&message.id).is_some() => GroupCapacity {
                     messages: self.limits.per_target,
                     bytes: self.limits.bytes,
                 },
-                room => room?,
+                capacity => capacity?,
             };
-            group.check(message, room).map(|()| room)
+            group.check(message, capacity).map(|()| capacity)
         })
     }
 

@@ -154,7 +154,7 @@ impl Consensus<MessageMachine> {
         let proposed = self.propose_idempotent(record(command, payload)).await;
         let proposed = proposed.map_err(|error| propose_error(&error))?;
         let reply = serde_json::from_slice(&proposed.reply).map_err(|error| {
-            let text = format!("the message log's answer cannot be read: {error}");
+            let text = format!("the message log's response cannot be read: {error}");
             Error::new(ErrorCode::Unavailable, text)
         })?;
         Ok((proposed.index, reply))
@@ -166,7 +166,7 @@ impl Consensus<MessageMachine> {
         match self.commit(&command, Bytes::new()).await? {
             (index, Reply::Changed(taken)) => Ok((index, taken)),
             (_, other) => {
-                let text = format!("the message log answered with {other:?}");
+                let text = format!("the message log responded with {other:?}");
                 Err(Error::new(ErrorCode::Internal, text))
             }
         }
@@ -214,9 +214,9 @@ mod tests {
     #[test]
     fn logs_and_snapshots_stay_readable() {
         let machine = replayed();
-        let made = serde_json::to_string_pretty(machine.group()).unwrap();
+        let created = serde_json::to_string_pretty(machine.group()).unwrap();
         let golden = include_str!("golden/state.json");
-        assert_eq!(made.trim(), golden.trim());
+        assert_eq!(created.trim(), golden.trim());
         let mut other = MessageMachine::default();
         other.restore(&machine.snapshot()).unwrap();
         assert_eq!(other.group, machine.group);

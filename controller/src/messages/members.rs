@@ -19,7 +19,7 @@ use crate::state::command::ClusterRole;
 const EVERY_MS: u64 = 250;
 
 /// Pause between two checks of a change that is waited for.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Consecutive checks that must find another preferred leader before the leader transfers
 /// leadership: ten seconds.
@@ -40,18 +40,18 @@ enum MembershipStep {
 /// progress. `has_log` says whether a learner has the group's log. A voter without the log is no
 /// help when another voter fails.
 fn next_step(
-    wanted: &Members,
+    desired: &Members,
     found: &Members,
     has_log: impl Fn(u64) -> bool,
 ) -> Option<MembershipStep> {
-    if wanted.voters.is_empty() || wanted.changing || found.changing {
+    if desired.voters.is_empty() || desired.changing || found.changing {
         return None;
     }
     let is_member = |id: &u64| found.voters.contains_key(id) || found.learners.contains_key(id);
-    if let Some((id, addr)) = wanted.voters.iter().find(|(id, _)| !is_member(id)) {
+    if let Some((id, addr)) = desired.voters.iter().find(|(id, _)| !is_member(id)) {
         return Some(MembershipStep::Add(*id, addr.clone()));
     }
-    let voters: BTreeSet<u64> = wanted.voters.keys().copied().collect();
+    let voters: BTreeSet<u64> = desired.voters.keys().copied().collect();
     if !voters.iter().eq(found.voters.keys()) {
         let mut new = voters.iter().filter(|id| !found.voters.contains_key(id));
         return new
@@ -76,12 +76,12 @@ fn preferred_leader(
 /// Whether the voters of all groups are these controllers, or become so in time.
 pub(crate) async fn wait_for_voters(
     log: &MessageLog,
-    wanted: &BTreeMap<u64, String>,
+    desired: &BTreeMap<u64, String>,
     limit: Duration,
 ) -> bool {
     let has_followed = |group: &Consensus<MessageMachine>| {
         let found = group.members();
-        found.voters.keys().eq(wanted.keys()) && !found.changing
+        found.voters.keys().eq(desired.keys()) && !found.changing
     };
     let following = async {
         while !log
@@ -89,7 +89,7 @@ pub(crate) async fn wait_for_voters(
             .iter()
             .all(|group| has_followed(&group.consensus))
         {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     tokio::time::timeout(limit, following).await.is_ok()
@@ -109,9 +109,9 @@ pub(crate) async fn run(
             () = stop.cancelled() => return,
             () = next_multiple(&clock, EVERY_MS) => {}
         }
-        let wanted = metadata.members();
+        let desired = metadata.members();
         if group.members().voters.is_empty() && metadata.leadership().is_leader {
-            match group.initialize_by_majority(&wanted.voters).await {
+            match group.initialize_by_majority(&desired.voters).await {
                 Ok(true) => tracing::info!(number, "a group of the message log was formed"),
                 Ok(false) => {}
                 Err(error) => tracing::debug!(number, %error, "a group is not formed yet"),
@@ -122,20 +122,20 @@ pub(crate) async fn run(
             unsteady = 0;
             continue;
         }
-        if let Some(step) = next_step(&wanted, &group.members(), |id| has_log(&group, id)) {
+        if let Some(step) = next_step(&desired, &group.members(), |id| has_log(&group, id)) {
             take(&group, number, step).await;
             continue;
         }
         let drains = |id: u64| {
             let (role, id) = (ClusterRole::Controller, NodeId(id));
-            metadata.read(|m| m.state().nodes.is_drain_wanted(role, id))
+            metadata.read(|m| m.state().nodes.is_drain_requested(role, id))
         };
-        let own = group.node_id();
-        let better = preferred_leader(number, &wanted.voters, drains).filter(|id| *id != own);
+        let local_id = group.node_id();
+        let better = preferred_leader(number, &desired.voters, drains).filter(|id| *id != local_id);
         let better = better.filter(|id| has_log(&group, *id));
         unsteady = if better.is_some() { unsteady + 1 } else { 0 };
         if let Some(better) = better
-            && (unsteady >= STEADY || drains(own))
+            && (unsteady >= STEADY || drains(local_id))
         {
             unsteady = 0;
             if let Err(error) = group.transfer_leader(better).await {
@@ -180,13 +180,13 @@ mod tests {
 
     #[test]
     fn one_step_after_the_other_makes_them_the_same() {
-        let wanted = members(&[1, 3, 4], &[9]);
+        let desired = members(&[1, 3, 4], &[9]);
         let mut found = members(&[1, 2, 3], &[]);
-        let next = |found: &Members| next_step(&wanted, found, |_| true);
+        let next = |found: &Members| next_step(&desired, found, |_| true);
         assert_eq!(next(&found), Some(MembershipStep::Add(4, "h:4".to_owned())));
         found.learners.insert(4, "h:4".to_owned());
         assert_eq!(
-            next_step(&wanted, &found, |_| false),
+            next_step(&desired, &found, |_| false),
             None,
             "it has no log yet"
         );
@@ -200,14 +200,14 @@ mod tests {
 
     #[test]
     fn nothing_is_done_while_something_is_under_way_or_unknown() {
-        let (wanted, found) = (members(&[1, 2, 3], &[]), members(&[1], &[]));
+        let (desired, found) = (members(&[1, 2, 3], &[]), members(&[1], &[]));
         let changing = |members: &Members| Members {
             changing: true,
             ..members.clone()
         };
-        let next = |wanted: &Members, found: &Members| next_step(wanted, found, |_| true);
-        assert_eq!(next(&changing(&wanted), &found), None);
-        assert_eq!(next(&wanted, &changing(&found)), None);
+        let next = |desired: &Members, found: &Members| next_step(desired, found, |_| true);
+        assert_eq!(next(&changing(&desired), &found), None);
+        assert_eq!(next(&desired, &changing(&found)), None);
         assert_eq!(next(&Members::default(), &found), None);
     }
 

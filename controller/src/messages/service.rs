@@ -69,31 +69,36 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         &self,
         request: Request<pb::AppendMessageRequest>,
     ) -> Result<Response<pb::AppendMessageReply>, Status> {
-        let asked = request.into_inner();
-        if asked.payload.len() > ASYNC_REQUEST_MAX_BYTES + FRAME_MAX_BYTES {
+        let request_body = request.into_inner();
+        if request_body.payload.len() > ASYNC_REQUEST_MAX_BYTES + FRAME_MAX_BYTES {
             return Err(Status::invalid_argument("the payload is too large"));
         }
-        if asked.is_optional && !self.log.totals().is_half_empty(self.log.limits) {
+        if request_body.is_optional && !self.log.totals().is_half_empty(self.log.limits) {
             return Err(to_status(&AppendRejection::LogFull.to_error()));
         }
         let now = self.now();
         let message = NewMessage {
-            id: asked.id,
-            target: target(asked.target.unwrap_or_default())?,
-            details: serde_json::from_slice(&asked.details).map_err(|_| invalid("details"))?,
-            payload_bytes: u32::try_from(asked.payload.len()).unwrap_or(u32::MAX),
-            due: UnixMs(now.0.saturating_add(u64::from(asked.delay_ms))),
-            terms: asked.terms.map(|terms| {
+            id: request_body.id,
+            target: target(request_body.target.unwrap_or_default())?,
+            details: serde_json::from_slice(&request_body.details)
+                .map_err(|_| invalid("details"))?,
+            payload_bytes: u32::try_from(request_body.payload.len()).unwrap_or(u32::MAX),
+            due: UnixMs(now.0.saturating_add(u64::from(request_body.delay_ms))),
+            terms: request_body.terms.map(|terms| {
                 QueueMessageOptions::new(now, terms.keep_ms, terms.group, terms.unique)
             }),
         };
         let id = message.id.clone();
         let group = &self.log.groups[self.log.group_of(&message.target)];
-        let room = self.log.available_space(&message).await;
-        let room = room.map_err(|rejection| to_status(&rejection.to_error()))?;
-        let command = Command::Append { message, room, now };
-        let kept = group.consensus.commit(&command, asked.payload).await;
-        match kept.map_err(|error| to_status(&error))? {
+        let capacity = self.log.available_space(&message).await;
+        let capacity = capacity.map_err(|rejection| to_status(&rejection.to_error()))?;
+        let command = Command::Append {
+            message,
+            room: capacity,
+            now,
+        };
+        let stored = group.consensus.commit(&command, request_body.payload).await;
+        match stored.map_err(|error| to_status(&error))? {
             (number, Reply::Kept) => {
                 // The same message may have been stored before, with another number.
                 let number = group
@@ -106,7 +111,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
             }
             (_, Reply::Refused(rejection)) => Err(to_status(&rejection.to_error())),
             (_, other @ Reply::Changed(_)) => {
-                let text = format!("the message log answered with {other:?}");
+                let text = format!("the message log responded with {other:?}");
                 Err(to_status(&Error::new(ErrorCode::Internal, text)))
             }
         }
@@ -129,19 +134,19 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         if !group.consensus.leadership().is_leader {
             return self.lease_elsewhere(group, request).await;
         }
-        let asked = request.into_inner();
-        let skip = asked.skip.into_iter().take(SKIP_MAX).map(target);
+        let request_body = request.into_inner();
+        let skip = request_body.skip.into_iter().take(SKIP_MAX).map(target);
         let leased = group.leases.next(LeaseQuery {
             want: LeaseFilter {
-                kind: asked.kind,
+                kind: request_body.kind,
                 skip: skip.collect::<Result<BTreeSet<_>, _>>()?,
                 only,
-                count: usize::try_from(asked.count).unwrap_or(usize::MAX),
+                count: usize::try_from(request_body.count).unwrap_or(usize::MAX),
                 ..LeaseFilter::default()
             },
-            holder: NodeId(asked.holder),
-            lease_ms: u64::from(asked.lease_ms),
-            wait: Duration::from_millis(u64::from(asked.wait_ms)),
+            holder: NodeId(request_body.holder),
+            lease_ms: u64::from(request_body.lease_ms),
+            wait: Duration::from_millis(u64::from(request_body.wait_ms)),
         });
         let leased = leased.await.map_err(|error| to_status(&error))?;
         let messages = leased.into_iter().flatten().map(move |(message, payload)| {
@@ -159,9 +164,9 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         &self,
         request: Request<pb::ChangeMessagesRequest>,
     ) -> Result<Response<pb::ChangeMessagesReply>, Status> {
-        let asked = request.into_inner();
-        let group = self.group(asked.group)?;
-        let changes = few(asked.changes)?.into_iter().map(|change| {
+        let request_body = request.into_inner();
+        let group = self.group(request_body.group)?;
+        let changes = few(request_body.changes)?.into_iter().map(|change| {
             let change: MessageChange =
                 serde_json::from_slice(&change).map_err(|_| invalid("change"))?;
             match change.step {
@@ -199,17 +204,17 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         request: Request<pb::ListMessagesRequest>,
     ) -> Result<Response<pb::ListMessagesReply>, Status> {
         self.current().await?;
-        let asked = request.into_inner();
-        let limit = match usize::try_from(asked.limit).unwrap_or(LIST_MAX) {
+        let request_body = request.into_inner();
+        let limit = match usize::try_from(request_body.limit).unwrap_or(LIST_MAX) {
             0 => LIST_MAX,
             limit => limit.min(LIST_MAX),
         };
-        let account = (!asked.account.is_empty()).then(|| asked.account.parse());
+        let account = (!request_body.account.is_empty()).then(|| request_body.account.parse());
         let selection = MessageFilter {
-            kind: asked.kind,
+            kind: request_body.kind,
             account: account.transpose().map_err(|_| invalid("account"))?,
-            name: Some(asked.name).filter(|name| !name.is_empty()),
-            failed: asked.failed,
+            name: Some(request_body.name).filter(|name| !name.is_empty()),
+            failed: request_body.failed,
         };
         let groups = self.log.groups.iter();
         let found = groups.flat_map(|group| {
@@ -273,11 +278,11 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         request: Request<pb::RedriveMessagesRequest>,
     ) -> Result<Response<pb::RedriveMessagesReply>, Status> {
         self.current().await?;
-        let asked = few(request.into_inner().ids)?;
+        let request_body = few(request.into_inner().ids)?;
         let mut ids = Vec::new();
         for group in self.log.groups.iter() {
             let failed: Vec<Message> = group.consensus.read(|machine| {
-                let found = asked.iter().filter_map(|id| machine.group().get(id));
+                let found = request_body.iter().filter_map(|id| machine.group().get(id));
                 let failed =
                     found.filter(|m| matches!(m.phase, MessagePhase::Settled { failed: true, .. }));
                 failed.cloned().collect()
@@ -347,10 +352,10 @@ impl MessageLogService {
             return Err(Status::unavailable("no leader of the group is known"));
         };
         let mut leader = MessageLogClient::new(self.controllers.channel(&addr)?);
-        let asked = request.into_inner();
-        let wait = Duration::from_millis(u64::from(asked.wait_ms)) + FORWARD_SLACK;
+        let request_body = request.into_inner();
+        let wait = Duration::from_millis(u64::from(request_body.wait_ms)) + FORWARD_SLACK;
         let response = tokio::select! {
-            response = grpc::with_deadline(leader.lease(forwarded(asked)), wait) => response?,
+            response = grpc::with_deadline(leader.lease(forwarded(request_body)), wait) => response?,
             () = self.stop.cancelled() => return Err(Status::unavailable("this controller is shutting down")),
         };
         Ok(Response::new(Box::pin(response.into_inner())))

@@ -18,7 +18,7 @@ use crate::raft::Consensus;
 
 const EVERY: Duration = Duration::from_secs(1);
 /// Maximum messages removed by one command. Applying it takes milliseconds.
-const MOST: usize = 1_000;
+const BATCH_MAX: usize = 1_000;
 /// Maximum consecutive commands.
 const ROUNDS: usize = 20;
 
@@ -77,13 +77,13 @@ async fn clean(group: &MessageGroup, keep: SettledRetention, now: UnixMs) {
     }
     for _ in 0..ROUNDS {
         let changes = group.consensus.read(|machine: &MessageMachine| {
-            let outdated = machine.group().outdated(keep, MOST, now).into_iter();
+            let outdated = machine.group().outdated(keep, BATCH_MAX, now).into_iter();
             let forget = outdated.map(|lease| MessageChange {
                 lease,
                 step: MessageStep::Forget,
             });
-            let mut changes = machine.group().requeue_expired_leases(MOST, now);
-            changes.extend(machine.group().expired(MOST, now));
+            let mut changes = machine.group().requeue_expired_leases(BATCH_MAX, now);
+            changes.extend(machine.group().expired(BATCH_MAX, now));
             changes.extend(forget);
             changes
         });

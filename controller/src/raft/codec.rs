@@ -83,7 +83,7 @@ pub(crate) fn vote_from_pb(vote: Option<pb::RaftVote>) -> Result<Vote, CodecErro
 }
 
 /// Returns a node's id and address, without its disk.
-pub(crate) fn address_to_pb((node_id, address): (u64, String)) -> pb::RaftMember {
+pub(crate) fn address_to_pb(node_id: u64, address: String) -> pb::RaftMember {
     pb::RaftMember {
         node_id,
         address,

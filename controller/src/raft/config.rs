@@ -15,7 +15,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The slowest connection over which a snapshot of any size still arrives.
 pub(super) const SNAPSHOT_BYTES_PER_SECOND: u64 = 1_000_000;
 /// The maximum number of missing entries with which a new node may become a voter.
-const MOST_BEHIND: u64 = 20_000;
+const LAG_MAX: u64 = 20_000;
 /// Maximum number of entries in one append request; the bytes are limited in [`super::network`].
 const MAX_PAYLOAD_ENTRIES: u64 = 512;
 /// Minimum number of entries that are purged at once.
@@ -52,7 +52,7 @@ pub(super) fn raft_config(
         // The number of entries that a new node may lack when `add_learner` returns. It is more
         // than a snapshot interval, unless intervals are measured in bytes and can have any number
         // of commands.
-        replication_lag_threshold: options.snapshot_every.saturating_mul(2).min(MOST_BEHIND),
+        replication_lag_threshold: options.snapshot_every.saturating_mul(2).min(LAG_MAX),
         purge_batch_size: PURGE_BATCH.min(options.snapshot_every),
         install_snapshot_timeout: u64::try_from(SNAPSHOT_TIMEOUT.as_millis()).unwrap_or(u64::MAX),
         // Pauses between attempts to reach an unreachable peer: short at first, then longer.

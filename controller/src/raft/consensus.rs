@@ -239,8 +239,8 @@ impl<M: Machine> Consensus<M> {
     /// Returns the highest level of commands that every member can read. It comes from the members'
     /// last responses, or from the log. Members are polled periodically.
     pub fn level(&self) -> u32 {
-        let heard = *self.inner.signals.level.borrow();
-        heard.max(self.inner.cell.read(Machine::proven_level))
+        let reported = *self.inner.signals.level.borrow();
+        reported.max(self.inner.cell.read(Machine::proven_level))
     }
 
     /// Waits until this node has everything that was committed before the call. [`Consensus::read`]
@@ -472,10 +472,10 @@ fn open<M: Machine>(
     let snapshot = snapshots
         .load(log.purged().as_ref())
         .map_err(in_snapshots)?;
-    let kept = snapshots.watch_stored();
+    let retained = snapshots.watch_stored();
     let machine = StateMachine::load(cell, snapshots, snapshot)
         .map_err(|error| StartError::Raft(error.to_string()))?;
-    Ok((log, machine, kept))
+    Ok((log, machine, retained))
 }
 
 #[cfg(test)]

@@ -102,7 +102,7 @@ pub enum MembershipError {
         leader: Option<(u64, String)>,
     },
     /// The node does not respond. Nothing happened.
-    #[error("controller {node} does not answer")]
+    #[error("controller {node} does not respond")]
     Silent {
         /// The node's id.
         node: u64,
@@ -111,8 +111,8 @@ pub enum MembershipError {
     #[error("another change of the members is under way")]
     Busy,
     /// Consensus rejected the change, for this reason.
-    #[error("membership change refused: {0}")]
-    Refused(String),
+    #[error("membership change rejected: {0}")]
+    Rejected(String),
     /// The change did not finish in time, but still may.
     #[error("membership change did not finish within {after_ms} ms")]
     Timeout {

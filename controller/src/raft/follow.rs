@@ -117,7 +117,7 @@ impl<M: Machine> ConsensusInner<M> {
             Ok(Err(RequestFailure::NotLeader(leader))) => Err(ProposeError::NotLeader { leader }),
             Ok(Err(RequestFailure::Unavailable(detail))) => Err(ProposeError::Unavailable(detail)),
             Err(_) if sent.load(Ordering::Relaxed) => Err(ProposeError::OutcomeUnknown(format!(
-                "no answer within {:?}",
+                "no response within {:?}",
                 self.limits.request_timeout
             ))),
             Err(_) => Err(ProposeError::NotLeader {
@@ -168,9 +168,8 @@ impl<M: Machine> ConsensusInner<M> {
             sent.store(true, Ordering::Relaxed);
             let result = match self.leader_elsewhere() {
                 None => self.propose_here(command.clone()).await,
-                Some(leader) => {
-                    let id = leader.0;
-                    let forward = self.forward(leader, command.clone());
+                Some((id, address)) => {
+                    let forward = self.forward(id, address, command.clone());
                     let late = || RequestFailure::Unknown(format!("node {id} leads no more"));
                     // An idempotent command need not wait.
                     let grace = if repeatable {
@@ -211,10 +210,12 @@ impl<M: Machine> ConsensusInner<M> {
             tries.wait_for_leader(&self.stop).await;
             let result = match self.leader_elsewhere() {
                 None => self.read_index_here().await,
-                Some(leader) => {
-                    let id = leader.0;
-                    let response =
-                        self.unless_deposed(id, Duration::ZERO, self.ask_read_index(leader));
+                Some((id, address)) => {
+                    let response = self.unless_deposed(
+                        id,
+                        Duration::ZERO,
+                        self.request_read_index(id, address),
+                    );
                     let response = response.await;
                     response.unwrap_or_else(|| {
                         Err(RequestFailure::Unavailable(format!(
@@ -327,11 +328,11 @@ impl<M: Machine> ConsensusInner<M> {
 
     async fn forward(
         &self,
-        leader: (u64, String),
+        node: u64,
+        address: String,
         command: Bytes,
     ) -> Result<CommittedCommand, RequestFailure> {
         use pb::forward_reply::Result as Reply;
-        let (node, address) = leader;
         let mut client = self
             .peers
             .client(node, &address, Lane::Forward)
@@ -351,22 +352,21 @@ impl<M: Machine> ConsensusInner<M> {
                 }),
                 Some(Reply::Refusal(rejection)) => Err(rejection_from_pb(rejection)),
                 None => Err(RequestFailure::Unknown(
-                    "the leader's answer is empty".to_owned(),
+                    "the leader's response is empty".to_owned(),
                 )),
             },
             Err(status) if never_sent(&status) => {
                 Err(RequestFailure::Unavailable(status.message().to_owned()))
             }
             Err(status) => Err(RequestFailure::Unknown(format!(
-                "node {node} did not answer: {}",
+                "node {node} did not respond: {}",
                 status.message()
             ))),
         }
     }
 
-    async fn ask_read_index(&self, leader: (u64, String)) -> Result<u64, RequestFailure> {
+    async fn request_read_index(&self, node: u64, address: String) -> Result<u64, RequestFailure> {
         use pb::read_index_reply::Result as Reply;
-        let (node, address) = leader;
         let mut client = self
             .peers
             .client(node, &address, Lane::Forward)
@@ -384,7 +384,7 @@ impl<M: Machine> ConsensusInner<M> {
             Some(Reply::Index(index)) => Ok(index),
             Some(Reply::Refusal(rejection)) => Err(rejection_from_pb(rejection)),
             None => Err(RequestFailure::Unavailable(
-                "the answer is empty".to_owned(),
+                "the response is empty".to_owned(),
             )),
         }
     }
@@ -401,7 +401,7 @@ pub(super) fn rejection_to_pb(rejection: RequestFailure) -> pb::ForwardRefusal {
     };
     pb::ForwardRefusal {
         kind: kind.into(),
-        leader: leader.map(codec::address_to_pb),
+        leader: leader.map(|(id, address)| codec::address_to_pb(id, address)),
         detail,
     }
 }

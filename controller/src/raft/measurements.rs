@@ -22,7 +22,7 @@ pub(super) struct Measurements {
     clock: SharedClock,
     state: Mutex<MeasurementState>,
     /// The signal for a new reason to wait.
-    heard: Notify,
+    wakeup: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ impl Measurements {
         Arc::new(Self {
             clock,
             state: Mutex::default(),
-            heard: Notify::new(),
+            wakeup: Notify::new(),
         })
     }
 
@@ -57,10 +57,10 @@ impl Measurements {
         self.now()
     }
 
-    /// Records the end of a flush of the log that started at `begun`.
-    pub(super) fn flushed(&self, begun: MonotonicMs) {
+    /// Records the end of a flush of the log that started at `started`.
+    pub(super) fn flushed(&self, started: MonotonicMs) {
         let now = self.now();
-        self.flush_took(now.since(begun));
+        self.flush_took(now.since(started));
     }
 
     /// Records the duration of a flush, milliseconds.
@@ -81,7 +81,7 @@ impl Measurements {
         }
         state.last = Some((leader, now));
         drop(state);
-        self.heard.notify_one();
+        self.wakeup.notify_one();
     }
 
     pub(super) fn measured(&self) -> RecentLatencies {
@@ -108,7 +108,7 @@ impl Measurements {
         let mut state = self.state();
         state.hold_until = state.hold_until.max(until);
         drop(state);
-        self.heard.notify_one();
+        self.wakeup.notify_one();
     }
 
     /// Returns the remaining time without a leader after which this node may request votes.
@@ -127,7 +127,7 @@ impl Measurements {
             let left = self.time_until_election();
             may_elect(left.is_zero());
             if left.is_zero() {
-                self.heard.notified().await;
+                self.wakeup.notified().await;
             } else {
                 tokio::time::sleep(left).await;
             }

@@ -73,13 +73,13 @@ struct ReplicationState {
 impl ReplicationState {
     /// Returns the member's progress. A member without the entry of its own membership does not
     /// know yet that it is a member, however short the log is.
-    fn progress(self, most_behind: u64) -> Progress {
+    fn progress(self, max_lag: u64) -> Progress {
         if self.silence.is_none_or(|silence| silence > SILENT_AFTER) {
             return Progress::Silent;
         }
         let entries = |index: Option<u64>| index.map_or(0, |index| index.saturating_add(1));
         let lacks = entries(self.last).saturating_sub(entries(self.matched));
-        if self.matched < self.membership || lacks > most_behind {
+        if self.matched < self.membership || lacks > max_lag {
             return Progress::Behind(lacks);
         }
         Progress::CaughtUp
@@ -95,11 +95,11 @@ impl<M: Machine> ConsensusInner<M> {
     /// Returns a member's progress. On a node that does not lead, every member is silent.
     pub(super) fn progress(&self, id: u64) -> Progress {
         let metrics = self.raft.metrics().borrow_watched().clone();
-        let heard = metrics.heartbeat.as_ref().and_then(|all| *all.get(&id)?);
+        let reported = metrics.heartbeat.as_ref().and_then(|all| *all.get(&id)?);
         let matched = metrics.replication.as_ref().and_then(|all| *all.get(&id)?);
         let membership = metrics.membership_config.log_id().as_ref();
         let copied = ReplicationState {
-            silence: heard.map(|heard| heard.elapsed()),
+            silence: reported.map(|reported| reported.elapsed()),
             matched: matched.map(|matched| matched.index),
             membership: membership.map(|entry| entry.index),
             last: metrics.last_log_index,

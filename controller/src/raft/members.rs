@@ -112,7 +112,7 @@ impl<M: Machine> ConsensusInner<M> {
             // A peer was faster, and its vote or log arrived here meanwhile.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(false),
             Err(RaftError::APIError(InitializeError::NotInMembers(error))) => {
-                Err(MembershipError::Refused(error.to_string()))
+                Err(MembershipError::Rejected(error.to_string()))
             }
             Err(RaftError::Fatal(error)) => Err(MembershipError::Stopped(error.to_string())),
         }
@@ -145,7 +145,7 @@ impl<M: Machine> ConsensusInner<M> {
             Some((*id, MemberReport { level, disk }))
         });
         known.extend(join_all(request).await.into_iter().flatten());
-        let level = |(id, _): &(u64, String)| known.get(id).map_or(0, |heard| heard.level);
+        let level = |(id, _): &(u64, String)| known.get(id).map_or(0, |reported| reported.level);
         all.iter().map(level).min().unwrap_or(0)
     }
 
@@ -190,7 +190,9 @@ impl<M: Machine> ConsensusInner<M> {
         }
         self.serialised(async {
             let added = self.raft.add_learner(id, node, false).await;
-            added.map(drop).map_err(|error| self.refused(error))
+            added
+                .map(drop)
+                .map_err(|error| self.membership_error(error))
         })
         .await
     }
@@ -202,7 +204,9 @@ impl<M: Machine> ConsensusInner<M> {
     ) -> Result<(), MembershipError> {
         self.serialised(async {
             let changed = self.raft.change_membership(change, keep_as_learners).await;
-            changed.map(drop).map_err(|error| self.refused(error))
+            changed
+                .map(drop)
+                .map_err(|error| self.membership_error(error))
         })
         .await
     }
@@ -228,7 +232,9 @@ impl<M: Machine> ConsensusInner<M> {
                 return Ok(());
             };
             let removed = self.raft.change_membership(removal, false).await;
-            removed.map(drop).map_err(|error| self.refused(error))
+            removed
+                .map(drop)
+                .map_err(|error| self.membership_error(error))
         })
         .await
     }
@@ -248,7 +254,7 @@ impl<M: Machine> ConsensusInner<M> {
         }
     }
 
-    fn refused(&self, error: WriteError) -> MembershipError {
+    fn membership_error(&self, error: WriteError) -> MembershipError {
         match error {
             RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => {
                 MembershipError::NotLeader {
@@ -258,7 +264,7 @@ impl<M: Machine> ConsensusInner<M> {
             RaftError::APIError(ClientWriteError::ChangeMembershipError(
                 ChangeMembershipError::InProgress(_),
             )) => MembershipError::Busy,
-            RaftError::APIError(error) => MembershipError::Refused(error.to_string()),
+            RaftError::APIError(error) => MembershipError::Rejected(error.to_string()),
             RaftError::Fatal(error) => MembershipError::Stopped(error.to_string()),
         }
     }
@@ -291,8 +297,8 @@ impl<M: Machine> ConsensusInner<M> {
         let unknown = nodes.filter(|(_, member)| member.disk.is_empty());
         let adopted: BTreeMap<u64, Member> = unknown
             .filter_map(|(id, member)| {
-                let heard = known.get(id).filter(|heard| !heard.disk.is_empty())?;
-                let (addr, disk) = (member.addr.clone(), heard.disk.clone());
+                let reported = known.get(id).filter(|reported| !reported.disk.is_empty())?;
+                let (addr, disk) = (member.addr.clone(), reported.disk.clone());
                 Some((*id, Member { addr, disk }))
             })
             .collect();
@@ -379,7 +385,7 @@ impl<M: Machine> ConsensusInner<M> {
         pb::PeerStatusReply {
             node_id: self.peers.node_id,
             initialized,
-            leader: leader.map(codec::address_to_pb),
+            leader: leader.map(|(id, address)| codec::address_to_pb(id, address)),
             term: metrics.current_term,
             last_log_index: metrics.last_log_index.unwrap_or(0),
             applied_index: metrics.last_applied.map_or(0, |last| last.index),
@@ -398,7 +404,7 @@ fn check_release(node: u64, level: u32, needed: u32) -> Result<(), MembershipErr
     if level >= needed {
         return Ok(());
     }
-    Err(MembershipError::Refused(format!(
+    Err(MembershipError::Rejected(format!(
         "controller {node} is of an earlier release: it reads commands of level {level}, and the cluster has some of level {needed}; \
          upgrade it first"
     )))
@@ -413,13 +419,13 @@ fn check_known(
 ) -> Result<(), MembershipError> {
     if !known.disk.is_empty() && known.disk != found.disk {
         let text = disk_lost(id, &known.disk, &found.disk);
-        return Err(MembershipError::Refused(text));
+        return Err(MembershipError::Rejected(text));
     }
     // The cluster already reaches a voter, by this address or another.
     if is_voter || known.addr == found.addr {
         return Ok(());
     }
-    Err(MembershipError::Refused(format!(
+    Err(MembershipError::Rejected(format!(
         "controller {id} is a learner at {} already; if it has moved to {}, remove it first \
          (`hearth controllers remove {id}`)",
         known.addr, found.addr

@@ -187,11 +187,11 @@ impl Peer {
         append_reply(reply).map_err(malformed)
     }
 
-    async fn ask_vote(
+    async fn request_vote(
         &self,
         rpc: VoteRequest<TypeConfig>,
         option: &RPCOption,
-        only_ask: bool,
+        query_only: bool,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let timeout = option.hard_ttl();
         let mut client = self.client(Lane::Control)?;
@@ -205,7 +205,7 @@ impl Peer {
             timeout,
         );
         let call = async move {
-            if only_ask {
+            if query_only {
                 client.pre_vote(message).await
             } else {
                 client.vote(message).await
@@ -244,7 +244,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.ask_vote(rpc, &option, false).await
+        self.request_vote(rpc, &option, false).await
     }
 
     async fn pre_vote(
@@ -252,7 +252,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.ask_vote(rpc, &option, true).await
+        self.request_vote(rpc, &option, true).await
     }
 
     async fn full_snapshot(

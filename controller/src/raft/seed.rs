@@ -36,16 +36,16 @@ pub struct Seed {
 #[derive(Debug, thiserror::Error)]
 pub enum SeedError {
     /// The membership is not valid.
-    #[error("the membership is refused: {0}")]
+    #[error("the membership is rejected: {0}")]
     Membership(String),
     /// The snapshot directory cannot be created.
-    #[error("cannot make the snapshot directory")]
+    #[error("cannot create the snapshot directory")]
     Snapshots(#[source] SnapshotError),
     /// The snapshot cannot be written.
     #[error("cannot write the snapshot")]
     Snapshot(#[source] io::Error),
     /// The log cannot be created.
-    #[error("cannot make the log")]
+    #[error("cannot create the log")]
     Log(#[source] OpenError),
 }
 

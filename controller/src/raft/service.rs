@@ -180,8 +180,8 @@ impl<M: Machine> RaftPeer for PeerService<M> {
         let from = codec::vote_from_pb(message.from_leader).map_err(malformed)?;
         let last = codec::opt_log_id_from_pb(message.last_log_id).map_err(malformed)?;
         let rpc = TransferLeaderRequest::new(from, message.to_node, last);
-        let answered = self.inner.raft.handle_transfer_leader(rpc).await;
-        let result = match answered.map_err(fatal)? {
+        let responded = self.inner.raft.handle_transfer_leader(rpc).await;
+        let result = match responded.map_err(fatal)? {
             Ok(()) => Reply::Accepted(pb::RaftBlank {}),
             Err(TransferLeaderError::VoteChanged { expected, actual }) => {
                 Reply::VoteChanged(pb::VoteChanged {

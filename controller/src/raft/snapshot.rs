@@ -74,7 +74,7 @@ pub(super) struct SnapshotStore {
     files: Arc<dyn Files>,
     /// The index of the newest snapshot that survives a crash.
     durable: Arc<watch::Sender<Option<u64>>>,
-    kept: Arc<watch::Sender<StoredSnapshots>>,
+    retained: Arc<watch::Sender<StoredSnapshots>>,
     /// The lock for writers: openraft may build one snapshot while another is installed.
     writing: Arc<Mutex<()>>,
 }
@@ -82,12 +82,12 @@ pub(super) struct SnapshotStore {
 impl SnapshotStore {
     /// Opens or creates the directory, and removes the remains of interrupted writes. Blocks.
     pub(super) fn open(files: Arc<dyn Files>, dir: &Path) -> Result<Self, SnapshotError> {
-        files.make_dir(dir).map_err(failed("make", dir))?;
+        files.create_dir(dir).map_err(failed("make", dir))?;
         let snapshots = Self {
             dir: Arc::new(dir.to_owned()),
             files,
             durable: Arc::new(watch::Sender::new(None)),
-            kept: Arc::default(),
+            retained: Arc::default(),
             writing: Arc::new(Mutex::new(())),
         };
         for path in snapshots.files_with(TEMPORARY)? {
@@ -104,7 +104,7 @@ impl SnapshotStore {
 
     /// Returns a receiver of the snapshots on disk.
     pub(super) fn watch_stored(&self) -> watch::Receiver<StoredSnapshots> {
-        self.kept.subscribe()
+        self.retained.subscribe()
     }
 
     /// Returns the newest complete snapshot, for startup. A damaged one is moved aside, and an
@@ -141,7 +141,7 @@ impl SnapshotStore {
         }
         let newest = last.map(|last| last.index);
         self.durable.send_replace(newest);
-        self.kept.send_replace(StoredSnapshots {
+        self.retained.send_replace(StoredSnapshots {
             newest,
             bytes: found.as_ref().map_or(0, |(_, body)| body.len() as u64),
             fallback: None,
@@ -182,8 +182,8 @@ impl SnapshotStore {
             meta.last_log_id.map_or(0, |last| last.leader_id.term)
         );
         let temporary = self.dir.join(&name).with_extension(TEMPORARY);
-        let (front, crc) = snapshot_file::frame(meta, body);
-        let written = self.files.write_synced(&temporary, &[&front, body, &crc]);
+        let (prefix, crc) = snapshot_file::frame(meta, body);
+        let written = self.files.write_synced(&temporary, &[&prefix, body, &crc]);
         written.inspect_err(|_| {
             // The temporary file must not keep a full disk full.
             drop(self.files.remove(&temporary));
@@ -194,12 +194,12 @@ impl SnapshotStore {
             self.files.sync_dir(&self.dir)?;
         }
         let before = self.durable.send_replace(index);
-        self.kept.send_modify(|kept| {
+        self.retained.send_modify(|retained| {
             if before < index {
-                kept.fallback = before;
+                retained.fallback = before;
             }
-            kept.newest = index;
-            kept.bytes = body.len() as u64;
+            retained.newest = index;
+            retained.bytes = body.len() as u64;
         });
         for old in self
             .newest_first()
@@ -299,12 +299,12 @@ mod tests {
         }
         // An older snapshot that comes late is not kept.
         snapshots.save(&meta(50), b"late").unwrap();
-        let kept = StoredSnapshots {
+        let retained = StoredSnapshots {
             newest: Some(110),
             bytes: 100,
             fallback: Some(10),
         };
-        assert_eq!(*snapshots.watch_stored().borrow(), kept);
+        assert_eq!(*snapshots.watch_stored().borrow(), retained);
         assert_eq!(snapshots.newest_first().unwrap().len(), 2);
         let again = SnapshotStore::open(Arc::new(MachineFiles), dir.path()).unwrap();
         let (loaded, body) = again.load(Some(&log_id(100))).unwrap().unwrap();
@@ -333,8 +333,8 @@ mod tests {
     struct DeletingFiles(AtomicBool);
 
     impl Files for DeletingFiles {
-        fn make_dir(&self, dir: &Path) -> io::Result<()> {
-            MachineFiles.make_dir(dir)
+        fn create_dir(&self, dir: &Path) -> io::Result<()> {
+            MachineFiles.create_dir(dir)
         }
         fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
             MachineFiles.list(dir)

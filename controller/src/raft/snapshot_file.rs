@@ -78,12 +78,12 @@ pub(super) fn check_body(header: &RaftSnapshotHeader, body: &[u8]) -> Result<(),
 pub(super) fn frame(meta: &SnapshotMeta, body: &[u8]) -> (Vec<u8>, [u8; CRC_BYTES]) {
     let header = header(meta, body).encode_to_vec();
     let length = u32::try_from(header.len()).expect("a header has less than 4 GiB");
-    let mut front = length.to_be_bytes().to_vec();
-    front.extend_from_slice(&header);
+    let mut prefix = length.to_be_bytes().to_vec();
+    prefix.extend_from_slice(&header);
     let mut crc = crc32fast::Hasher::new();
-    crc.update(&front);
+    crc.update(&prefix);
     crc.update(body);
-    (front, crc.finalize().to_be_bytes())
+    (prefix, crc.finalize().to_be_bytes())
 }
 
 /// Reads a whole file.

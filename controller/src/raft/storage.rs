@@ -69,7 +69,7 @@ pub trait LogEngine: Send + Sync + 'static {
 /// The file system operations that snapshots need. All of them block.
 pub trait Files: Debug + Send + Sync + 'static {
     /// Creates a directory with its parents, unless it exists.
-    fn make_dir(&self, dir: &Path) -> io::Result<()>;
+    fn create_dir(&self, dir: &Path) -> io::Result<()>;
 
     /// Returns the paths in a directory, in any order.
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>>;
@@ -131,7 +131,7 @@ impl Storage for MessageStorage {
 pub struct MachineFiles;
 
 impl Files for MachineFiles {
-    fn make_dir(&self, dir: &Path) -> io::Result<()> {
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
         fs::create_dir_all(dir)
     }
 

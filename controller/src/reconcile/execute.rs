@@ -14,7 +14,7 @@ use crate::state::command::Command;
 /// limit matters when thousands are waiting. It is larger than the number prepared concurrently,
 /// because functions without a suitable worker take no slot. Functions that are settled or
 /// abandoned free their slot.
-const FUNCTIONS_LOOKED_AT: usize = 128;
+const FUNCTIONS_EXAMINED: usize = 128;
 
 /// Returns the requirements of a function that waits for a worker.
 fn pending_version(function: &Function) -> PendingVersion {
@@ -39,7 +39,7 @@ impl LeaderTerm {
                     .unsettled_of(&key.account, &key.function)
                     .filter(is_same)
             });
-            let next = functions.unsettled(FUNCTIONS_LOOKED_AT);
+            let next = functions.unsettled(FUNCTIONS_EXAMINED);
             let all = under_way.chain(next).map(pending_version);
             let all: BTreeMap<_, _> = all.map(|w| (w.key.clone(), w)).collect();
             all.into_values().collect()

@@ -137,7 +137,8 @@ impl ObservedWorkers {
     /// permits there may move.
     pub(crate) fn candidates(
         &self,
-        (memory_mib, place): (u32, Option<&WorkerPlacement>),
+        memory_mib: u32,
+        place: Option<&WorkerPlacement>,
         since: MonotonicMs,
         ejected: &BTreeSet<NodeId>,
         holders: impl IntoIterator<Item = NodeId>,
@@ -168,7 +169,7 @@ impl ObservedWorkers {
         chosen.extend(held);
         let candidate = |(worker, observed): (NodeId, &ObservedWorker)| {
             let is_usable = !ejected.contains(&worker);
-            let has_room = if anyone_free {
+            let has_capacity = if anyone_free {
                 is_free(observed)
             } else {
                 is_large(observed)
@@ -178,10 +179,10 @@ impl ObservedWorkers {
                 worker,
                 incarnation: observed.incarnation,
                 load: self.loads.get(&worker).copied().unwrap_or(0),
-                can_make_room: is_usable && is_large(observed) && has_idle,
+                can_evict: is_usable && is_large(observed) && has_idle,
                 // `LeaderPermits` fills this in.
                 idle_permits: 0,
-                has_room: is_usable && has_room,
+                has_capacity: is_usable && has_capacity,
             }
         };
         chosen.into_iter().map(candidate).collect()
@@ -244,8 +245,8 @@ mod tests {
 
     fn chosen(observed: &ObservedWorkers, holders: &[u64], others: usize) -> Vec<(u64, bool)> {
         let holders = holders.iter().map(|id| NodeId(*id));
-        let candidates = observed.candidates((128, None), NOW, &BTreeSet::new(), holders, others);
-        let shown = candidates.iter().map(|c| (c.worker.0, c.has_room));
+        let candidates = observed.candidates(128, None, NOW, &BTreeSet::new(), holders, others);
+        let shown = candidates.iter().map(|c| (c.worker.0, c.has_capacity));
         shown.collect()
     }
 
@@ -265,8 +266,8 @@ mod tests {
     fn whom_nobody_sends_to_is_a_candidate_only_as_a_holder() {
         let observed = observed(&[500; 20]);
         let ejected = (1..=17).map(NodeId).collect();
-        let found = observed.candidates((128, None), NOW, &ejected, [NodeId(5)], 16);
-        let found: Vec<_> = found.iter().map(|c| (c.worker.0, c.has_room)).collect();
+        let found = observed.candidates(128, None, NOW, &ejected, [NodeId(5)], 16);
+        let found: Vec<_> = found.iter().map(|c| (c.worker.0, c.has_capacity)).collect();
         assert_eq!(found, [(5, false), (18, true), (19, true), (20, true)]);
     }
 
@@ -286,8 +287,8 @@ mod tests {
         };
         let chosen = |observed: &ObservedWorkers, holders: &[u64]| -> Vec<(u64, bool)> {
             let holders = holders.iter().map(|id| NodeId(*id));
-            let found = observed.candidates((128, Some(&place)), NOW, &BTreeSet::new(), holders, 9);
-            found.iter().map(|c| (c.worker.0, c.has_room)).collect()
+            let found = observed.candidates(128, Some(&place), NOW, &BTreeSet::new(), holders, 9);
+            found.iter().map(|c| (c.worker.0, c.has_capacity)).collect()
         };
         assert_eq!(chosen(&observed, &[1]), [(1, false), (2, true), (3, false)]);
         observed.worker_mut(NodeId(2)).unwrap().free_memory_mib = 0;

@@ -26,7 +26,7 @@ use crate::state::command::SettleOutcome;
 /// "GetFunction straight after an update must still show InProgress even if the work took no time."
 const SETTLE_AFTER_MS: u64 = 250;
 /// Time after which a worker that has not responded counts as slow or lost.
-const ASK_AGAIN_MS: u64 = 5_000;
+const RETRY_AFTER_MS: u64 = 5_000;
 /// The same time for an image, which may take minutes to pull. Another worker would pull it too,
 /// and registries limit the number of requests.
 const IMAGE_TIMEOUT_MS: u64 = 10 * 60 * 1_000;
@@ -40,7 +40,7 @@ const NOBODY_SUITS_MS: u64 = 3_000;
 const PROPOSE_AGAIN_MS: u64 = 1_000;
 /// Number of workers asked concurrently. With a second one, a lost host does not delay a
 /// deployment.
-const WORKERS_ASKED: usize = 2;
+const CONCURRENT_WORKERS: usize = 2;
 /// Maximum concurrent preparations per kind; more wait. This bounds the messages of one tick.
 /// Images and archives are counted separately, so that images, which may take minutes, do not delay
 /// archives.
@@ -78,8 +78,8 @@ pub(crate) struct CandidateHost {
 }
 
 impl CandidateHost {
-    fn has_runtime(&self, wanted: &PendingVersion) -> bool {
-        let runtime = wanted.runtime.as_ref();
+    fn has_runtime(&self, pending: &PendingVersion) -> bool {
+        let runtime = pending.runtime.as_ref();
         runtime.is_none_or(|runtime| self.runtimes.contains(runtime))
     }
 
@@ -87,10 +87,10 @@ impl CandidateHost {
         WorkerPlacement::allows(place, &self.labels)
     }
 
-    fn suits(&self, wanted: &PendingVersion) -> bool {
-        self.has_runtime(wanted)
-            && self.memory_mib >= u64::from(wanted.memory_mib)
-            && self.is_in(wanted.place.as_ref())
+    fn suits(&self, pending: &PendingVersion) -> bool {
+        self.has_runtime(pending)
+            && self.memory_mib >= u64::from(pending.memory_mib)
+            && self.is_in(pending.place.as_ref())
     }
 }
 
@@ -104,7 +104,7 @@ impl PendingVersion {
         if self.is_image() {
             IMAGE_TIMEOUT_MS
         } else {
-            ASK_AGAIN_MS
+            RETRY_AFTER_MS
         }
     }
 
@@ -163,20 +163,20 @@ struct PrepareAttempt {
     /// The time of the last order to the worker.
     repeated: MonotonicMs,
     times: u32,
-    answer: Option<Result<(), StateReason>>,
+    prepare_result: Option<Result<(), StateReason>>,
 }
 
 impl PrepareAttempt {
     /// Whether the worker may still respond in time.
     fn is_awaited(&self, timeout_ms: u64, now: MonotonicMs) -> bool {
-        self.answer.is_none() && now.since(self.since) < timeout_ms
+        self.prepare_result.is_none() && now.since(self.since) < timeout_ms
     }
 }
 
 #[derive(Clone, Debug)]
 struct Preparation {
     since: MonotonicMs,
-    asked: BTreeMap<NodeId, PrepareAttempt>,
+    attempts: BTreeMap<NodeId, PrepareAttempt>,
     proposed: Option<MonotonicMs>,
 }
 
@@ -199,15 +199,15 @@ impl<'a> WorkerSnapshot<'a> {
             preparing: BTreeMap::new(),
         };
         for preparation in under_way {
-            let request = preparation.asked.iter();
-            for (worker, _) in request.filter(|(_, request)| request.answer.is_none()) {
-                workers.on_asked(*worker);
+            let request = preparation.attempts.iter();
+            for (worker, _) in request.filter(|(_, request)| request.prepare_result.is_none()) {
+                workers.on_requested(*worker);
             }
         }
         workers
     }
 
-    fn on_asked(&mut self, worker: NodeId) {
+    fn on_requested(&mut self, worker: NodeId) {
         *self.preparing.entry(worker).or_default() += 1;
     }
 
@@ -225,27 +225,27 @@ struct PreparationSlots<'a> {
 }
 
 impl<'a> PreparationSlots<'a> {
-    /// Returns the slots used by versions of the kind of `wanted`, and those used by its account.
-    fn used_slots(&mut self, wanted: &'a PendingVersion) -> (&mut usize, &mut usize) {
-        let kind = wanted.is_image();
-        let account = (kind, &wanted.key.account);
+    /// Returns the slots used by versions of the kind of `pending`, and those used by its account.
+    fn used_slots(&mut self, pending: &'a PendingVersion) -> (&mut usize, &mut usize) {
+        let kind = pending.is_image();
+        let account = (kind, &pending.key.account);
         let of_kind = self.kinds.entry(kind).or_default();
         (of_kind, self.accounts.entry(account).or_default())
     }
 
-    fn has_one_for(&mut self, wanted: &'a PendingVersion) -> bool {
-        let (of_kind, of_account) = self.used_slots(wanted);
+    fn has_one_for(&mut self, pending: &'a PendingVersion) -> bool {
+        let (of_kind, of_account) = self.used_slots(pending);
         *of_kind < PREPARING_MAX && *of_account < ACCOUNT_PREPARING_MAX
     }
 
-    fn take(&mut self, wanted: &'a PendingVersion) {
-        let (of_kind, of_account) = self.used_slots(wanted);
+    fn take(&mut self, pending: &'a PendingVersion) {
+        let (of_kind, of_account) = self.used_slots(pending);
         *of_kind += 1;
         *of_account += 1;
     }
 
-    fn give_back(&mut self, wanted: &'a PendingVersion) {
-        let (of_kind, of_account) = self.used_slots(wanted);
+    fn give_back(&mut self, pending: &'a PendingVersion) {
+        let (of_kind, of_account) = self.used_slots(pending);
         *of_kind -= 1;
         *of_account -= 1;
     }
@@ -283,21 +283,21 @@ impl Preparations {
         let request = self
             .under_way
             .get_mut(key)
-            .and_then(|preparation| preparation.asked.get_mut(&worker));
+            .and_then(|preparation| preparation.attempts.get_mut(&worker));
         if let Some(request) = request {
-            request.answer = Some(response);
+            request.prepare_result = Some(response);
         }
     }
 
-    /// Returns the tasks that are due now. `wanted` has every pending version, `hosts` every
+    /// Returns the tasks that are due now. `pending` has every pending version, `hosts` every
     /// connected worker.
     pub(crate) fn plan(
         &mut self,
-        wanted: &[PendingVersion],
+        pending: &[PendingVersion],
         hosts: &[CandidateHost],
         now: MonotonicMs,
     ) -> Vec<ReconcileAction> {
-        let keys: BTreeSet<&VersionKey> = wanted.iter().map(|w| &w.key).collect();
+        let keys: BTreeSet<&VersionKey> = pending.iter().map(|w| &w.key).collect();
         self.under_way.retain(|key, _| keys.contains(key));
         self.unsuited
             .retain(|key, _| keys.contains(key) && !hosts.is_empty());
@@ -305,32 +305,32 @@ impl Preparations {
         let mut workers = WorkerSnapshot::new(hosts, self.under_way.values());
         let mut places = PreparationSlots::default();
         let is_under_way = |w: &&PendingVersion| self.under_way.contains_key(&w.key);
-        for wanted in wanted.iter().filter(is_under_way) {
-            places.take(wanted);
+        for pending in pending.iter().filter(is_under_way) {
+            places.take(pending);
         }
-        for wanted in wanted {
-            let is_suited = hosts.iter().any(|host| host.suits(wanted));
-            if !is_suited && !self.under_way.contains_key(&wanted.key) {
-                actions.extend(self.plan_unsuited(wanted, hosts, now));
+        for pending in pending {
+            let is_suited = hosts.iter().any(|host| host.suits(pending));
+            if !is_suited && !self.under_way.contains_key(&pending.key) {
+                actions.extend(self.plan_unsuited(pending, hosts, now));
                 continue;
             }
-            self.unsuited.remove(&wanted.key);
-            if !self.under_way.contains_key(&wanted.key) {
-                if !places.has_one_for(wanted) {
+            self.unsuited.remove(&pending.key);
+            if !self.under_way.contains_key(&pending.key) {
+                if !places.has_one_for(pending) {
                     continue;
                 }
-                places.take(wanted);
+                places.take(pending);
             }
             let preparation = self
                 .under_way
-                .entry(wanted.key.clone())
+                .entry(pending.key.clone())
                 .or_insert_with(|| Preparation::since(now));
-            preparation.plan(wanted, &mut workers, now, &mut actions);
+            preparation.plan(pending, &mut workers, now, &mut actions);
             // A version that no worker can prepare must not hold the slot of one that can be
             // prepared.
-            if preparation.asked.is_empty() {
-                self.under_way.remove(&wanted.key);
-                places.give_back(wanted);
+            if preparation.attempts.is_empty() {
+                self.under_way.remove(&pending.key);
+                places.give_back(pending);
             }
         }
         actions
@@ -338,17 +338,17 @@ impl Preparations {
 
     fn plan_unsuited(
         &mut self,
-        wanted: &PendingVersion,
+        pending: &PendingVersion,
         hosts: &[CandidateHost],
         now: MonotonicMs,
     ) -> Option<ReconcileAction> {
         let is_full = self.unsuited.len() >= PREPARING_MAX;
-        if hosts.is_empty() || is_full && !self.unsuited.contains_key(&wanted.key) {
+        if hosts.is_empty() || is_full && !self.unsuited.contains_key(&pending.key) {
             return None;
         }
         let unsuited = self
             .unsuited
-            .entry(wanted.key.clone())
+            .entry(pending.key.clone())
             .or_insert(UnplaceableVersion {
                 since: now,
                 proposed: None,
@@ -359,8 +359,8 @@ impl Preparations {
         }
         unsuited.proposed = Some(now);
         Some(ReconcileAction::Settle {
-            key: wanted.key.clone(),
-            outcome: SettleOutcome::Failed(wanted.unsuitable_reason(hosts)),
+            key: pending.key.clone(),
+            outcome: SettleOutcome::Failed(pending.unsuitable_reason(hosts)),
         })
     }
 }
@@ -374,38 +374,42 @@ impl Preparation {
     fn since(now: MonotonicMs) -> Self {
         Self {
             since: now,
-            asked: BTreeMap::new(),
+            attempts: BTreeMap::new(),
             proposed: None,
         }
     }
 
     fn plan(
         &mut self,
-        wanted: &PendingVersion,
+        pending: &PendingVersion,
         workers: &mut WorkerSnapshot<'_>,
         now: MonotonicMs,
         actions: &mut Vec<ReconcileAction>,
     ) {
         // A worker that left without responding will never respond.
-        self.asked
-            .retain(|id, a| a.answer.is_some() || workers.present.contains(id));
-        let responses = || self.asked.values().filter_map(|a| a.answer.as_ref());
+        self.attempts
+            .retain(|id, a| a.prepare_result.is_some() || workers.present.contains(id));
+        let responses = || {
+            self.attempts
+                .values()
+                .filter_map(|a| a.prepare_result.as_ref())
+        };
         if responses().any(Result::is_ok) {
-            actions.extend(self.settle(wanted, SettleOutcome::Successful, now));
+            actions.extend(self.settle(pending, SettleOutcome::Successful, now));
             return;
         }
-        let timeout_ms = wanted.timeout_ms();
-        self.resend_orders(wanted, timeout_ms, now, actions);
+        let timeout_ms = pending.timeout_ms();
+        self.resend_orders(pending, timeout_ms, now, actions);
         let is_awaited = |a: &&PrepareAttempt| a.is_awaited(timeout_ms, now);
-        let waiting = self.asked.values().filter(is_awaited).count();
-        let mut missing = WORKERS_ASKED.saturating_sub(waiting);
+        let waiting = self.attempts.values().filter(is_awaited).count();
+        let mut missing = CONCURRENT_WORKERS.saturating_sub(waiting);
         if missing == 0 {
             return;
         }
         let suitable: Vec<&CandidateHost> =
-            workers.hosts.iter().filter(|h| h.suits(wanted)).collect();
+            workers.hosts.iter().filter(|h| h.suits(pending)).collect();
         if let Some(reason) = self.failure(&suitable, waiting, now) {
-            actions.extend(self.settle(wanted, SettleOutcome::Failed(reason), now));
+            actions.extend(self.settle(pending, SettleOutcome::Failed(reason), now));
             return;
         }
         for host in self.ranked_workers(suitable, workers, timeout_ms, now) {
@@ -413,18 +417,18 @@ impl Preparation {
                 break;
             }
             missing -= 1;
-            let times = self.asked.get(&host.worker).map_or(0, |a| a.times);
+            let times = self.attempts.get(&host.worker).map_or(0, |a| a.times);
             let request = PrepareAttempt {
                 since: now,
                 repeated: now,
                 times: times.saturating_add(1),
-                answer: None,
+                prepare_result: None,
             };
-            self.asked.insert(host.worker, request);
-            workers.on_asked(host.worker);
+            self.attempts.insert(host.worker, request);
+            workers.on_requested(host.worker);
             actions.push(ReconcileAction::Prepare {
                 worker: host.worker,
-                key: wanted.key.clone(),
+                key: pending.key.clone(),
             });
         }
     }
@@ -433,17 +437,18 @@ impl Preparation {
     /// lost with the worker's session. A worker that is still preparing the version continues.
     fn resend_orders(
         &mut self,
-        wanted: &PendingVersion,
+        pending: &PendingVersion,
         timeout_ms: u64,
         now: MonotonicMs,
         actions: &mut Vec<ReconcileAction>,
     ) {
-        for (worker, request) in &mut self.asked {
-            if request.is_awaited(timeout_ms, now) && now.since(request.repeated) >= ASK_AGAIN_MS {
+        for (worker, request) in &mut self.attempts {
+            if request.is_awaited(timeout_ms, now) && now.since(request.repeated) >= RETRY_AFTER_MS
+            {
                 request.repeated = now;
                 actions.push(ReconcileAction::Prepare {
                     worker: *worker,
-                    key: wanted.key.clone(),
+                    key: pending.key.clone(),
                 });
             }
         }
@@ -459,12 +464,12 @@ impl Preparation {
         now: MonotonicMs,
     ) -> Vec<&'a CandidateHost> {
         hosts.retain(|host| {
-            self.asked
+            self.attempts
                 .get(&host.worker)
-                .is_none_or(|a| a.answer.is_none() && !a.is_awaited(timeout_ms, now))
+                .is_none_or(|a| a.prepare_result.is_none() && !a.is_awaited(timeout_ms, now))
         });
         hosts.sort_by_cached_key(|host| {
-            let times = self.asked.get(&host.worker).map_or(0, |a| a.times);
+            let times = self.attempts.get(&host.worker).map_or(0, |a| a.times);
             let memory = Reverse(host.free_memory_mib);
             (times, workers.preparing(host.worker), memory, host.worker)
         });
@@ -478,23 +483,27 @@ impl Preparation {
         waiting: usize,
         now: MonotonicMs,
     ) -> Option<StateReason> {
-        let responses = || self.asked.values().filter_map(|a| a.answer.as_ref());
+        let responses = || {
+            self.attempts
+                .values()
+                .filter_map(|a| a.prepare_result.as_ref())
+        };
         // One failure may be specific to that worker. It counts if a second worker fails too, or if
         // there is no other worker.
         let failures = responses().count();
         let is_hopeless = now.since(self.since) >= LATE_MS;
-        let is_over = |request: &PrepareAttempt| request.answer.is_some() || is_hopeless;
+        let is_over = |request: &PrepareAttempt| request.prepare_result.is_some() || is_hopeless;
         let nobody_else = suitable
             .iter()
-            .all(|h| self.asked.get(&h.worker).is_some_and(is_over));
-        let is_final = waiting == 0 && (failures >= WORKERS_ASKED || nobody_else);
+            .all(|h| self.attempts.get(&h.worker).is_some_and(is_over));
+        let is_final = waiting == 0 && (failures >= CONCURRENT_WORKERS || nobody_else);
         let reason = responses().find_map(|a| a.as_ref().err())?;
         is_final.then(|| reason.clone())
     }
 
     fn settle(
         &mut self,
-        wanted: &PendingVersion,
+        pending: &PendingVersion,
         outcome: SettleOutcome,
         now: MonotonicMs,
     ) -> Option<ReconcileAction> {
@@ -504,7 +513,7 @@ impl Preparation {
         }
         self.proposed = Some(now);
         Some(ReconcileAction::Settle {
-            key: wanted.key.clone(),
+            key: pending.key.clone(),
             outcome,
         })
     }
@@ -517,7 +526,7 @@ mod tests {
 
     use super::*;
 
-    fn wanted(name: &str) -> PendingVersion {
+    fn pending_version(name: &str) -> PendingVersion {
         PendingVersion {
             key: VersionKey {
                 account: "123456789012".parse().unwrap(),
@@ -548,7 +557,7 @@ mod tests {
 
     #[test]
     fn only_workers_of_its_provider_prepare_a_version() {
-        let mut f = wanted("f");
+        let mut f = pending_version("f");
         f.place = Some(WorkerPlacement {
             provider: "arn:p".into(),
             selector: Selector {
@@ -561,12 +570,12 @@ mod tests {
             ..host(3)
         };
         let hosts = [host(1), host(2), of_it];
-        let wanted = [f];
+        let pending = [f];
         let mut plan = Preparations::default();
-        assert_eq!(asked(&plan.plan(&wanted, &hosts, at(0))), [3]);
+        assert_eq!(requested_workers(&plan.plan(&pending, &hosts, at(0))), [3]);
         let mut plan = Preparations::default();
-        assert_eq!(plan.plan(&wanted, &hosts[..2], at(0)), []);
-        let actions = plan.plan(&wanted, &hosts[..2], at(NOBODY_SUITS_MS));
+        assert_eq!(plan.plan(&pending, &hosts[..2], at(0)), []);
+        let actions = plan.plan(&pending, &hosts[..2], at(NOBODY_SUITS_MS));
         let Some(SettleOutcome::Failed(reason)) = settled(&actions) else {
             panic!("{actions:?}");
         };
@@ -578,7 +587,7 @@ mod tests {
         MonotonicMs(ms)
     }
 
-    fn asked(actions: &[ReconcileAction]) -> Vec<u64> {
+    fn requested_workers(actions: &[ReconcileAction]) -> Vec<u64> {
         actions
             .iter()
             .filter_map(|a| match a {
@@ -605,16 +614,19 @@ mod tests {
     #[test]
     fn first_success_settles_but_not_before_a_quarter_of_a_second() {
         let mut plan = Preparations::default();
-        let (f, hosts) = (wanted("f"), [host(1), host(2), host(3)]);
-        let wanted = [f.clone()];
-        assert_eq!(asked(&plan.plan(&wanted, &hosts, at(0))), [1, 2]);
-        plan.on_prepared(NodeId(2), &f.key, Ok(()));
-        assert_eq!(plan.plan(&wanted, &hosts, at(249)), []);
-        let actions = plan.plan(&wanted, &hosts, at(250));
-        assert_eq!(settled(&actions), Some(&SettleOutcome::Successful));
-        assert_eq!(plan.plan(&wanted, &hosts, at(1_249)), []);
+        let (f, hosts) = (pending_version("f"), [host(1), host(2), host(3)]);
+        let pending = [f.clone()];
         assert_eq!(
-            plan.plan(&wanted, &hosts, at(1_250)).len(),
+            requested_workers(&plan.plan(&pending, &hosts, at(0))),
+            [1, 2]
+        );
+        plan.on_prepared(NodeId(2), &f.key, Ok(()));
+        assert_eq!(plan.plan(&pending, &hosts, at(249)), []);
+        let actions = plan.plan(&pending, &hosts, at(250));
+        assert_eq!(settled(&actions), Some(&SettleOutcome::Successful));
+        assert_eq!(plan.plan(&pending, &hosts, at(1_249)), []);
+        assert_eq!(
+            plan.plan(&pending, &hosts, at(1_250)).len(),
             1,
             "proposed again"
         );
@@ -632,7 +644,7 @@ mod tests {
     #[test]
     fn without_a_worker_in_session_it_waits() {
         let mut plan = Preparations::default();
-        let (f, mut other) = ([wanted("f")], host(1));
+        let (f, mut other) = ([pending_version("f")], host(1));
         other.runtimes.clear();
         for now in [0, 10_000, 100_000] {
             assert_eq!(plan.plan(&f, &[], at(now)), []);
@@ -640,13 +652,16 @@ mod tests {
             let shortly = plan.plan(&f, std::slice::from_ref(&other), at(now + 1));
             assert_eq!(shortly, []);
         }
-        assert_eq!(asked(&plan.plan(&f, &[host(3)], at(100_002))), [3]);
+        assert_eq!(
+            requested_workers(&plan.plan(&f, &[host(3)], at(100_002))),
+            [3]
+        );
     }
 
     #[test]
     fn a_runtime_that_no_worker_has_fails_and_says_what_to_do() {
         let mut plan = Preparations::default();
-        let (f, mut other) = ([wanted("f")], host(1));
+        let (f, mut other) = ([pending_version("f")], host(1));
         other.runtimes = vec!["nodejs22.x".into()];
         let hosts = [other, host(2)];
         assert_eq!(plan.plan(&f, &hosts[..1], at(0)), []);
@@ -654,21 +669,21 @@ mod tests {
         let actions = plan.plan(&f, &hosts[..1], at(3_000));
         let text = "No worker has the runtime python3.11. Run `hearth runtime install python3.11` on the workers.";
         assert_eq!(failure(&actions), Some(("InvalidRuntime", text)));
-        let mut old = wanted("old");
+        let mut old = pending_version("old");
         old.runtime = Some("python3.8".into());
         let reason = old.unsuitable_reason(&hosts).message;
         let command = "`hearth runtime install python3.8 --image public.ecr.aws/lambda/python:3.8`";
         assert!(reason.contains(command), "{reason}");
         assert_eq!(plan.plan(&f, &hosts[..1], at(3_999)), []);
         assert_eq!(plan.plan(&f, &hosts[..1], at(4_000)).len(), 1, "again");
-        assert_eq!(asked(&plan.plan(&f, &hosts, at(4_001))), [2]);
+        assert_eq!(requested_workers(&plan.plan(&f, &hosts, at(4_001))), [2]);
         assert!(plan.unsuited.is_empty());
     }
 
     #[test]
     fn memory_that_no_worker_has_fails_and_says_so() {
         let mut plan = Preparations::default();
-        let (f, mut small, mut other) = ([wanted("f")], host(1), host(2));
+        let (f, mut small, mut other) = ([pending_version("f")], host(1), host(2));
         small.memory_mib = 127;
         other.runtimes.clear();
         let hosts = [small, other];
@@ -682,110 +697,129 @@ mod tests {
     #[test]
     fn silence_is_asked_again_elsewhere_first() {
         let mut plan = Preparations::default();
-        let (f, hosts) = ([wanted("f")], [host(1), host(2), host(3)]);
-        assert_eq!(asked(&plan.plan(&f, &hosts, at(0))), [1, 2]);
+        let (f, hosts) = ([pending_version("f")], [host(1), host(2), host(3)]);
+        assert_eq!(requested_workers(&plan.plan(&f, &hosts, at(0))), [1, 2]);
         assert_eq!(plan.plan(&f, &hosts, at(4_999)), []);
-        assert_eq!(asked(&plan.plan(&f, &hosts, at(5_000))), [3, 1]);
-        assert_eq!(asked(&plan.plan(&f, &hosts, at(10_000))), [2, 3]);
+        assert_eq!(requested_workers(&plan.plan(&f, &hosts, at(5_000))), [3, 1]);
+        assert_eq!(
+            requested_workers(&plan.plan(&f, &hosts, at(10_000))),
+            [2, 3]
+        );
     }
 
     #[test]
     fn an_image_that_takes_long_stays_with_the_workers_that_were_asked() {
         let mut plan = Preparations::default();
-        let mut image = wanted("f");
+        let mut image = pending_version("f");
         image.runtime = None;
         let image = [image];
         let hosts: Vec<CandidateHost> = (1..=6).map(host).collect();
-        assert_eq!(asked(&plan.plan(&image, &hosts, at(0))), [1, 2]);
+        assert_eq!(requested_workers(&plan.plan(&image, &hosts, at(0))), [1, 2]);
         assert_eq!(plan.plan(&image, &hosts, at(4_999)), []);
         for now in [5_000, 10_000, 60_000] {
-            let again = asked(&plan.plan(&image, &hosts, at(now)));
+            let again = requested_workers(&plan.plan(&image, &hosts, at(now)));
             assert_eq!(again, [1, 2], "the same");
         }
-        assert_eq!(asked(&plan.plan(&image, &hosts[1..], at(60_001))), [3]);
+        assert_eq!(
+            requested_workers(&plan.plan(&image, &hosts[1..], at(60_001))),
+            [3]
+        );
         let late = plan.plan(&image, &hosts[1..], at(IMAGE_TIMEOUT_MS));
-        assert_eq!(asked(&late), [3, 4], "in the place of 2");
+        assert_eq!(requested_workers(&late), [3, 4], "in the place of 2");
     }
 
     #[test]
     fn a_worker_that_left_is_replaced_at_once() {
         let mut plan = Preparations::default();
-        let f = [wanted("f")];
-        assert_eq!(asked(&plan.plan(&f, &[host(1), host(2)], at(0))), [1, 2]);
-        assert_eq!(asked(&plan.plan(&f, &[host(2), host(3)], at(1))), [3]);
+        let f = [pending_version("f")];
+        assert_eq!(
+            requested_workers(&plan.plan(&f, &[host(1), host(2)], at(0))),
+            [1, 2]
+        );
+        assert_eq!(
+            requested_workers(&plan.plan(&f, &[host(2), host(3)], at(1))),
+            [3]
+        );
     }
 
     #[test]
     fn failure_needs_a_second_opinion_when_there_is_one() {
         let mut plan = Preparations::default();
-        let f = wanted("f");
-        let (wanted, both) = ([f.clone()], [host(1), host(2)]);
-        assert_eq!(asked(&plan.plan(&wanted, &both, at(0))), [1, 2]);
+        let f = pending_version("f");
+        let (pending, both) = ([f.clone()], [host(1), host(2)]);
+        assert_eq!(
+            requested_workers(&plan.plan(&pending, &both, at(0))),
+            [1, 2]
+        );
         plan.on_prepared(NodeId(1), &f.key, Err(reason()));
-        assert_eq!(plan.plan(&wanted, &both, at(300)), []);
+        assert_eq!(plan.plan(&pending, &both, at(300)), []);
         plan.on_prepared(NodeId(2), &f.key, Err(reason()));
-        let actions = plan.plan(&wanted, &both, at(301));
+        let actions = plan.plan(&pending, &both, at(301));
         assert_eq!(settled(&actions), Some(&SettleOutcome::Failed(reason())));
     }
 
     #[test]
     fn one_that_is_slow_is_waited_for_though_another_has_failed() {
         let mut plan = Preparations::default();
-        let f = wanted("f");
-        let (wanted, both) = ([f.clone()], [host(1), host(2)]);
-        plan.plan(&wanted, &both, at(0));
+        let f = pending_version("f");
+        let (pending, both) = ([f.clone()], [host(1), host(2)]);
+        plan.plan(&pending, &both, at(0));
         plan.on_prepared(NodeId(1), &f.key, Err(reason()));
-        let actions = plan.plan(&wanted, &both, at(ASK_AGAIN_MS));
-        assert_eq!((asked(&actions), settled(&actions)), (vec![2], None));
+        let actions = plan.plan(&pending, &both, at(RETRY_AFTER_MS));
+        assert_eq!(
+            (requested_workers(&actions), settled(&actions)),
+            (vec![2], None)
+        );
 
         let mut silent = plan.clone();
         plan.on_prepared(NodeId(2), &f.key, Ok(()));
-        let actions = plan.plan(&wanted, &both, at(ASK_AGAIN_MS + 1));
+        let actions = plan.plan(&pending, &both, at(RETRY_AFTER_MS + 1));
         assert_eq!(settled(&actions), Some(&SettleOutcome::Successful));
 
-        let mut later = (2..20).map(|n| n * ASK_AGAIN_MS);
-        let ended = later.find(|now| settled(&silent.plan(&wanted, &both, at(*now))).is_some());
-        assert_eq!(ended, Some(LATE_MS), "not for ever");
+        let mut later = (2..20).map(|n| n * RETRY_AFTER_MS);
+        let completed =
+            later.find(|now| settled(&silent.plan(&pending, &both, at(*now))).is_some());
+        assert_eq!(completed, Some(LATE_MS), "not for ever");
     }
 
     #[test]
     fn success_anywhere_outweighs_a_failure() {
         let mut plan = Preparations::default();
-        let f = wanted("f");
-        let (wanted, both) = ([f.clone()], [host(1), host(2)]);
-        plan.plan(&wanted, &both, at(0));
+        let f = pending_version("f");
+        let (pending, both) = ([f.clone()], [host(1), host(2)]);
+        plan.plan(&pending, &both, at(0));
         plan.on_prepared(NodeId(1), &f.key, Err(reason()));
         plan.on_prepared(NodeId(2), &f.key, Ok(()));
-        let actions = plan.plan(&wanted, &both, at(300));
+        let actions = plan.plan(&pending, &both, at(300));
         assert_eq!(settled(&actions), Some(&SettleOutcome::Successful));
     }
 
     #[test]
     fn the_only_worker_decides_a_failure() {
         let mut plan = Preparations::default();
-        let f = wanted("f");
-        let wanted = [f.clone()];
-        plan.plan(&wanted, &[host(1)], at(0));
+        let f = pending_version("f");
+        let pending = [f.clone()];
+        plan.plan(&pending, &[host(1)], at(0));
         plan.on_prepared(NodeId(1), &f.key, Err(reason()));
-        let actions = plan.plan(&wanted, &[host(1)], at(250));
+        let actions = plan.plan(&pending, &[host(1)], at(250));
         assert_eq!(settled(&actions), Some(&SettleOutcome::Failed(reason())));
     }
 
     #[test]
     fn preparations_are_spread_over_the_workers() {
         let mut plan = Preparations::default();
-        let many: Vec<PendingVersion> = (0..6).map(|i| wanted(&format!("f{i}"))).collect();
+        let many: Vec<PendingVersion> = (0..6).map(|i| pending_version(&format!("f{i}"))).collect();
         let hosts: Vec<CandidateHost> = (1..=4).map(host).collect();
-        let mut asked = asked(&plan.plan(&many, &hosts, at(0)));
-        asked.sort_unstable();
-        assert_eq!(asked, [1, 1, 1, 2, 2, 2, 3, 3, 3, 4, 4, 4]);
+        let mut attempts = requested_workers(&plan.plan(&many, &hosts, at(0)));
+        attempts.sort_unstable();
+        assert_eq!(attempts, [1, 1, 1, 2, 2, 2, 3, 3, 3, 4, 4, 4]);
     }
 
     /// Returns the given number of functions for each of the given number of accounts.
     fn waiting(accounts: usize, functions: usize) -> Vec<PendingVersion> {
         let all = (0..accounts).flat_map(|account| (0..functions).map(move |i| (account, i)));
         let all = all.map(|(account, i)| {
-            let mut one = wanted(&format!("f{i}"));
+            let mut one = pending_version(&format!("f{i}"));
             one.key.account = format!("{account:012}").parse().unwrap();
             one
         });
@@ -809,16 +843,16 @@ mod tests {
         for image in &mut all {
             image.runtime = None;
         }
-        let begun = plan.plan(&all, &[host(1)], at(0));
-        assert_eq!(begun.len(), ACCOUNT_PREPARING_MAX);
-        let mut archive = wanted("z");
+        let started = plan.plan(&all, &[host(1)], at(0));
+        assert_eq!(started.len(), ACCOUNT_PREPARING_MAX);
+        let mut archive = pending_version("z");
         archive.key.account = all[0].key.account.clone();
-        let mut of_another = wanted("z");
+        let mut of_another = pending_version("z");
         of_another.runtime = None;
         all.extend([archive.clone(), of_another.clone()]);
-        let prepare = |wanted: PendingVersion| ReconcileAction::Prepare {
+        let prepare = |pending: PendingVersion| ReconcileAction::Prepare {
             worker: NodeId(1),
-            key: wanted.key,
+            key: pending.key,
         };
         let expected = [prepare(archive), prepare(of_another)];
         assert_eq!(plan.plan(&all, &[host(1)], at(1)), expected);
@@ -828,12 +862,12 @@ mod tests {
     fn versions_that_no_worker_can_prepare_do_not_delay_others() {
         let mut plan = Preparations::default();
         let mut many: Vec<PendingVersion> = (0..PREPARING_MAX + 10)
-            .map(|i| wanted(&format!("f{i}")))
+            .map(|i| pending_version(&format!("f{i}")))
             .collect();
-        for wanted in &mut many {
-            wanted.runtime = Some("cobol".into());
+        for pending in &mut many {
+            pending.runtime = Some("cobol".into());
         }
-        many.push(wanted("z"));
-        assert_eq!(asked(&plan.plan(&many, &[host(1)], at(0))), [1]);
+        many.push(pending_version("z"));
+        assert_eq!(requested_workers(&plan.plan(&many, &[host(1)], at(0))), [1]);
     }
 }

@@ -21,9 +21,9 @@ const UNPLACED_EACH_MS: u64 = 4;
 /// Shortest such pause. A worker reports its memory twice a second.
 const UNPLACED_MIN_MS: u64 = 250;
 
-fn is_look_due(unplaced: usize, looked_ago_ms: u64) -> bool {
+fn is_check_due(unplaced: usize, checked_ago_ms: u64) -> bool {
     let each_ms = UNPLACED_EACH_MS.saturating_mul(unplaced as u64);
-    unplaced == 0 || looked_ago_ms >= each_ms.max(UNPLACED_MIN_MS)
+    unplaced == 0 || checked_ago_ms >= each_ms.max(UNPLACED_MIN_MS)
 }
 
 /// The requirements of a version with a provisioned pool.
@@ -65,11 +65,11 @@ fn available_memory(
     let mut rooms: BTreeMap<NodeId, AvailableMemory> = observed
         .available(since)
         .map(|(id, worker)| {
-            let room = AvailableMemory {
+            let capacity = AvailableMemory {
                 free_mib: worker.free_memory_mib,
                 whole_mib: worker.memory_mib,
             };
-            (id, room)
+            (id, capacity)
         })
         .collect();
     let table = state.grants.table();
@@ -79,35 +79,36 @@ fn available_memory(
         };
         let memory_mib = u64::from(needs.memory_mib);
         for (worker, granted) in table.shares(pool) {
-            let kept = observed.worker(worker).and_then(|w| w.kept.get(pool));
-            let there = kept.map_or(0, |kept| kept.ready + kept.starting);
+            let provisioned = observed.worker(worker).and_then(|w| w.kept.get(pool));
+            let there =
+                provisioned.map_or(0, |provisioned| provisioned.ready + provisioned.starting);
             let coming = u64::from(granted.n.saturating_sub(there)) * memory_mib;
-            if let Some(room) = rooms.get_mut(&worker) {
-                room.free_mib = room.free_mib.saturating_sub(coming);
+            if let Some(capacity) = rooms.get_mut(&worker) {
+                capacity.free_mib = capacity.free_mib.saturating_sub(coming);
                 let all = u64::from(granted.n) * memory_mib;
-                room.whole_mib = room.whole_mib.saturating_sub(all);
+                capacity.whole_mib = capacity.whole_mib.saturating_sub(all);
             }
         }
     }
     rooms
 }
 
-/// Returns the workers that could run a version, with the available memory that `room_mib` gives.
+/// Returns the workers that could run a version, with the available memory that `available_mib` gives.
 fn hosts(
     observed: &ObservedWorkers,
     rooms: &BTreeMap<NodeId, AvailableMemory>,
     needs: &VersionRequirements,
-    room_mib: impl Fn(&AvailableMemory) -> u64,
+    available_mib: impl Fn(&AvailableMemory) -> u64,
 ) -> Vec<ProvisionHost> {
     let runtime = needs.runtime.as_ref();
-    let suitable = rooms.iter().filter_map(|(id, room)| {
+    let suitable = rooms.iter().filter_map(|(id, capacity)| {
         let worker = observed.worker(*id)?;
         let has_runtime = runtime.is_none_or(|runtime| worker.runtimes.contains(runtime));
         let suits = has_runtime && worker.matches_placement(needs.place.as_ref());
         suits.then(|| ProvisionHost {
             worker: *id,
             incarnation: worker.incarnation,
-            room_mib: room_mib(room),
+            available_mib: available_mib(capacity),
         })
     });
     suitable.collect()
@@ -122,18 +123,21 @@ fn hosts_for_more(
     pool: &PoolKey,
     needs: &VersionRequirements,
 ) -> Vec<ProvisionHost> {
-    let has_room = |host: &ProvisionHost| host.room_mib >= u64::from(needs.memory_mib);
-    let free = hosts(observed, rooms, needs, |room| room.free_mib);
-    if free.iter().any(has_room) {
+    let has_capacity = |host: &ProvisionHost| host.available_mib >= u64::from(needs.memory_mib);
+    let free = hosts(observed, rooms, needs, |capacity| capacity.free_mib);
+    if free.iter().any(has_capacity) {
         return free;
     }
-    let mut whole = hosts(observed, rooms, needs, |room| room.whole_mib);
+    let mut whole = hosts(observed, rooms, needs, |capacity| capacity.whole_mib);
     let has_failed = |host: &ProvisionHost| {
         let worker = observed.worker(host.worker);
-        let kept = worker.and_then(|worker| worker.kept.get(pool));
-        kept.is_some_and(|kept| kept.failure.is_some())
+        let provisioned = worker.and_then(|worker| worker.kept.get(pool));
+        provisioned.is_some_and(|provisioned| provisioned.failure.is_some())
     };
-    if whole.iter().any(|host| has_room(host) && !has_failed(host)) {
+    if whole
+        .iter()
+        .any(|host| has_capacity(host) && !has_failed(host))
+    {
         whole.retain(|host| !has_failed(host));
     }
     whole
@@ -164,7 +168,7 @@ fn plan_rebalance(
             // Shares of one sandbox are as even as they can be, on any workers.
             let may_move = table.shares(pool).any(|(_, granted)| granted.n > 1);
             let hosts = if may_move {
-                hosts(observed, &rooms, &needs, |room| room.free_mib)
+                hosts(observed, &rooms, &needs, |capacity| capacity.free_mib)
             } else {
                 Vec::new()
             };
@@ -212,14 +216,14 @@ fn status(
         failure: None,
     };
     for (id, granted) in state.grants.table().shares(pool) {
-        let heard = observed.worker(id).filter(|w| w.last_heard >= since);
-        let Some(worker) = heard.filter(|worker| worker.matches_placement(place)) else {
+        let reported = observed.worker(id).filter(|w| w.last_heard >= since);
+        let Some(worker) = reported.filter(|worker| worker.matches_placement(place)) else {
             continue;
         };
-        if let Some(kept) = worker.kept.get(pool) {
-            let ready = kept.ready.min(granted.n);
+        if let Some(provisioned) = worker.kept.get(pool) {
+            let ready = provisioned.ready.min(granted.n);
             status.available = status.available.saturating_add(ready);
-            status.failure = status.failure.or_else(|| kept.failure.clone());
+            status.failure = status.failure.or_else(|| provisioned.failure.clone());
         }
     }
     // A grant is only the order to create sandboxes. AWS counts the sandboxes that completed their
@@ -240,7 +244,7 @@ impl LeaderTerm {
         let since = self.heard_since(now);
         let (permits, observed) = (&mut self.permits, &self.observed);
         let known = std::mem::take(&mut self.without_worker.pools);
-        let is_due = is_look_due(known.len(), now.since(self.without_worker.searched_at));
+        let is_due = is_check_due(known.len(), now.since(self.without_worker.searched_at));
         if is_due {
             self.without_worker.searched_at = now;
         }
@@ -268,18 +272,19 @@ impl LeaderTerm {
                 let changes =
                     permits.plan_provision(table, pool, needs.memory_mib, &mut hosts, now);
                 for (worker, _) in changes.iter().map(GrantChange::key) {
-                    let room_mib = |hosts: &[ProvisionHost]| {
+                    let available_mib = |hosts: &[ProvisionHost]| {
                         let host = hosts.iter().find(|host| host.worker == worker);
-                        host.map_or(0, |host| host.room_mib)
+                        host.map_or(0, |host| host.available_mib)
                     };
-                    let taken = room_mib(&before).saturating_sub(room_mib(&hosts));
-                    if let Some(room) = rooms.get_mut(&worker) {
-                        room.free_mib = room.free_mib.saturating_sub(taken);
-                        room.whole_mib = room.whole_mib.saturating_sub(taken);
+                    let taken = available_mib(&before).saturating_sub(available_mib(&hosts));
+                    if let Some(capacity) = rooms.get_mut(&worker) {
+                        capacity.free_mib = capacity.free_mib.saturating_sub(taken);
+                        capacity.whole_mib = capacity.whole_mib.saturating_sub(taken);
                     }
                 }
-                let has_room = |host: &ProvisionHost| host.room_mib >= u64::from(needs.memory_mib);
-                if changes.is_empty() && !rooms.is_empty() && !before.iter().any(has_room) {
+                let has_capacity =
+                    |host: &ProvisionHost| host.available_mib >= u64::from(needs.memory_mib);
+                if changes.is_empty() && !rooms.is_empty() && !before.iter().any(has_capacity) {
                     unplaced.insert(
                         pool.clone(),
                         unplaced_reason(&needs, &before, observed, since),
@@ -318,7 +323,7 @@ impl LeaderTerm {
         self.deps.consensus.read(|m| {
             let state = m.state();
             let function = state.functions.function(account, name);
-            let wanted = function.map_or_else(BTreeMap::new, Function::provisioned_by_version);
+            let pending = function.map_or_else(BTreeMap::new, Function::provisioned_by_version);
             let of = |version: u64| {
                 let pool = PoolKey::provisioned(account, name, version);
                 let mut status = status(state, &self.observed, &pool, since);
@@ -327,7 +332,7 @@ impl LeaderTerm {
                 }
                 (version, status)
             };
-            wanted.into_keys().map(of).collect()
+            pending.into_keys().map(of).collect()
         })
     }
 }
@@ -437,7 +442,7 @@ mod tests {
     }
 
     fn worker(free_memory_mib: u64, ready: u32, failure: Option<&str>) -> ObservedWorker {
-        let kept = ProvisionedSandboxes {
+        let provisioned = ProvisionedSandboxes {
             ready,
             starting: 0,
             failure: failure.map(str::to_owned),
@@ -453,7 +458,7 @@ mod tests {
             drain_sent: None,
             last_heard: MonotonicMs(0),
             in_flight: 0,
-            kept: BTreeMap::from([(pool(), kept)]),
+            kept: BTreeMap::from([(pool(), provisioned)]),
         }
     }
 
@@ -551,7 +556,7 @@ mod tests {
             (300, 250, false),
             (300, 1_200, true),
         ] {
-            assert_eq!(is_look_due(unplaced, ago_ms), expected, "{unplaced}");
+            assert_eq!(is_check_due(unplaced, ago_ms), expected, "{unplaced}");
         }
     }
 
@@ -595,11 +600,11 @@ mod tests {
             for (id, failed) in (1..).map(NodeId).zip(failed) {
                 observed.insert(id, worker(0, 0, failed.then_some("no memory")));
                 let whole_mib = if id == NodeId(2) { whole_mib } else { 500 };
-                let room = AvailableMemory {
+                let capacity = AvailableMemory {
                     free_mib: 0,
                     whole_mib,
                 };
-                rooms.insert(id, room);
+                rooms.insert(id, capacity);
             }
             let hosts = hosts_for_more(&observed, &rooms, &pool(), &needs);
             let hosts: Vec<u64> = hosts.iter().map(|host| host.worker.0).collect();

@@ -44,14 +44,14 @@ pub(super) async fn start(
     options: &Options,
     dialer: &NetDialer,
     storage: &Arc<dyn Storage>,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
     shutdown: &Shutdown,
 ) -> Result<MessageLog, StartError> {
     let (count, channels) = (options.messages.groups, Arc::new(Channels::default()));
     let mut groups = Vec::new();
     for number in 0..count {
         let storage = Arc::new(MessageStorage(Arc::clone(storage)));
-        let mut raft = raft_options(options, dialer.clone(), storage, seams);
+        let mut raft = raft_options(options, dialer.clone(), storage, node_env);
         raft.cluster_id = format!("{} with {count} message groups", options.cluster_id);
         raft.data_dir = options
             .data_dir
@@ -63,7 +63,7 @@ pub(super) async fn start(
         raft.keep_applied = KEEP_APPLIED;
         let consensus = Consensus::start(raft, MessageMachine::default()).await;
         let consensus = consensus.map_err(StartError::Consensus)?;
-        let clock = seams.clock.clone();
+        let clock = node_env.clock.clone();
         groups.push(MessageGroup {
             leases: Leases::new(consensus.clone(), clock, shutdown.clone()),
             consensus,
@@ -87,7 +87,7 @@ impl ControllerComponents {
         let service = MessageLogService {
             log: self.messages.clone(),
             controllers: controllers.clone(),
-            clock: self.seams.clock.clone(),
+            clock: self.node_env.clock.clone(),
             stop: self.shutdown.token(),
         };
         let server = MessageLogServer::new(service)
@@ -101,12 +101,12 @@ impl ControllerComponents {
         let (log, stop) = (&self.messages, self.shutdown.token());
         for (number, group) in log.groups.iter().enumerate() {
             let (metadata, group) = (self.consensus.clone(), group.consensus.clone());
-            let clock = self.seams.clock.clone();
+            let clock = self.node_env.clock.clone();
             let following = members::run(metadata, number, group, clock, stop.clone());
             self.shutdown.spawn("members of a message group", following);
         }
         let keep = self.options.messages.retention();
-        let (clock, gauges) = (self.seams.clock.clone(), self.metrics.messages.clone());
+        let (clock, gauges) = (self.node_env.clock.clone(), self.metrics.messages.clone());
         let sweeping = sweep::run(log.clone(), keep, clock, gauges, stop);
         self.shutdown.spawn("sweep of the message log", sweeping);
     }
@@ -150,8 +150,8 @@ mod tests {
     fn snapshots_are_made_by_bytes_where_messages_have_a_kilobyte() {
         // The most that can be stored (`messages.bytes`), and so the most that lies between two
         // snapshots.
-        let most: u64 = 512 << 20;
+        let max: u64 = 512 << 20;
         let brought = SNAPSHOT_EVERY.saturating_mul(1_000);
-        assert!(brought > most, "{brought}");
+        assert!(brought > max, "{brought}");
     }
 }

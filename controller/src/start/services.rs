@@ -22,9 +22,9 @@ use crate::api::roles::CredentialIssuer;
 use crate::api::sources::SourceReaders;
 use crate::api::trust::TrustService;
 use crate::blobs::BlobPeerService;
-use crate::joining::LearnerPromoter;
 use crate::mirror::ReplicaChecker;
 use crate::options::{BlobStoreKind, Options};
+use crate::promotion::LearnerPromoter;
 use crate::{encryption, leader};
 
 /// Largest accepted certificate message, also from callers without a certificate. A node's
@@ -39,7 +39,7 @@ impl ControllerComponents {
     ) -> ClusterRouter {
         let controllers = ControllerChannels::new(
             self.consensus.clone(),
-            self.seams.net.clone(),
+            self.node_env.net.clone(),
             self.identity.clone(),
             self.options.channel.clone(),
         );
@@ -71,7 +71,7 @@ impl ControllerComponents {
             environments,
             sources: SourceReaders::default(),
             controllers: controllers.clone(),
-            clock: self.seams.clock.clone(),
+            clock: self.node_env.clock.clone(),
         };
         let registry = RegistryService::new(
             self.consensus.clone(),
@@ -144,7 +144,7 @@ impl ControllerComponents {
             iam,
             cluster_id,
             region,
-            self.seams.clone(),
+            self.node_env.clone(),
         ))
     }
 
@@ -160,12 +160,12 @@ impl ControllerComponents {
         BackupService {
             cluster_id: self.options.cluster_id.clone(),
             consensus: self.consensus.clone(),
-            clock: self.seams.clock.clone(),
+            clock: self.node_env.clock.clone(),
             store: Arc::clone(&stores.store),
             is_shared: self.options.blobs.store == BlobStoreKind::S3,
             running: stores.backups.clone(),
             vault: encryption::vault(&self.options).map(Arc::new),
-            random: self.seams.random.clone(),
+            random: self.node_env.random.clone(),
             stop: self.shutdown.token(),
         }
     }
@@ -173,8 +173,8 @@ impl ControllerComponents {
     fn operations(&self, stores: &BlobStores) -> Operations {
         Operations {
             consensus: self.consensus.clone(),
-            clock: self.seams.clock.clone(),
-            random: self.seams.random.clone(),
+            clock: self.node_env.clock.clone(),
+            random: self.node_env.random.clone(),
             metrics: Arc::clone(&self.metrics),
             blobs: Arc::clone(&stores.store),
             environments: Arc::new(SecretCipher::new(&self.options)),

@@ -41,7 +41,8 @@ impl State {
         &self,
         account: &AccountId,
         arn: &str,
-        (after, limit): (Option<&(FunctionName, Version)>, usize),
+        after: Option<&(FunctionName, Version)>,
+        limit: usize,
     ) -> (Vec<(FunctionName, Version, FunctionState)>, bool) {
         let is_later = |(function, version, _): &Dependent<'_>| {
             after.is_none_or(|(f, v)| (*function, *version) > (f, *v))

@@ -306,7 +306,8 @@ impl Functions {
     pub fn page(
         &self,
         account: &AccountId,
-        (after, limit): (Option<&FunctionName>, usize),
+        after: Option<&FunctionName>,
+        limit: usize,
         mut fits: impl FnMut(&Function) -> bool,
     ) -> (Vec<Function>, bool) {
         use std::ops::Bound::{Excluded, Unbounded};

@@ -105,22 +105,22 @@ impl Grants {
         }
     }
 
-    /// Sets the pools of the function's provisioned concurrency to `wanted`, all carved out of
+    /// Sets the pools of the function's provisioned concurrency to `desired`, all carved out of
     /// `whole`. Pools that are not wanted any more are removed.
     pub(super) fn set_provisioned(
         &mut self,
         account: &AccountId,
         name: &FunctionName,
         whole: &PoolKey,
-        wanted: &BTreeMap<u64, u32>,
+        desired: &BTreeMap<u64, u32>,
         sequence: GrantSequence,
     ) {
-        for (version, limit) in wanted {
+        for (version, limit) in desired {
             let part = PoolKey::provisioned(account, name, *version);
             self.table.set_part(&part, whole, *limit, sequence);
         }
         let is_unwanted =
-            |pool: &PoolKey| pool.provisioned.is_some_and(|v| !wanted.contains_key(&v));
+            |pool: &PoolKey| pool.provisioned.is_some_and(|v| !desired.contains_key(&v));
         for pool in self.table.pools_of(account, name) {
             if is_unwanted(&pool) {
                 self.table.remove_pool(&pool, sequence);
@@ -147,8 +147,8 @@ impl Grants {
             (false, &mut self.reserved_timeouts_s),
             (true, &mut self.provisioned_timeouts_s),
         ] {
-            let is_kept = pools.iter().any(|p| p.provisioned.is_some() == provisioned);
-            if is_kept {
+            let is_retained = pools.iter().any(|p| p.provisioned.is_some() == provisioned);
+            if is_retained {
                 continue;
             }
             if let Some(names) = timeouts.get_mut(account) {

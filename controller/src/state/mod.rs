@@ -3,8 +3,8 @@
 //! `crate::machine`.
 
 pub mod accounts;
-mod attached;
 pub mod command;
+pub mod dedup;
 mod dependents;
 mod documents;
 pub mod functions;
@@ -12,10 +12,10 @@ pub mod functions;
 pub(crate) mod golden_log;
 pub mod grants;
 pub mod nodes;
-pub mod once;
 mod provisioned;
 mod published;
 pub mod reply;
+mod settings;
 pub mod snapshot;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -26,6 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use accounts::AccountLimits;
 use command::{Command, Registration};
+use dedup::DedupCache;
 use functions::{Functions, RevisionStamp};
 use grants::Grants;
 use hearth_core::error::{Error, Result};
@@ -36,7 +37,6 @@ use hearth_core::name::FunctionName;
 use hearth_core::permits::GrantChange;
 use hearth_core::store::Documents;
 use nodes::Nodes;
-use once::DedupCache;
 use reply::{Effect, Reply};
 use serde::{Deserialize, Serialize};
 use tokens::JoinTokens;
@@ -87,7 +87,7 @@ fn done() -> ApplyOutcome {
     (Reply::Done, Vec::new())
 }
 
-fn refused(error: Error) -> ApplyOutcome {
+fn rejected_outcome(error: Error) -> ApplyOutcome {
     (Reply::Refused(error), Vec::new())
 }
 
@@ -100,7 +100,9 @@ impl State {
     /// Applies the command at log index `index`. A command that cannot be executed also gets a
     /// reply.
     pub fn apply(&mut self, index: u64, command: &Command) -> (Reply, Vec<Effect>) {
-        let outcome = self.try_apply(index, command).unwrap_or_else(refused);
+        let outcome = self
+            .try_apply(index, command)
+            .unwrap_or_else(rejected_outcome);
         self.grants.forget_removed();
         outcome
     }
@@ -374,8 +376,8 @@ impl State {
         let function = self.functions.find(&self.region, account, name)?;
         let provisioned = function.provisioned_total();
         let before = self.functions.set_aside(account);
-        let wanted = reserved.map_or(provisioned, u64::from);
-        let after = before - function.dedicated_concurrency() + wanted;
+        let expected = reserved.map_or(provisioned, u64::from);
+        let after = before - function.dedicated_concurrency() + expected;
         self.limits
             .check_set_aside("ReservedConcurrentExecutions", before, after)?;
         provisioned::check_reserved(*reserved, provisioned)?;

@@ -81,7 +81,7 @@ impl Nodes {
     }
 
     /// Whether the operator wants a node to drain.
-    pub fn is_drain_wanted(&self, role: ClusterRole, id: NodeId) -> bool {
+    pub fn is_drain_requested(&self, role: ClusterRole, id: NodeId) -> bool {
         self.drains.contains(&(role, id))
     }
 

@@ -94,11 +94,11 @@ impl State {
         check_scaling(function, number, requested)?;
         self.check_amount(function, number, requested)?;
         check_single_config(function, qualifier, number)?;
-        let wanted = ProvisionedConcurrency {
+        let expected = ProvisionedConcurrency {
             requested,
             last_modified: stamp.at,
         };
-        function.provisioned.insert(qualifier.clone(), wanted);
+        function.provisioned.insert(qualifier.clone(), expected);
         Ok(true)
     }
 
@@ -125,12 +125,12 @@ impl State {
         if let Some(min) = min.filter(|min| *min > 0) {
             self.put_provisioned(function, &qualifier, min, stamp)?;
         }
-        let kept = function.provisioned_by_version().get(&version).copied();
-        if let (Some(kept), Some(max)) = (kept.or(min), max)
-            && kept > max
+        let provisioned = function.provisioned_by_version().get(&version).copied();
+        if let (Some(provisioned), Some(max)) = (provisioned.or(min), max)
+            && provisioned > max
         {
             return Err(invalid(format!(
-                "MaxExecutionEnvironments ({max}) must not be less than the execution environments that are kept ({kept})."
+                "MaxExecutionEnvironments ({max}) must not be less than the execution environments that are kept ({provisioned})."
             )));
         }
         if let Some(version) = function.versions.get_mut(&version) {
@@ -172,11 +172,11 @@ impl State {
     pub(super) fn set_pools(&mut self, index: u64, account: &AccountId, name: &FunctionName) {
         let sequence = GrantSequence(index);
         let function = self.functions.function(account, name);
-        let wanted = function.map_or_else(BTreeMap::new, Function::provisioned_by_version);
+        let expected = function.map_or_else(BTreeMap::new, Function::provisioned_by_version);
         let whole = function.map_or_else(|| PoolKey::unreserved(account), Function::pool);
         let reserved = function.and_then(|f| f.reserved_concurrency);
         if let Some(reserved) = reserved {
-            let taken: u32 = wanted.values().fold(0, |sum, n| sum.saturating_add(*n));
+            let taken: u32 = expected.values().fold(0, |sum, n| sum.saturating_add(*n));
             let left = reserved.saturating_sub(taken);
             if self.grants.table().limit(&whole) != Some(left) {
                 self.grants
@@ -184,7 +184,7 @@ impl State {
             }
         }
         self.grants
-            .set_provisioned(account, name, &whole, &wanted, sequence);
+            .set_provisioned(account, name, &whole, &expected, sequence);
         self.set_unreserved(index, account);
     }
 }

@@ -113,8 +113,8 @@ impl State {
         let before = self.code_bytes(account);
         let known = self.functions.function(account, name);
         let replaced = known.map_or(0, |function| function.latest.code.size_bytes);
-        let kept = before.saturating_sub(replaced);
-        let after = kept.saturating_add(bytes.saturating_mul(2));
+        let provisioned = before.saturating_sub(replaced);
+        let after = provisioned.saturating_add(bytes.saturating_mul(2));
         self.limits.check_code(before, after)
     }
 

@@ -64,7 +64,7 @@ pub struct JoinTokens {
 
 fn taken<T>(role: &str, node: u64) -> Result<T> {
     denied(format!(
-        "there is a {role} {node} already; give the new node another id, or make a token with --id {node}"
+        "there is a {role} {node} already; give the new node another id, or create a token with --id {node}"
     ))
 }
 
@@ -136,7 +136,7 @@ impl JoinTokens {
         let is_taken = is_known || self.joined.contains(&name);
         let Some(token) = self.tokens.get_mut(hash) else {
             return denied(
-                "the join token is unknown to this cluster; make one with `hearth token create`",
+                "the join token is unknown to this cluster; create one with `hearth token create`",
             );
         };
         if let Some(used) = &token.used {
@@ -149,7 +149,7 @@ impl JoinTokens {
             ));
         }
         if at.0 >= token.expires_at.0 {
-            return denied("the join token has expired; make one with `hearth token create`");
+            return denied("the join token has expired; create one with `hearth token create`");
         }
         if token.role != role {
             return denied(format!(
@@ -158,9 +158,9 @@ impl JoinTokens {
             ));
         }
         match token.node {
-            Some(wanted) if wanted != node => {
+            Some(expected) if expected != node => {
                 return denied(format!(
-                    "the join token is for {role} {wanted}, not for {node}"
+                    "the join token is for {role} {expected}, not for {node}"
                 ));
             }
             None if is_taken => {
@@ -248,7 +248,7 @@ mod tests {
         tokens
     }
 
-    fn refusal(tokens: &mut JoinTokens, joining: &JoinAttempt<'_>) -> String {
+    fn rejection_message(tokens: &mut JoinTokens, joining: &JoinAttempt<'_>) -> String {
         tokens.admit(joining, false).expect_err("refused").message
     }
 
@@ -267,7 +267,7 @@ mod tests {
             joining("h", "worker", 8, "r", 2),
             joining("h", "gateway", 7, "r", 2),
         ] {
-            assert!(refusal(&mut tokens, &again).contains("used already, by worker 7"));
+            assert!(rejection_message(&mut tokens, &again).contains("used already, by worker 7"));
         }
     }
 
@@ -279,7 +279,7 @@ mod tests {
             (joining("h", "controller", 7, "r", 1), "is for a worker"),
             (joining("h", "worker", 7, "r", 1_000), "expired"),
         ] {
-            assert!(refusal(&mut tokens, &wrong).contains(text));
+            assert!(rejection_message(&mut tokens, &wrong).contains(text));
         }
         let taken = tokens.admit(&joining("h", "worker", 7, "r", 1), true);
         assert!(taken.expect_err("taken").message.contains("--id 7"));
@@ -288,7 +288,7 @@ mod tests {
             .unwrap();
         let mut bound = with(Some(7));
         let other = joining("h", "worker", 8, "r", 1);
-        assert!(refusal(&mut bound, &other).contains("is for worker 7"));
+        assert!(rejection_message(&mut bound, &other).contains("is for worker 7"));
         bound
             .admit(&joining("h", "worker", 7, "r", 1), true)
             .unwrap();
@@ -304,7 +304,7 @@ mod tests {
             .create("i", "worker", None, UnixMs(1_000), UnixMs(1))
             .unwrap();
         let second = joining("i", "worker", 7, "s", 2);
-        assert!(refusal(&mut tokens, &second).contains("worker 7 already"));
+        assert!(rejection_message(&mut tokens, &second).contains("worker 7 already"));
     }
 
     #[test]

@@ -228,17 +228,20 @@ async fn a_silent_worker_leaves_the_catalog_and_comes_back() {
 
 /// A client that names the functions it follows, and keeps the updates.
 struct Follower {
-    say: mpsc::Sender<pb::FollowRequest>,
-    heard: Streaming<pb::FollowUpdate>,
+    request_sender: mpsc::Sender<pb::FollowRequest>,
+    update_stream: Streaming<pb::FollowUpdate>,
 }
 
 impl Follower {
     async fn start(channel: ClusterChannel) -> Self {
-        let (say, requests) = mpsc::channel(8);
+        let (request_sender, requests) = mpsc::channel(8);
         let mut client = CatalogClient::new(channel);
         let follow = client.follow(ReceiverStream::new(requests));
-        let heard = follow.await.unwrap().into_inner();
-        Self { say, heard }
+        let update_stream = follow.await.unwrap().into_inner();
+        Self {
+            request_sender,
+            update_stream,
+        }
     }
 
     async fn follow(&self, name: &str, digest: &[u8]) {
@@ -248,13 +251,13 @@ impl Follower {
             follow: vec![pb::FollowedFunction { key, digest }],
             ..pb::FollowRequest::default()
         };
-        self.say.send(request).await.unwrap();
+        self.request_sender.send(request).await.unwrap();
     }
 
     /// Returns the next update with content.
     async fn next(&mut self) -> pb::FollowUpdate {
         loop {
-            let next = tokio::time::timeout(Duration::from_secs(30), self.heard.message());
+            let next = tokio::time::timeout(Duration::from_secs(30), self.update_stream.message());
             let update = next.await.expect("an update in time").unwrap().unwrap();
             if !update.functions.is_empty() || !update.absent.is_empty() {
                 return update;

@@ -31,13 +31,13 @@ async fn code_put_through_one_controller_is_read_from_any() {
         .put(tokio_stream::iter(put(digest, &content)))
         .await
         .unwrap();
-    let wanted = pb::GetBlobRequest {
+    let expected = pb::GetBlobRequest {
         sha256: Bytes::copy_from_slice(digest.as_bytes()),
         ..pb::GetBlobRequest::default()
     };
     for id in 1..=3 {
         let mut client = BlobsClient::new(cluster.channel(id));
-        let mut chunks = client.get(wanted.clone()).await.unwrap().into_inner();
+        let mut chunks = client.get(expected.clone()).await.unwrap().into_inner();
         let mut got = Vec::new();
         while let Some(chunk) = chunks.message().await.unwrap() {
             got.extend_from_slice(&chunk.data);

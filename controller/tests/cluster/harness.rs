@@ -172,7 +172,7 @@ impl Cluster {
         };
         (self.edit)(&mut options);
         let clock = self.clocks.get(&id).cloned();
-        let seams = NodeEnv {
+        let node_env = NodeEnv {
             net: self.net(),
             clock: clock.unwrap_or_else(SystemClock::shared),
             ..NodeEnv::system()
@@ -182,7 +182,7 @@ impl Cluster {
             .enable_all()
             .build()
             .unwrap();
-        let started = runtime.spawn(hearth_controller::start(options, seams));
+        let started = runtime.spawn(hearth_controller::start(options, node_env));
         let controller = started.await.unwrap().unwrap();
         self.names
             .0
@@ -234,8 +234,8 @@ impl Cluster {
         let mut node = self.nodes.remove(&id).unwrap();
         let runtime = node.runtime.take().unwrap();
         let controller = node.controller.take().unwrap();
-        let ended = runtime.spawn(controller.shutdown());
-        ended.await.unwrap().unwrap();
+        let completed = runtime.spawn(controller.shutdown());
+        completed.await.unwrap().unwrap();
         self.names.0.lock().unwrap().remove(&name(id));
         runtime.shutdown_background();
     }

@@ -60,8 +60,8 @@ async fn every_controller_tells_workers_what_is_agreed_on() {
         ("kept", LogGroupChange::SetRetention { retention }),
         ("gone", LogGroupChange::Delete),
     ];
-    for (id, (name, wanted)) in (1..).zip(&changes) {
-        cluster.execute(id, &change(name, wanted)).await.unwrap();
+    for (id, (name, expected)) in (1..).zip(&changes) {
+        cluster.execute(id, &change(name, expected)).await.unwrap();
     }
 
     let request = ["kept", "gone", "unknown"].map(key).to_vec();

@@ -233,8 +233,8 @@ fn the_number_of_groups_stays() {
         };
         options.messages.groups = groups;
         tokio::runtime::Runtime::new().unwrap().block_on(async {
-            let seams = hearth_controller::NodeEnv::system();
-            let controller = hearth_controller::start(options, seams).await?;
+            let node_env = hearth_controller::NodeEnv::system();
+            let controller = hearth_controller::start(options, node_env).await?;
             controller.shutdown().await.unwrap();
             Ok::<(), hearth_controller::StartError>(())
         })

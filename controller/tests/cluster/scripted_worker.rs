@@ -37,7 +37,7 @@ pub(crate) struct ScriptedState {
     pub(crate) is_superseded: bool,
     pub(crate) has_successor: bool,
     /// Response to `Prepare`; `None` stays silent.
-    pub(crate) answer: Option<Result<(), String>>,
+    pub(crate) prepare_result: Option<Result<(), String>>,
 }
 
 /// A worker that stops when it is dropped, without a message to the leader.
@@ -73,7 +73,7 @@ impl ScriptedWorker {
             heard_at: now(),
             is_superseded: false,
             has_successor: false,
-            answer: Some(Ok(())),
+            prepare_result: Some(Ok(())),
         }));
         let (stop, leaving) = (CancellationToken::new(), CancellationToken::new());
         let task = SessionTask {
@@ -308,7 +308,7 @@ impl SessionTask {
             }
             Order::Prepare(prepare) => {
                 known.prepared.push(prepare.clone());
-                let response = known.answer.clone()?;
+                let response = known.prepare_result.clone()?;
                 Some(Report::Prepared(pb::Prepared {
                     account: prepare.account,
                     function: prepare.function,

@@ -34,7 +34,7 @@ pub(crate) async fn need(
     cluster: &Cluster,
     id: u64,
     name: &str,
-    wanted: u32,
+    expected: u32,
     refused_by: &[u64],
 ) -> pb::NeedCapacityReply {
     let request = pb::NeedCapacityRequest {
@@ -42,15 +42,15 @@ pub(crate) async fn need(
         gateway_id: 5,
         account: account().as_str().into(),
         function: name.into(),
-        wanted,
+        wanted: expected,
         refused_by: refused_by.to_vec(),
         ejected: Vec::new(),
         memory_mib: 0,
     };
-    ask(cluster, id, request).await
+    request_capacity(cluster, id, request).await
 }
 
-async fn ask(
+async fn request_capacity(
     cluster: &Cluster,
     id: u64,
     request: pb::NeedCapacityRequest,
@@ -73,13 +73,13 @@ async fn functions_and_updates_become_active_once_prepared() {
     assert_eq!(worker.known().prepared[0].function, "f");
 
     // The update cannot settle while the worker is silent.
-    worker.known().answer = None;
+    worker.known().prepare_result = None;
     let updating = cluster.function(follower, &update_code("f", 2)).await;
     assert_eq!(updating.update, UpdateStatus::InProgress);
     let seen = cluster.function(follower, &get("f")).await;
     assert_eq!(seen.update, UpdateStatus::InProgress, "not settled at once");
     assert_eq!(seen.serving.unwrap().code, code(1));
-    worker.known().answer = Some(Ok(()));
+    worker.known().prepare_result = Some(Ok(()));
     let settled = until("the update's end", async || {
         let function = cluster.function(follower, &get("f")).await;
         (function.update == UpdateStatus::Successful).then_some(function)
@@ -93,7 +93,7 @@ async fn functions_and_updates_become_active_once_prepared() {
 async fn a_function_that_cannot_be_prepared_fails_with_the_workers_reason() {
     let cluster = Cluster::start(1).await;
     let worker = ScriptedWorker::start(&cluster, 11, 1).await;
-    worker.known().answer = Some(Err("not a zip".into()));
+    worker.known().prepare_result = Some(Err("not a zip".into()));
     cluster.function(1, &create("f")).await;
     let reason = until("a failure", async || {
         match cluster.function(1, &get("f")).await.state {
@@ -168,7 +168,7 @@ async fn an_idle_permit_moves_away_from_a_worker_that_does_not_keep_up() {
         memory_mib: 0,
     };
     let response = until("a worker with a permit", async || {
-        let response = ask(&cluster, 1, request.clone()).await;
+        let response = request_capacity(&cluster, 1, request.clone()).await;
         (response.outcome() == Outcome::Granted).then_some(response)
     })
     .await;
@@ -206,15 +206,17 @@ async fn a_permit_on_its_way_to_another_worker_is_waited_for() {
             ejected: vec![holder],
             ..pb::NeedCapacityRequest::default()
         };
-        let asked = (0..100).map(async |turn| {
+        let pending = (0..100).map(async |turn| {
             tokio::time::sleep(Duration::from_millis(turn)).await;
-            ask(&cluster, 1, request.clone()).await.outcome()
+            request_capacity(&cluster, 1, request.clone())
+                .await
+                .outcome()
         });
-        let outcomes = futures::future::join_all(asked).await;
+        let outcomes = futures::future::join_all(pending).await;
         assert!(!outcomes.contains(&Outcome::AtLimit), "{outcomes:?}");
         let other = if holder == 11 { &second } else { &first };
         until("the permit at the other worker", async || {
-            ask(&cluster, 1, request.clone()).await;
+            request_capacity(&cluster, 1, request.clone()).await;
             (other.ceiling(&pool) == 1).then_some(())
         })
         .await;

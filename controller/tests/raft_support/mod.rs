@@ -30,8 +30,8 @@ struct Node {
 }
 
 async fn end(runtime: Runtime) {
-    let ended = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(TIMEOUT));
-    ended.await.unwrap();
+    let completed = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(TIMEOUT));
+    completed.await.unwrap();
 }
 
 /// Proposes until it is certain that the command was applied, perhaps more than once.
@@ -51,7 +51,7 @@ pub struct Cluster {
     snapshot_every: u64,
     /// Ports of nodes that do not run. They are bound, so that no other process gets them, and not
     /// listening.
-    kept: BTreeMap<u64, TcpSocket>,
+    reserved_ports: BTreeMap<u64, TcpSocket>,
     /// Time that a node waits for a leader.
     leader_timeout: Duration,
 }
@@ -76,7 +76,7 @@ impl Cluster {
             addresses: BTreeMap::new(),
             dirs: BTreeMap::new(),
             running: BTreeMap::new(),
-            kept: BTreeMap::new(),
+            reserved_ports: BTreeMap::new(),
             snapshot_every,
             leader_timeout,
         };
@@ -160,14 +160,14 @@ impl Cluster {
         let socket = TcpSocket::new_v4().unwrap();
         socket.set_reuseaddr(true).unwrap();
         if socket.bind(self.addresses[&id].parse().unwrap()).is_ok() {
-            self.kept.insert(id, socket);
+            self.reserved_ports.insert(id, socket);
         }
     }
 
     pub async fn restart(&mut self, id: u64) {
         let address = &self.addresses[&id];
         let listener = TcpListener::bind(address).await.unwrap();
-        self.kept.remove(&id);
+        self.reserved_ports.remove(&id);
         self.run(id, listener).await;
     }
 

@@ -41,7 +41,7 @@ pub(crate) fn parse(arn: &str, service: Service) -> Result<Target<'_>, ServiceEr
     };
     found.ok_or_else(|| ServiceError::BadArn {
         arn: arn.to_owned(),
-        wanted: service.target(),
+        expected: service.target(),
     })
 }
 
@@ -69,9 +69,9 @@ mod tests {
             (Service::Sns, "t", None),
             (Service::Sns, "", None),
         ];
-        for (service, arn, wanted) in table {
+        for (service, arn, expected) in table {
             let found = parse(arn, service).ok().map(|t| (t.account, t.name));
-            assert_eq!(found, wanted, "{arn}");
+            assert_eq!(found, expected, "{arn}");
         }
         assert_eq!(
             parse("x", Service::S3).unwrap_err().to_string(),

@@ -28,8 +28,8 @@ use time::OffsetDateTime;
 use tracing::debug;
 
 use crate::error::ServiceError;
+use crate::error_response;
 use crate::options::{EndpointOptions, ServicesOptionsError};
-use crate::refusal;
 use crate::retry::BACKOFF;
 use crate::role::Sender;
 use crate::service::Service;
@@ -271,11 +271,11 @@ impl Endpoint {
 }
 
 impl Client {
-    pub(crate) fn new(seams: &NodeEnv) -> Self {
+    pub(crate) fn new(node_env: &NodeEnv) -> Self {
         Self {
             http: OnceLock::new(),
-            clock: seams.clock.clone(),
-            random: seams.random.clone(),
+            clock: node_env.clock.clone(),
+            random: node_env.random.clone(),
         }
     }
 
@@ -317,7 +317,7 @@ impl Client {
             let session = sender.session.as_ref().map_err(CallError::clone);
             let result = async { call(session?).await }.await;
             result.map_err(|failure| {
-                refusal::rejected(service, failure.status, &failure.code, &failure.message)
+                error_response::rejected(service, failure.status, &failure.code, &failure.message)
             })
         };
         retry(&BACKOFF, &*self.random, ServiceError::is_retryable, attempt).await
@@ -351,7 +351,11 @@ impl Client {
                 .await
                 .map_err(failed)?;
             if !status.is_success() {
-                return Err(refusal::read(endpoint.service, status.as_u16(), &body));
+                return Err(error_response::read(
+                    endpoint.service,
+                    status.as_u16(),
+                    &body,
+                ));
             }
             if !is_whole {
                 return Err(ServiceError::TooLarge {
@@ -366,7 +370,7 @@ impl Client {
             Ok(reply) => reply,
             Err(_) => {
                 let waited = timeout.as_millis();
-                Err(endpoint.unreachable(format!("no answer within {waited} ms")))
+                Err(endpoint.unreachable(format!("no response within {waited} ms")))
             }
         }
     }
@@ -381,13 +385,13 @@ impl Client {
 /// that had no free file descriptors for a moment could never send again.
 fn get_or_try_init<T>(
     place: &OnceLock<T>,
-    make: impl FnOnce() -> Result<T, String>,
+    build: impl FnOnce() -> Result<T, String>,
 ) -> Result<&T, String> {
-    if let Some(made) = place.get() {
-        return Ok(made);
+    if let Some(created) = place.get() {
+        return Ok(created);
     }
-    let made = make()?;
-    Ok(place.get_or_init(|| made))
+    let created = build()?;
+    Ok(place.get_or_init(|| created))
 }
 
 fn build() -> Result<reqwest::Client, String> {
@@ -407,9 +411,9 @@ async fn read_limited(
 ) -> reqwest::Result<(Vec<u8>, bool)> {
     let mut bytes = Vec::new();
     while let Some(chunk) = response.chunk().await? {
-        let room = limit_bytes - bytes.len();
-        if chunk.len() > room {
-            bytes.extend_from_slice(&chunk[..room]);
+        let available = limit_bytes - bytes.len();
+        if chunk.len() > available {
+            bytes.extend_from_slice(&chunk[..available]);
             return Ok((bytes, false));
         }
         bytes.extend_from_slice(&chunk);

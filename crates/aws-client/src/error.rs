@@ -17,12 +17,12 @@ pub enum ServiceError {
         service: Service,
     },
     /// The text is not an ARN, or it is the ARN of something else. Nothing was sent.
-    #[error("{arn:?} is not the ARN of {wanted}")]
+    #[error("{arn:?} is not the ARN of {expected}")]
     BadArn {
         /// The text that was given.
         arn: String,
         /// The kind of target that the ARN should name, such as "a queue".
-        wanted: &'static str,
+        expected: &'static str,
     },
     /// The target belongs to a different account than the function, and the service does not see
     /// the function's identity. Nothing was sent.
@@ -56,14 +56,14 @@ pub enum ServiceError {
     /// The endpoint needs credentials of the function's role, and there is no identity token for
     /// them. Nothing was sent.
     #[error(
-        "there is no identity of {role} to ask with: the role must be there and trust lambda.amazonaws.com, and the gateways need iam.issuer and iam.session_key"
+        "there is no identity of {role} for the request: the role must be there and trust lambda.amazonaws.com, and the gateways need iam.issuer and iam.session_key"
     )]
     NoIdentity {
         /// The role's ARN.
         role: String,
     },
     /// The request could not be built, because of this node or of the options.
-    #[error("a request to {service} cannot be made: {reason}")]
+    #[error("a request to {service} cannot be built: {reason}")]
     Unsendable {
         /// The service that the request was for.
         service: Service,
@@ -81,8 +81,11 @@ pub enum ServiceError {
         reason: String,
     },
     /// The service rejected the request.
-    #[error("{service} refused the request with {status}{}", said(code, message))]
-    Refused {
+    #[error(
+        "{service} rejected the request with {status}{}",
+        details(code, message)
+    )]
+    Rejected {
         service: Service,
         /// The HTTP status. It is 200 if only a single event was rejected.
         status: u16,
@@ -94,7 +97,7 @@ pub enum ServiceError {
     /// The response does not follow this service's protocol, so the endpoint is probably another
     /// server. The request may still have had an effect.
     #[error(
-        "the endpoint of {service} does not answer as {service}: {reason}. Check url in the table {} of the options",
+        "the endpoint of {service} does not respond as {service}: {reason}. Check url in the table {} of the options",
         service.table()
     )]
     Protocol {
@@ -104,7 +107,7 @@ pub enum ServiceError {
     },
     /// The response to an accepted request is too large. The service may still have executed the
     /// request.
-    #[error("{service} answered with more than {limit_bytes} bytes")]
+    #[error("{service} responded with more than {limit_bytes} bytes")]
     TooLarge {
         service: Service,
         /// The response size limit, in bytes.
@@ -116,13 +119,13 @@ impl ServiceError {
     /// Whether the queue does not exist. The error has the code of the JSON protocol, or that of
     /// servers with the older protocol.
     pub fn is_queue_not_found(&self) -> bool {
-        matches!(self, Self::Refused { code, .. }
+        matches!(self, Self::Rejected { code, .. }
             if code == "QueueDoesNotExist" || code.ends_with("NonExistentQueue"))
     }
 
     /// Whether the service has no such table, stream or shard.
     pub fn is_resource_not_found(&self) -> bool {
-        matches!(self, Self::Refused { code, .. } if code == "ResourceNotFoundException")
+        matches!(self, Self::Rejected { code, .. } if code == "ResourceNotFoundException")
     }
 
     /// Whether a shard has no record with the sequence number after which it was to be read. The
@@ -133,13 +136,13 @@ impl ServiceError {
             "TrimmedDataAccessException",
             "ValidationException",
         ];
-        matches!(self, Self::Refused { code, .. } if codes.contains(&code.as_str()))
+        matches!(self, Self::Rejected { code, .. } if codes.contains(&code.as_str()))
     }
 
     /// Whether the caller lacks the permission. Not all services use the status 403 for this. SQS
     /// also uses 403 for throttling.
     pub fn is_access_denied(&self) -> bool {
-        let is_denied = matches!(self, Self::Refused { status, code, .. }
+        let is_denied = matches!(self, Self::Rejected { status, code, .. }
             if *status == 403 || code.starts_with("AccessDenied"));
         is_denied && !self.is_retryable()
     }
@@ -148,7 +151,7 @@ impl ServiceError {
     /// requests that are too large.
     pub fn may_accept_smaller(&self) -> bool {
         let is_of_request =
-            matches!(self, Self::Refused { status, .. } if [200, 400, 413].contains(status));
+            matches!(self, Self::Rejected { status, .. } if [200, 400, 413].contains(status));
         is_of_request && !self.is_retryable() && !self.is_queue_not_found()
     }
 
@@ -156,7 +159,7 @@ impl ServiceError {
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::Unreachable { .. } => true,
-            Self::Refused { status, code, .. } => retry::is_retryable_error(*status, code),
+            Self::Rejected { status, code, .. } => retry::is_retryable_error(*status, code),
             Self::NotConfigured { .. }
             | Self::BadArn { .. }
             | Self::BadKey { .. }
@@ -170,7 +173,7 @@ impl ServiceError {
     }
 }
 
-fn said(code: &str, message: &str) -> String {
+fn details(code: &str, message: &str) -> String {
     match (code.is_empty(), message.is_empty()) {
         (true, true) => String::new(),
         (true, false) => format!(": {message}"),
@@ -191,7 +194,7 @@ mod tests {
             "no endpoint of EventBridge is configured. Set url in the table endpoints.events of the options"
         );
         let rejected = |code: &str, message: &str| {
-            let rejected = ServiceError::Refused {
+            let rejected = ServiceError::Rejected {
                 service: Service::Sqs,
                 status: 400,
                 code: code.into(),
@@ -199,12 +202,15 @@ mod tests {
             };
             rejected.to_string()
         };
-        assert_eq!(rejected("", ""), "SQS refused the request with 400");
-        assert_eq!(rejected("", "No."), "SQS refused the request with 400: No.");
-        assert_eq!(rejected("No", ""), "SQS refused the request with 400 No");
+        assert_eq!(rejected("", ""), "SQS rejected the request with 400");
+        assert_eq!(
+            rejected("", "No."),
+            "SQS rejected the request with 400: No."
+        );
+        assert_eq!(rejected("No", ""), "SQS rejected the request with 400 No");
         assert_eq!(
             rejected("No", "Not you."),
-            "SQS refused the request with 400 No: Not you."
+            "SQS rejected the request with 400 No: Not you."
         );
     }
 
@@ -220,14 +226,14 @@ mod tests {
             (403, "AccessDenied", false),
             (404, "NotFound", false),
         ];
-        for (status, code, wanted) in table {
-            let error = ServiceError::Refused {
+        for (status, code, expected) in table {
+            let error = ServiceError::Rejected {
                 service: Service::Sqs,
                 status,
                 code: code.into(),
                 message: String::new(),
             };
-            assert_eq!(error.may_accept_smaller(), wanted, "{error}");
+            assert_eq!(error.may_accept_smaller(), expected, "{error}");
         }
         let service = Service::Sqs;
         assert!(!ServiceError::NotConfigured { service }.may_accept_smaller());
@@ -235,14 +241,14 @@ mod tests {
 
     #[test]
     fn throttled_requests_are_not_denied() {
-        for (status, code, wanted) in [
+        for (status, code, expected) in [
             (403, "", true),
             (400, "AccessDeniedException", true),
             (403, "RequestThrottled", false),
             (400, "QueueDoesNotExist", false),
         ] {
-            let error = crate::refusal::rejected(Service::Sqs, status, code, "");
-            assert_eq!(error.is_access_denied(), wanted, "{error}");
+            let error = crate::error_response::rejected(Service::Sqs, status, code, "");
+            assert_eq!(error.is_access_denied(), expected, "{error}");
         }
     }
 
@@ -250,7 +256,7 @@ mod tests {
     fn only_what_may_pass_is_retryable() {
         let service = Service::S3;
         let reason = || "x".to_owned();
-        let rejected = |status, code: &str| ServiceError::Refused {
+        let rejected = |status, code: &str| ServiceError::Rejected {
             service,
             status,
             code: code.into(),
@@ -290,8 +296,8 @@ mod tests {
                 false,
             ),
         ];
-        for (error, wanted) in table {
-            assert_eq!(error.is_retryable(), wanted, "{error}");
+        for (error, expected) in table {
+            assert_eq!(error.is_retryable(), expected, "{error}");
         }
     }
 }

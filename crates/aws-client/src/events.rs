@@ -9,7 +9,7 @@ use crate::error::ServiceError;
 use crate::role::Sender;
 use crate::service::Service;
 use crate::services::Services;
-use crate::{arn, refusal};
+use crate::{arn, error_response};
 
 impl Services {
     /// Puts an event on a bus. The server may reject the event in a response with the status 200.
@@ -20,9 +20,8 @@ impl Services {
         message: &TargetMessage<'_>,
     ) -> Result<(), ServiceError> {
         arn::parse(bus_arn, Service::EventBridge)?;
-        let access = ("events:PutEvents", bus_arn);
         let endpoint = &*self
-            .endpoint_as(Service::EventBridge, sender, access)
+            .endpoint_as(Service::EventBridge, sender, "events:PutEvents", bus_arn)
             .await?;
         let request = PutEvents {
             entries: &[message.for_bus(bus_arn)],
@@ -36,7 +35,7 @@ impl Services {
                 .into_iter()
                 .find(|entry| entry.error_code.is_some());
             let failed = failed.unwrap_or_default();
-            Err(refusal::rejected(
+            Err(error_response::rejected(
                 endpoint.service,
                 200,
                 &failed.error_code.unwrap_or_default(),

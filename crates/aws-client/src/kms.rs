@@ -39,10 +39,10 @@ impl Kms {
     pub fn new(
         options: &EndpointOptions,
         region: &str,
-        seams: &NodeEnv,
+        node_env: &NodeEnv,
     ) -> Result<Self, ServicesOptionsError> {
         Ok(Self {
-            client: Client::new(seams),
+            client: Client::new(node_env),
             endpoint: Endpoint::new(Service::Kms, options, region)?,
         })
     }
@@ -51,12 +51,12 @@ impl Kms {
     ///
     /// # Errors
     /// See [`ServiceError`].
-    pub async fn decrypt(&self, sealed: &str) -> Result<String, ServiceError> {
+    pub async fn decrypt(&self, encrypted: &str) -> Result<String, ServiceError> {
         let service = Service::Kms;
         let endpoint = self.endpoint.as_ref();
         let endpoint = endpoint.ok_or(ServiceError::NotConfigured { service })?;
         let question = KmsDecryptRequest {
-            ciphertext_blob: sealed,
+            ciphertext_blob: encrypted,
         };
         let question = serde_json::to_vec(&question).expect("a text can be written as JSON");
         let target = HeaderValue::from_static("TrentService.Decrypt");

@@ -8,7 +8,7 @@
 //! The other clients are used when an event completes. They can send a message to a queue (SQS) or
 //! a topic (SNS). They can also put an object into a bucket (S3) or an event on a bus
 //! (EventBridge). Code is read from buckets, and a key service (KMS) decrypts a node's keys.
-//! `hearth_core::events` builds the message contents. The gateway decides where and when to send
+//! `hearth_lambda::events` builds the message contents. The gateway decides where and when to send
 //! them.
 //!
 //! An ARN names the target. The request always goes to the service's configured endpoint, even if
@@ -23,12 +23,12 @@
 mod arn;
 mod client;
 mod error;
+mod error_response;
 mod events;
+mod forward;
 mod kms;
+mod name_cache;
 mod options;
-mod pass;
-mod refusal;
-mod remembered;
 mod retry;
 mod role;
 mod s3;
@@ -41,9 +41,9 @@ mod tests;
 
 pub use client::UnsignedRequest;
 pub use error::ServiceError;
+pub use forward::has_dot_segment;
 pub use kms::Kms;
 pub use options::{EndpointOptions, ServicesOptions, ServicesOptionsError};
-pub use pass::has_dot_segment;
 pub use reqwest::Body;
 pub use role::Sender;
 pub use s3::ObjectName;

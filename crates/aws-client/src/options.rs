@@ -223,7 +223,7 @@ impl EndpointOptions {
             return Err(rejected("secret_access_key needs an access_key_id"));
         }
         if self.timeout.0.is_zero() {
-            return Err(rejected("timeout leaves no time for an answer"));
+            return Err(rejected("timeout leaves no time for a response"));
         }
         if self.url.is_empty() {
             // A key or region without a URL means that the operator forgot the URL.
@@ -270,7 +270,7 @@ mod tests {
         ServicesOptions::default().validate().unwrap();
     }
 
-    fn refusal(change: impl FnOnce(&mut EndpointOptions)) -> Option<String> {
+    fn rejection_of(change: impl FnOnce(&mut EndpointOptions)) -> Option<String> {
         let mut options = ServicesOptions::default();
         options.events.url = "http://127.0.0.1:1".to_owned();
         change(&mut options.events);
@@ -285,7 +285,7 @@ mod tests {
             "http://[::1]:80/below",
             "",
         ] {
-            assert_eq!(refusal(|o| o.url = url.to_owned()), None, "{url}");
+            assert_eq!(rejection_of(|o| o.url = url.to_owned()), None, "{url}");
         }
         for url in [
             "127.0.0.1:4566",
@@ -298,7 +298,7 @@ mod tests {
             "http://me@h",
         ] {
             assert_eq!(
-                refusal(|o| o.url = url.to_owned()).as_deref(),
+                rejection_of(|o| o.url = url.to_owned()).as_deref(),
                 Some(
                     "endpoints.events: url is not an absolute http or https URL without user, query and fragment"
                 ),
@@ -313,29 +313,29 @@ mod tests {
         let secret = |o: &mut EndpointOptions| o.secret_access_key = Secret("hush".to_owned());
         let text = |problem: &str| Some(format!("endpoints.events: {problem}"));
         assert_eq!(
-            refusal(key),
+            rejection_of(key),
             text("access_key_id needs a secret_access_key")
         );
         assert_eq!(
-            refusal(secret),
+            rejection_of(secret),
             text("secret_access_key needs an access_key_id")
         );
         let both = |o: &mut EndpointOptions| {
             key(o);
             secret(o);
         };
-        assert_eq!(refusal(both), None);
+        assert_eq!(rejection_of(both), None);
         let nowhere = |o: &mut EndpointOptions| {
             both(o);
             o.url.clear();
         };
-        assert_eq!(refusal(nowhere), text("url is missing"));
+        assert_eq!(rejection_of(nowhere), text("url is missing"));
         assert_eq!(
-            refusal(|o| o.timeout = HumanDuration::from_secs(0)),
-            text("timeout leaves no time for an answer")
+            rejection_of(|o| o.timeout = HumanDuration::from_secs(0)),
+            text("timeout leaves no time for a response")
         );
         assert_eq!(
-            refusal(|o| o.as_role = true),
+            rejection_of(|o| o.as_role = true),
             text("as_role needs the url of endpoints.sts")
         );
         let mut options = EndpointOptions::default();

@@ -15,7 +15,7 @@ pub(crate) const BACKOFF: Backoff = Backoff {
 /// The throttling and server error codes, retryable with any status. They are those of AWS's
 /// clients, SQS's own, and those of single events, which EventBridge returns with status 200.
 /// `LimitExceededException` is left out, because it is not a throttle with most services.
-const PASSING: &[&str] = &[
+const RETRYABLE: &[&str] = &[
     "BandwidthLimitExceeded",
     "EC2ThrottledException",
     "OverLimit",
@@ -41,7 +41,7 @@ const PASSING: &[&str] = &[
 /// Whether the same request may succeed a moment later.
 pub(crate) fn is_retryable_error(status: u16, code: &str) -> bool {
     // These are Request Timeout, Too Many Requests, and all server errors.
-    matches!(status, 408 | 429 | 500..) || PASSING.contains(&code)
+    matches!(status, 408 | 429 | 500..) || RETRYABLE.contains(&code)
 }
 
 #[cfg(test)]
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn throttles_and_faults_pass_and_rejections_stay() {
-        for (status, code, wanted) in [
+        for (status, code, expected) in [
             (500, "", true),
             (503, "SlowDown", true),
             (429, "", true),
@@ -64,15 +64,19 @@ mod tests {
             (403, "AccessDenied", false),
             (307, "", false),
         ] {
-            assert_eq!(is_retryable_error(status, code), wanted, "{status} {code}");
+            assert_eq!(
+                is_retryable_error(status, code),
+                expected,
+                "{status} {code}"
+            );
         }
     }
 
     #[test]
     fn pauses_are_short_and_two() {
-        for chance in [0, 7, u64::MAX] {
+        for random_bits in [0, 7, u64::MAX] {
             let pauses: Vec<_> = (1..=3)
-                .map_while(|failed| BACKOFF.delay(failed, chance))
+                .map_while(|failed| BACKOFF.delay(failed, random_bits))
                 .collect();
             assert_eq!(pauses.len(), 2);
             assert!((50..=100).contains(&pauses[0].as_millis()));

@@ -14,14 +14,14 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::client::{ESCAPED, Endpoint, SigningCredentials, UnsignedRequest};
 use crate::error::ServiceError;
-use crate::refusal::between;
+use crate::error_response::between;
 use crate::service::Service;
 use crate::services::Services;
 
 const CONTENT_TYPE: &str = "application/x-www-form-urlencoded; charset=utf-8";
 /// The maximum time that credentials are cached. If the service forgets them earlier, requests fail
 /// until then.
-const KEPT_FOR: Duration = Duration::from_secs(15 * 60);
+const CACHE_TTL: Duration = Duration::from_secs(15 * 60);
 /// How long before expiry credentials are renewed.
 const RENEWED_BEFORE: Duration = Duration::from_secs(60);
 
@@ -79,9 +79,9 @@ impl Services {
         let call = UnsignedRequest::post(CONTENT_TYPE, form(sender, &token));
         let understand =
             |response: Vec<u8>| understand(sts, &String::from_utf8_lossy(&response), now);
-        let given = self.client.call(sts, &call, understand).await?;
-        self.role_keys.learn(&name, given.clone());
-        Ok(given.key)
+        let provided = self.client.call(sts, &call, understand).await?;
+        self.role_keys.learn(&name, provided.clone());
+        Ok(provided.key)
     }
 }
 
@@ -120,6 +120,6 @@ fn understand(
             secret: SecretKey::new(member("SecretAccessKey")?),
             session_token: Some(member("SessionToken")?.to_owned()),
         }),
-        until: (now + KEPT_FOR).min(expiration - RENEWED_BEFORE),
+        until: (now + CACHE_TTL).min(expiration - RENEWED_BEFORE),
     })
 }

@@ -31,8 +31,9 @@ impl Services {
         let bucket = arn::parse(bucket_arn, Service::S3)?;
         let path = path(bucket.name, key)?;
         let object = format!("{bucket_arn}/{key}");
-        let access = ("s3:PutObject", &*object);
-        let endpoint = &*self.endpoint_as(Service::S3, sender, access).await?;
+        let endpoint = &*self
+            .endpoint_as(Service::S3, sender, "s3:PutObject", &object)
+            .await?;
         let digest = HeaderValue::try_from(hex::encode(digest(&body)))
             .expect("hexadecimal digits are a header's");
         let call = UnsignedRequest::put(path, CONTENT_TYPE, body)
@@ -101,7 +102,7 @@ mod tests {
 
     #[test]
     fn keys_are_escaped_but_for_their_slashes() {
-        for (bucket, key, wanted) in [
+        for (bucket, key, expected) in [
             (
                 "b",
                 "aws/lambda/async/f/2024/1.json",
@@ -110,7 +111,7 @@ mod tests {
             ("b.c-d", "$LATEST ?#%2e", "/b.c-d/%24LATEST%20%3F%23%252e"),
             ("b", "//a/.b/..c/\u{e9}/", "/b///a/.b/..c/%C3%A9/"),
         ] {
-            assert_eq!(path(bucket, key).as_deref(), Ok(wanted));
+            assert_eq!(path(bucket, key).as_deref(), Ok(expected));
         }
         for (bucket, key) in [
             ("b", ""),

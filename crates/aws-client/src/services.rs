@@ -9,9 +9,9 @@ use hearth_node::NodeEnv;
 
 use crate::client::{Client, Endpoint};
 use crate::error::ServiceError;
+use crate::error_response;
+use crate::name_cache::NameCache;
 use crate::options::{ServicesOptions, ServicesOptionsError};
-use crate::refusal;
-use crate::remembered::NameCache;
 use crate::role::{RoleKey, Sender};
 use crate::service::{self, Service};
 
@@ -38,14 +38,14 @@ impl Services {
         options: &ServicesOptions,
         region: &str,
         owner: &str,
-        seams: &NodeEnv,
+        node_env: &NodeEnv,
     ) -> Result<Self, ServicesOptionsError> {
         options.validate()?;
         let endpoints = service::ALL.into_iter().filter_map(|service| {
             Endpoint::new(service, &options.for_service(service), region).transpose()
         });
         Ok(Self {
-            client: Client::new(seams),
+            client: Client::new(node_env),
             queue_urls: NameCache::default(),
             role_keys: NameCache::default(),
             endpoints: endpoints.collect::<Result<_, _>>()?,
@@ -123,7 +123,7 @@ impl Services {
             Some(Service::EventBridge) => self.put_event(sender, arn, message).await,
             _ => Err(ServiceError::BadArn {
                 arn: arn.to_owned(),
-                wanted: "a queue, a topic or an event bus",
+                expected: "a queue, a topic or an event bus",
             }),
         }
     }
@@ -139,7 +139,7 @@ impl Services {
         action: &'static str,
         arn: &str,
     ) -> Result<(), ServiceError> {
-        self.endpoint_as(service, sender, (action, arn))
+        self.endpoint_as(service, sender, action, arn)
             .await
             .map(drop)
     }
@@ -157,7 +157,7 @@ impl Services {
         arn: &str,
         request: &crate::UnsignedRequest,
     ) -> Result<T, ServiceError> {
-        let endpoint = &*self.endpoint_as(service, sender, (action, arn)).await?;
+        let endpoint = &*self.endpoint_as(service, sender, action, arn).await?;
         self.client
             .call(endpoint, request, |body| endpoint.parse(&body))
             .await
@@ -171,7 +171,8 @@ impl Services {
         &self,
         service: Service,
         sender: &Sender<'_>,
-        (action, arn): (&'static str, &str),
+        action: &'static str,
+        arn: &str,
     ) -> Result<Cow<'_, Endpoint>, ServiceError> {
         let endpoint = self.endpoint(service)?;
         if !endpoint.as_role {
@@ -186,7 +187,7 @@ impl Services {
                     500.. => (503, "ServiceUnavailable"),
                     _ => (403, "AccessDenied"),
                 };
-                refusal::rejected(service, status, code, &failure.message)
+                error_response::rejected(service, status, code, &failure.message)
             })?;
             return Ok(Cow::Borrowed(endpoint));
         }

@@ -6,7 +6,7 @@ use percent_encoding::utf8_percent_encode;
 use crate::arn;
 use crate::client::{ESCAPED, UnsignedRequest};
 use crate::error::ServiceError;
-use crate::refusal::between;
+use crate::error_response::between;
 use crate::role::Sender;
 use crate::service::Service;
 use crate::services::Services;
@@ -22,8 +22,9 @@ impl Services {
         message: &TargetMessage<'_>,
     ) -> Result<(), ServiceError> {
         arn::parse(topic_arn, Service::Sns)?;
-        let access = ("sns:Publish", topic_arn);
-        let endpoint = &*self.endpoint_as(Service::Sns, sender, access).await?;
+        let endpoint = &*self
+            .endpoint_as(Service::Sns, sender, "sns:Publish", topic_arn)
+            .await?;
         let call = UnsignedRequest::post(CONTENT_TYPE, form(topic_arn, message));
         let understand = |response: Vec<u8>| {
             let response = String::from_utf8_lossy(&response);

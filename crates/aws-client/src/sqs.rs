@@ -16,7 +16,7 @@ use hearth_kit::requests::{
 use crate::arn::{self, Target};
 use crate::client::{Endpoint, UnsignedRequest};
 use crate::error::ServiceError;
-use crate::refusal;
+use crate::error_response;
 use crate::role::Sender;
 use crate::service::Service;
 use crate::services::Services;
@@ -74,7 +74,8 @@ impl Services {
         &self,
         receiver: &Sender<'_>,
         queue_arn: &str,
-        (most, wait): (usize, Duration),
+        max_messages: usize,
+        wait: Duration,
     ) -> Result<Vec<QueueMessage>, ServiceError> {
         let wait_s = wait.as_secs().min(RECEIVE_WAIT_MAX_S);
         let queue = self
@@ -82,7 +83,7 @@ impl Services {
             .await?;
         let request = ReceiveMessage {
             queue_url: &queue.url,
-            max_number_of_messages: most.clamp(1, RECEIVED_MAX),
+            max_number_of_messages: max_messages.clamp(1, RECEIVED_MAX),
             wait_time_seconds: wait_s,
             // Other vendors' servers do not know the newer parameter for these attributes.
             attribute_names: &["All"],
@@ -160,9 +161,7 @@ impl Services {
             endpoint: None,
         };
         if self.is_external(Service::Sqs) {
-            let endpoint = self
-                .endpoint_as(Service::Sqs, sender, (action, arn))
-                .await?;
+            let endpoint = self.endpoint_as(Service::Sqs, sender, action, arn).await?;
             queue.url = match self.queue_urls.known(arn) {
                 Some(url) => url,
                 None => {
@@ -244,7 +243,7 @@ impl Queue<'_> {
             };
             let code = first.code.as_deref().unwrap_or_default();
             let message = first.message.as_deref().unwrap_or_default();
-            last = Err(refusal::rejected(Service::Sqs, 200, code, message));
+            last = Err(error_response::rejected(Service::Sqs, 200, code, message));
             let indices = response.failed_indices().into_iter();
             left = indices
                 .filter_map(|index| left.get(index).copied())
@@ -260,13 +259,13 @@ mod tests {
 
     #[test]
     fn the_error_for_a_missing_queue_is_recognized() {
-        for (code, wanted) in [
+        for (code, expected) in [
             ("QueueDoesNotExist", true),
             ("AWS.SimpleQueueService.NonExistentQueue", true),
             ("AccessDenied", false),
         ] {
-            let error = crate::refusal::rejected(Service::Sqs, 400, code, "");
-            assert_eq!(error.is_queue_not_found(), wanted, "{code}");
+            let error = crate::error_response::rejected(Service::Sqs, 400, code, "");
+            assert_eq!(error.is_queue_not_found(), expected, "{code}");
         }
     }
 }

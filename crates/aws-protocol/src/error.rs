@@ -233,13 +233,13 @@ impl ApiError {
 /// The characters that are kept at each end of a message, which may quote megabytes of a request.
 const MESSAGE_END_CHARS: usize = 16 << 10;
 
-/// Returns a text without its middle if it has more than `kept` characters at each end.
-pub(crate) fn truncate_middle(text: String, kept: usize) -> String {
-    if text.len() <= 2 * kept {
+/// Returns a text without its middle if it has more than `retained` characters at each end.
+pub(crate) fn truncate_middle(text: String, retained: usize) -> String {
+    if text.len() <= 2 * retained {
         return text;
     }
-    let from = text.char_indices().nth(kept);
-    match from.zip(text.char_indices().nth_back(kept - 1)) {
+    let from = text.char_indices().nth(retained);
+    match from.zip(text.char_indices().nth_back(retained - 1)) {
         Some(((from, _), (to, _))) if from < to => format!("{}...{}", &text[..from], &text[to..]),
         _ => text,
     }

@@ -60,12 +60,12 @@ impl OtherService {
         }
     }
 
-    /// Returns the service that a request is for, unless it is one of `own`.
+    /// Returns the service that a request is for, unless it is one of `local_services`.
     ///
     /// The credential scope names the service. An unsigned request may name one in its target.
-    pub fn from_request(parts: &Parts, own: &[&str]) -> Option<Self> {
+    pub fn from_request(parts: &Parts, local_services: &[&str]) -> Option<Self> {
         let name = sigv4::claimed_service(parts).or_else(|| targeted_service(parts))?;
-        if own.contains(&name.as_str()) {
+        if local_services.contains(&name.as_str()) {
             return None;
         }
         let is_plain = |c: &char| c.is_ascii_alphanumeric() || "-._".contains(*c);
@@ -77,11 +77,11 @@ impl OtherService {
     }
 
     /// Returns the rejection for a request to a service that Hearth does not have.
-    pub fn refusal(&self, own: &[&str], request_id: &str) -> Response<Bytes> {
+    pub fn rejection(&self, local_services: &[&str], request_id: &str) -> Response<Bytes> {
         let text = format!(
             "Hearth does not have the service {}. It has: {}.",
             self.name,
-            own.join(", ")
+            local_services.join(", ")
         );
         self.error_response(&ApiError::not_implemented(text), request_id)
     }
@@ -205,7 +205,7 @@ mod tests {
 
     use super::*;
 
-    const OWN: [&str; 2] = ["iam", "lambda"];
+    const LOCAL_SERVICES: [&str; 2] = ["iam", "lambda"];
 
     fn parts(uri: &str, service: &str, headers: &[(&str, &str)]) -> Parts {
         let credential = format!("Credential=AKID/20150830/us-east-1/{service}/aws4_request");
@@ -220,9 +220,10 @@ mod tests {
         request.body(()).unwrap().into_parts().0
     }
 
-    fn answer(uri: &str, service: &str, headers: &[(&str, &str)]) -> (String, String) {
-        let other = OtherService::from_request(&parts(uri, service, headers), &OWN).unwrap();
-        let response = other.refusal(&OWN, "id-1");
+    fn response_of(uri: &str, service: &str, headers: &[(&str, &str)]) -> (String, String) {
+        let other =
+            OtherService::from_request(&parts(uri, service, headers), &LOCAL_SERVICES).unwrap();
+        let response = other.rejection(&LOCAL_SERVICES, "id-1");
         assert_eq!(response.status(), 501);
         assert_eq!(response.headers()["x-amzn-requestid"], "id-1");
         let kind = response.headers()["content-type"].to_str().unwrap();
@@ -257,9 +258,9 @@ mod tests {
         ] {
             let body = json!({"__type": "NotImplemented", "message": text(name)});
             let expected = (kind.to_owned(), body.to_string());
-            assert_eq!(answer("/", service, headers), expected);
+            assert_eq!(response_of("/", service, headers), expected);
         }
-        let (kind, body) = answer("/clusters", "eks", &[]);
+        let (kind, body) = response_of("/clusters", "eks", &[]);
         assert_eq!(kind, "application/json");
         assert_eq!(body, json!({"message": text("eks")}).to_string());
     }
@@ -284,7 +285,7 @@ mod tests {
             ("/", "s3", &[], of_s3),
             ("/", "ec2", &[FORM], of_ec2),
         ] {
-            let (kind, body) = answer(uri, service, headers);
+            let (kind, body) = response_of(uri, service, headers);
             assert_eq!(kind, "text/xml");
             let error = format!(
                 "<Code>NotImplemented</Code><Message>{}</Message>",
@@ -303,7 +304,7 @@ mod tests {
             (&[rpc][..], "application/cbor"),
             (&[target, old], "application/x-amz-cbor-1.1"),
         ] {
-            let (kind, body) = answer("/", "monitoring", headers);
+            let (kind, body) = response_of("/", "monitoring", headers);
             assert_eq!(kind, expected);
             assert!(body.contains("the service monitoring"));
         }
@@ -311,7 +312,7 @@ mod tests {
 
     #[test]
     fn the_service_name_of_a_client_is_repeated_without_markup() {
-        let (_, body) = answer(
+        let (_, body) = response_of(
             "/",
             "<s>&\"x",
             &[("content-type", "application/x-www-form-urlencoded")],
@@ -322,7 +323,10 @@ mod tests {
     #[test]
     fn own_services_and_requests_that_name_none_are_not_others() {
         for (service, headers) in [("lambda", &[][..]), ("iam", &[]), ("", &[])] {
-            assert!(OtherService::from_request(&parts("/", service, headers), &OWN).is_none());
+            assert!(
+                OtherService::from_request(&parts("/", service, headers), &LOCAL_SERVICES)
+                    .is_none()
+            );
         }
     }
 }

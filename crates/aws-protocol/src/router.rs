@@ -100,7 +100,7 @@ fn matches(
     let Some(&segment) = path.first() else {
         return false;
     };
-    let (name, most) = match *first {
+    let (name, max) = match *first {
         Segment::Literal(literal) => {
             return segment == literal && matches(template, &path[1..], spread, labels);
         }
@@ -111,7 +111,7 @@ fn matches(
     if segment.is_empty() {
         return false;
     }
-    for taken in (1..=most).rev() {
+    for taken in (1..=max).rev() {
         let before = labels.len();
         let Some(value) = decode(&path[..taken].join("/")) else {
             continue;

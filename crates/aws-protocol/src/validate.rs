@@ -12,11 +12,11 @@ use crate::shape::{Shape, ShapeKind};
 const VIOLATIONS_MAX: usize = 100;
 /// The characters that are kept at each end of a violation message. The message quotes values that
 /// may be megabytes long, and the violated constraint is at its end.
-const KEPT_CHARS: usize = 2_048;
+const RETAINED_CHARS: usize = 2_048;
 
 /// Shortens a violation message, or a value in it.
 pub(crate) fn excerpt(text: String) -> String {
-    truncate_middle(text, KEPT_CHARS)
+    truncate_middle(text, RETAINED_CHARS)
 }
 
 /// One violated constraint.
@@ -204,14 +204,14 @@ fn breaks(shape: &'static Shape, value: &Value) -> bool {
 }
 
 fn violation(shape: &'static Shape, value: &Value, path: &str, constraint: &str) -> Violation {
-    let shown = if shape.sensitive {
+    let output = if shape.sensitive {
         "Value".to_owned()
     } else {
         format!("Value '{}'", excerpt(render(shape, value)))
     };
     Violation {
         path: path.to_owned(),
-        text: format!("{shown} at '{path}' failed to satisfy constraint: {constraint}"),
+        text: format!("{output} at '{path}' failed to satisfy constraint: {constraint}"),
     }
 }
 
@@ -275,8 +275,8 @@ fn constraints(shape: &'static Shape) -> Vec<Constraint> {
     let bounds = |min: Option<i64>,
                   max: Option<i64>,
                   least: fn(i64) -> Constraint,
-                  most: fn(i64) -> Constraint| {
-        let bounds = [max.map(most), min.map(least)];
+                  limit: fn(i64) -> Constraint| {
+        let bounds = [max.map(limit), min.map(least)];
         bounds.into_iter().flatten().collect::<Vec<_>>()
     };
     match &shape.kind {
@@ -399,8 +399,10 @@ fn render_into(shape: &'static Shape, value: &Value, out: &mut String) {
                 render_into(of, entry, out);
             });
         }
-        (ShapeKind::Structure { members }, Value::Object(given)) => {
-            let present = members.iter().filter_map(|m| Some((m, given.get(m.name)?)));
+        (ShapeKind::Structure { members }, Value::Object(provided)) => {
+            let present = members
+                .iter()
+                .filter_map(|m| Some((m, provided.get(m.name)?)));
             out.push_str(shape.name);
             joined(out, "(", ")", present, |out, (member, value)| {
                 out.push_str(&lower_camel(member.name));

@@ -230,7 +230,7 @@ impl Model {
 
     /// Encodes an error response in the request's protocol. Clients of a service that originally
     /// used the query protocol may ask for that protocol's status.
-    pub fn refusal(&self, parts: &Parts, error: &ApiError, request_id: &str) -> Response<Bytes> {
+    pub fn rejection(&self, parts: &Parts, error: &ApiError, request_id: &str) -> Response<Bytes> {
         let mut response = self.for_request(parts).error_response(error, request_id);
         let mode = parts.headers.get("x-amzn-query-mode");
         if !self.error_prefix.is_empty() && mode.is_some_and(|mode| mode == "true") {

@@ -78,23 +78,23 @@ fn strip_last<'t>(text: &'t str, token: &Token<'_>) -> Option<&'t str> {
 /// Returns the text after the first match of a segment, by the shift-and algorithm: bit `i` of the
 /// state is set if the first `i + 1` characters of the segment end at the current character.
 fn after_segment<'t>(segment: &[Token<'_>], text: &'t str) -> Option<&'t str> {
-    let mut wanted: Vec<Option<char>> = Vec::new();
+    let mut expected: Vec<Option<char>> = Vec::new();
     for token in segment {
         match token {
-            Token::Literal(literal) => wanted.extend(literal.chars().map(Some)),
-            Token::One | Token::Any => wanted.push(None),
+            Token::Literal(literal) => expected.extend(literal.chars().map(Some)),
+            Token::One | Token::Any => expected.push(None),
         }
-        if wanted.len() > text.len() {
+        if expected.len() > text.len() {
             return None;
         }
     }
-    let Some(last) = wanted.len().checked_sub(1) else {
+    let Some(last) = expected.len().checked_sub(1) else {
         return Some(text);
     };
     let mut any = vec![0_u64; last / 64 + 1];
     // The masks of characters are sparse, so that their memory is linear in the segment.
     let mut masks: BTreeMap<char, Vec<(usize, u64)>> = BTreeMap::new();
-    for (at, character) in wanted.iter().enumerate() {
+    for (at, character) in expected.iter().enumerate() {
         let (word, bit) = (at / 64, 1 << (at % 64));
         let Some(character) = character else {
             any[word] |= bit;

@@ -21,7 +21,7 @@ pub(crate) struct AwsClient {
     url: String,
     access_key_id: String,
     secret: SecretKey,
-    pub(crate) seams: NodeEnv,
+    pub(crate) node_env: NodeEnv,
 }
 
 impl AwsClient {
@@ -37,7 +37,7 @@ impl AwsClient {
             url: format!("http://{gateway}/"),
             access_key_id: root.access_key_id,
             secret: SecretKey::new(root.secret_access_key),
-            seams: NodeEnv::system(),
+            node_env: NodeEnv::system(),
         })
     }
 
@@ -60,7 +60,7 @@ impl AwsClient {
             region: REGION,
             service,
         };
-        let now_s = i64::try_from(self.seams.clock.unix_ms() / 1_000)?;
+        let now_s = i64::try_from(self.node_env.clock.unix_ms() / 1_000)?;
         let now = OffsetDateTime::from_unix_timestamp(now_s)?;
         sigv4::sign(&mut parts, body.as_bytes(), signer, now)?;
         let request = reqwest::Request::try_from(Request::from_parts(parts, body))?;

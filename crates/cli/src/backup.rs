@@ -29,9 +29,9 @@ use crate::{members, up};
 /// another controller in this time.
 const SILENCE: Duration = Duration::from_secs(60);
 /// The longest wait for a controller's response about the leader.
-const ASK_DEADLINE: Duration = Duration::from_secs(3);
+const REQUEST_DEADLINE: Duration = Duration::from_secs(3);
 /// The time between two lines of progress.
-const TELL_EVERY_MS: u64 = 2_000;
+const LOG_INTERVAL_MS: u64 = 2_000;
 /// The id of a restored cluster's only controller.
 const FIRST_CONTROLLER: u64 = 1;
 
@@ -113,7 +113,7 @@ fn temporary_path(file: &Path) -> anyhow::Result<PathBuf> {
     // own disk. In the end the file could not get its name.
     if file.is_dir() {
         bail!(
-            "{} is a directory: name the file to make in it",
+            "{} is a directory: name the file to create in it",
             file.display()
         );
     }
@@ -154,10 +154,10 @@ async fn download(
 async fn receive(at: &MembersArgs, temporary: &Path, clock: &SharedClock) -> anyhow::Result<()> {
     let (addr, channel) = leader(at).await?;
     let mut client = BackupsClient::new(channel);
-    let begun = with_deadline(client.take(pb::TakeBackupRequest {}), SILENCE).await;
-    let mut parts = match begun {
+    let started = with_deadline(client.take(pb::TakeBackupRequest {}), SILENCE).await;
+    let mut parts = match started {
         Ok(reply) => reply.into_inner(),
-        Err(status) => bail!("controller {addr} answers: {}", status.message()),
+        Err(status) => bail!("controller {addr} responded: {}", status.message()),
     };
     let opened = std::fs::OpenOptions::new()
         .write(true)
@@ -205,10 +205,10 @@ async fn synced(out: &mut tokio::fs::File) -> std::io::Result<()> {
 async fn leader(at: &MembersArgs) -> anyhow::Result<(String, members::Channel)> {
     let (addr, channel) = members::find(at).await?;
     let mut client = ClusterAdminClient::new(channel.clone());
-    let request = with_deadline(client.members(pb::MembersRequest {}), ASK_DEADLINE).await;
+    let request = with_deadline(client.members(pb::MembersRequest {}), REQUEST_DEADLINE).await;
     let reply = match request {
         Ok(reply) => reply.into_inner(),
-        Err(status) => bail!("controller {addr} answers: {}", status.message()),
+        Err(status) => bail!("controller {addr} responded: {}", status.message()),
     };
     let leader = reply.members.into_iter().find(|m| m.id == reply.leader_id);
     match leader {
@@ -227,8 +227,8 @@ async fn leader(at: &MembersArgs) -> anyhow::Result<(String, members::Channel)> 
 }
 
 pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
-    let seams = NodeEnv::system();
-    let mut progress = Progress::new(&seams.clock, "done").into_fn();
+    let node_env = NodeEnv::system();
+    let mut progress = Progress::new(&node_env.clock, "done").into_fn();
     let named = || args.file.display().to_string();
     if args.dry_run {
         let manifest = backup::verify(&args.file, &mut progress).with_context(named)?;
@@ -247,7 +247,7 @@ pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
         );
     }
     let listen: SocketAddr = ([127, 0, 0, 1], 9100).into();
-    let mut cluster = up::plan_restored(listen, args.account_id.clone(), &seams)?;
+    let mut cluster = up::plan_restored(listen, args.account_id.clone(), &node_env)?;
     let controller = up::addresses(&cluster, up::Role::Controller).next();
     let addr = match (&args.addr, controller) {
         (Some(addr), _) => addr.clone(),
@@ -335,11 +335,11 @@ fn advice(
         let id = &restored.cluster_id;
         let ca = if args.same_cluster {
             format!(
-                "copy ca.pem and ca.key of the old cluster to {dir}/ca, then make a certificate:\n"
+                "copy ca.pem and ca.key of the old cluster to {dir}/ca, then create a certificate:\n"
             )
         } else {
             format!(
-                "make a CA and a certificate:\n  hearth ca init --dir {dir}/ca --cluster-id {id}\n"
+                "create a CA and a certificate:\n  hearth ca init --dir {dir}/ca --cluster-id {id}\n"
             )
         };
         text.push_str(&format!(
@@ -389,7 +389,7 @@ impl Progress {
     fn into_fn(mut self) -> impl FnMut(u64, u64) + Send {
         move |done, total| {
             let now = self.clock.monotonic_ms();
-            if now.saturating_sub(self.reported_ms) >= TELL_EVERY_MS {
+            if now.saturating_sub(self.reported_ms) >= LOG_INTERVAL_MS {
                 self.reported_ms = now;
                 let mib = |bytes: u64| bytes / (1024 * 1024);
                 let (what, done, total) = (self.what, mib(done), mib(total));

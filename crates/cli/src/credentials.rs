@@ -71,7 +71,7 @@ pub(crate) fn from_env() -> anyhow::Result<Option<Credentials>> {
 
 /// Returns the key pair from the environment, or else from `file`. If there is none, a new pair is
 /// generated and written to `file`.
-pub(crate) fn load_or_create(file: &Path, seams: &NodeEnv) -> anyhow::Result<Credentials> {
+pub(crate) fn load_or_create(file: &Path, node_env: &NodeEnv) -> anyhow::Result<Credentials> {
     if let Some(credentials) = from_env()? {
         return Ok(credentials);
     }
@@ -80,7 +80,7 @@ pub(crate) fn load_or_create(file: &Path, seams: &NodeEnv) -> anyhow::Result<Cre
             serde_json::from_slice(&bytes).with_context(|| format!("reading {}", file.display()))
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            let credentials = generate(seams);
+            let credentials = generate(node_env);
             let bytes = serde_json::to_vec_pretty(&credentials).context("encoding credentials")?;
             write_atomic(file, &bytes, 0o600)
                 .with_context(|| format!("writing {}", file.display()))?;
@@ -97,24 +97,24 @@ pub(crate) fn stored(file: &Path) -> Option<Credentials> {
 }
 
 /// Generates a key pair with the lengths of AWS's: 20 and 40 characters.
-pub(crate) fn generate(seams: &NodeEnv) -> Credentials {
+pub(crate) fn generate(node_env: &NodeEnv) -> Credentials {
     const BASE32: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
     Credentials {
-        access_key_id: format!("AKIA{}", drawn(seams, BASE32, 16)),
-        secret_access_key: random_text(seams, 40),
+        access_key_id: format!("AKIA{}", drawn(node_env, BASE32, 16)),
+        secret_access_key: random_text(node_env, 40),
     }
 }
 
 /// Returns `count` random characters of base64.
-pub(crate) fn random_text(seams: &NodeEnv, count: usize) -> String {
+pub(crate) fn random_text(node_env: &NodeEnv, count: usize) -> String {
     const BASE64: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    drawn(seams, BASE64, count)
+    drawn(node_env, BASE64, count)
 }
 
-fn drawn(seams: &NodeEnv, alphabet: &[u8], count: usize) -> String {
+fn drawn(node_env: &NodeEnv, alphabet: &[u8], count: usize) -> String {
     (0..count)
         .map(|_| {
-            let draw = seams.random.u64() % alphabet.len() as u64;
+            let draw = node_env.random.u64() % alphabet.len() as u64;
             char::from(alphabet[usize::try_from(draw).expect("an index into a short alphabet")])
         })
         .collect()

@@ -137,13 +137,14 @@ impl MessageLogHandle {
         Ok(Self { addr, client })
     }
 
-    async fn answer<T>(
+    async fn await_response<T>(
         addr: &str,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> anyhow::Result<T> {
         let response = with_deadline(call, DEADLINE).await;
-        let response = response
-            .map_err(|status| anyhow::anyhow!("controller {addr} answers: {}", status.message()))?;
+        let response = response.map_err(|status| {
+            anyhow::anyhow!("controller {addr} responded: {}", status.message())
+        })?;
         Ok(response.into_inner())
     }
 
@@ -161,14 +162,14 @@ impl MessageLogHandle {
             failed,
             limit,
         };
-        self.ask(request).await
+        self.send_request(request).await
     }
 
-    async fn ask(
+    async fn send_request(
         &mut self,
         request: pb::ListMessagesRequest,
     ) -> anyhow::Result<(Vec<MessageEntry>, bool)> {
-        let reply = Self::answer(&self.addr, self.client.list(request)).await?;
+        let reply = Self::await_response(&self.addr, self.client.list(request)).await?;
         let entries = reply.messages.iter().map(|json| MessageEntry::read(json));
         Ok((entries.collect::<anyhow::Result<_>>()?, reply.truncated))
     }
@@ -178,7 +179,7 @@ impl MessageLogHandle {
     async fn show(&mut self, request_id: &str) -> anyhow::Result<Vec<MessageEntry>> {
         let id = request_id.to_owned();
         let request = pb::FindMessageRequest { id };
-        let reply = Self::answer(&self.addr, self.client.find(request)).await?;
+        let reply = Self::await_response(&self.addr, self.client.find(request)).await?;
         if let Some(message) = reply.message {
             return Ok(vec![MessageEntry::read(&message)?]);
         }
@@ -189,7 +190,7 @@ impl MessageLogHandle {
                 limit: REDRIVEN,
                 ..pb::ListMessagesRequest::default()
             };
-            let (entries, is_cut) = self.ask(request).await?;
+            let (entries, is_cut) = self.send_request(request).await?;
             found.extend(
                 entries
                     .into_iter()
@@ -200,7 +201,7 @@ impl MessageLogHandle {
         match (found.is_empty(), has_more) {
             (false, _) => Ok(found),
             (true, false) => bail!(
-                "there is no event {request_id}: it was never accepted, or has ended and is forgotten"
+                "there is no event {request_id}: it was never accepted, or has completed and is no longer stored"
             ),
             (true, true) => bail!(
                 "there is no event {request_id} among the oldest {REDRIVEN} deliveries and messages of queues; try `hearth events list --failed`"
@@ -210,7 +211,7 @@ impl MessageLogHandle {
 
     async fn redrive(&mut self, request_ids: Vec<String>) -> anyhow::Result<Vec<String>> {
         let request = pb::RedriveMessagesRequest { ids: request_ids };
-        let reply = Self::answer(&self.addr, self.client.redrive(request)).await?;
+        let reply = Self::await_response(&self.addr, self.client.redrive(request)).await?;
         Ok(reply.ids)
     }
 }

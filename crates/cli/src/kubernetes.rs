@@ -35,14 +35,14 @@ pub(crate) struct SecretsArgs {
 }
 
 pub(crate) async fn run(args: SecretsArgs) -> anyhow::Result<()> {
-    let seams = NodeEnv::system();
+    let node_env = NodeEnv::system();
     NodeName::new(&args.cluster_id, NodeRole::Controller, 1)?;
     let api = KubernetesApi::of_pod(&args.service_account)?;
     if let Some(name) = &args.root {
-        api.create(name, &root(&seams)).await?;
+        api.create(name, &root(&node_env)).await?;
     }
     if let Some(name) = &args.ca {
-        let authority = CertificateAuthority::generate(&args.cluster_id, seams.clock.unix_ms())?;
+        let authority = CertificateAuthority::generate(&args.cluster_id, node_env.clock.unix_ms())?;
         let ca = json!({
             "ca.pem": CaBundle::from_certificates(&[authority.certificate()]).pem(),
             "ca.key": authority.key_pem().text(),
@@ -53,12 +53,12 @@ pub(crate) async fn run(args: SecretsArgs) -> anyhow::Result<()> {
 }
 
 /// Returns the keys that the chart's pods read.
-fn root(seams: &NodeEnv) -> Value {
-    let root = credentials::generate(seams);
+fn root(node_env: &NodeEnv) -> Value {
+    let root = credentials::generate(node_env);
     json!({
         "access-key-id": root.access_key_id,
         "secret-access-key": root.secret_access_key,
-        "session-key": credentials::random_text(seams, SESSION_KEY_CHARS),
+        "session-key": credentials::random_text(node_env, SESSION_KEY_CHARS),
     })
 }
 
@@ -114,12 +114,12 @@ impl KubernetesApi {
         let response = request.send().await;
         let response = response.with_context(|| format!("making the Secret {name}"))?;
         match response.status() {
-            StatusCode::CREATED => println!("Secret {name}: made"),
+            StatusCode::CREATED => println!("Secret {name}: created"),
             StatusCode::CONFLICT => println!("Secret {name}: exists, left as it is"),
             status => {
                 let text = response.text().await.unwrap_or_default();
                 bail!(
-                    "the API server does not make the Secret {name}: {status}: {}",
+                    "the API server does not create the Secret {name}: {status}: {}",
                     reason(&text)
                 );
             }

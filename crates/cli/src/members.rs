@@ -18,7 +18,7 @@ use crate::up::{Role, addresses, read_cluster};
 pub(crate) type Channel = ClusterChannel;
 
 /// The longest wait for a controller's list of the members.
-const ASK_DEADLINE: Duration = Duration::from_secs(3);
+const REQUEST_DEADLINE: Duration = Duration::from_secs(3);
 /// The timeout of a removal. It waits for copies of code, so this is longer than the controllers'
 /// own limit.
 const REMOVE_DEADLINE: Duration = Duration::from_secs(130);
@@ -37,7 +37,7 @@ pub(crate) async fn run(command: ControllersCommand) -> anyhow::Result<()> {
             let (addr, channel) = find(&at).await?;
             let mut client = ClusterAdminClient::new(channel);
             let request = client.members(pb::MembersRequest {});
-            answered(&addr, with_deadline(request, ASK_DEADLINE).await)?
+            check_response(&addr, with_deadline(request, REQUEST_DEADLINE).await)?
         }
         ControllersCommand::Add { id, addr, at } => {
             add(&at, pb::AddControllerRequest { id, addr }).await?
@@ -46,20 +46,20 @@ pub(crate) async fn run(command: ControllersCommand) -> anyhow::Result<()> {
             let (addr, channel) = find(&at).await?;
             let mut client = ClusterAdminClient::new(channel);
             let removed = client.remove_controller(pb::RemoveControllerRequest { id });
-            answered(&addr, with_deadline(removed, REMOVE_DEADLINE).await)?
+            check_response(&addr, with_deadline(removed, REMOVE_DEADLINE).await)?
         }
     };
     print!("{}", table(&reply));
     Ok(())
 }
 
-fn answered(
+fn check_response(
     addr: &str,
     reply: Result<tonic::Response<pb::MembersReply>, tonic::Status>,
 ) -> anyhow::Result<pb::MembersReply> {
     match reply {
         Ok(reply) => Ok(reply.into_inner()),
-        Err(status) => bail!("controller {addr} answers: {}", status.message()),
+        Err(status) => bail!("controller {addr} responded: {}", status.message()),
     }
 }
 
@@ -70,7 +70,7 @@ async fn add(
     at: &MembersArgs,
     request: pb::AddControllerRequest,
 ) -> anyhow::Result<pb::MembersReply> {
-    let asking = async {
+    let requesting = async {
         let mut shown = String::new();
         loop {
             let status = match find(at).await {
@@ -79,7 +79,7 @@ async fn add(
                     let added = client.add_controller(request.clone());
                     match with_deadline(added, ADD_DEADLINE).await {
                         Err(status) if is_retryable(status.code()) => status.message().to_owned(),
-                        done => return answered(&addr, done),
+                        done => return check_response(&addr, done),
                     }
                 }
                 // Controllers may be restarted in the meantime, but one of them must respond
@@ -94,7 +94,7 @@ async fn add(
             tokio::time::sleep(ADD_PAUSE).await;
         }
     };
-    let done = tokio::time::timeout(ADD_LIMIT, asking).await;
+    let done = tokio::time::timeout(ADD_LIMIT, requesting).await;
     done.unwrap_or_else(|_| {
         bail!(
             "controller {} does not vote after {} s. What was begun goes on without this command: \
@@ -138,14 +138,14 @@ pub(crate) async fn find(at: &MembersArgs) -> anyhow::Result<(String, ClusterCha
         let options = ChannelOptions::default();
         let channel = channel(&net, &addr, &options, &identity)?;
         let mut client = ClusterAdminClient::new(channel.clone());
-        let request = with_deadline(client.members(pb::MembersRequest {}), ASK_DEADLINE).await;
+        let request = with_deadline(client.members(pb::MembersRequest {}), REQUEST_DEADLINE).await;
         match request {
             Ok(_) => return Ok((addr, channel)),
             Err(status) => last = Some(format!("{addr}: {}", status.message())),
         }
     }
     bail!(
-        "no controller answers; is the cluster running? {}",
+        "no controller responds; is the cluster running? {}",
         last.unwrap_or_default()
     )
 }

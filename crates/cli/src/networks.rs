@@ -139,7 +139,7 @@ async fn read(channel: &ClusterChannel, account: &AccountId) -> anyhow::Result<A
             let account = account.clone();
             let request = ControlRequest::QueryDocuments { account, query };
             let ControlReply::Documents(page) = execute(channel.clone(), &request).await? else {
-                bail!("a controller gave an unexpected answer");
+                bail!("a controller gave an unexpected response");
             };
             after = page.documents.last().map(|(key, _)| key.name.clone());
             documents.extend(page.documents);
@@ -168,7 +168,7 @@ async fn change(
                     bail!("functions or their versions name {id}: change or delete them first");
                 }
             }
-            other => bail!("a controller gave an unexpected answer: {other:?}"),
+            other => bail!("a controller gave an unexpected response: {other:?}"),
         }
     }
     bail!("other requests change the same VPC: try again")

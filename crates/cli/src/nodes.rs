@@ -18,7 +18,7 @@ use crate::show;
 /// The longest wait for a response from the controllers. A leader may have to be elected first.
 const DEADLINE: Duration = Duration::from_secs(8);
 /// The time between two checks of a drain.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) async fn list(args: NodesArgs) -> anyhow::Result<()> {
     let (_, channel) = find(&args.at).await?;
@@ -42,7 +42,7 @@ pub(crate) async fn drain(args: DrainArgs) -> anyhow::Result<()> {
     };
     let mut client = ClusterAdminClient::new(channel.clone());
     if let Err(status) = with_deadline(client.drain(request), DEADLINE).await {
-        bail!("controller {addr} answers: {}", status.message());
+        bail!("controller {addr} responded: {}", status.message());
     }
     if args.undo {
         println!("{} {} takes work again", node.role, node.id);
@@ -54,11 +54,11 @@ pub(crate) async fn drain(args: DrainArgs) -> anyhow::Result<()> {
     }
     let controllers = before.nodes.iter().filter(|node| node.role == "controller");
     let mut others = controllers.cycle();
-    let look = async || {
-        let heard = summary(channel.clone()).await;
+    let check = async || {
+        let received = summary(channel.clone()).await;
         // The controller may be restarted in the meantime. If no other controller can be reached,
         // the same one is asked again.
-        if heard.is_err()
+        if received.is_err()
             && let Some(other) = others.next()
         {
             let at = MembersArgs {
@@ -69,13 +69,13 @@ pub(crate) async fn drain(args: DrainArgs) -> anyhow::Result<()> {
                 channel = found;
             }
         }
-        let left = heard.map(|summary| remaining_work(&node, before.applied, &summary));
+        let left = received.map(|summary| remaining_work(&node, before.applied, &summary));
         if !matches!(left, Ok(RemainingWork::Nothing)) {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
         left
     };
-    wait(&node, Duration::from_secs(args.timeout_s), look).await?;
+    wait(&node, Duration::from_secs(args.timeout_s), check).await?;
     println!("{}", drained(&node));
     Ok(())
 }
@@ -86,12 +86,12 @@ pub(crate) async fn drain(args: DrainArgs) -> anyhow::Result<()> {
 async fn wait(
     node: &NodeSummary,
     limit: Duration,
-    mut look: impl AsyncFnMut() -> anyhow::Result<RemainingWork>,
+    mut check: impl AsyncFnMut() -> anyhow::Result<RemainingWork>,
 ) -> anyhow::Result<()> {
     let mut left = Ok(RemainingWork::Work);
     let waiting = async {
         while !matches!(left, Ok(RemainingWork::Nothing)) {
-            left = look().await;
+            left = check().await;
         }
     };
     if tokio::time::timeout(limit, waiting).await.is_ok() {
@@ -119,7 +119,7 @@ fn not_done(node: &NodeSummary, left: RemainingWork, limit: Duration) -> String 
 fn drained(node: &NodeSummary) -> String {
     match node.role.as_str() {
         "gateway" => format!(
-            "gateway {} may still answer what it has taken: hearth_gateway_in_flight on its /metrics tells",
+            "gateway {} may still respond to requests that it has accepted: hearth_gateway_in_flight on its /metrics shows them",
             node.id
         ),
         role => format!("{role} {} has nothing left to do", node.id),
@@ -175,7 +175,7 @@ pub(crate) async fn forget(args: ForgetArgs) -> anyhow::Result<()> {
     let mut client = ClusterAdminClient::new(channel);
     match with_deadline(client.forget_worker(request), DEADLINE).await {
         Ok(_) => println!("worker {} is forgotten; its permits are free", args.id),
-        Err(status) => bail!("controller {addr} answers: {}", status.message()),
+        Err(status) => bail!("controller {addr} responded: {}", status.message()),
     }
     Ok(())
 }
@@ -188,14 +188,14 @@ pub(crate) async fn execute(
     let call = encode_request(request);
     let response = with_deadline(ControlClient::new(channel).execute(call), DEADLINE)
         .await
-        .context("asking a controller")?;
+        .context("calling a controller")?;
     Ok(decode_response(response.get_ref())?)
 }
 
 async fn summary(channel: ClusterChannel) -> anyhow::Result<ClusterSummary> {
     match execute(channel, &ControlRequest::ClusterStatus).await? {
         ControlReply::Cluster(summary) => Ok(summary),
-        other => bail!("a controller gave an unexpected answer: {other:?}"),
+        other => bail!("a controller gave an unexpected response: {other:?}"),
     }
 }
 
@@ -324,19 +324,19 @@ mod tests {
         };
         let unheard = draining("worker", 101);
         assert_eq!(left(&unheard), RemainingWork::Work);
-        let heard = NodeSummary {
+        let received = NodeSummary {
             silent_ms: Some(20),
             ..unheard
         };
-        assert_eq!(left(&heard), RemainingWork::Nothing);
+        assert_eq!(left(&received), RemainingWork::Nothing);
         let keeps = NodeSummary {
             sandboxes: 1,
-            ..heard.clone()
+            ..received.clone()
         };
         assert_eq!(left(&keeps), RemainingWork::Work);
         let silent = NodeSummary {
             alive: false,
-            ..heard
+            ..received
         };
         assert_eq!(left(&silent), RemainingWork::Unknown);
         let text = not_done(&silent, left(&silent), Duration::from_secs(9));
@@ -371,7 +371,7 @@ mod tests {
     #[tokio::test]
     async fn a_drain_is_waited_for_while_controllers_are_restarted() {
         let rejected = || Err(anyhow::anyhow!("connection refused"));
-        let mut said = [
+        let mut output = [
             rejected(),
             Ok(RemainingWork::Work),
             rejected(),
@@ -379,14 +379,14 @@ mod tests {
         ]
         .into_iter();
         let (node, limit) = (node("worker", 101), Duration::from_secs(60));
-        let look = async || said.next().expect("it ends when nothing is left");
-        wait(&node, limit, look).await.unwrap();
-        let mut said = [rejected()].into_iter();
-        let look = async || match said.next() {
-            Some(said) => said,
+        let check = async || output.next().expect("it ends when nothing is left");
+        wait(&node, limit, check).await.unwrap();
+        let mut output = [rejected()].into_iter();
+        let check = async || match output.next() {
+            Some(output) => output,
             None => std::future::pending().await,
         };
-        let error = wait(&node, Duration::ZERO, look).await.unwrap_err();
+        let error = wait(&node, Duration::ZERO, check).await.unwrap_err();
         assert!(format!("{error:#}").ends_with("connection refused"));
     }
 

@@ -26,7 +26,7 @@ use tracing::{error, info, warn};
 
 use crate::cli::RoleArgs;
 use crate::trust::{self, CertificateRenewer, LocalNodeInfo};
-use crate::{credentials, sealed_keys};
+use crate::{credentials, encrypted_keys};
 
 /// The distance between the uid ranges of two workers on one machine.
 const UID_STRIDE: u32 = 134_217_728;
@@ -45,7 +45,7 @@ pub(crate) async fn controller(args: RoleArgs) -> anyhow::Result<()> {
     let telemetry = begin("controller", options.node_id, &mut options.telemetry)?;
     let mut stop = pin!(stop_requested(args.tied));
     let starting = Box::pin(async {
-        sealed_keys::resolve(&mut options, &derived, &NodeEnv::system()).await?;
+        encrypted_keys::resolve(&mut options, &derived, &NodeEnv::system()).await?;
         let keeper = controller_cert_renewer(&options, &NodeEnv::system()).await?;
         let controller = hearth_controller::start(options, NodeEnv::system()).await?;
         anyhow::Ok((keeper, controller))
@@ -163,7 +163,7 @@ async fn wait_for_stop_or_failure(
         end = stop => Ok(end),
         () = keep(keeper) => Ok(StopScope::Alone),
         reason = failed => {
-            error!(reason, "this node cannot continue and ends");
+            error!(reason, "this node cannot continue and exits");
             Err(anyhow::anyhow!("this node cannot continue: {reason}"))
         }
     }
@@ -181,7 +181,7 @@ pub(crate) async fn keep(keeper: Option<CertificateRenewer>) {
 /// has to.
 pub(crate) async fn controller_cert_renewer(
     options: &hearth_controller::Options,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
 ) -> anyhow::Result<Option<CertificateRenewer>> {
     let peers: Vec<String> = options.peers.values().cloned().collect();
     let own = [options.listen.clone(), options.advertise.clone()];
@@ -201,14 +201,14 @@ pub(crate) async fn controller_cert_renewer(
         own: own.iter().rfind(|addr| !addr.is_empty()).cloned(),
         addresses: own.into_iter().chain(peers).collect(),
     };
-    trust::prepare(&options.tls, me, seams).await
+    trust::prepare(&options.tls, me, node_env).await
 }
 
 /// Returns the renewer of a worker's certificate, as [`controller_cert_renewer`] does for a
 /// controller.
 pub(crate) async fn worker_cert_renewer(
     options: &hearth_worker::Options,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
 ) -> anyhow::Result<Option<CertificateRenewer>> {
     let own = [
         options.listen.clone(),
@@ -223,14 +223,14 @@ pub(crate) async fn worker_cert_renewer(
         own: None,
         addresses: own.into_iter().chain(options.controllers.clone()).collect(),
     };
-    trust::prepare(&options.tls, me, seams).await
+    trust::prepare(&options.tls, me, node_env).await
 }
 
 /// Returns the renewer of a gateway's certificate, as [`controller_cert_renewer`] does for a
 /// controller. The port for clients is left out, because nodes do not use it.
 pub(crate) async fn gateway_cert_renewer(
     options: &hearth_gateway::Options,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
 ) -> anyhow::Result<Option<CertificateRenewer>> {
     let me = LocalNodeInfo {
         cluster: &options.cluster_id,
@@ -241,13 +241,13 @@ pub(crate) async fn gateway_cert_renewer(
         own: None,
         addresses: options.controllers.clone(),
     };
-    trust::prepare(&options.tls, me, seams).await
+    trust::prepare(&options.tls, me, node_env).await
 }
 
 /// Starts a worker with the native driver.
 pub(crate) async fn start_worker(
     mut options: hearth_worker::Options,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
 ) -> anyhow::Result<hearth_worker::Worker> {
     if options.advertise.is_none() {
         options.advertise = reachable_addr(&options.listen, &options.controllers)?;
@@ -269,9 +269,9 @@ pub(crate) async fn start_worker(
     let state_dir = native.state_dir.join("oci");
     let driver = NativeDriver::open(native)
         .await
-        .context("this machine cannot make sandboxes")?;
+        .context("this machine cannot create sandboxes")?;
     let driver = drivers(&options, Arc::new(driver), &executable, &state_dir)?;
-    hearth_worker::start(options, seams.clone(), Arc::new(driver))
+    hearth_worker::start(options, node_env.clone(), Arc::new(driver))
         .await
         .context("starting the worker")
 }
@@ -279,7 +279,7 @@ pub(crate) async fn start_worker(
 /// Starts a gateway that reports its real address to operators.
 pub(crate) async fn start_gateway(
     mut options: hearth_gateway::Options,
-    seams: NodeEnv,
+    node_env: NodeEnv,
 ) -> Result<hearth_gateway::Gateway, hearth_gateway::StartError> {
     if options.advertise.is_empty() {
         // Nodes do not use this address. So a gateway that cannot find it still starts.
@@ -289,7 +289,7 @@ pub(crate) async fn start_gateway(
             options.advertise = own;
         }
     }
-    hearth_gateway::start(options, seams).await
+    hearth_gateway::start(options, node_env).await
 }
 
 /// Returns the address at which others reach a node that listens on all addresses. It is the
@@ -392,14 +392,14 @@ async fn stop_requested(tied: bool) -> StopScope {
         signal(SignalKind::terminate()),
         signal(SignalKind::interrupt()),
     ) else {
-        error!("signals cannot be received; this node ends");
+        error!("signals cannot be received; this node exits");
         return StopScope::Alone;
     };
     let end = tokio::select! {
         _ = terminate.recv() => StopScope::Alone,
         _ = interrupt.recv() => StopScope::WithAll,
-        () = supervisor_ended(), if tied => {
-            error!("the supervisor has ended; this node ends too");
+        () = supervisor_exited(), if tied => {
+            error!("the supervisor has exited; this node exits too");
             telemetry::flush_log();
             std::process::exit(1);
         }
@@ -410,7 +410,7 @@ async fn stop_requested(tied: bool) -> StopScope {
 
 /// Waits for the supervisor to exit. Standard input is a pipe without data, and it closes when the
 /// supervisor exits.
-async fn supervisor_ended() {
+async fn supervisor_exited() {
     if let Ok(input) = std::io::stdin().as_fd().try_clone_to_owned() {
         closed(input).await;
     }

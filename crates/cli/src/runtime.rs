@@ -27,7 +27,7 @@ pub(crate) async fn run(command: RuntimeCommand) -> anyhow::Result<()> {
             println!("{name} is in {}", file.display());
         }
         RuntimeCommand::Import { file, runtimes_dir } => {
-            let installer = Installer::open(&absolute(&runtimes_dir)?, say).await?;
+            let installer = Installer::open(&absolute(&runtimes_dir)?, print_line).await?;
             let name = installer.import(&file).await?;
             println!("{name} is installed");
         }
@@ -35,7 +35,7 @@ pub(crate) async fn run(command: RuntimeCommand) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     println!("{line}");
 }
 
@@ -59,17 +59,17 @@ async fn install(args: &InstallArgs) -> anyhow::Result<()> {
         }
     }
     let registry = Registry::new(registries(args.registries.as_deref())?);
-    let installer = Installer::open(&dir, say).await?;
+    let installer = Installer::open(&dir, print_line).await?;
     for name in &args.names {
         let installed = if let Some(image) = image_of(name) {
-            let made = installer.install_image(name, &image, &registry, args.again, say);
-            made.await
+            let created = installer.install_image(name, &image, &registry, args.again, print_line);
+            created.await
         } else if args.again {
-            installer.reinstall(name, say).await
+            installer.reinstall(name, print_line).await
         } else if args.keep_old {
-            installer.install_or_keep(name, say).await
+            installer.install_or_keep(name, print_line).await
         } else {
-            installer.install(name, say).await
+            installer.install(name, print_line).await
         };
         installed.with_context(|| format!("installing {name}"))?;
     }
@@ -121,7 +121,7 @@ fn list(runtimes_dir: &Path) -> anyhow::Result<()> {
         };
         writeln!(text, "{name:<18} {:<14} {about}", "installed")?;
     }
-    text += "\nEvery other runtime of AWS is made from its base image, for example:\n";
+    text += "\nEvery other runtime of AWS is built from its base image, for example:\n";
     writeln!(text, "  {}", install_command("dotnet10"))?;
     Ok(show(std::io::stdout(), &text)?)
 }

@@ -27,7 +27,7 @@ pub(crate) async fn run(args: StatusArgs) -> anyhow::Result<()> {
     let net = operator::net(None, &args.data_dir)?;
     let mut last = None;
     for addr in addresses(&cluster, crate::up::Role::Controller) {
-        match ask(&net, &cluster, &addr.to_string()).await {
+        match fetch_status(&net, &cluster, &addr.to_string()).await {
             Ok(text) => {
                 print!("{text}");
                 return Ok(());
@@ -37,10 +37,14 @@ pub(crate) async fn run(args: StatusArgs) -> anyhow::Result<()> {
     }
     Err(last
         .context("a cluster has a controller")?
-        .context("no controller answers; is the cluster running?"))
+        .context("no controller responds; is the cluster running?"))
 }
 
-async fn ask(net: &SharedNet, cluster: &ClusterFile, addr: &str) -> anyhow::Result<String> {
+async fn fetch_status(
+    net: &SharedNet,
+    cluster: &ClusterFile,
+    addr: &str,
+) -> anyhow::Result<String> {
     let identity = ClusterIdentity::known(&cluster.cluster_id)?;
     let channel = channel(net, addr, &ChannelOptions::default(), &identity)?;
     let call = encode_request(&ControlRequest::ClusterStatus);
@@ -49,7 +53,7 @@ async fn ask(net: &SharedNet, cluster: &ClusterFile, addr: &str) -> anyhow::Resu
         .await
         .with_context(|| format!("asking {addr}"))?;
     let ControlReply::Cluster(summary) = decode_response(response.get_ref())? else {
-        bail!("{addr} gave an unexpected answer");
+        bail!("{addr} gave an unexpected response");
     };
     let leader = summary
         .leader

@@ -32,7 +32,7 @@ const CLIENTS: usize = 4;
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The longest time until a new function is active. A worker may have to prepare its code.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(120);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum number of distinct errors that are printed.
 const ERRORS_SHOWN: usize = 10;
 /// The function's role on clusters that accept any. It does not exist.
@@ -62,7 +62,7 @@ pub(crate) struct TryArgs {
 struct GatewayTarget {
     addr: String,
     authorization: MetadataValue<Ascii>,
-    seams: NodeEnv,
+    node_env: NodeEnv,
 }
 
 /// The results of the invocations.
@@ -74,7 +74,7 @@ struct TrialResults {
 }
 
 pub(crate) async fn run(args: TryArgs) -> anyhow::Result<()> {
-    let seams = NodeEnv::system();
+    let node_env = NodeEnv::system();
     let gateway = args.gateway.or_else(endpoint);
     let gateway = gateway.unwrap_or_else(|| "127.0.0.1:9100".to_owned());
     let root = root_credentials(&gateway)?;
@@ -84,9 +84,9 @@ pub(crate) async fn run(args: TryArgs) -> anyhow::Result<()> {
         authorization: format!("Basic {}", STANDARD.encode(pair))
             .parse()
             .context("the credentials are no text for a header")?,
-        seams: seams.clone(),
+        node_env: node_env.clone(),
     };
-    let name = format!("hearth-try-{:016x}", seams.random.u64());
+    let name = format!("hearth-try-{:016x}", node_env.random.u64());
     let mut has_role = false;
     let tried = Box::pin(async {
         gateway
@@ -178,7 +178,12 @@ impl GatewayTarget {
             ..ChannelOptions::default()
         };
         let identity = ClusterIdentity::unknown();
-        Ok(channel(&self.seams.net, &self.addr, &options, &identity)?)
+        Ok(channel(
+            &self.node_env.net,
+            &self.addr,
+            &options,
+            &identity,
+        )?)
     }
 
     fn signed<T>(&self, message: T, deadline: Duration) -> Request<T> {
@@ -224,7 +229,7 @@ impl GatewayTarget {
                 let arn = arn.and_then(|(_, rest)| rest.split_once('<'));
                 arn.context("IAM returns no role")?.0.clone_into(&mut role);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
         self.create(name, runtime, &role).await
     }
@@ -242,21 +247,21 @@ impl GatewayTarget {
             ..pb::CreateFunctionRequest::default()
         };
         let mut functions = FunctionsClient::new(self.channel()?);
-        let made = functions
+        let created = functions
             .create_function(self.signed(request, DEADLINE))
             .await;
-        let mut function = made
-            .map_err(|status| refused("make a function", &status))?
+        let mut function = created
+            .map_err(|status| rejection_error("create a function", &status))?
             .into_inner();
         let waiting = async {
             while function.state == "Pending" {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(CHECK_INTERVAL).await;
                 let request = pb::GetFunctionRequest {
                     name: name.to_owned(),
                 };
-                let asked = functions.get_function(self.signed(request, DEADLINE)).await;
-                function = asked
-                    .map_err(|status| refused("show it", &status))?
+                let requested = functions.get_function(self.signed(request, DEADLINE)).await;
+                function = requested
+                    .map_err(|status| rejection_error("show it", &status))?
                     .into_inner();
             }
             anyhow::Ok(())
@@ -284,14 +289,14 @@ impl GatewayTarget {
         let call = client.invoke(self.signed(request, DEADLINE));
         let response = tokio::time::timeout(DEADLINE, call)
             .await
-            .context("no answer in time")?
-            .map_err(|status| refused("invoke the function", &status))?
+            .context("no response in time")?
+            .map_err(|status| rejection_error("invoke the function", &status))?
             .into_inner();
         let payload = String::from_utf8_lossy(&response.payload);
         let is_echo = serde_json::from_slice::<serde_json::Value>(&response.payload).ok()
             == serde_json::from_slice(EVENT).ok();
         if !response.function_error.is_empty() || !is_echo {
-            bail!("the function answers {payload}");
+            bail!("the function returned {payload}");
         }
         Ok(())
     }
@@ -306,14 +311,14 @@ impl GatewayTarget {
             .await
         {
             Err(status) if status.code() != tonic::Code::NotFound => {
-                Err(refused("delete the function", &status))
+                Err(rejection_error("delete the function", &status))
             }
             _ => Ok(()),
         }
     }
 }
 
-fn refused(what: &str, status: &Status) -> anyhow::Error {
+fn rejection_error(what: &str, status: &Status) -> anyhow::Error {
     let code = status.code();
     anyhow::anyhow!(
         "the gateway does not {what}: {}: {code:?}",

@@ -177,7 +177,7 @@ impl Bill {
         let _ = writeln!(text, "total {} {currency}", money(total));
         if self.is_estimated {
             text.push_str(
-                "The sum may still rise: the month goes on, or a worker does not answer.\n",
+                "The sum may still rise: the month is not over, or a worker does not respond.\n",
             );
         }
         text
@@ -211,7 +211,7 @@ impl CostExplorerClient {
             let message = [&response["message"], &response["Message"]]
                 .map(text)
                 .concat();
-            bail!("the gateway answers {status}: {message}");
+            bail!("the gateway responded with {status}: {message}");
         }
         Ok(response)
     }
@@ -252,7 +252,7 @@ pub(crate) async fn run(args: UsageArgs) -> anyhow::Result<()> {
     let client = CostExplorerClient::new(args.gateway)?;
     let month = match &args.month {
         Some(month) => Month::read(month)?,
-        None => Month::containing(client.0.seams.clock.unix_ms() / 1_000)?,
+        None => Month::containing(client.0.node_env.clock.unix_ms() / 1_000)?,
     };
     let mut filters = Vec::new();
     if let Some(function) = &args.function {

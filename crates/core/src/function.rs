@@ -151,7 +151,7 @@ impl FunctionConfig {
 
 /// The message for callers of a function when the cluster does not have the key for its encrypted
 /// variables.
-pub const ENVIRONMENT_IS_SEALED: &str = "Lambda was unable to decrypt the environment variables because KMS access was denied. Please check the function's KMS key settings.";
+pub const ENVIRONMENT_IS_ENCRYPTED: &str = "Lambda was unable to decrypt the environment variables because KMS access was denied. Please check the function's KMS key settings.";
 
 /// The fields of an update request. Other fields are left unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -196,10 +196,10 @@ pub struct LayerFilter {
 impl LayerFilter {
     /// Whether a version is to be listed.
     pub fn matches(&self, version: &LayerVersion) -> bool {
-        let names = |named: &Option<Vec<String>>, wanted: &Option<String>| {
-            wanted
+        let names = |named: &Option<Vec<String>>, expected: &Option<String>| {
+            expected
                 .as_ref()
-                .is_none_or(|wanted| named.as_ref().is_some_and(|all| all.contains(wanted)))
+                .is_none_or(|expected| named.as_ref().is_some_and(|all| all.contains(expected)))
         };
         names(&version.description.runtimes, &self.runtime)
             && names(&version.description.architectures, &self.architecture)

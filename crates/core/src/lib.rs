@@ -4,7 +4,6 @@
 
 pub mod arn;
 pub mod attached;
-pub mod behind;
 pub mod control;
 pub mod error;
 pub mod events;
@@ -26,6 +25,7 @@ pub mod provider;
 pub mod runtime;
 pub mod signing;
 pub mod source_assignment;
+pub mod staleness;
 pub mod store;
 pub mod tenant;
 pub mod usage;

@@ -21,7 +21,7 @@ pub const ARCHITECTURE_LABEL: &str = "architecture";
 pub const INSTANCE_TYPE_LABEL: &str = "instance-type";
 
 /// The names of the model fields that a provider stores.
-pub const KEPT: [&str; 7] = [
+pub const STORED_FIELDS: [&str; 7] = [
     "CapacityProviderScalingConfig",
     "InstanceRequirements",
     "KmsKeyArn",
@@ -43,7 +43,7 @@ pub type Labels = BTreeMap<String, String>;
 pub struct CapacityProvider {
     /// The name, unique in its account.
     pub name: String,
-    /// The fields that were sent: those in [`KEPT`].
+    /// The fields that were sent: those in [`STORED_FIELDS`].
     pub members: ModelFields,
     /// Time of the last change.
     pub last_modified: UnixMs,
@@ -55,8 +55,8 @@ impl DocumentType for CapacityProvider {
 
 impl CapacityProvider {
     /// Creates a new provider.
-    pub fn new(name: &str, said: &ModelFields, at: UnixMs) -> Result<Self> {
-        let mut members = said.clone();
+    pub fn new(name: &str, fields: &ModelFields, at: UnixMs) -> Result<Self> {
+        let mut members = fields.clone();
         let scaling: Option<Map<String, Value>> = members.get(SCALING);
         if let Some(mut scaling) = scaling {
             scaling.entry(MODE).or_insert_with(|| AUTO.into());
@@ -72,10 +72,10 @@ impl CapacityProvider {
 
     /// Returns the provider updated with the fields that were sent. The scaling configuration keeps
     /// its fields that were not sent.
-    pub fn updated(&self, said: &ModelFields, at: UnixMs) -> Result<Self> {
-        let mut members = self.members.clone().overridden_by(said);
+    pub fn updated(&self, fields: &ModelFields, at: UnixMs) -> Result<Self> {
+        let mut members = self.members.clone().overridden_by(fields);
         let scaling = |members: &ModelFields| members.get::<Map<String, Value>>(SCALING);
-        if let Some(sent) = scaling(said) {
+        if let Some(sent) = scaling(fields) {
             let mut merged = scaling(&self.members).unwrap_or_default();
             if sent.get(MODE).is_some_and(|mode| mode == AUTO) {
                 merged.remove(POLICIES);
@@ -100,8 +100,8 @@ impl CapacityProvider {
 
 /// Rejects fields with a selector that is too long. The check runs before a change is proposed,
 /// since every change in the log is applied.
-pub fn check_selector(said: &ModelFields) -> Result<()> {
-    let bytes = Selector::of(said).metadata_bytes();
+pub fn check_selector(fields: &ModelFields) -> Result<()> {
+    let bytes = Selector::of(fields).metadata_bytes();
     if bytes > SELECTOR_MAX_BYTES {
         return Err(Error::new(
             ErrorCode::InvalidParameterValue,
@@ -227,7 +227,7 @@ impl Selector {
         let one_of = |name: &str, sign: &str, values: &[String]| {
             (!values.is_empty()).then(|| format!("{name}{sign}{}", values.join("|")))
         };
-        let mut wanted: Vec<String> = [
+        let mut expected: Vec<String> = [
             one_of(ARCHITECTURE_LABEL, "=", &self.architectures),
             one_of(INSTANCE_TYPE_LABEL, "=", &self.allowed_types),
             one_of(INSTANCE_TYPE_LABEL, "!=", &self.excluded_types),
@@ -235,8 +235,8 @@ impl Selector {
         .into_iter()
         .flatten()
         .collect();
-        wanted.extend(self.labels.iter().map(|(k, v)| format!("{k}={v}")));
-        wanted.join(", ")
+        expected.extend(self.labels.iter().map(|(k, v)| format!("{k}={v}")));
+        expected.join(", ")
     }
 }
 
@@ -259,12 +259,12 @@ impl WorkerPlacement {
     /// Returns the error text for a provider without workers.
     pub fn no_workers_message(&self) -> String {
         let provider = &self.provider;
-        let wanted = self.selector.shown();
-        if wanted.is_empty() {
+        let expected = self.selector.shown();
+        if expected.is_empty() {
             return format!("There is no worker for the capacity provider {provider}.");
         }
         format!(
-            "No worker belongs to the capacity provider {provider}: start one with the labels that it selects ({wanted})."
+            "No worker belongs to the capacity provider {provider}: start one with the labels that it selects ({expected})."
         )
     }
 }
@@ -316,8 +316,8 @@ mod tests {
 
     use super::*;
 
-    fn members(said: Value) -> ModelFields {
-        serde_json::from_value::<Map<String, Value>>(said)
+    fn members(fields: Value) -> ModelFields {
+        serde_json::from_value::<Map<String, Value>>(fields)
             .unwrap()
             .into_iter()
             .fold(ModelFields::default(), |mut members, (name, value)| {
@@ -326,8 +326,8 @@ mod tests {
             })
     }
 
-    fn made(said: Value) -> Result<CapacityProvider> {
-        CapacityProvider::new("p", &members(said), UnixMs(1))
+    fn build_provider(fields: Value) -> Result<CapacityProvider> {
+        CapacityProvider::new("p", &members(fields), UnixMs(1))
     }
 
     fn labels(text: &str) -> Labels {
@@ -384,12 +384,12 @@ mod tests {
                 true,
             ),
         ];
-        for (said, worker, expected) in table {
-            let selector = made(said.clone()).unwrap().selector();
+        for (fields, worker, expected) in table {
+            let selector = build_provider(fields.clone()).unwrap().selector();
             assert_eq!(
                 selector.selects(&labels(worker)),
                 expected,
-                "{said} {worker}"
+                "{fields} {worker}"
             );
         }
     }
@@ -412,10 +412,10 @@ mod tests {
 
     #[test]
     fn contradicting_members_are_rejected() {
-        let rejected = |said| made(said).unwrap_err().message;
+        let rejected = |fields| build_provider(fields).unwrap_err().message;
         let scaling = |mode: &str| json!({"CapacityProviderScalingConfig": {"ScalingMode": mode, "ScalingPolicies": []}});
         assert!(rejected(scaling("Auto")).starts_with("A scaling policy can't"));
-        made(scaling("Manual")).unwrap();
+        build_provider(scaling("Manual")).unwrap();
         let types = json!({"AllowedInstanceTypes": ["a"], "ExcludedInstanceTypes": ["b"]});
         assert!(rejected(json!({"InstanceRequirements": types})).contains("at the same time"));
         let tags = json!({"ExplicitTags": {"gpu": "yes"}});
@@ -444,7 +444,7 @@ mod tests {
     #[test]
     fn an_update_changes_what_is_sent_of_the_scaling_configuration() {
         let scaling = |provider: &CapacityProvider| provider.members.get::<Value>(SCALING);
-        let provider = made(json!({SCALING: {"MaxVCpuCount": 4}})).unwrap();
+        let provider = build_provider(json!({SCALING: {"MaxVCpuCount": 4}})).unwrap();
         assert_eq!(
             scaling(&provider),
             Some(json!({"MaxVCpuCount": 4, "ScalingMode": "Auto"}))
@@ -474,13 +474,13 @@ mod tests {
 
     #[test]
     fn the_error_for_a_provider_without_workers_names_the_labels() {
-        let said = json!({
+        let fields = json!({
             "PropagateTags": {"Mode": "Explicit", "ExplicitTags": {"gpu": "yes"}},
             "InstanceRequirements": {"Architectures": ["x86_64"]},
         });
         let place = WorkerPlacement {
             provider: "arn".into(),
-            selector: made(said).unwrap().selector(),
+            selector: build_provider(fields).unwrap().selector(),
         };
         assert!(
             place

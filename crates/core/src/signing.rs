@@ -176,7 +176,7 @@ mod tests {
             (by("p"), None, None),
         ];
         for (signed, warns, enforces) in table {
-            for (is_enforced, wanted) in [(false, warns), (true, enforces)] {
+            for (is_enforced, expected) in [(false, warns), (true, enforces)] {
                 let members = SigningFields {
                     publishers: Some(vec!["p".into()]),
                     enforces: Some(is_enforced),
@@ -184,7 +184,7 @@ mod tests {
                 };
                 let config = SigningConfig::new("u", &members, UnixMs(1));
                 let rejected = config.check(signed.as_ref()).err().map(|error| error.code);
-                assert_eq!(rejected, wanted, "{signed:?} {is_enforced}");
+                assert_eq!(rejected, expected, "{signed:?} {is_enforced}");
             }
         }
     }

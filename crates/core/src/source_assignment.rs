@@ -34,7 +34,8 @@ impl GatewayRoster {
     pub fn record_poll(
         &mut self,
         term: u64,
-        (gateway, leaves): (NodeId, bool),
+        gateway: NodeId,
+        leaves: bool,
         now: MonotonicMs,
     ) -> bool {
         if self.term != term {
@@ -89,14 +90,14 @@ mod tests {
     fn each_gateway_has_its_share_and_little_moves_when_one_goes() {
         let mut gateways = GatewayRoster::default();
         for id in 1..=3 {
-            assert!(!gateways.record_poll(7, (NodeId(id), false), MonotonicMs(10)));
+            assert!(!gateways.record_poll(7, NodeId(id), false, MonotonicMs(10)));
         }
         let before = shares(&gateways);
         for id in 1..=3 {
             let share = before.iter().filter(|reader| reader.0 == id).count();
             assert!((60..140).contains(&share), "{share}");
         }
-        assert!(gateways.record_poll(7, (NodeId(3), true), MonotonicMs(2_600)));
+        assert!(gateways.record_poll(7, NodeId(3), true, MonotonicMs(2_600)));
         for (before, after) in before.iter().zip(shares(&gateways)) {
             assert!(after.0 != 3 && (before.0 == 3 || *before == after));
         }
@@ -105,9 +106,9 @@ mod tests {
     #[test]
     fn the_mappings_of_a_lost_gateway_move_within_three_seconds() {
         let mut gateways = GatewayRoster::default();
-        gateways.record_poll(1, (NodeId(2), false), MonotonicMs(0));
+        gateways.record_poll(1, NodeId(2), false, MonotonicMs(0));
         let is_alone = |now: &u64| {
-            gateways.record_poll(1, (NodeId(1), false), MonotonicMs(*now));
+            gateways.record_poll(1, NodeId(1), false, MonotonicMs(*now));
             gateways.all().eq([NodeId(1)])
         };
         let found = (400..10_000).step_by(500).find(is_alone);
@@ -118,11 +119,11 @@ mod tests {
     fn no_gateway_is_absent_after_a_pause_of_the_leader_and_a_new_leader_waits() {
         let mut gateways = GatewayRoster::default();
         for id in 1..=2 {
-            assert!(!gateways.record_poll(1, (NodeId(id), false), MonotonicMs(0)));
+            assert!(!gateways.record_poll(1, NodeId(id), false, MonotonicMs(0)));
         }
-        assert!(gateways.record_poll(1, (NodeId(1), false), MonotonicMs(60_000)));
+        assert!(gateways.record_poll(1, NodeId(1), false, MonotonicMs(60_000)));
         assert!(gateways.all().eq([NodeId(1), NodeId(2)]));
-        assert!(!gateways.record_poll(2, (NodeId(2), false), MonotonicMs(60_000)));
+        assert!(!gateways.record_poll(2, NodeId(2), false, MonotonicMs(60_000)));
         assert!(gateways.all().eq([NodeId(2)]));
     }
 }

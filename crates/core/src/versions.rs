@@ -156,9 +156,9 @@ impl Function {
     /// Returns the provisioned concurrency of each version that has any. A version has at most one
     /// allocation.
     pub fn provisioned_by_version(&self) -> BTreeMap<u64, u32> {
-        let resolved = self.provisioned.iter().filter_map(|(qualifier, wanted)| {
+        let resolved = self.provisioned.iter().filter_map(|(qualifier, expected)| {
             match self.version_named(Some(qualifier))? {
-                Version::Number(n) => Some((n, wanted.requested)),
+                Version::Number(n) => Some((n, expected.requested)),
                 // The request for this was rejected.
                 Version::Latest => None,
             }
@@ -483,11 +483,11 @@ mod tests {
         let mut f = function(&[1, 2]);
         f.aliases
             .insert("live".into(), alias(Version::Number(2), &[(1, 0.5)]));
-        let wanted = ProvisionedConcurrency {
+        let expected = ProvisionedConcurrency {
             requested: 5,
             last_modified: UnixMs(0),
         };
-        f.provisioned.insert("live".parse().unwrap(), wanted);
+        f.provisioned.insert("live".parse().unwrap(), expected);
         assert_eq!(f.provisioned_by_version(), [(2, 5)].into());
         assert_eq!(f.pools(Version::Number(1)).provisioned, None);
         let pools = f.pools(Version::Number(2));

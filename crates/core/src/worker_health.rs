@@ -69,8 +69,8 @@ impl HeartbeatInterval {
     /// Returns the interval that a gateway with this number of workers asks for.
     pub fn for_worker_count(count: usize) -> Self {
         let count = u64::try_from(count).unwrap_or(u64::MAX);
-        let wanted = count.saturating_mul(1_000) / HEARTBEATS_PER_S;
-        Self::of_interval(wanted.clamp(HEARTBEAT_MS, HEARTBEAT_MAX_MS))
+        let expected = count.saturating_mul(1_000) / HEARTBEATS_PER_S;
+        Self::of_interval(expected.clamp(HEARTBEAT_MS, HEARTBEAT_MAX_MS))
     }
 
     /// Returns the interval for a gateway's request. A gateway of an earlier release sends 0. An
@@ -119,11 +119,11 @@ const FORGIVEN_AFTER_MS: u64 = 30_000;
 /// The time between two checks of a worker's started invocations, milliseconds. A check
 /// acknowledges the invocations that were there at the last check and have no response yet. A
 /// shorter invocation is acknowledged only by its response.
-pub const TAKEN_LOOK_MS: u64 = 4;
+pub const TAKEN_CHECK_MS: u64 = 4;
 
 // A healthy worker acknowledges within two checks. That lag is too small for another worker to look
 // slow by comparison.
-const _: () = assert!(2 * TAKEN_LOOK_MS * OUTLIER_FACTOR < OUTLIER_MIN_MS);
+const _: () = assert!(2 * TAKEN_CHECK_MS * OUTLIER_FACTOR < OUTLIER_MIN_MS);
 
 /// The health of a worker, which decides whether a gateway sends to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -446,8 +446,8 @@ mod tests {
             ),
             ("noise is not lag", &[0, 49], &[]),
         ];
-        for (name, lags, wanted) in table {
-            assert_eq!(ejected(lags), wanted, "{name}");
+        for (name, lags, expected) in table {
+            assert_eq!(ejected(lags), expected, "{name}");
         }
     }
 
@@ -505,12 +505,12 @@ mod tests {
 
         /// Returns the milliseconds until the second worker has this health.
         fn until(&mut self, health: WorkerHealth, lag_ms: u64) -> u64 {
-            let begun = self.now;
+            let started = self.now;
             for _ in 0..1_000 {
                 self.second().lag_ms = lag_ms;
                 evaluate_health(&mut self.cases, self.now);
                 if self.second().record.health == health {
-                    return self.now.since(begun);
+                    return self.now.since(started);
                 }
                 self.now = self.now.plus(50);
             }
@@ -610,8 +610,8 @@ mod tests {
                 let out = now.iter().filter(|c| c.record.health == WorkerHealth::Ejected).count();
                 prop_assert!(out <= now.len() / 2);
                 for case in now {
-                    let kept = known.iter_mut().find(|k| k.worker == case.worker);
-                    *kept.expect("known") = case;
+                    let retained = known.iter_mut().find(|k| k.worker == case.worker);
+                    *retained.expect("known") = case;
                 }
             }
         }
@@ -664,7 +664,7 @@ mod tests {
             interval_ms,
             lease_ms: 4 * interval_ms,
         };
-        for (workers, wanted) in [
+        for (workers, expected) in [
             (0, 100),
             (1, 100),
             (200, 100),
@@ -674,15 +674,15 @@ mod tests {
         ] {
             assert_eq!(
                 HeartbeatInterval::for_worker_count(workers),
-                interval(wanted),
+                interval(expected),
                 "{workers}"
             );
         }
-        for (wanted_ms, wanted) in [(0, 100), (100, 100), (300, 300), (u64::MAX, 500)] {
+        for (expected_ms, expected) in [(0, 100), (100, 100), (300, 300), (u64::MAX, 500)] {
             assert_eq!(
-                HeartbeatInterval::requested(wanted_ms),
-                interval(wanted),
-                "{wanted_ms}"
+                HeartbeatInterval::requested(expected_ms),
+                interval(expected),
+                "{expected_ms}"
             );
         }
     }

@@ -143,9 +143,9 @@ fn evaluate_policies<T>(
     directory: &Directory,
     caller: &Caller,
     access: &AccessRequest<'_>,
-    look: impl FnOnce(&Request<'_>) -> T,
+    inspect: impl FnOnce(&Request<'_>) -> T,
 ) -> T {
-    let facts = ConditionContext::for_caller(directory, caller, (access.region, access.unix_ms));
+    let facts = ConditionContext::for_caller(directory, caller, access.region, access.unix_ms);
     let mut context = facts.context();
     if access.context.contains(&("aws:viaawsservice", "true")) {
         context.retain(|(key, _)| *key != "aws:viaawsservice");
@@ -169,7 +169,7 @@ fn evaluate_policies<T>(
     let regional = regional.map(|name| format!("{name}.{}.amazonaws.com", access.region));
     let others = role_arn.as_deref().into_iter().chain(regional.as_deref());
     let callers: Vec<&str> = std::iter::once(&*arn).chain(others).collect();
-    look(&Request {
+    inspect(&Request {
         callers: &callers,
         action: access.action,
         resource: access.resource,
@@ -274,7 +274,7 @@ pub struct ConditionContext(Vec<(Cow<'static, str>, Cow<'static, str>)>);
 impl ConditionContext {
     /// Returns the keys of every request, signed or not: its source address, its region and its
     /// time.
-    pub fn for_any_request(source: Option<IpAddr>, (region, unix_ms): (&str, u64)) -> Self {
+    pub fn for_any_request(source: Option<IpAddr>, region: &str, unix_ms: u64) -> Self {
         let mut facts = Self::default();
         facts.add("aws:currenttime", date(unix_ms));
         facts.add("aws:epochtime", (unix_ms / 1_000).to_string());
@@ -292,9 +292,9 @@ impl ConditionContext {
         facts
     }
 
-    /// Returns the keys of a caller's requests. `place` has the region and the time in milliseconds.
-    pub fn for_caller(directory: &Directory, caller: &Caller, place: (&str, u64)) -> Self {
-        let mut facts = Self::for_any_request(caller.source, place);
+    /// Returns the keys of a caller's requests.
+    pub fn for_caller(directory: &Directory, caller: &Caller, region: &str, unix_ms: u64) -> Self {
+        let mut facts = Self::for_any_request(caller.source, region, unix_ms);
         if let Identity::Service { name, source_arn } = &caller.identity {
             facts.add("aws:principalisawsservice", "true");
             facts.add("aws:principalservicename", name.as_str());
@@ -456,7 +456,8 @@ mod tests {
             let facts = ConditionContext::for_caller(
                 &InMemoryPlatform::directory(&caller(0).account, []),
                 &caller(issued_ms),
-                ("r", 9_000),
+                "r",
+                9_000,
             );
             let mut keys = facts.context().into_iter().map(|(key, _)| key);
             assert_eq!(keys.any(|key| key == "aws:tokenissuetime"), has_time);
@@ -485,7 +486,7 @@ mod tests {
             ..caller(5_000)
         };
         let directory = InMemoryPlatform::directory(&caller.account, [role]);
-        let facts = ConditionContext::for_caller(&directory, &caller, ("r", 9_000));
+        let facts = ConditionContext::for_caller(&directory, &caller, "r", 9_000);
         let context = facts.context();
         assert!(context.contains(&("aws:sourceidentity", "alice")));
         assert!(context.contains(&("aws:principaltag/team", "blue")));

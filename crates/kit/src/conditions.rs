@@ -134,7 +134,7 @@ struct ResourceTags {
     /// The keys with the tags of each resource that was looked up.
     loaded: BTreeMap<String, ConditionContext>,
     /// The resource of the last query that was denied without its tags.
-    wanted: Option<String>,
+    requested: Option<String>,
     /// The number of authorization queries so far.
     questions: usize,
 }
@@ -171,8 +171,8 @@ impl RequestPermissions {
 
     /// Reads the tags that the last denied query lacked. Returns whether to retry.
     pub(crate) async fn load_tags(&self, cx: &Context) -> Result<bool, Error> {
-        let wanted = self.resources().wanted.take();
-        let Some(resource) = wanted.filter(|_| self.resources().loaded.len() < RESOURCES_MAX)
+        let requested = self.resources().requested.take();
+        let Some(resource) = requested.filter(|_| self.resources().loaded.len() < RESOURCES_MAX)
         else {
             return Ok(false);
         };
@@ -190,7 +190,7 @@ impl RequestPermissions {
     fn evaluate<T>(
         &self,
         question: &AccessQuery<'_>,
-        ask: impl FnOnce(&AccessQuery<'_>) -> T,
+        query: impl FnOnce(&AccessQuery<'_>) -> T,
         is_allowed: impl FnOnce(&T) -> bool,
     ) -> T {
         let mut resources = self.resources();
@@ -205,12 +205,12 @@ impl RequestPermissions {
             context.push((KNOWN, RESOURCE_TAGS));
         }
         let lacks_tags = tags.is_none() && !context.contains(&(KNOWN, RESOURCE_TAGS));
-        let result = ask(&AccessQuery {
+        let result = query(&AccessQuery {
             context: &context,
             ..*question
         });
         if lacks_tags && !is_allowed(&result) {
-            resources.wanted = Some(question.resource.to_owned());
+            resources.requested = Some(question.resource.to_owned());
         }
         result
     }

@@ -41,7 +41,7 @@ pub struct Context {
     /// The caller's permissions.
     pub permissions: Permissions,
     /// The request metadata.
-    pub asked: RequestInfo,
+    pub request: RequestInfo,
     /// The region of the cluster, as in ARNs.
     pub region: Arc<str>,
     /// The platform.
@@ -67,21 +67,23 @@ impl Context {
             host.trim_end_matches(':').to_ascii_lowercase()
         };
         let named = self.platform.parts().get::<ClusterNames>();
-        let mut own = vec![
-            host(&self.asked.origin),
+        let mut host_names = vec![
+            host(&self.request.origin),
             host(&self.platform.address()),
             "localhost".to_owned(),
         ];
-        own.extend(
+        host_names.extend(
             named
                 .into_iter()
                 .flat_map(|names| names.0.iter().map(|name| host(name))),
         );
-        let covers = |own: &String| match domain.strip_prefix('*') {
-            Some(parent) => own.ends_with(parent) || *own == parent.trim_start_matches('.'),
-            None => own == domain,
+        let covers = |host_names: &String| match domain.strip_prefix('*') {
+            Some(parent) => {
+                host_names.ends_with(parent) || *host_names == parent.trim_start_matches('.')
+            }
+            None => host_names == domain,
         };
-        domain.parse::<IpAddr>().is_ok() || own.iter().any(covers)
+        domain.parse::<IpAddr>().is_ok() || host_names.iter().any(covers)
     }
 
     /// Returns a service-specific component of this node.
@@ -90,7 +92,7 @@ impl Context {
     /// The node was built without the component. Tests start every kind of node.
     pub fn part<T: Send + Sync + 'static>(&self) -> &T {
         let part = self.platform.parts().get::<T>();
-        part.expect("a node is made with the parts of its services")
+        part.expect("a node is built with the parts of its services")
     }
 
     /// Calls an operation that a tenant's template, integration or schedule names, with the
@@ -264,14 +266,14 @@ impl Context {
     /// # Errors
     /// A condition with an error of its own does not hold, or the controllers do not respond.
     pub async fn commit(&self, plan: TransactionBuilder) -> Result<bool, Error> {
-        let (mut transaction, mut refusals) = plan.into_parts();
+        let (mut transaction, mut rejections) = plan.into_parts();
         if let Some(journal) = &self.journal {
             journal::add_journal_entry(&mut transaction, format!("{journal}/{}", self.uuid()));
         }
         let result = self.platform.transact(transaction).await;
         match result.map_err(unavailable)? {
             Ok(_) => Ok(true),
-            Err(conflict) => match refusals.get_mut(conflict.check).and_then(Option::take) {
+            Err(conflict) => match rejections.get_mut(conflict.check).and_then(Option::take) {
                 Some(rejection) => Err(rejection),
                 None => Ok(false),
             },

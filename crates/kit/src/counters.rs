@@ -48,7 +48,8 @@ impl Counters {
     /// table is full.
     pub fn count(
         &self,
-        (account, unix_ms): (&AccountId, u64),
+        account: &AccountId,
+        unix_ms: u64,
         counted: MetricScope<'_>,
         values: &[(&str, &str, f64)],
     ) {
@@ -81,6 +82,6 @@ impl Context {
         let Some(counters) = self.platform.parts().get::<Counters>() else {
             return;
         };
-        counters.count((owner, self.platform.unix_ms()), counted, values);
+        counters.count(owner, self.platform.unix_ms(), counted, values);
     }
 }

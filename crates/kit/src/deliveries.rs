@@ -139,7 +139,7 @@ impl Context {
         };
         // The first attempt has no more permissions than later ones.
         let anonymous = self.in_account(self.account());
-        let (after, failure, is_refused) =
+        let (after, failure, is_rejected) =
             match attempt_with_timeout(&anonymous, deliver, &attempt).await {
                 DeliveryOutcome::Done => return Ok(()),
                 DeliveryOutcome::Again { after } => (after, None, false),
@@ -147,19 +147,19 @@ impl Context {
                 DeliveryOutcome::Failed { reason } => (Duration::ZERO, Some(reason), true),
             };
         let earlier = u32::from(failure.is_some());
-        let kept = DeliveryDetails {
-            trace: self.asked.trace_id.clone(),
+        let retained = DeliveryDetails {
+            trace: self.request.trace_id.clone(),
             failure,
-            is_refused,
+            is_refused: is_rejected,
             ..DeliveryDetails::new(earlier, attempt.details)
         };
-        if is_refused {
-            let message = self.outgoing(attempt.id, delivery, &kept, after)?;
+        if is_rejected {
+            let message = self.outgoing(attempt.id, delivery, &retained, after)?;
             let keeping = self.platform.messages().append_optional(message);
             drop(select(keeping, pin!(self.platform.wait(RECORD_MAX))).await);
             return Ok(());
         }
-        self.hand_over(attempt.id, delivery, &kept, after).await
+        self.hand_over(attempt.id, delivery, &retained, after).await
     }
 
     /// Enqueues a delivery. When this returns, the delivery survives the loss of any machine.
@@ -167,11 +167,11 @@ impl Context {
     /// # Errors
     /// The log does not accept the delivery.
     pub async fn enqueue_delivery(&self, delivery: Delivery) -> Result<(), Error> {
-        let kept = DeliveryDetails {
-            trace: self.asked.trace_id.clone(),
+        let retained = DeliveryDetails {
+            trace: self.request.trace_id.clone(),
             ..DeliveryDetails::new(0, delivery.details.clone())
         };
-        self.hand_over(self.uuid(), delivery, &kept, Duration::ZERO)
+        self.hand_over(self.uuid(), delivery, &retained, Duration::ZERO)
             .await
     }
 
@@ -187,18 +187,18 @@ impl Context {
         after: Duration,
         delivery: Delivery,
     ) -> Result<(), Error> {
-        let kept = DeliveryDetails::new(0, delivery.details.clone());
-        self.hand_over(id, delivery, &kept, after).await
+        let retained = DeliveryDetails::new(0, delivery.details.clone());
+        self.hand_over(id, delivery, &retained, after).await
     }
 
     async fn hand_over(
         &self,
         id: String,
         delivery: Delivery,
-        kept: &DeliveryDetails,
+        retained: &DeliveryDetails,
         delay: Duration,
     ) -> Result<(), Error> {
-        let message = self.outgoing(id, delivery, kept, delay)?;
+        let message = self.outgoing(id, delivery, retained, delay)?;
         match self.platform.messages().append(message).await {
             // The log already has the delivery, with its original content.
             Err(error) if error.code == ErrorCode::AlreadyExists => Ok(()),
@@ -211,10 +211,10 @@ impl Context {
         &self,
         id: String,
         delivery: Delivery,
-        kept: &DeliveryDetails,
+        retained: &DeliveryDetails,
         delay: Duration,
     ) -> Result<OutgoingMessage, Error> {
-        let details = JsonBody::from_value(kept);
+        let details = JsonBody::from_value(retained);
         let details = details.map_err(|error| Error::internal_failure(error.to_string()))?;
         let name = format!("{}/{}", delivery.service, delivery.to);
         Ok(OutgoingMessage {
@@ -241,7 +241,7 @@ async fn attempt_with_timeout(
         Either::Right(_) => DeliveryOutcome::Retry {
             after: AFTER_TIMEOUT,
             reason: format!(
-                "The receiver did not answer within {} s.",
+                "The receiver did not respond within {} s.",
                 ATTEMPT_MAX.as_secs()
             ),
         },
@@ -265,12 +265,12 @@ async fn serve(cx: &Context, group: u32, find: &(impl Fn(&str) -> Option<Deliver
     let mut attempts = FuturesUnordered::new();
     let mut busy: BTreeMap<Target, usize> = BTreeMap::new();
     loop {
-        let room = ATTEMPTS.saturating_sub(attempts.len());
+        let available = ATTEMPTS.saturating_sub(attempts.len());
         let is_full = |(target, count): (&Target, &usize)| {
             (*count >= ATTEMPTS_OF_ONE).then(|| target.clone())
         };
         let skip = busy.iter().filter_map(is_full).collect();
-        let mut leasing = pin!(next(cx, group, room, skip).fuse());
+        let mut leasing = pin!(next(cx, group, available, skip).fuse());
         let leased = loop {
             select! {
                 leased = leasing => break leased,
@@ -293,23 +293,28 @@ fn mark_attempt_done(busy: &mut BTreeMap<Target, usize>, target: &Target) {
 }
 
 /// Leases the next deliveries. There may be none.
-async fn next(cx: &Context, group: u32, room: usize, skip: BTreeSet<Target>) -> Vec<QueueLease> {
-    if room == 0 {
+async fn next(
+    cx: &Context,
+    group: u32,
+    available: usize,
+    skip: BTreeSet<Target>,
+) -> Vec<QueueLease> {
+    if available == 0 {
         cx.platform.wait(SHORT_WAIT).await;
         return Vec::new();
     }
     let wait = if skip.is_empty() { WAIT } else { SHORT_WAIT };
-    let wanted = LeaseRequest {
+    let requested = LeaseRequest {
         from: LeaseSource::Group {
             number: group,
             kind: DELIVERIES.to_owned(),
             skip,
         },
-        count: u32::try_from(room).unwrap_or(u32::MAX),
+        count: u32::try_from(available).unwrap_or(u32::MAX),
         lease: LEASE,
         wait,
     };
-    match cx.platform.messages().lease(wanted).await {
+    match cx.platform.messages().lease(requested).await {
         Ok(leased) => leased,
         Err(_) => {
             cx.platform.wait(PAUSE).await;
@@ -374,7 +379,7 @@ async fn outcome(
         return unknown(cx, message, text);
     };
     let mut cx = cx.in_account(&message.target.account);
-    cx.asked.trace_id = owed.trace;
+    cx.request.trace_id = owed.trace;
     attempt_with_timeout(&cx, deliver, &owed.attempt).await
 }
 
@@ -396,11 +401,11 @@ fn unknown(cx: &Context, message: &Message, reason: String) -> DeliveryOutcome {
 fn decode_delivery(leased: &QueueLease) -> Option<LeasedDelivery> {
     let message = &leased.message;
     let (service, to) = message.target.key.name.split_once('/')?;
-    let kept: DeliveryDetails = message.details.read().ok()?;
+    let retained: DeliveryDetails = message.details.read().ok()?;
     let since = message.progress.counted_from;
     // A redrive resets the attempt count.
     let is_redriven = since > message.accepted;
-    let earlier = if is_redriven { 0 } else { kept.earlier };
+    let earlier = if is_redriven { 0 } else { retained.earlier };
     let leased_at = match message.phase {
         crate::messages::MessagePhase::Leased { until, .. } => {
             let lease_ms = u64::try_from(LEASE.as_millis()).unwrap_or(u64::MAX);
@@ -411,16 +416,16 @@ fn decode_delivery(leased: &QueueLease) -> Option<LeasedDelivery> {
     let attempt = DeliveryAttempt {
         id: message.id.clone(),
         to: to.to_owned(),
-        details: kept.details,
+        details: retained.details,
         payload: leased.payload.clone(),
         number: earlier.saturating_add(message.progress.attempts),
         age: Duration::from_millis(leased_at.saturating_sub(since.0)),
     };
-    let is_refused = kept.is_refused && !is_redriven;
+    let is_rejected = retained.is_refused && !is_redriven;
     Some(LeasedDelivery {
         service: service.to_owned(),
-        trace: kept.trace,
-        refusal: kept.failure.filter(|_| is_refused),
+        trace: retained.trace,
+        refusal: retained.failure.filter(|_| is_rejected),
         attempt,
     })
 }
@@ -432,7 +437,7 @@ pub(crate) async fn run_due_deliveries(
     find: impl Fn(&str) -> Option<DeliverFn> + Sync,
 ) {
     loop {
-        let wanted = LeaseRequest {
+        let requested = LeaseRequest {
             from: LeaseSource::Group {
                 number: 0,
                 kind: DELIVERIES.to_owned(),
@@ -442,7 +447,7 @@ pub(crate) async fn run_due_deliveries(
             lease: LEASE,
             wait: Duration::ZERO,
         };
-        let leased = cx.platform.messages().lease(wanted).await;
+        let leased = cx.platform.messages().lease(requested).await;
         let Some(one) = leased.ok().and_then(|mut leased| leased.pop()) else {
             return;
         };
@@ -574,7 +579,7 @@ mod tests {
         let account = "123456789012".parse().unwrap();
         let (memory, seen) = receiver(1);
         let mut cx = memory.context(&account);
-        cx.asked.trace_id = "Root=1;Lineage=0000000a:3".to_owned();
+        cx.request.trace_id = "Root=1;Lineage=0000000a:3".to_owned();
         let reject: DeliverFn = |_, _| Box::pin(async { failed("No.".to_owned()) });
         run(cx.deliver(delivery(), reject)).unwrap();
         run(memory.run_deliveries(&account));
@@ -584,7 +589,7 @@ mod tests {
         let trace: DeliverFn = |cx, attempt| {
             Box::pin(async move {
                 assert_eq!(attempt.number, 1);
-                assert_eq!(cx.asked.trace_id, "Root=1;Lineage=0000000a:3");
+                assert_eq!(cx.request.trace_id, "Root=1;Lineage=0000000a:3");
                 DeliveryOutcome::Done
             })
         };

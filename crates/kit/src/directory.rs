@@ -94,8 +94,8 @@ impl Directory {
             return None;
         };
         let key = keys.get(key_id).filter(|key| key.is_active)?;
-        let sealed = key.sealed.clone();
-        Some((account, record, sealed))
+        let encrypted = key.sealed.clone();
+        Some((account, record, encrypted))
     }
 
     /// Returns the policy that an ARN names.

@@ -10,7 +10,7 @@ use hearth_core::store::{
     Document, DocumentContent, DocumentWrite, Key, KeyPrefix, Secret, Transaction, TransactionCheck,
 };
 
-use crate::{Error, sealed};
+use crate::{Error, secret_members};
 
 /// A document read from the store, with its metadata.
 #[derive(Clone)]
@@ -30,10 +30,10 @@ pub struct StoredDocument<T> {
 /// Leaves out the secret part, and the value, which may have secret members.
 impl<T> fmt::Debug for StoredDocument<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("StoredDocument");
-        shown.field("name", &self.name);
-        shown.field("revision", &self.revision);
-        shown.field("tags", &self.tags).finish_non_exhaustive()
+        let mut output = f.debug_struct("StoredDocument");
+        output.field("name", &self.name);
+        output.field("revision", &self.revision);
+        output.field("tags", &self.tags).finish_non_exhaustive()
     }
 }
 
@@ -62,7 +62,7 @@ impl<T: DocumentType> StoredDocument<T> {
                 ));
             }
         };
-        let value = sealed::join(&body, &mut secret).map_err(|error| {
+        let value = secret_members::join(&body, &mut secret).map_err(|error| {
             unreadable(format!("A stored {} cannot be read.", T::KIND)).with_source(error)
         })?;
         Ok(Self {
@@ -84,7 +84,7 @@ impl<T: DocumentType> StoredDocument<T> {
 #[derive(Debug)]
 pub struct TransactionBuilder {
     transaction: Transaction,
-    refusals: Vec<Option<Error>>,
+    rejections: Vec<Option<Error>>,
 }
 
 impl TransactionBuilder {
@@ -96,7 +96,7 @@ impl TransactionBuilder {
                 checks,
                 writes,
             },
-            refusals: Vec::new(),
+            rejections: Vec::new(),
         }
     }
 
@@ -106,12 +106,12 @@ impl TransactionBuilder {
     }
 
     pub(crate) fn into_parts(self) -> (Transaction, Vec<Option<Error>>) {
-        (self.transaction, self.refusals)
+        (self.transaction, self.rejections)
     }
 
     fn check(&mut self, check: TransactionCheck, rejection: Option<Error>) {
         self.transaction.checks.push(check);
-        self.refusals.push(rejection);
+        self.rejections.push(rejection);
     }
 
     /// Requires that the document has not changed since it was read.
@@ -122,15 +122,15 @@ impl TransactionBuilder {
         );
     }
 
-    /// Requires fewer than `most` documents with names that start with `prefix`.
+    /// Requires fewer than `max` documents with names that start with `prefix`.
     pub fn require_fewer_than<T: DocumentType>(
         &mut self,
         prefix: &str,
-        most: u32,
+        max: u32,
         rejection: Error,
     ) {
         let prefix = KeyPrefix::new(T::KIND, prefix);
-        self.check(TransactionCheck::Fewer(prefix, most), Some(rejection));
+        self.check(TransactionCheck::Fewer(prefix, max), Some(rejection));
     }
 
     /// Requires that no document's name starts with `prefix`.
@@ -178,7 +178,7 @@ impl TransactionBuilder {
     /// # Errors
     /// The value cannot be serialized as JSON.
     pub fn write<T: DocumentType>(&mut self, new: NewDocument<'_, T>) -> Result<(), Error> {
-        let (body, secret) = sealed::split(new.value).map_err(|error| {
+        let (body, secret) = secret_members::split(new.value).map_err(|error| {
             let text = format!("A {} cannot be stored.", T::KIND);
             Error::new(codes::INTERNAL_FAILURE, text).with_source(error)
         })?;
@@ -238,8 +238,8 @@ pub struct NewDocument<'a, T> {
 /// Leaves out the secret part, and the value, which may have secret members.
 impl<T> fmt::Debug for NewDocument<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("NewDocument");
-        shown.field("name", &self.name);
-        shown.field("tags", &self.tags).finish_non_exhaustive()
+        let mut output = f.debug_struct("NewDocument");
+        output.field("name", &self.name);
+        output.field("tags", &self.tags).finish_non_exhaustive()
     }
 }

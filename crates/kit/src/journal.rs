@@ -38,8 +38,8 @@ pub(crate) fn add_journal_entry(transaction: &mut Transaction, name: String) {
     };
     let written = transaction.writes.iter();
     let written = written.filter(|write| write.content.is_some() && !was_read(&write.key));
-    let made = JournalEntry(written.map(|write| write.key.clone()).collect());
-    let Ok(body) = JsonBody::from_value(&made) else {
+    let created = JournalEntry(written.map(|write| write.key.clone()).collect());
+    let Ok(body) = JsonBody::from_value(&created) else {
         return;
     };
     let content = DocumentContent {
@@ -47,7 +47,7 @@ pub(crate) fn add_journal_entry(transaction: &mut Transaction, name: String) {
         tags: BTreeMap::new(),
         body,
         secret: None,
-        blobs: made.blobs(),
+        blobs: created.blobs(),
     };
     transaction.writes.push(DocumentWrite {
         key: Key::new(JournalEntry::KIND, name),

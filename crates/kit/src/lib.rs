@@ -32,6 +32,7 @@ pub mod authority;
 mod authorization;
 mod caller;
 pub mod cloudformation;
+mod components;
 mod conditions;
 mod context;
 mod counters;
@@ -39,7 +40,7 @@ pub mod deliveries;
 mod directory;
 mod documents;
 mod failure;
-mod front;
+mod frontend;
 mod journal;
 mod keys;
 mod memory;
@@ -47,15 +48,14 @@ mod memory_log;
 pub mod messages;
 mod mirror;
 pub mod page;
-mod parts;
 pub mod pattern;
 mod permissions;
 mod platform;
 mod principals;
+mod raw_input;
 pub mod requests;
 pub mod schedule;
-mod sealed;
-mod sent;
+mod secret_members;
 mod service;
 mod socket;
 mod steps;
@@ -67,13 +67,14 @@ mod usage;
 
 pub use authorization::{AuthorizeFn, AuthorizeFuture, ReadTags, ResourceArnsFn, TagsFuture};
 pub use caller::{Caller, Identity, SessionPolicies};
+pub use components::NodeComponents;
 pub use conditions::{ConditionKeys, Tags};
 pub use context::{Context, RequestInfo, timestamp, too_many_writers, unavailable};
 pub use counters::{Counters, MetricScope};
 pub use directory::{Directory, DirectoryEntry};
 pub use documents::{DocumentType, NewDocument, StoredDocument, TransactionBuilder};
 pub use failure::CallError;
-pub use front::{
+pub use frontend::{
     ClusterNames, FrontendFuture, HttpFrontend, RawRequestHead, Signer, StreamedInvocation,
 };
 pub use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
@@ -81,10 +82,9 @@ pub use hearth_aws_protocol::{ApiError as Error, ErrorCode};
 pub use keys::KeyUse;
 pub use memory::{InMemoryPlatform, run};
 pub use mirror::{Mirror, Update, VersionMarker, WatchedDocument, WatchedKind};
-pub use parts::NodeComponents;
 pub use permissions::{AccessQuery, PermissionEvaluator, Permissions};
 pub use platform::{Invocation, InvocationOutput, Platform, ServiceCall};
-pub use sent::InputWithMembers;
+pub use raw_input::InputWithMembers;
 pub use service::{
     ArnScope, BackgroundTaskFn, BackgroundTaskFuture, BodyLimit, EventStreamBody, HandlerFuture,
     PeriodicTaskFn, PeriodicTaskFuture, Service, StreamHandlerFuture, ValidateFn,

@@ -45,7 +45,7 @@ pub struct InMemoryPlatform {
     parts: NodeComponents,
     services: Vec<Service>,
     resource_types: ResourceTypes,
-    outside: Option<FakeExternalServer>,
+    external: Option<FakeExternalServer>,
     /// Whether to yield to the test's other tasks before each transaction.
     gives_way: AtomicBool,
     pub(crate) log: InMemoryMessageLog,
@@ -86,7 +86,7 @@ impl InMemoryPlatform {
     pub fn serving(
         now_ms: u64,
         services: Vec<Service>,
-        outside: impl Fn(&str, Request<Bytes>) -> Response<Bytes> + Send + Sync + 'static,
+        external: impl Fn(&str, Request<Bytes>) -> Response<Bytes> + Send + Sync + 'static,
     ) -> Arc<Self> {
         let watched: Vec<WatchedKind> = services.iter().flat_map(Service::watched).collect();
         let counters = Arc::new(Counters::default());
@@ -99,7 +99,7 @@ impl InMemoryPlatform {
                 }),
             resource_types: ResourceTypes::new(services.iter().filter_map(Service::provider)),
             services,
-            outside: Some(Box::new(outside)),
+            external: Some(Box::new(external)),
             ..Self::default()
         };
         memory.state().now_ms = now_ms;
@@ -115,7 +115,7 @@ impl InMemoryPlatform {
         Context {
             caller: Caller::root(account.clone()),
             permissions: Permissions::all(),
-            asked: RequestInfo::default(),
+            request: RequestInfo::default(),
             region: "us-east-1".into(),
             platform: Arc::clone(self) as Arc<dyn Platform>,
             journal: None,
@@ -154,14 +154,14 @@ impl InMemoryPlatform {
         self.gives_way.store(true, Ordering::Relaxed);
     }
 
-    fn ask_outside(
+    fn call_external(
         &self,
         service: &str,
         request: Request<Bytes>,
     ) -> std::result::Result<Response<Bytes>, CallError> {
         let missing = || CallError::new("NotConfigured", "The test has no server outside.", 501);
-        let outside = self.outside.as_ref().ok_or_else(missing)?;
-        Ok(outside(service, request))
+        let external = self.external.as_ref().ok_or_else(missing)?;
+        Ok(external(service, request))
     }
 
     /// Runs the deliveries that are due now, and any that they cause.
@@ -325,7 +325,7 @@ impl Platform for InMemoryPlatform {
         request: Request<Bytes>,
     ) -> std::result::Result<Response<Bytes>, CallError> {
         cx.check_identity()?;
-        self.ask_outside(service, request)
+        self.call_external(service, request)
     }
 
     /// The test's fake external server handles all web requests, as the service `web`.
@@ -333,7 +333,7 @@ impl Platform for InMemoryPlatform {
         &self,
         request: Request<Bytes>,
     ) -> std::result::Result<Response<Bytes>, CallError> {
-        self.ask_outside("web", request)
+        self.call_external("web", request)
     }
 
     fn address(&self) -> String {
@@ -346,7 +346,7 @@ impl Platform for InMemoryPlatform {
         _: &str,
         request: Request<Bytes>,
     ) -> std::result::Result<Response<Bytes>, CallError> {
-        self.ask_outside("gateway", request)
+        self.call_external("gateway", request)
     }
 
     /// Every request counts as signed by the owner.

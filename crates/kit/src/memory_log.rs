@@ -10,8 +10,8 @@ use hearth_core::ids::{NodeId, UnixMs};
 use hearth_core::limits::MESSAGE_CHANGES_MAX;
 use hearth_core::messages::{
     Command, GroupCapacity, LeaseFilter, Message, MessageChange, MessageFilter, MessageGroupState,
-    MessageOutcome, MessagePhase, MessageStep, NewMessage, QueueCounts,
-    QueueMessageOptions as Kept, Reply, RoundRobin, Target,
+    MessageOutcome, MessagePhase, MessageStep, NewMessage, QueueCounts, QueueMessageOptions, Reply,
+    RoundRobin, Target,
 };
 
 use crate::messages::{
@@ -52,8 +52,9 @@ fn millis(time: std::time::Duration) -> u64 {
 impl InMemoryPlatform {
     fn keep(&self, message: OutgoingMessage, terms: Option<MessageOptions>) -> Result<SendReceipt> {
         let now = UnixMs(self.unix_ms());
-        let terms =
-            terms.map(|terms| Kept::new(now, millis(terms.keep), terms.group, terms.unique));
+        let terms = terms.map(|terms| {
+            QueueMessageOptions::new(now, millis(terms.keep), terms.group, terms.unique)
+        });
         let id = message.id.clone();
         let command = Command::Append {
             message: NewMessage {
@@ -89,7 +90,7 @@ impl InMemoryPlatform {
         match self.log.state().apply(Command::Change { changes, now }) {
             Reply::Changed(taken) => Ok(taken),
             other => {
-                let text = format!("the log answered with {other:?}");
+                let text = format!("the log responded with {other:?}");
                 Err(Error::new(ErrorCode::Internal, text))
             }
         }
@@ -155,13 +156,13 @@ impl Messages for InMemoryPlatform {
     }
 
     /// Returns the messages that are due now, without waiting.
-    async fn lease(&self, wanted: LeaseRequest) -> Result<Vec<QueueLease>> {
+    async fn lease(&self, requested: LeaseRequest) -> Result<Vec<QueueLease>> {
         let now = UnixMs(self.unix_ms());
         let mut want = LeaseFilter {
-            count: usize::try_from(wanted.count).unwrap_or(usize::MAX),
+            count: usize::try_from(requested.count).unwrap_or(usize::MAX),
             ..LeaseFilter::default()
         };
-        match wanted.from {
+        match requested.from {
             LeaseSource::Group { kind, skip, .. } => (want.kind, want.skip) = (kind, skip),
             LeaseSource::Target(target) => want.only = Some(target),
         }
@@ -173,7 +174,7 @@ impl Messages for InMemoryPlatform {
         let chosen: Vec<_> = chosen.map(Message::lease_id).collect();
         let step = MessageStep::Lease {
             holder: NodeId(1),
-            until: UnixMs(now.0.saturating_add(millis(wanted.lease))),
+            until: UnixMs(now.0.saturating_add(millis(requested.lease))),
         };
         let changes = chosen.iter().map(|lease| MessageChange {
             lease: *lease,

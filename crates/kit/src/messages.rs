@@ -114,7 +114,7 @@ pub trait Messages: Debug + Send + Sync {
     async fn purge(&self, target: &Target) -> Result<()>;
 
     /// Leases due messages and counts an attempt of each.
-    async fn lease(&self, wanted: LeaseRequest) -> Result<Vec<QueueLease>>;
+    async fn lease(&self, requested: LeaseRequest) -> Result<Vec<QueueLease>>;
 
     /// Applies state changes to leased messages of a group, at most
     /// [`MESSAGE_CHANGES_MAX`](hearth_core::limits::MESSAGE_CHANGES_MAX). Returns for each whether

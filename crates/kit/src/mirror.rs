@@ -124,8 +124,8 @@ pub struct Mirror {
 
 impl std::fmt::Debug for Mirror {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let mut shown = f.debug_struct("Mirror");
-        shown
+        let mut output = f.debug_struct("Mirror");
+        output
             .field("kinds", &self.kinds.keys())
             .finish_non_exhaustive()
     }

@@ -95,13 +95,13 @@ impl Permissions {
         Self::from_evaluator(NoPermissions)
     }
 
-    pub(crate) fn shared(judge: Arc<dyn PermissionEvaluator>) -> Self {
-        Self(judge)
+    pub(crate) fn shared(evaluate: Arc<dyn PermissionEvaluator>) -> Self {
+        Self(evaluate)
     }
 
     /// Returns permissions backed by an evaluator.
-    pub fn from_evaluator(judge: impl PermissionEvaluator + 'static) -> Self {
-        Self(Arc::new(judge))
+    pub fn from_evaluator(evaluate: impl PermissionEvaluator + 'static) -> Self {
+        Self(Arc::new(evaluate))
     }
 
     /// Checks that the caller may run `action`, such as `ssm:GetParameter`, on a resource of the

@@ -186,7 +186,7 @@ impl ForwardAccessSession {
     fn evaluate<T>(
         &self,
         question: &AccessQuery<'_>,
-        ask: impl FnOnce(&AccessQuery<'_>) -> T,
+        query: impl FnOnce(&AccessQuery<'_>) -> T,
     ) -> T {
         let mut context = question.context.to_vec();
         if !context.iter().any(|(key, _)| *key == "aws:calledvia") {
@@ -197,7 +197,7 @@ impl ForwardAccessSession {
         context.retain(|(key, _)| *key != "aws:calledviafirst");
         context.push(("aws:calledviafirst", &self.principal));
         context.push(("aws:calledvia", &self.principal));
-        ask(&AccessQuery {
+        query(&AccessQuery {
             context: &context,
             ..*question
         })

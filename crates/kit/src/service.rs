@@ -110,7 +110,7 @@ struct ServiceHooks {
     validate: Option<ValidateFn>,
     upkeep: Option<PeriodicTaskFn>,
     work: Option<BackgroundTaskFn>,
-    front: Option<HttpFrontend>,
+    frontend: Option<HttpFrontend>,
     deliver: Option<DeliverFn>,
     provider: Option<&'static Provider>,
     /// The operations that are cancelled when their client disconnects.
@@ -125,7 +125,7 @@ pub struct Service {
     handlers: BTreeMap<&'static str, BoxedHandler>,
     /// The handlers with a streamed response.
     streams: BTreeMap<&'static str, BoxedStreamHandler>,
-    own: ServiceHooks,
+    hooks: ServiceHooks,
     /// Why Hearth does not support some operations.
     lacking: BTreeMap<&'static str, &'static str>,
     watched: Vec<WatchedKind>,
@@ -135,9 +135,9 @@ pub struct Service {
 
 impl fmt::Debug for Service {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("Service");
-        shown.field("name", &self.model.name);
-        shown.field("operations", &self.handlers.keys()).finish()
+        let mut output = f.debug_struct("Service");
+        output.field("name", &self.model.name);
+        output.field("operations", &self.handlers.keys()).finish()
     }
 }
 
@@ -201,7 +201,7 @@ impl Service {
             access: AccessRules::new(resources),
             handlers: BTreeMap::new(),
             streams: BTreeMap::new(),
-            own: ServiceHooks::default(),
+            hooks: ServiceHooks::default(),
             lacking: BTreeMap::new(),
             watched: Vec::new(),
             parts: Vec::new(),
@@ -224,13 +224,13 @@ impl Service {
     /// Sets a router that is faster than the model's table, and has the same results.
     #[must_use]
     pub fn with_router(mut self, router: RouterFn) -> Self {
-        self.own.router = Some(router);
+        self.hooks.router = Some(router);
         self
     }
 
     /// Returns the route of a request, or `None` if the protocol names the operation in the body.
     pub fn route_from_head(&self, parts: &http::request::Parts) -> Option<Result<Route, Error>> {
-        if let Some(router) = self.own.router {
+        if let Some(router) = self.hooks.router {
             return Some(router(parts));
         }
         match self.model.for_request(parts).protocol {
@@ -244,13 +244,13 @@ impl Service {
     /// Sets the function that returns the body limit of an operation, by its name.
     #[must_use]
     pub fn with_body_limits(mut self, limit: fn(&'static str) -> BodyLimit) -> Self {
-        self.own.body_limit = Some(limit);
+        self.hooks.body_limit = Some(limit);
         self
     }
 
     /// Returns the body limit of an operation. `None` stands for an operation that is not known yet.
     pub fn body_limit(&self, operation: Option<&'static str>) -> BodyLimit {
-        match (self.own.body_limit, operation) {
+        match (self.hooks.body_limit, operation) {
             (Some(limit), Some(operation)) => limit(operation),
             _ => BodyLimit::DEFAULT,
         }
@@ -259,7 +259,7 @@ impl Service {
     /// Sets a custom input validation function.
     #[must_use]
     pub fn with_validator(mut self, validate: ValidateFn) -> Self {
-        self.own.validate = Some(validate);
+        self.hooks.validate = Some(validate);
         self
     }
 
@@ -276,69 +276,69 @@ impl Service {
     /// the same time.
     #[must_use]
     pub fn with_periodic_task(mut self, upkeep: PeriodicTaskFn) -> Self {
-        self.own.upkeep = Some(upkeep);
+        self.hooks.upkeep = Some(upkeep);
         self
     }
 
     /// Sets the background task that each gateway runs for its whole lifetime.
     #[must_use]
     pub fn with_background_task(mut self, work: BackgroundTaskFn) -> Self {
-        self.own.work = Some(work);
+        self.hooks.work = Some(work);
         self
     }
 
     /// Returns the background task that each gateway runs for its whole lifetime.
     pub fn work(&self) -> Option<BackgroundTaskFn> {
-        self.own.work
+        self.hooks.work
     }
 
     /// Sets the function that attempts the service's deliveries.
     #[must_use]
     pub fn with_delivery_handler(mut self, deliver: DeliverFn) -> Self {
-        self.own.deliver = Some(deliver);
+        self.hooks.deliver = Some(deliver);
         self
     }
 
     /// Returns the function that attempts the service's deliveries.
     pub fn deliver(&self) -> Option<DeliverFn> {
-        self.own.deliver
+        self.hooks.deliver
     }
 
     /// Sets the service's resource types for CloudFormation.
     #[must_use]
     pub fn with_provider(mut self, provider: &'static Provider) -> Self {
-        self.own.provider = Some(provider);
+        self.hooks.provider = Some(provider);
         self
     }
 
     /// Returns the service's resource types.
     pub fn provider(&self) -> Option<&'static Provider> {
-        self.own.provider
+        self.hooks.provider
     }
 
     /// Sets the operations that are cancelled when their client disconnects. The others run to
     /// completion.
     #[must_use]
     pub fn with_cancel_on_disconnect(mut self, operations: &'static [&'static str]) -> Self {
-        self.own.abandoned = operations;
+        self.hooks.abandoned = operations;
         self
     }
 
     /// Whether an operation is cancelled when its client disconnects.
     pub fn cancels_on_disconnect(&self, operation: &str) -> bool {
-        self.own.abandoned.contains(&operation)
+        self.hooks.abandoned.contains(&operation)
     }
 
     /// Sets the frontend for the URLs that the service serves itself.
     #[must_use]
-    pub fn with_frontend(mut self, front: HttpFrontend) -> Self {
-        self.own.front = Some(front);
+    pub fn with_frontend(mut self, frontend: HttpFrontend) -> Self {
+        self.hooks.frontend = Some(frontend);
         self
     }
 
     /// Returns the frontend for the URLs that the service serves itself.
-    pub fn front(&self) -> Option<&HttpFrontend> {
-        self.own.front.as_ref()
+    pub fn frontend(&self) -> Option<&HttpFrontend> {
+        self.hooks.frontend.as_ref()
     }
 
     /// Makes every gateway mirror the documents of a type.
@@ -372,7 +372,7 @@ impl Service {
         let takes = |one: &&Operation| one.input.is_some_and(|input| input.name == I::SHAPE);
         let operation = self.model.operations.iter().find(takes);
         operation
-            .expect("the type is an input of the model: a test makes each service")
+            .expect("the type is an input of the model: a test builds each service")
             .name
     }
 
@@ -448,7 +448,7 @@ impl Service {
     /// # Errors
     /// The documents cannot be read or changed.
     pub async fn run_periodic_task(&self, cx: &Context) -> Result<(), Error> {
-        match self.own.upkeep {
+        match self.hooks.upkeep {
             Some(upkeep) => upkeep(cx).await,
             None => Ok(()),
         }
@@ -488,7 +488,7 @@ impl Service {
         operation: &'static Operation,
         members: &InputMembers,
     ) -> Result<(), Error> {
-        match self.own.validate {
+        match self.hooks.validate {
             Some(validate) => validate(operation, members),
             None => self.model.check(operation, members),
         }

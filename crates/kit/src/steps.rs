@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn pages_of_a_filtered_list_hold_each_match_once() {
         let cx = context(2_500);
-        for (divisor, limit, most_pages) in [(1, 1_000, 3), (7, 50, 8), (2_499, 10, 2)] {
+        for (divisor, limit, max_pages) in [(1, 1_000, 3), (7, 50, 8), (2_499, 10, 2)] {
             let (mut items, mut after, mut pages) = (Vec::new(), None, 0);
             loop {
                 let take = |found: StoredDocument<Number>| {
@@ -151,7 +151,7 @@ mod tests {
                 .filter(|number| number.is_multiple_of(divisor))
                 .collect();
             assert_eq!(items, expected);
-            assert!(pages <= most_pages, "{pages} pages of {limit}");
+            assert!(pages <= max_pages, "{pages} pages of {limit}");
         }
     }
 }

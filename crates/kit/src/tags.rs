@@ -84,10 +84,10 @@ impl TagRules {
     /// The service's error for a [`TagError`].
     pub fn create(
         self,
-        given: Option<impl IntoIterator<Item: Into<(String, String)>>>,
+        provided: Option<impl IntoIterator<Item: Into<(String, String)>>>,
     ) -> Result<Tags, Error> {
         let mut tags = Tags::new();
-        self.add(&mut tags, given.into_iter().flatten())?;
+        self.add(&mut tags, provided.into_iter().flatten())?;
         Ok(tags)
     }
 
@@ -139,15 +139,15 @@ pub enum TagChange {
 
 impl TagChange {
     /// Reads a list of tags, a list of keys, or a map of tags.
-    fn parse(member: &Member, given: &Value) -> Result<Self, Error> {
+    fn parse(member: &Member, provided: &Value) -> Result<Self, Error> {
         if let Some([key, value]) = pair_names(member) {
-            let tags = typed::<Vec<Value>>(given)?.into_iter();
+            let tags = typed::<Vec<Value>>(provided)?.into_iter();
             let pairs = tags.map(|tag| Ok((typed(&tag[key])?, typed(&tag[value])?)));
             return pairs.collect::<Result<_, _>>().map(Self::Set);
         }
         match member.shape.kind {
-            ShapeKind::List { .. } => typed(given).map(Self::Remove),
-            _ => Ok(Self::Set(typed::<Tags>(given)?.into_iter().collect())),
+            ShapeKind::List { .. } => typed(provided).map(Self::Remove),
+            _ => Ok(Self::Set(typed::<Tags>(provided)?.into_iter().collect())),
         }
     }
 }

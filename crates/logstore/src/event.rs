@@ -34,7 +34,7 @@ pub struct NewEvent<'a> {
 }
 
 impl<'a> NewEvent<'a> {
-    pub(crate) fn kept_timestamp_ms(&self) -> u64 {
+    pub(crate) fn stored_timestamp_ms(&self) -> u64 {
         self.timestamp_ms.min(TIMESTAMP_MAX_MS)
     }
 
@@ -123,7 +123,7 @@ mod tests {
                 timestamp_ms: u64::MAX,
                 message,
             };
-            assert_eq!(event.kept_timestamp_ms(), TIMESTAMP_MAX_MS);
+            assert_eq!(event.stored_timestamp_ms(), TIMESTAMP_MAX_MS);
             event.truncated_message().len()
         };
         assert_eq!(kept(b"abc"), 3);

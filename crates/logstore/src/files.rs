@@ -17,14 +17,14 @@ const FOLDER_MODE: u32 = 0o700;
 /// Creates a new file and its parent folders.
 pub(crate) fn create(path: &Path) -> io::Result<File> {
     if let Some(folder) = path.parent() {
-        make_folder(folder)?;
+        create_folder(folder)?;
     }
     let mut options = OpenOptions::new();
     options.read(true).write(true).create_new(true);
     options.mode(FILE_MODE).open(path)
 }
 
-pub(crate) fn make_folder(path: &Path) -> io::Result<()> {
+pub(crate) fn create_folder(path: &Path) -> io::Result<()> {
     let mut builder = fs::DirBuilder::new();
     builder.recursive(true).mode(FOLDER_MODE).create(path)
 }

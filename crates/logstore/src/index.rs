@@ -8,7 +8,7 @@ use hearth_core::ids::AccountId;
 use hearth_core::logs::{GroupName, RetentionDays, StreamName};
 
 use crate::event::{GroupKey, number_ms};
-use crate::news::SegmentCheckpoint;
+use crate::new_events::SegmentCheckpoint;
 use crate::page::{DescribeEntry, EventPosition};
 use crate::plan::{GroupInfo, LimitExcess, SegmentInfo};
 use crate::selection::StreamSelection;
@@ -102,7 +102,7 @@ type Segments = BTreeMap<u64, Segment>;
 pub(crate) struct StoreIndex {
     groups: BTreeMap<GroupKey, Segments>,
     /// The number of times that a group without segments got its first one.
-    begun: u64,
+    started: u64,
     retention: BTreeMap<GroupKey, RetentionDays>,
     /// The horizons of groups that have segments. Events that were ingested before the horizon are
     /// deleted.
@@ -117,7 +117,7 @@ impl StoreIndex {
         self.bytes += segment.file_bytes();
         self.index_bytes += segment.table.memory_bytes();
         if !self.groups.contains_key(key) {
-            self.begun += 1;
+            self.started += 1;
         }
         let segments = self.groups.entry(key.clone()).or_default();
         segments.insert(seq, segment);
@@ -234,7 +234,7 @@ impl StoreIndex {
 
     /// Returns the number of times that a group got its first events.
     pub(crate) fn groups_started(&self) -> u64 {
-        self.begun
+        self.started
     }
 
     /// Returns the largest ingestion number in the store.

@@ -46,12 +46,11 @@
 //! ```
 
 mod active;
-mod before;
 mod error;
 mod event;
 mod files;
 mod index;
-mod news;
+mod new_events;
 mod options;
 pub mod page;
 mod path;
@@ -60,23 +59,24 @@ mod queue;
 mod read;
 mod record;
 mod recover;
-mod room;
 mod select;
 pub mod selection;
 mod share;
 pub mod size;
+mod space_estimate;
 mod store;
 mod table;
 mod tail;
 #[cfg(test)]
 mod tests;
 mod unsynced;
+mod write_hook;
 mod writer;
 
 pub use error::StoreError;
 pub use event::{MESSAGE_MAX_BYTES, NewEvent, StoredEvent};
 pub use index::{GroupSummary, StreamSummary};
-pub use news::NewEventsIter;
+pub use new_events::NewEventsIter;
 pub use options::{StoreOptions, StoreOptionsError};
 pub use queue::AppendResult;
 pub use read::{EventReader, ReadStep};

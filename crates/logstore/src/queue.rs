@@ -142,17 +142,17 @@ impl Queue {
         events: &[NewEvent<'_>],
     ) -> (usize, usize) {
         let mut state = self.state();
-        let room = if state.taken.is_closed {
+        let capacity = if state.taken.is_closed {
             0
         } else {
-            state.waiting.room(group, self.limit)
+            state.waiting.capacity(group, self.limit)
         };
         let (mut accepted, mut taken) = (0, 0);
         // The stream's name is in the queue, and also in the segment with its row.
         let mut next = BATCH_OVERHEAD_BYTES + 2 * stream.as_str().len();
         for event in events {
             next += cost(event);
-            if next > room {
+            if next > capacity {
                 break;
             }
             (accepted, taken) = (accepted + 1, next);
@@ -233,9 +233,9 @@ impl Queue {
     /// Waits until an event was appended, and then a little longer, so that more events accumulate.
     /// It returns early if a caller needs the events or if the timeout expires. A write for each
     /// event would cost as much as the invocation that printed it.
-    pub(crate) async fn wait(&self, at_most: Duration) {
+    pub(crate) async fn wait(&self, max: Duration) {
         // The result does not matter: the writer checks the queue in any case.
-        let _ = tokio::time::timeout(at_most, self.wake.notified()).await;
+        let _ = tokio::time::timeout(max, self.wake.notified()).await;
         let _ = tokio::time::timeout(GATHER, self.hurry.notified()).await;
     }
 
@@ -259,7 +259,7 @@ fn copy(events: &[NewEvent<'_>]) -> Vec<(u64, Bytes)> {
     let mut text = text.freeze();
     let split = |event: &NewEvent<'_>| {
         let message = text.split_to(event.truncated_message().len());
-        (event.kept_timestamp_ms(), message)
+        (event.stored_timestamp_ms(), message)
     };
     events.iter().map(split).collect()
 }

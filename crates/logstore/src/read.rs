@@ -223,7 +223,7 @@ impl EventReader {
         let from = &self.sources[source];
         let ingested_from_ms = self.ingested_from_ms;
         let is_meant = |ingested| number_ms(ingested) >= ingested_from_ms;
-        match select(from, selection, (&self.streams, is_meant), self.node) {
+        match select(from, selection, &self.streams, is_meant, self.node) {
             Ok((selection, is_whole)) => {
                 let (part, left) = selection.finish(&bounds);
                 self.is_incomplete |= !is_whole;
@@ -260,7 +260,8 @@ impl Iterator for EventReader {
 fn select(
     source: &SegmentSource,
     mut selection: EventSelection,
-    (streams, is_meant): (&StreamSelection, impl Fn(u64) -> bool),
+    streams: &StreamSelection,
+    is_meant: impl Fn(u64) -> bool,
     node: u32,
 ) -> io::Result<(EventSelection, bool)> {
     let input = BufReader::with_capacity(64 * 1024, File::open(&source.path)?);
@@ -309,12 +310,12 @@ fn overlap(extents: &[SegmentExtent]) -> usize {
     let end = extents.iter().map(|extent| (extent.last_ms, 1));
     let mut edges: Vec<(u64, u8)> = begin.chain(end).collect();
     edges.sort_unstable();
-    let (mut open, mut most) = (0_usize, 0);
+    let (mut open, mut max) = (0_usize, 0);
     for (_, is_end) in edges {
         open = if is_end == 1 { open - 1 } else { open + 1 };
-        most = most.max(open);
+        max = max.max(open);
     }
-    most
+    max
 }
 
 /// Returns the bytes of a part if `overlap` segments overlap.

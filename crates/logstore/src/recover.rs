@@ -57,7 +57,7 @@ fn entries(folder: &Path) -> Result<Vec<(String, PathBuf, bool)>, StoreError> {
 
 /// Reads the directory of a store.
 pub(crate) fn recover(root: &Path) -> Result<RecoveredStore, StoreError> {
-    files::make_folder(root).map_err(failed("make", root))?;
+    files::create_folder(root).map_err(failed("make", root))?;
     let mut found = RecoveredStore::default();
     for (name, path, is_folder) in entries(root)? {
         match name.parse::<AccountId>() {

@@ -19,7 +19,7 @@ impl QueueUsage {
     /// limit: all waiting bytes, the account's bytes among them, and the group's bytes among those.
     /// So a function that floods gets a third of the queue, and its account gets half. There is
     /// always room for others.
-    pub(crate) fn room(&self, key: &GroupKey, limit: usize) -> usize {
+    pub(crate) fn capacity(&self, key: &GroupKey, limit: usize) -> usize {
         let of_account = self.accounts.get(&key.account).copied().unwrap_or(0);
         let of_group = self.groups.get(key).copied().unwrap_or(0);
         // New bytes count in all three numbers.
@@ -72,7 +72,7 @@ mod tests {
     /// Adds single bytes until there is no more room.
     fn flood(waiting: &mut QueueUsage, key: &GroupKey) -> usize {
         let mut taken = 0;
-        while waiting.room(key, 3_000) > 0 {
+        while waiting.capacity(key, 3_000) > 0 {
             waiting.add(key, 1);
             taken += 1;
         }
@@ -85,13 +85,13 @@ mod tests {
         let foreign = key("222222222222", "a");
         let mut waiting = QueueUsage::default();
         assert_eq!(flood(&mut waiting, &flooder), 1_000);
-        assert_eq!(waiting.room(&sibling, 3_000), 333);
-        assert_eq!(waiting.room(&foreign, 3_000), 666);
+        assert_eq!(waiting.capacity(&sibling, 3_000), 333);
+        assert_eq!(waiting.capacity(&foreign, 3_000), 666);
         for n in 0..100 {
             flood(&mut waiting, &key("111111111111", &format!("more{n}")));
         }
         assert!(waiting.all <= 1_500);
-        assert!(waiting.room(&foreign, 3_000) >= 500);
+        assert!(waiting.capacity(&foreign, 3_000) >= 500);
     }
 
     #[test]

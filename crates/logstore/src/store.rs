@@ -12,11 +12,10 @@ use hearth_node::clock::SharedClock;
 use hearth_node::random::SharedRandom;
 use tokio::sync::{broadcast, watch};
 
-use crate::before::BeforeWriteHook;
 use crate::error::StoreError;
 use crate::event::{GroupKey, NewEvent, first_number};
 use crate::index::{GroupSummary, StoreIndex, StreamSummary};
-use crate::news::NewEventsIter;
+use crate::new_events::NewEventsIter;
 use crate::options::StoreOptions;
 use crate::page::EventPosition;
 use crate::path;
@@ -25,6 +24,7 @@ use crate::read::{EventReader, ReadOptions};
 use crate::recover::recover;
 use crate::selection::StreamSelection;
 use crate::tail::{Chunk, RING, Subscription};
+use crate::write_hook::BeforeWriteHook;
 use crate::writer::Writer;
 
 /// The timeout of [`LogStore::flushed`].
@@ -253,11 +253,12 @@ impl LogStore {
 
     /// Returns the events of some groups that arrived after the event with the number `after`, and
     /// not before a time. The iterator blocks.
-    pub fn news(
+    pub fn new_events(
         &self,
         account: &AccountId,
         groups: &[GroupName],
-        (after, since_ms): (u64, u64),
+        after: u64,
+        since_ms: u64,
     ) -> NewEventsIter {
         let shared = self.shared();
         // The index has all events up to this number, and maybe some later ones.

@@ -104,7 +104,10 @@ impl Subscription {
         loop {
             match self.ring.recv().await {
                 Ok(chunk) => {
-                    let events: Vec<_> = chunk.iter().filter_map(|p| self.heard(p)).collect();
+                    let events: Vec<_> = chunk
+                        .iter()
+                        .filter_map(|p| self.matching_event(p))
+                        .collect();
                     if !events.is_empty() {
                         return Some(TailMessage::Events(events));
                     }
@@ -115,7 +118,7 @@ impl Subscription {
         }
     }
 
-    fn heard(&self, published: &PublishedEvent) -> Option<(GroupName, StoredEvent)> {
+    fn matching_event(&self, published: &PublishedEvent) -> Option<(GroupName, StoredEvent)> {
         let PublishedEvent { group, event } = published;
         let is_meant = group.account == self.account
             && self.groups.contains(&group.group)

@@ -28,7 +28,7 @@ use crate::store::SharedStoreState;
 use crate::table::StreamTable;
 use crate::tail::{Chunk, chunks};
 use crate::unsynced::UnsyncedGroups;
-use crate::{files, path, room};
+use crate::{files, path, space_estimate};
 
 /// The bytes of records that are collected before they are written.
 const FLUSH_BYTES: u64 = 1 << 20;
@@ -39,10 +39,10 @@ const SWEEP_MS: u64 = 60_000;
 /// for each segment.
 const TEND_MS: u64 = 100;
 /// The shortest time between two messages in the node's own log about failed writes.
-const SAY_MS: u64 = 60_000;
+const LOG_INTERVAL_MS: u64 = 60_000;
 /// The shortest time between two messages about a full index. The index stays full until an
 /// operator changes the options.
-const SAY_INDEX_MS: u64 = 3_600_000;
+const LOG_INDEX_INTERVAL_MS: u64 = 3_600_000;
 
 /// The writer of a [`LogStore`](crate::LogStore). If it is dropped, the store drops all events that
 /// are appended later.
@@ -61,9 +61,9 @@ pub struct Writer {
     synced_ms: u64,
     swept_ms: u64,
     /// The time of the last message about a failed write.
-    said_ms: Option<u64>,
+    logged_ms: Option<u64>,
     /// The time of the last message about a full index.
-    index_said_ms: Option<u64>,
+    index_logged_ms: Option<u64>,
 }
 
 impl Drop for Writer {
@@ -93,8 +93,8 @@ impl Writer {
             last_ingested,
             synced_ms: now_ms,
             swept_ms: now_ms,
-            said_ms: None,
-            index_said_ms: None,
+            logged_ms: None,
+            index_logged_ms: None,
         }
     }
 
@@ -105,8 +105,8 @@ impl Writer {
         let period = Duration::from_millis(writer.shared.options.sync_interval_ms.max(1));
         loop {
             let is_behind = writer.unsynced.is_behind();
-            let at_most = if is_behind { Duration::ZERO } else { period };
-            writer.shared.queue.wait(at_most).await;
+            let max = if is_behind { Duration::ZERO } else { period };
+            writer.shared.queue.wait(max).await;
             let stepped = blocking::run(move || {
                 let is_closed = writer.step();
                 (writer, is_closed)
@@ -115,7 +115,7 @@ impl Writer {
                 Ok((_, true)) => return,
                 Ok((next, false)) => writer = next,
                 Err(error) => {
-                    error!(%error, "the log store has ended: the output of functions is no longer stored");
+                    error!(%error, "the log store has stopped: the output of functions is no longer stored");
                     return;
                 }
             }
@@ -133,7 +133,7 @@ impl Writer {
         let deleted = std::mem::take(&mut taken.deleted);
         deleted.iter().for_each(|key| self.purge_deleted(key));
         let mut groups = self.number(taken);
-        self.make_room(&groups);
+        self.free_space(&groups);
         for (key, events) in &mut groups {
             if let Err((written, error)) = self.write(key, events) {
                 let lost = events.len() - written;
@@ -380,9 +380,9 @@ impl Writer {
     }
 
     /// Deletes segments so that there is room for these events.
-    fn make_room(&mut self, groups: &BTreeMap<GroupKey, Vec<NumberedEvent>>) {
+    fn free_space(&mut self, groups: &BTreeMap<GroupKey, Vec<NumberedEvent>>) {
         let options = &self.shared.options;
-        let more = room::max_growth(groups, options);
+        let more = space_estimate::max_growth(groups, options);
         let limits = LimitExcess {
             bytes: options.max_bytes,
             index_bytes: options.index_bytes,
@@ -402,7 +402,7 @@ impl Writer {
         }
         debug!(
             segments = places.len(),
-            "the oldest log segments are deleted to make space"
+            "the oldest log segments are deleted to free space"
         );
         for (group, segment) in places {
             self.delete(&keys[group], facts[group].segments[segment].seq);
@@ -427,7 +427,7 @@ impl Writer {
     /// Logs a failed operation, but not every time: a full disk fails many times a second.
     fn log_failure(&mut self, operation: &'static str, error: &io::Error) {
         let now_ms = self.shared.clock.monotonic_ms();
-        if is_due(&mut self.said_ms, now_ms, SAY_MS) {
+        if is_due(&mut self.logged_ms, now_ms, LOG_INTERVAL_MS) {
             error!(operation, %error, "logs cannot be written: the output of functions is lost");
         }
     }
@@ -436,7 +436,7 @@ impl Writer {
     /// operator should know the reason.
     fn log_index_full(&mut self, index_bytes: u64) {
         let now_ms = self.shared.clock.monotonic_ms();
-        if is_due(&mut self.index_said_ms, now_ms, SAY_INDEX_MS) {
+        if is_due(&mut self.index_logged_ms, now_ms, LOG_INDEX_INTERVAL_MS) {
             warn!(
                 index_bytes,
                 "the log index is full: the oldest logs are deleted although the disk has space"
@@ -455,16 +455,16 @@ impl Writer {
 
     /// Returns the time of the last message about a full index.
     pub(crate) fn index_logged_ms(&self) -> Option<u64> {
-        self.index_said_ms
+        self.index_logged_ms
     }
 }
 
 /// Whether it is time for a new message. If so, the current time is recorded as that of the last
 /// message.
-fn is_due(said_ms: &mut Option<u64>, now_ms: u64, every_ms: u64) -> bool {
-    let is_due = said_ms.is_none_or(|said_ms| now_ms.saturating_sub(said_ms) >= every_ms);
+fn is_due(logged_ms: &mut Option<u64>, now_ms: u64, every_ms: u64) -> bool {
+    let is_due = logged_ms.is_none_or(|logged_ms| now_ms.saturating_sub(logged_ms) >= every_ms);
     if is_due {
-        *said_ms = Some(now_ms);
+        *logged_ms = Some(now_ms);
     }
     is_due
 }
@@ -499,8 +499,8 @@ mod tests {
 
     #[test]
     fn a_repeated_warning_is_logged_once_per_interval() {
-        let mut said_ms = None;
-        let said = [5, 6, 14, 15, 16, 25].map(|now_ms| is_due(&mut said_ms, now_ms, 10));
-        assert_eq!(said, [true, false, false, true, false, true]);
+        let mut logged_ms = None;
+        let output = [5, 6, 14, 15, 16, 25].map(|now_ms| is_due(&mut logged_ms, now_ms, 10));
+        assert_eq!(output, [true, false, false, true, false, true]);
     }
 }

@@ -91,7 +91,7 @@ impl AdminServer {
 
     async fn serve_connection(self, stream: NetStream, header_timeout: Duration) {
         let service = service_fn(move |request: Request<Incoming>| {
-            let response = self.answer(request.method(), request.uri().path());
+            let response = self.respond(request.method(), request.uri().path());
             async move { Ok::<_, Infallible>(response) }
         });
         let served = hyper::server::conn::http1::Builder::new()
@@ -100,11 +100,11 @@ impl AdminServer {
             .serve_connection(TokioIo::new(stream), service)
             .await;
         if let Err(error) = served {
-            debug!(%error, "a connection to the admin port ended");
+            debug!(%error, "a connection to the admin port closed");
         }
     }
 
-    fn answer(&self, method: &Method, path: &str) -> Response<Full<Bytes>> {
+    fn respond(&self, method: &Method, path: &str) -> Response<Full<Bytes>> {
         if method != Method::GET && method != Method::HEAD {
             return response(StatusCode::METHOD_NOT_ALLOWED, "text/plain", "GET only\n");
         }

@@ -281,7 +281,7 @@ mod tests {
         const SAMPLE: &'static str = "# wait\nwait = \"30s\"\n# size\ncache = \"512MiB\"\n";
     }
 
-    fn refusal(text: &str) -> String {
+    fn rejection(text: &str) -> String {
         parse::<SampleOptions>(Path::new("node.toml"), text)
             .expect_err("refused")
             .to_string()
@@ -308,14 +308,14 @@ mod tests {
     #[test]
     fn rejections_are_one_line_with_place_key_and_what_is_allowed() {
         assert_eq!(
-            refusal("wait = \"1s\"\nwiat = \"2s\"\n"),
+            rejection("wait = \"1s\"\nwiat = \"2s\"\n"),
             "node.toml:2: unknown field `wiat`, expected `wait` or `cache`"
         );
         assert_eq!(
-            refusal("\nwait = \"soon\"\n"),
+            rejection("\nwait = \"soon\"\n"),
             "node.toml:2: `wait`: `soon` is not a duration; write for example \"30s\" or \"100ms\""
         );
-        assert!(!refusal("wait = = 1").contains('\n'));
+        assert!(!rejection("wait = = 1").contains('\n'));
     }
 
     #[test]

@@ -36,7 +36,7 @@ pub enum DataDirError {
         pid: String,
     },
     /// The directory belongs to another cluster, role or node.
-    #[error("data directory {} belongs to {field} `{found}`, not `{wanted}`; choose another with --data-dir", path.display())]
+    #[error("data directory {} belongs to {field} `{found}`, not `{expected}`; choose another with --data-dir", path.display())]
     Foreign {
         path: PathBuf,
         /// The field that differs: `cluster`, `role` or `node`.
@@ -44,7 +44,7 @@ pub enum DataDirError {
         /// The value in the directory.
         found: String,
         /// The value of this node.
-        wanted: String,
+        expected: String,
     },
     /// The identity file cannot be parsed.
     #[error("identity file {} is damaged", path.display())]
@@ -119,29 +119,29 @@ impl DataDir {
         }
     }
 
-    /// Claims a new directory for `wanted`. For a directory that has an owner, checks that the
-    /// owner is `wanted`.
-    pub fn claim(&self, wanted: &DataDirOwner) -> Result<(), DataDirError> {
+    /// Claims a new directory for `expected`. For a directory that has an owner, checks that the
+    /// owner is `expected`.
+    pub fn claim(&self, expected: &DataDirOwner) -> Result<(), DataDirError> {
         let Some(found) = self.identity()? else {
-            let bytes = serde_json::to_vec_pretty(wanted).expect("three strings serialise");
+            let bytes = serde_json::to_vec_pretty(expected).expect("three strings serialise");
             let path = self.path.join(IDENTITY_FILE);
             return write_atomic(&path, &bytes, IDENTITY_MODE).map_err(io_error("write", &path));
         };
         let fields = [
-            ("cluster", &found.cluster_id, &wanted.cluster_id),
-            ("role", &found.role, &wanted.role),
-            ("node", &found.node, &wanted.node),
+            ("cluster", &found.cluster_id, &expected.cluster_id),
+            ("role", &found.role, &expected.role),
+            ("node", &found.node, &expected.node),
         ];
         match fields
             .into_iter()
-            .find(|(_, found, wanted)| found != wanted)
+            .find(|(_, found, expected)| found != expected)
         {
             None => Ok(()),
-            Some((field, found, wanted)) => Err(DataDirError::Foreign {
+            Some((field, found, expected)) => Err(DataDirError::Foreign {
                 path: self.path.clone(),
                 field,
                 found: found.clone(),
-                wanted: wanted.clone(),
+                expected: expected.clone(),
             }),
         }
     }

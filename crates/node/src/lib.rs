@@ -15,11 +15,11 @@ pub mod health;
 pub mod listen;
 pub mod metrics;
 pub mod net;
+pub mod node_env;
 pub mod random;
-pub mod seams;
 pub mod shutdown;
 mod stderr;
 pub mod telemetry;
 pub mod tls;
 
-pub use seams::NodeEnv;
+pub use node_env::NodeEnv;

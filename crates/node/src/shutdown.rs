@@ -137,11 +137,11 @@ impl Shutdown {
                     _ = terminate.recv() => {}
                 }
                 if count > 0 {
-                    warn!("a second signal came; this node ends at once");
+                    warn!("a second signal came; this node exits at once");
                     crate::telemetry::flush_log();
                     std::process::exit(EXIT_INTERRUPTED);
                 }
-                info!("this node shuts down; a second signal ends it at once");
+                info!("this node shuts down; a second signal stops it at once");
                 shutdown.start();
             }
         });

@@ -213,13 +213,13 @@ fn start(
         .with(shown.map(|shown| alerts(move || shown.clone())))
         .try_init()
         .map_err(|_| TelemetryError::AlreadySet)?;
-    let tell = |dropped: u64| {
+    let report = |dropped: u64| {
         warn!(
             dropped,
             "log lines were dropped: they came faster than they could be written"
         );
     };
-    lines.start(sink, tell).map_err(TelemetryError::Log)?;
+    lines.start(sink, report).map_err(TelemetryError::Log)?;
     Ok(TelemetryGuard { provider })
 }
 
@@ -462,8 +462,8 @@ mod tests {
         let endpoint = "http://127.0.0.1:1";
         let options = TelemetryOptions::default();
         let provider = exporter("worker", endpoint, &options).unwrap();
-        let made = subscriber(&options, true, Some(&provider), std::io::sink).unwrap();
-        with_subscriber(made, || drop(tracing::info_span!("invoke").entered()));
+        let created = subscriber(&options, true, Some(&provider), std::io::sink).unwrap();
+        with_subscriber(created, || drop(tracing::info_span!("invoke").entered()));
         let guard = TelemetryGuard {
             provider: Some(provider),
         };
@@ -511,8 +511,8 @@ mod tests {
             ..TelemetryOptions::default()
         };
         let provider = exporter("worker", &endpoint, &options).unwrap();
-        let made = subscriber(&options, true, Some(&provider), std::io::sink).unwrap();
-        with_subscriber(made, || {
+        let created = subscriber(&options, true, Some(&provider), std::io::sink).unwrap();
+        with_subscriber(created, || {
             drop(tracing::info_span!("phase_of_an_invocation").entered());
         });
         let guard = TelemetryGuard {

@@ -25,8 +25,8 @@ pub(crate) fn parse(header: &str) -> Option<Challenge> {
     if !scheme.eq_ignore_ascii_case("bearer") {
         return None;
     }
-    let find = |wanted: &str| {
-        let found = ChallengeParams(rest).find(|(name, _)| name.eq_ignore_ascii_case(wanted));
+    let find = |expected: &str| {
+        let found = ChallengeParams(rest).find(|(name, _)| name.eq_ignore_ascii_case(expected));
         found.map(|(_, value)| value)
     };
     Some(Challenge::Bearer {

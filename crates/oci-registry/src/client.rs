@@ -78,7 +78,9 @@ impl RegistryRequest<'_> {
     /// Returns the name of the requested object, for error messages.
     pub(crate) fn object_name(&self) -> String {
         let thing = match self.path.split_once('/') {
-            Some(("manifests", wanted)) if wanted.starts_with("sha256:") => format!("@{wanted}"),
+            Some(("manifests", expected)) if expected.starts_with("sha256:") => {
+                format!("@{expected}")
+            }
             Some(("manifests", tag)) => format!(":{tag}"),
             Some((_, digest)) => format!(" {digest}"),
             None => String::new(),
@@ -111,12 +113,13 @@ impl RegistryRequest<'_> {
 /// Returns the credentials of a file for a host and a repository. `None`: there is no file.
 async fn read(
     file: &Path,
-    (host, repository): (String, String),
+    host: &str,
+    repository: &str,
 ) -> Result<Option<Credentials>, RegistryError> {
     if file.as_os_str().is_empty() {
         return Ok(None);
     }
-    let file = file.to_owned();
+    let (file, host, repository) = (file.to_owned(), host.to_owned(), repository.to_owned());
     let read = blocking::run(move || credentials::read(&file, &host, &repository)).await;
     read.unwrap_or_else(|error| {
         Err(RegistryError::Credentials {
@@ -152,16 +155,16 @@ impl Registry {
         // The stamp is taken before the file is read. So a file that is written meanwhile is read
         // again.
         let stamp = stamp(&self.options.ca);
-        let mut kept = self.http.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.http.lock().unwrap_or_else(PoisonError::into_inner);
         // If the file is missing, it is being replaced, and the old client is still used.
-        if let Some((known, client)) = &*kept
+        if let Some((known, client)) = &*cached
             && (stamp.is_none() || *known == stamp)
         {
             return Ok(client.clone());
         }
-        let made = build(&self.options).map_err(|reason| question.unreachable(reason))?;
-        *kept = Some((stamp, made.clone()));
-        Ok(made)
+        let created = build(&self.options).map_err(|reason| question.unreachable(reason))?;
+        *cached = Some((stamp, created.clone()));
+        Ok(created)
     }
 
     /// Sends a request, with authentication if the registry asks for it. The returned response has
@@ -181,8 +184,8 @@ impl Registry {
         let url: Url = url
             .parse()
             .map_err(|_| question.protocol("its address is none"))?;
-        let kept = self.tokens().get(&question.scope()).cloned();
-        if let Some(token) = kept {
+        let cached = self.tokens().get(&question.scope()).cloned();
+        if let Some(token) = cached {
             let response = self.send(question, url.clone(), Some(token)).await?;
             if !is_rejection(response.status()) {
                 return check_status(question, response);
@@ -249,11 +252,16 @@ impl Registry {
         &self,
         question: &RegistryRequest<'_>,
     ) -> Result<Option<Credentials>, RegistryError> {
-        let found = read(&self.options.credentials, question.scope()).await?;
+        let found = read(
+            &self.options.credentials,
+            question.host,
+            question.repository,
+        )
+        .await?;
         if found.is_some() || question.host != self.options.ecr {
             return Ok(found);
         }
-        read(&self.options.ecr_login, question.scope()).await
+        read(&self.options.ecr_login, question.host, question.repository).await
     }
 
     /// Returns the login for pushes to Amazon ECR's repositories, as `name:password`.
@@ -262,8 +270,7 @@ impl Registry {
     /// # Errors
     /// The file cannot be read.
     pub async fn login(&self) -> Result<Option<String>, RegistryError> {
-        let place = (self.options.ecr.clone(), String::new());
-        let found = read(&self.options.ecr_login, place).await?;
+        let found = read(&self.options.ecr_login, &self.options.ecr, "").await?;
         Ok(found.map(|found| format!("{}:{}", found.name, found.password)))
     }
 
@@ -279,7 +286,7 @@ impl Registry {
             .parse()
             .map_err(|_| question.protocol("its token server has no address"))?;
         if !is_allowed(&self.options, &url) {
-            let text = "its token server is not asked over plain HTTP unless registries.plain_http names it";
+            let text = "its token server is not contacted over plain HTTP unless registries.plain_http names it";
             return Err(question.protocol(text));
         }
         {
@@ -313,7 +320,9 @@ impl Registry {
                 return Err(question.denied());
             }
             status => {
-                return Err(question.unreachable(format!("its token server answered {status}")));
+                return Err(
+                    question.unreachable(format!("its token server responded with {status}"))
+                );
             }
         }
         let bytes = read_limited(question, response, TOKEN_MAX_BYTES).await?;
@@ -344,9 +353,9 @@ fn check_status(
             what: question.object_name(),
         }),
         status if is_retryable(status) => {
-            Err(question.unreachable(format!("it answered {status}")))
+            Err(question.unreachable(format!("it responded with {status}")))
         }
-        status => Err(question.protocol(format!("it answered {status}"))),
+        status => Err(question.protocol(format!("it responded with {status}"))),
     }
 }
 
@@ -434,7 +443,7 @@ pub(crate) fn cause(error: reqwest::Error) -> String {
 pub(crate) async fn read_limited(
     question: &RegistryRequest<'_>,
     mut response: Response,
-    most: usize,
+    max: usize,
 ) -> Result<Vec<u8>, RegistryError> {
     let mut bytes = Vec::new();
     while let Some(chunk) = response
@@ -442,9 +451,9 @@ pub(crate) async fn read_limited(
         .await
         .map_err(|error| question.unreachable(cause(error)))?
     {
-        if bytes.len() + chunk.len() > most {
+        if bytes.len() + chunk.len() > max {
             return Err(question.protocol(format!(
-                "{} is larger than {most} bytes",
+                "{} is larger than {max} bytes",
                 question.object_name()
             )));
         }

@@ -37,7 +37,7 @@ pub enum RegistryError {
     },
     /// The registry did not respond, or it is out of service for now.
     #[error(
-        "{host} cannot be asked for images: {reason}. Check the name and that it can be reached; a registry without TLS must be named by the option registries.plain_http, the CA of one with a certificate of a CA of its own by registries.ca"
+        "{host} cannot be queried for images: {reason}. Check the name and that it can be reached; a registry without TLS must be named by the option registries.plain_http, the CA of one with a certificate of a CA of its own by registries.ca"
     )]
     Unreachable {
         /// The registry.
@@ -46,7 +46,7 @@ pub enum RegistryError {
         reason: String,
     },
     /// The response is not a valid registry response.
-    #[error("{host} does not answer as a registry: {reason}")]
+    #[error("{host} does not respond as a registry: {reason}")]
     Protocol {
         /// The registry.
         host: String,

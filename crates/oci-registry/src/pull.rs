@@ -82,8 +82,8 @@ impl Registry {
     /// The reason why there is none.
     pub async fn digest(&self, reference: &Reference) -> Result<Digest, RegistryError> {
         let reference = &reference.canonical();
-        let (host, wanted) = (&reference.host, reference.digest_or_tag());
-        let request = self.manifest(host, &reference.repository, &wanted, reference.digest);
+        let (host, expected) = (&reference.host, reference.digest_or_tag());
+        let request = self.manifest(host, &reference.repository, &expected, reference.digest);
         let (digest, _) = within(host, DOCUMENT_DEADLINE, request).await?;
         Ok(digest)
     }
@@ -125,9 +125,9 @@ impl Registry {
         architecture: &str,
     ) -> Result<Image, RegistryError> {
         let repository = &reference.repository;
-        let wanted = reference.digest_or_tag();
+        let expected = reference.digest_or_tag();
         let (mut digest, bytes) = self
-            .manifest(host, repository, &wanted, reference.digest)
+            .manifest(host, repository, &expected, reference.digest)
             .await?;
         let read = manifest::read(&bytes).map_err(RegistryError::Manifest)?;
         let manifest = match read {
@@ -137,9 +137,9 @@ impl Registry {
                     .choose(architecture)
                     .map_err(RegistryError::Manifest)?;
                 digest = chosen.digest;
-                let wanted = format!("sha256:{digest}");
+                let expected = format!("sha256:{digest}");
                 let (_, bytes) = self
-                    .manifest(host, repository, &wanted, Some(digest))
+                    .manifest(host, repository, &expected, Some(digest))
                     .await?;
                 match manifest::read(&bytes).map_err(RegistryError::Manifest)? {
                     ManifestDocument::Image(manifest) => manifest,
@@ -165,10 +165,10 @@ impl Registry {
         &self,
         host: &str,
         repository: &str,
-        wanted: &str,
+        requested: &str,
         expected: Option<Digest>,
     ) -> Result<(Digest, Vec<u8>), RegistryError> {
-        let path = format!("manifests/{wanted}");
+        let path = format!("manifests/{requested}");
         let question = RegistryRequest {
             host,
             repository,
@@ -176,10 +176,10 @@ impl Registry {
             accept: ACCEPTED,
         };
         let response = self.get(&question).await?;
-        let said = header_digest(&response);
+        let output = header_digest(&response);
         let bytes = read_limited(&question, response, IMAGE_MANIFEST_MAX_BYTES).await?;
         let digest = Digest(Sha256::digest(&bytes).into());
-        if [said, expected]
+        if [output, expected]
             .into_iter()
             .flatten()
             .any(|other| other != digest)
@@ -259,7 +259,7 @@ fn lied(question: &RegistryRequest<'_>) -> RegistryError {
 fn nobody(reference: &Reference) -> RegistryError {
     RegistryError::Unreachable {
         host: reference.host.clone(),
-        reason: "nobody was asked".to_owned(),
+        reason: "no request was sent".to_owned(),
     }
 }
 
@@ -318,7 +318,7 @@ impl<'a> HashingFileWriter<'a> {
         let file = blocking::run(move || File::create(target)).await;
         Ok(Self {
             path,
-            file: Some(disk(path, file.unwrap_or_else(ended))?),
+            file: Some(disk(path, file.unwrap_or_else(interrupted))?),
             hash: Sha256::new(),
             length: 0,
             gathered: Vec::new(),
@@ -348,7 +348,7 @@ impl<'a> HashingFileWriter<'a> {
             hash.update(&data);
             file.write_all(&data).map(|()| (file, hash))
         });
-        let (file, hash) = disk(self.path, written.await.unwrap_or_else(ended))?;
+        let (file, hash) = disk(self.path, written.await.unwrap_or_else(interrupted))?;
         (self.file, self.hash) = (Some(file), hash);
         Ok(())
     }
@@ -359,7 +359,7 @@ impl<'a> HashingFileWriter<'a> {
     }
 }
 
-fn ended<T>(error: impl std::error::Error + Send + Sync + 'static) -> io::Result<T> {
+fn interrupted<T>(error: impl std::error::Error + Send + Sync + 'static) -> io::Result<T> {
     Err(io::Error::other(error))
 }
 

@@ -23,7 +23,7 @@ struct ScriptedResponse {
     body: Vec<u8>,
 }
 
-fn answer(status: u16, body: impl Into<Vec<u8>>) -> ScriptedResponse {
+fn scripted(status: u16, body: impl Into<Vec<u8>>) -> ScriptedResponse {
     ScriptedResponse {
         status,
         headers: Vec::new(),
@@ -91,8 +91,8 @@ async fn serve_one(mut stream: TcpStream, script: Arc<Mutex<Script>>) {
             Ok(_) | Err(_) => return,
         }
     }
-    let said = reply(&script, &String::from_utf8(head).unwrap());
-    let _ = stream.write_all(&said).await;
+    let output = reply(&script, &String::from_utf8(head).unwrap());
+    let _ = stream.write_all(&output).await;
 }
 
 fn reply(script: &Mutex<Script>, head: &str) -> Vec<u8> {
@@ -111,20 +111,20 @@ fn reply(script: &Mutex<Script>, head: &str) -> Vec<u8> {
     } else {
         path
     };
-    let said = match script.get_mut(key) {
+    let output = match script.get_mut(key) {
         Some(responses) if responses.len() > 1 => responses.pop_front().unwrap(),
         Some(responses) => responses[0].clone(),
-        None => answer(404, ""),
+        None => scripted(404, ""),
     };
     let mut text = format!(
         "HTTP/1.1 {} x\r\nconnection: close\r\ncontent-length: {}\r\n",
-        said.status,
-        said.body.len()
+        output.status,
+        output.body.len()
     );
-    for (name, value) in &said.headers {
+    for (name, value) in &output.headers {
         text.push_str(&format!("{name}: {value}\r\n"));
     }
-    [text.as_bytes(), b"\r\n", &said.body].concat()
+    [text.as_bytes(), b"\r\n", &output.body].concat()
 }
 
 fn digest(bytes: &[u8]) -> Digest {
@@ -137,7 +137,7 @@ fn image(registry: &ScriptedRegistry) -> Vec<u8> {
     let config = digest(file);
     registry.on(
         &format!("/v2/fn/blobs/sha256:{config}"),
-        [answer(200, *file)],
+        [scripted(200, *file)],
     );
     format!(
         r#"{{"schemaVersion":2,"config":{{"mediaType":"application/vnd.oci.image.config.v1+json","digest":"sha256:{config}","size":{}}},"layers":[]}}"#,
@@ -158,24 +158,24 @@ async fn pull(options: RegistryOptions, reference: &Reference) -> Result<Digest,
 async fn a_tag_becomes_a_digest_and_a_false_one_is_rejected() {
     let registry = ScriptedRegistry::start().await;
     let manifest = image(&registry);
-    let (wanted, other) = (digest(&manifest), digest(b"other"));
+    let (expected, other) = (digest(&manifest), digest(b"other"));
     registry
-        .on("/v2/fn/manifests/1", [answer(200, manifest.clone())])
+        .on("/v2/fn/manifests/1", [scripted(200, manifest.clone())])
         .on(
             "/v2/fn/manifests/2",
-            [answer(200, manifest.clone())
+            [scripted(200, manifest.clone())
                 .with("Docker-Content-Digest", format!("sha256:{other}"))],
         )
         .on(
             &format!("/v2/fn/manifests/sha256:{other}"),
-            [answer(200, manifest)],
+            [scripted(200, manifest)],
         );
     let options = registry.options();
     assert_eq!(
         pull(options.clone(), &registry.reference("fn:1"))
             .await
             .unwrap(),
-        wanted
+        expected
     );
     for lie in ["fn:2".to_owned(), format!("fn@sha256:{other}")] {
         let error = pull(options.clone(), &registry.reference(&lie))
@@ -208,14 +208,14 @@ async fn a_token_is_fetched_with_the_password_of_the_registry() {
     registry
         .on(
             "/v2/fn/manifests/1",
-            [answer(401, "").with("WWW-Authenticate", &challenge)],
+            [scripted(401, "").with("WWW-Authenticate", &challenge)],
         )
-        .on(token, [answer(401, "")])
+        .on(token, [scripted(401, "")])
         .on(
             &format!("{token} Basic bWU6aHVzaA=="),
-            [answer(200, r#"{"token":"t"}"#)],
+            [scripted(200, r#"{"token":"t"}"#)],
         )
-        .on("/v2/fn/manifests/1 Bearer t", [answer(200, manifest)]);
+        .on("/v2/fn/manifests/1 Bearer t", [scripted(200, manifest)]);
     let reference = registry.reference("fn:1");
     let mut options = registry.options();
     let denied = pull(options.clone(), &reference).await.unwrap_err();
@@ -245,23 +245,23 @@ async fn a_busy_token_server_is_asked_again_and_its_token_is_kept() {
     let registry = ScriptedRegistry::start().await;
     let manifest = image(&registry);
     let challenge = format!("Bearer realm=\"http://{}/token\"", registry.host);
-    let rejection = answer(401, "").with("WWW-Authenticate", &challenge);
+    let rejection = scripted(401, "").with("WWW-Authenticate", &challenge);
     let blob = Descriptor {
         digest: digest(b"layer"),
         size_bytes: 5,
     };
     let layer = format!("/v2/fn/blobs/sha256:{}", blob.digest);
     let token = [
-        answer(429, ""),
-        answer(200, r#"{"token":"t"}"#),
-        answer(401, ""),
+        scripted(429, ""),
+        scripted(200, r#"{"token":"t"}"#),
+        scripted(401, ""),
     ];
     registry
         .on("/token?scope=repository%3Afn%3Apull", token)
         .on("/v2/fn/manifests/1", [rejection.clone()])
-        .on("/v2/fn/manifests/1 Bearer t", [answer(200, manifest)])
+        .on("/v2/fn/manifests/1 Bearer t", [scripted(200, manifest)])
         .on(&layer, [rejection])
-        .on(&format!("{layer} Bearer t"), [answer(200, "layer")]);
+        .on(&format!("{layer} Bearer t"), [scripted(200, "layer")]);
     let client = Registry::new(registry.options());
     let reference = registry.reference("fn:1");
     client.image(&reference, "amd64").await.unwrap();
@@ -269,8 +269,8 @@ async fn a_busy_token_server_is_asked_again_and_its_token_is_kept() {
     let path = dir.path().join("layer");
     client.layer(&reference, &blob, &path).await.unwrap();
     // If the registry no longer accepts a token, the client fetches a new one.
-    registry.on(&format!("{layer} Bearer t"), [answer(401, "")]);
-    registry.on(&layer, [answer(200, "layer")]);
+    registry.on(&format!("{layer} Bearer t"), [scripted(401, "")]);
+    registry.on(&layer, [scripted(200, "layer")]);
     client.layer(&reference, &blob, &path).await.unwrap();
 }
 
@@ -280,7 +280,7 @@ async fn a_password_does_not_go_to_a_token_server_without_tls() {
     let challenge = "Bearer realm=\"http://127.0.0.1:1/token\"";
     registry.on(
         "/v2/fn/manifests/1",
-        [answer(401, "").with("WWW-Authenticate", challenge)],
+        [scripted(401, "").with("WWW-Authenticate", challenge)],
     );
     let error = pull(registry.options(), &registry.reference("fn:1"))
         .await
@@ -288,7 +288,7 @@ async fn a_password_does_not_go_to_a_token_server_without_tls() {
     assert!(
         error
             .to_string()
-            .contains("token server is not asked over plain HTTP"),
+            .contains("token server is not contacted over plain HTTP"),
         "{error}"
     );
 }
@@ -297,7 +297,7 @@ async fn a_password_does_not_go_to_a_token_server_without_tls() {
 async fn a_file_of_cas_may_be_put_right_while_the_node_runs() {
     let registry = ScriptedRegistry::start().await;
     let manifest = image(&registry);
-    registry.on("/v2/fn/manifests/1", [answer(200, manifest)]);
+    registry.on("/v2/fn/manifests/1", [scripted(200, manifest)]);
     let dir = tempfile::tempdir().unwrap();
     let options = RegistryOptions {
         ca: dir.path().join("ca.pem"),
@@ -317,7 +317,7 @@ async fn a_file_of_cas_may_be_put_right_while_the_node_runs() {
 async fn a_file_of_cas_that_was_replaced_is_read_anew() {
     let registry = ScriptedRegistry::start().await;
     let manifest = image(&registry);
-    registry.on("/v2/fn/manifests/1", [answer(200, manifest)]);
+    registry.on("/v2/fn/manifests/1", [scripted(200, manifest)]);
     let dir = tempfile::tempdir().unwrap();
     let options = RegistryOptions {
         ca: dir.path().join("ca.pem"),
@@ -345,7 +345,7 @@ async fn mirrors_are_asked_first_and_passed_over_when_they_fail() {
     let manifest = image(&registry);
     registry.on(
         "/v2/fn/manifests/1",
-        [answer(503, ""), answer(200, manifest.clone())],
+        [scripted(503, ""), scripted(200, manifest.clone())],
     );
     let mut options = registry.options();
     options.plain_http.push(mirror.host.clone());
@@ -361,7 +361,7 @@ async fn mirrors_are_asked_first_and_passed_over_when_they_fail() {
     );
     let other = [&manifest[..], b" "].concat();
     image(&mirror);
-    mirror.on("/v2/fn/manifests/1", [answer(200, other.clone())]);
+    mirror.on("/v2/fn/manifests/1", [scripted(200, other.clone())]);
     assert_eq!(
         pull(options, &registry.reference("fn:1")).await.unwrap(),
         digest(&other)
@@ -381,9 +381,9 @@ async fn a_layer_is_what_its_descriptor_says_or_rejected() {
     let key = format!("/v2/fn/blobs/sha256:{}", blob.digest);
     let reference = registry.reference("fn:1");
     let client = Registry::new(registry.options());
-    let to_store = |url: &str| answer(307, "").with("Location", url);
+    let to_store = |url: &str| scripted(307, "").with("Location", url);
     registry
-        .on("/store", [answer(200, content.clone())])
+        .on("/store", [scripted(200, content.clone())])
         .on(&key, [to_store("/store")]);
     client.layer(&reference, &blob, &path).await.unwrap();
     assert_eq!(std::fs::read(&path).unwrap(), content);
@@ -392,7 +392,7 @@ async fn a_layer_is_what_its_descriptor_says_or_rejected() {
         [&content[..], b"x"].concat(),
         vec![8; content.len()],
     ] {
-        registry.on(&key, [answer(200, wrong)]);
+        registry.on(&key, [scripted(200, wrong)]);
         let error = client.layer(&reference, &blob, &path).await.unwrap_err();
         assert!(matches!(error, RegistryError::Digest { .. }), "{error}");
     }

@@ -133,7 +133,7 @@ fn failure(status: Option<&Status>) -> Error {
             tracing::error!(%status, "code packages cannot be stored: the disk is full");
             Error::new(
                 ErrorCode::Unavailable,
-                "The cluster has no room to store the function's code.",
+                "The cluster has no space to store the function's code.",
             )
         }
         // The controller reports the cause, for example a full disk. This message is logged for the

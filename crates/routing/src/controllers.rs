@@ -26,8 +26,8 @@ use tonic::{Code, Status};
 use tracing::info;
 
 use crate::channel::{Dialer, MESSAGE_MAX_BYTES};
-use crate::refusals::UpgradeRejections;
-use crate::rules::hedge::{self, ASKED_MAX, ControllerStatus, HEDGE_AFTER_MS};
+use crate::rejections::UpgradeRejections;
+use crate::rules::hedge::{self, CONCURRENT_MAX, ControllerStatus, HEDGE_AFTER_MS};
 
 /// The time limit for one attempt at one controller: longer than a commit under load, shorter than
 /// the timeout of an SDK.
@@ -58,7 +58,7 @@ pub struct ControllerClient {
     /// The configured controllers. They are never removed.
     configured: Vec<String>,
     dialer: Dialer,
-    seams: NodeEnv,
+    node_env: NodeEnv,
     /// The index of the controller that responded last.
     preferred: AtomicUsize,
     /// The time limit for an operation as a whole.
@@ -83,14 +83,14 @@ impl ControllerClient {
     pub fn new(
         addrs: &[String],
         dialer: &Dialer,
-        seams: &NodeEnv,
+        node_env: &NodeEnv,
         timeout: Duration,
     ) -> Result<Self, Status> {
         let controllers = Self {
             known: ArcSwap::default(),
             configured: addrs.to_vec(),
             dialer: dialer.clone(),
-            seams: seams.clone(),
+            node_env: node_env.clone(),
             preferred: AtomicUsize::new(0),
             timeout,
             take_once: AtomicBool::new(false),
@@ -111,29 +111,29 @@ impl ControllerClient {
 
     /// Adopts the controllers listed in the catalog. Configured controllers always stay.
     pub(crate) fn update_addrs(&self, addrs: &[String]) {
-        let mut wanted = self.configured.clone();
-        wanted.extend(
+        let mut expected = self.configured.clone();
+        expected.extend(
             addrs
                 .iter()
                 .filter(|a| !self.configured.contains(a))
                 .cloned(),
         );
-        wanted.truncate(CONTROLLERS_MAX);
+        expected.truncate(CONTROLLERS_MAX);
         let known = self.known.load();
-        if wanted.iter().eq(known.iter().map(|c| &c.addr)) {
+        if expected.iter().eq(known.iter().map(|c| &c.addr)) {
             return;
         }
         let of = |addr: &String| {
             let old = known.iter().find(|c| c.addr == *addr).cloned();
             old.or_else(|| self.controller(addr).ok())
         };
-        info!(controllers = ?wanted, "the controllers' addresses changed");
+        info!(controllers = ?expected, "the controllers' addresses changed");
         self.known
-            .store(Arc::new(wanted.iter().filter_map(of).collect()));
+            .store(Arc::new(expected.iter().filter_map(of).collect()));
     }
 
     fn now(&self) -> MonotonicMs {
-        MonotonicMs(self.seams.clock.monotonic_ms())
+        MonotonicMs(self.node_env.clock.monotonic_ms())
     }
 
     /// Returns all controllers in the order in which to try them. The caller reports the result of
@@ -148,7 +148,7 @@ impl ControllerClient {
             .collect()
     }
 
-    fn answered(&self, controller: &Arc<ControllerPeer>) {
+    fn on_response(&self, controller: &Arc<ControllerPeer>) {
         controller.failed_at.store(0, Relaxed);
         let known = self.known.load();
         if let Some(index) = known.iter().position(|c| Arc::ptr_eq(c, controller)) {
@@ -171,7 +171,7 @@ impl ControllerClient {
         response: &Result<T, Status>,
     ) {
         match response {
-            Ok(_) => self.answered(controller),
+            Ok(_) => self.on_response(controller),
             Err(status) if is_no_response(status) => self.failed(controller),
             // The controller is reachable, and another one may respond differently.
             Err(_) => {}
@@ -196,24 +196,24 @@ impl ControllerClient {
 
     /// Runs an operation.
     pub async fn execute(&self, request: &ControlRequest) -> Result<ControlReply> {
-        let refusals = UpgradeRejections::default();
+        let rejections = UpgradeRejections::default();
         let work = async {
             let once = match written_account(request) {
                 Some(account) => self.supports_deduplication(account).await,
                 None => false,
             };
             if !once && is_write(request) {
-                return self.execute_with_retries(request, &refusals).await;
+                return self.execute_with_retries(request, &rejections).await;
             }
-            match self.execute_hedged(request, once, &refusals).await {
+            match self.execute_hedged(request, once, &rejections).await {
                 // A controller running an earlier release has joined; nothing happened.
-                Err(ExecuteError::NotOnce) => self.execute_with_retries(request, &refusals).await,
-                Err(ExecuteError::Answer(error)) => Err(error),
+                Err(ExecuteError::NotOnce) => self.execute_with_retries(request, &rejections).await,
+                Err(ExecuteError::Response(error)) => Err(error),
                 Ok(reply) => Ok(reply),
             }
         };
         let done = tokio::time::timeout(self.timeout, work).await;
-        done.unwrap_or_else(|_| Err(refusals.into_error()))
+        done.unwrap_or_else(|_| Err(rejections.into_error()))
     }
 
     /// Whether the controllers deduplicate operations, as reported in each of their responses. If
@@ -223,8 +223,8 @@ impl ControllerClient {
         if !self.take_once.load(Relaxed) {
             let account = account.clone();
             let question = ControlRequest::GetAccount { account };
-            let refusals = UpgradeRejections::default();
-            drop(self.execute_hedged(&question, false, &refusals).await);
+            let rejections = UpgradeRejections::default();
+            drop(self.execute_hedged(&question, false, &rejections).await);
         }
         self.take_once.load(Relaxed)
     }
@@ -234,10 +234,10 @@ impl ControllerClient {
         &self,
         request: &ControlRequest,
         once: bool,
-        refusals: &UpgradeRejections,
+        rejections: &UpgradeRejections,
     ) -> Result<ControlReply, ExecuteError> {
         let call = pb::ControlCall {
-            token: self.seams.random.uuid(),
+            token: self.node_env.random.uuid(),
             once,
             ..encode_request(request)
         };
@@ -245,7 +245,7 @@ impl ControllerClient {
         let mut may_have_happened = false;
         loop {
             for controller in self.in_order() {
-                running.push(attempt(controller, call.clone(), refusals));
+                running.push(attempt(controller, call.clone(), rejections));
                 // The remaining controllers in a round are tried only after a response arrives or
                 // is overdue.
                 let Some((controller, result)) = self.next_response(&mut running).await else {
@@ -254,7 +254,7 @@ impl ControllerClient {
                 match result {
                     Ok(response) => {
                         self.note(&controller, &response);
-                        return decode_response(&response).map_err(ExecuteError::Answer);
+                        return decode_response(&response).map_err(ExecuteError::Response);
                     }
                     Err(AttemptFailure::NotOnce) if !may_have_happened && running.is_empty() => {
                         self.take_once.store(false, Relaxed);
@@ -278,7 +278,7 @@ impl ControllerClient {
     where
         F: Future<Output = Attempt>,
     {
-        if running.len() >= ASKED_MAX {
+        if running.len() >= CONCURRENT_MAX {
             return running.next().await;
         }
         tokio::select! {
@@ -288,7 +288,7 @@ impl ControllerClient {
     }
 
     fn note(&self, controller: &Arc<ControllerPeer>, response: &pb::ControlAnswer) {
-        self.answered(controller);
+        self.on_response(controller);
         self.take_once.store(response.takes_once, Relaxed);
     }
 
@@ -296,13 +296,13 @@ impl ControllerClient {
     async fn execute_with_retries(
         &self,
         request: &ControlRequest,
-        refusals: &UpgradeRejections,
+        rejections: &UpgradeRejections,
     ) -> Result<ControlReply> {
         let call = encode_request(request);
         // The overall deadline terminates this loop.
         loop {
             for controller in self.in_order() {
-                let (controller, result) = attempt(controller, call.clone(), refusals).await;
+                let (controller, result) = attempt(controller, call.clone(), rejections).await;
                 match result {
                     Ok(response) => {
                         self.note(&controller, &response);
@@ -352,24 +352,24 @@ impl ControllerClient {
         &self,
         request: pb::NeedCapacityRequest,
     ) -> Result<pb::NeedCapacityReply, Status> {
-        let ask = |controller: Arc<ControllerPeer>| ask_capacity(controller, request.clone());
-        let asking = async {
+        let query = |controller: Arc<ControllerPeer>| query_capacity(controller, request.clone());
+        let pending = async {
             let mut last = Status::unavailable("there are no controllers");
             let mut running = FuturesUnordered::new();
             let mut others = self.in_order().into_iter();
-            running.extend(others.next().map(&ask));
+            running.extend(others.next().map(&query));
             loop {
-                let more = others.len() > 0 && running.len() < ASKED_MAX;
+                let more = others.len() > 0 && running.len() < CONCURRENT_MAX;
                 let response = tokio::select! {
                     response = running.next() => response,
                     () = tokio::time::sleep(HEDGE_AFTER), if more => {
-                        running.extend(others.next().map(&ask));
+                        running.extend(others.next().map(&query));
                         continue;
                     }
                 };
                 match response {
                     Some((controller, Ok(reply))) => {
-                        self.answered(&controller);
+                        self.on_response(&controller);
                         return Ok(reply.into_inner());
                     }
                     Some((_, Err(status))) => last = status,
@@ -377,15 +377,15 @@ impl ControllerClient {
                 }
                 if running.is_empty() {
                     match others.next() {
-                        Some(next) => running.push(ask(next)),
+                        Some(next) => running.push(query(next)),
                         None => return Err(last),
                     }
                 }
             }
         };
-        tokio::time::timeout(CAPACITY_TIMEOUT, asking)
+        tokio::time::timeout(CAPACITY_TIMEOUT, pending)
             .await
-            .unwrap_or_else(|_| Err(Status::deadline_exceeded("no leader answered in time")))
+            .unwrap_or_else(|_| Err(Status::deadline_exceeded("no leader responded in time")))
     }
 }
 
@@ -413,7 +413,7 @@ enum ExecuteError {
     /// The controllers cannot deduplicate the operation. Nothing happened.
     NotOnce,
     /// The error that a controller returned, or a timeout error.
-    Answer(Error),
+    Response(Error),
 }
 
 fn unavailable(text: &str) -> Error {
@@ -423,7 +423,7 @@ fn unavailable(text: &str) -> Error {
 async fn attempt(
     controller: Arc<ControllerPeer>,
     call: pb::ControlCall,
-    refusals: &UpgradeRejections,
+    rejections: &UpgradeRejections,
 ) -> Attempt {
     let mut client =
         ControlClient::new(controller.channel.clone()).max_decoding_message_size(MESSAGE_MAX_BYTES);
@@ -432,7 +432,7 @@ async fn attempt(
     let result = match response {
         Ok(Ok(response)) => match decode_response(response.get_ref()) {
             Err(error) if error.is_not_done() => {
-                refusals.add(error);
+                rejections.add(error);
                 Err(AttemptFailure::NotDone)
             }
             Err(error) if error.code == ErrorCode::Unavailable => {
@@ -448,13 +448,13 @@ async fn attempt(
             &status,
         ))),
         Err(_) => Err(AttemptFailure::Unknown(unavailable(
-            "a controller did not answer in time",
+            "a controller did not respond in time",
         ))),
     };
     (controller, result)
 }
 
-async fn ask_capacity(
+async fn query_capacity(
     controller: Arc<ControllerPeer>,
     request: pb::NeedCapacityRequest,
 ) -> (
@@ -527,14 +527,15 @@ mod tests {
 
     #[tokio::test]
     async fn controllers_that_respond_are_asked_before_silent_ones() {
-        let seams = NodeEnv {
+        let node_env = NodeEnv {
             clock: Arc::new(ManualClock::new(0)),
             ..NodeEnv::system()
         };
-        let dialer = Dialer::new(Arc::clone(&seams.net), ClusterIdentity::unknown());
+        let dialer = Dialer::new(Arc::clone(&node_env.net), ClusterIdentity::unknown());
         // No process listens at these addresses.
         let addrs = [1, 2, 3].map(|port| format!("127.0.0.1:{port}"));
-        let controllers = ControllerClient::new(&addrs, &dialer, &seams, ATTEMPT_TIMEOUT).unwrap();
+        let controllers =
+            ControllerClient::new(&addrs, &dialer, &node_env, ATTEMPT_TIMEOUT).unwrap();
         let all = controllers.in_order();
         let order = || {
             let order = controllers.in_order();
@@ -543,14 +544,14 @@ mod tests {
         };
         controllers.record_attempt(&all[1], &Ok(()));
         assert_eq!(order(), [1, 2, 0]);
-        let said = Err::<(), _>(Status::unavailable("no leader is known"));
-        controllers.record_attempt(&all[1], &said);
+        let response = Err::<(), _>(Status::unavailable("no leader is known"));
+        controllers.record_attempt(&all[1], &response);
         assert_eq!(order(), [1, 2, 0], "it is there");
         let mut client = CatalogClient::new(all[1].channel());
         let request = pb::EventSourcesRequest::default();
         controllers.record_attempt(&all[1], &client.event_sources(request).await);
         assert_eq!(order(), [2, 0, 1]);
-        let late = Err::<(), _>(Status::deadline_exceeded("no answer in time"));
+        let late = Err::<(), _>(Status::deadline_exceeded("no response in time"));
         controllers.record_attempt(&all[2], &late);
         assert_eq!(order(), [0, 1, 2]);
     }

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 /// ready.
 const UNUSED_AFTER: Duration = Duration::from_millis(500);
 /// The interval between checks for open connections.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A clonable handle to the drain state of the gateway.
 #[derive(Clone, Debug)]
@@ -95,7 +95,7 @@ impl DrainHandle {
         let unused = async {
             tokio::time::sleep(UNUSED_AFTER).await;
             while self.connections.load(Relaxed) > 0 {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         // A client that is still connected at the end of the grace period loses its connection.

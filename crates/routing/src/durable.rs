@@ -76,7 +76,12 @@ impl DurableServiceSlot {
 
     pub(crate) fn get(&self) -> Result<Arc<dyn DurableExecutions>> {
         let executions = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        let away = || Error::new(ErrorCode::Unavailable, "The gateway starts or ends.");
+        let away = || {
+            Error::new(
+                ErrorCode::Unavailable,
+                "The gateway is starting or stopping.",
+            )
+        };
         executions.clone().ok_or_else(away)
     }
 

@@ -21,7 +21,7 @@ pub struct FunctionContext {
     /// The invoke path.
     pub invoker: Arc<Invoker>,
     /// The clock, the random source and the network.
-    pub seams: NodeEnv,
+    pub node_env: NodeEnv,
     /// Metrics of the invoke path.
     pub metrics: Metrics,
 }
@@ -29,17 +29,17 @@ pub struct FunctionContext {
 impl FunctionContext {
     /// Returns the monotonic time.
     pub fn now(&self) -> MonotonicMs {
-        MonotonicMs(self.seams.clock.monotonic_ms())
+        MonotonicMs(self.node_env.clock.monotonic_ms())
     }
 
     /// Returns the wall-clock time in milliseconds.
     pub fn unix_ms(&self) -> u64 {
-        self.seams.clock.unix_ms()
+        self.node_env.clock.unix_ms()
     }
 
     /// Generates a trace id for a run that no request caused.
     pub fn new_trace_id(&self) -> String {
-        let random = &self.seams.random;
+        let random = &self.node_env.random;
         let chance = [random.u64(), random.u64(), random.u64()];
         lineage::new_trace_id(UnixMs(self.unix_ms()), chance)
     }

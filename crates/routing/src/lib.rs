@@ -22,7 +22,7 @@ mod invoke;
 pub mod lineage;
 mod messages;
 mod metrics;
-mod refusals;
+mod rejections;
 mod routing;
 mod rules;
 mod sharded;

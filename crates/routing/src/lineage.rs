@@ -139,7 +139,7 @@ fn push(trace_id: &mut String, entries: &[(LineageId, u32)]) {
 
 /// Returns the trace header that is stored with an event. A header longer than any chain is not
 /// from AWS, and is dropped.
-pub fn kept(trace_id: &str) -> &str {
+pub fn stored_header(trace_id: &str) -> &str {
     if trace_id.len() > TRACE_ID_MAX_BYTES {
         return "";
     }
@@ -222,11 +222,11 @@ mod tests {
         let others: Vec<String> = (100..200_000).map(|mark| format!("{mark:x}:1")).collect();
         let often: Vec<String> = (20..83).map(|mark| format!("{mark:x}:2")).collect();
         let sent = format!("Lineage={}|{}", often.join("|"), others.join("|"));
-        let kept = entered(&sent, LineageId(10)).unwrap();
-        let kept = entries(lineage_of(&kept).unwrap());
-        assert_eq!(kept.len(), CHAIN_FUNCTIONS_MAX);
-        assert!((20..83).all(|mark| kept.contains(&(LineageId(mark), 2))));
-        assert!(kept.contains(&(LineageId(10), 1)));
+        let stored = entered(&sent, LineageId(10)).unwrap();
+        let stored = entries(lineage_of(&stored).unwrap());
+        assert_eq!(stored.len(), CHAIN_FUNCTIONS_MAX);
+        assert!((20..83).all(|mark| stored.contains(&(LineageId(mark), 2))));
+        assert!(stored.contains(&(LineageId(10), 1)));
     }
 
     #[test]
@@ -235,8 +235,8 @@ mod tests {
         for function in 0..2 * u32::try_from(CHAIN_FUNCTIONS_MAX).unwrap() {
             trace_id = entered(&trace_id, LineageId(function)).unwrap();
         }
-        assert_eq!(kept(&trace_id), trace_id);
-        assert_eq!(kept(&"x".repeat(TRACE_ID_MAX_BYTES + 1)), "");
+        assert_eq!(stored_header(&trace_id), trace_id);
+        assert_eq!(stored_header(&"x".repeat(TRACE_ID_MAX_BYTES + 1)), "");
     }
 
     proptest! {

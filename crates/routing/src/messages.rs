@@ -75,7 +75,7 @@ impl MessageLog {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let asking = async {
+        let pending = async {
             loop {
                 for controller in self.controllers.in_order() {
                     let request = call(client(controller.channel()));
@@ -84,17 +84,19 @@ impl MessageLog {
                     self.controllers.record_attempt(&controller, &response);
                     match response {
                         Ok(reply) => return Ok(reply.into_inner()),
-                        Err(status) if !is_retryable(&status) => return Err(refused(&status)),
+                        Err(status) if !is_retryable(&status) => {
+                            return Err(rejection_error(&status));
+                        }
                         Err(_) => {}
                     }
                 }
                 tokio::time::sleep(ROUND_PAUSE).await;
             }
         };
-        tokio::time::timeout(self.timeout, asking)
+        tokio::time::timeout(self.timeout, pending)
             .await
             .unwrap_or_else(|_| {
-                let text = "the message log did not answer in time";
+                let text = "the message log did not respond in time";
                 Err(Error::new(ErrorCode::Unavailable, text))
             })
     }
@@ -125,10 +127,10 @@ impl Messages for MessageLog {
             group: terms.group,
             unique: terms.unique,
         };
-        let kept = self.keep(message, Some(terms), false).await?;
+        let stored = self.keep(message, Some(terms), false).await?;
         Ok(SendReceipt {
-            id: kept.id,
-            number: kept.number,
+            id: stored.id,
+            number: stored.number,
         })
     }
 
@@ -156,33 +158,33 @@ impl Messages for MessageLog {
         self.call_with_failover(purge).await.map(drop)
     }
 
-    async fn lease(&self, wanted: LeaseRequest) -> Result<Vec<QueueLease>> {
-        let wait = wanted.wait;
+    async fn lease(&self, expected: LeaseRequest) -> Result<Vec<QueueLease>> {
+        let wait = expected.wait;
         let mut request = pb::LeaseMessagesRequest {
             holder: self.holder.0,
-            count: wanted.count,
-            lease_ms: millis(wanted.lease),
+            count: expected.count,
+            lease_ms: millis(expected.lease),
             wait_ms: millis(wait),
             ..pb::LeaseMessagesRequest::default()
         };
-        match wanted.from {
+        match expected.from {
             LeaseSource::Group { number, kind, skip } => {
                 (request.group, request.kind) = (number, kind);
                 request.skip = skip.iter().map(target).collect();
             }
             LeaseSource::Target(one) => request.only = Some(target(&one)),
         }
-        let mut last = Error::new(ErrorCode::Unavailable, "no controller answered");
+        let mut last = Error::new(ErrorCode::Unavailable, "no controller responded");
         for controller in self.controllers.in_order() {
-            let asking = async {
+            let pending = async {
                 let response = client(controller.channel()).lease(request.clone()).await;
                 response.map(Response::into_inner)
             };
-            let came = collect_within(asking, wait + ATTEMPT_TIMEOUT).await;
+            let came = collect_within(pending, wait + ATTEMPT_TIMEOUT).await;
             self.controllers.record_attempt(&controller, &came);
             match came {
                 Ok(messages) => return messages.into_iter().map(leased).collect(),
-                Err(status) => last = refused(&status),
+                Err(status) => last = rejection_error(&status),
             }
         }
         Err(last)
@@ -220,14 +222,14 @@ fn json(value: &impl Serialize) -> Result<Bytes> {
 }
 
 fn late() -> Status {
-    Status::deadline_exceeded("no answer in time")
+    Status::deadline_exceeded("no response in time")
 }
 
 /// Returns everything a stream yields within `limit`, even if the stream is not complete. The
 /// messages that arrived are leased to this gateway, and no other gateway gets them. Returns an
 /// error only if nothing arrived.
 async fn collect_within<T, S>(
-    asking: impl Future<Output = Result<S, Status>>,
+    pending: impl Future<Output = Result<S, Status>>,
     limit: Duration,
 ) -> Result<Vec<T>, Status>
 where
@@ -235,14 +237,14 @@ where
 {
     let mut came = Vec::new();
     let taking = async {
-        let mut stream = asking.await?;
+        let mut stream = pending.await?;
         while let Some(one) = stream.try_next().await? {
             came.push(one);
         }
         Ok::<(), Status>(())
     };
-    let ended = tokio::time::timeout(limit, taking).await;
-    match ended.unwrap_or_else(|_| Err(late())) {
+    let completed = tokio::time::timeout(limit, taking).await;
+    match completed.unwrap_or_else(|_| Err(late())) {
         Err(status) if came.is_empty() => Err(status),
         Ok(()) | Err(_) => Ok(came),
     }
@@ -272,7 +274,7 @@ fn is_retryable(status: &Status) -> bool {
     )
 }
 
-fn refused(status: &Status) -> Error {
+fn rejection_error(status: &Status) -> Error {
     match status.code() {
         Code::AlreadyExists => Error::new(ErrorCode::AlreadyExists, status.message()),
         Code::ResourceExhausted => Error::new(ErrorCode::Throttled, status.message()),

@@ -17,7 +17,7 @@ use crate::catalog::VersionEntry;
 pub struct Metrics {
     queue_seconds: Histogram,
     invoke_seconds: Histogram,
-    pub(crate) starts_asked: Counter,
+    pub(crate) starts_requested: Counter,
     pub(crate) worker_streams: Gauge,
     pub(crate) ejected: Gauge,
     pub(crate) recalled: Counter,
@@ -39,7 +39,7 @@ impl Metrics {
                 "gateway_invoke",
                 "Time of an invocation at the gateway, with the function's run time",
             ),
-            starts_asked: metrics.register_counter(
+            starts_requested: metrics.register_counter(
                 "gateway_starts_asked",
                 "Sandbox starts requested from workers",
             ),
@@ -68,15 +68,15 @@ impl Metrics {
     }
 
     /// Counts something that happened once to a function, for CloudWatch.
-    pub fn count(&self, name: &str, (account, function): (&AccountId, &str), unix_ms: u64) {
+    pub fn count(&self, name: &str, account: &AccountId, function: &str, unix_ms: u64) {
         let keys = keys(name, account, function);
         self.counters.add(&keys, unix_ms, 1.0);
     }
 
     /// Counts a throttled invocation. Throttles come in floods, so the entry caches their keys.
     pub(crate) fn throttled(&self, entry: &VersionEntry, unix_ms: u64) {
-        let make = || keys("Throttles", &entry.key.account, entry.key.function.as_str());
-        let keys = entry.throttles.get_or_init(make);
+        let build = || keys("Throttles", &entry.key.account, entry.key.function.as_str());
+        let keys = entry.throttles.get_or_init(build);
         self.counters.add(keys, unix_ms, 1.0);
     }
 

@@ -42,7 +42,7 @@ pub struct RoutingConfig<'a> {
     /// Connects to workers.
     pub to_workers: Dialer,
     /// The clock, the random source and the network.
-    pub seams: &'a NodeEnv,
+    pub node_env: &'a NodeEnv,
     /// Readiness of this gateway.
     pub health: &'a Health,
     /// The owner of all tasks.
@@ -69,26 +69,26 @@ pub struct Routing {
 impl Routing {
     /// Creates the components. Fails if a controller address is invalid.
     pub fn new(setup: RoutingConfig<'_>) -> Result<Self, Status> {
-        let seams = setup.seams;
+        let node_env = setup.node_env;
         let controllers = ControllerClient::new(
             setup.controllers,
             &setup.to_controllers,
-            seams,
+            node_env,
             setup.control_timeout,
         )?;
         let controllers = Arc::new(controllers);
         let metrics = Metrics::register(setup.metrics);
         let catalog = Arc::new(Catalog::new(setup.region));
-        let lookups = Arc::new(FunctionLookup::new(&catalog, &controllers, &seams.clock));
+        let lookups = Arc::new(FunctionLookup::new(&catalog, &controllers, &node_env.clock));
         let invoker = Arc::new(Invoker::new(InvokerDeps {
             node_id: setup.node_id,
-            seams: seams.clone(),
+            node_env: node_env.clone(),
             dialer: setup.to_workers,
             shutdown: setup.shutdown.clone(),
             health: setup.health.clone(),
             metrics: metrics.clone(),
             queue_timeout: setup.queue_timeout,
-            capacity: CapacityClient::new(Arc::clone(&controllers), Arc::clone(&seams.clock)),
+            capacity: CapacityClient::new(Arc::clone(&controllers), Arc::clone(&node_env.clock)),
             catalog: Arc::clone(&catalog),
             lookups: Arc::clone(&lookups),
         }));
@@ -97,7 +97,7 @@ impl Routing {
                 catalog,
                 lookups,
                 invoker,
-                seams: seams.clone(),
+                node_env: node_env.clone(),
                 metrics,
             },
             controllers,

@@ -66,13 +66,13 @@ impl<K: Clone + Eq + Hash, V: Clone> ShardedMap<K, V> {
         result
     }
 
-    /// Returns the value of a key. If there is none, `make` creates it.
-    pub(crate) fn get_or_insert_with(&self, key: &K, make: impl FnOnce() -> V) -> V {
+    /// Returns the value of a key. If there is none, `build` creates it.
+    pub(crate) fn get_or_insert_with(&self, key: &K, build: impl FnOnce() -> V) -> V {
         if let Some(value) = self.get(key) {
             return value;
         }
         self.update(key, |map| {
-            map.entry(key.clone()).or_insert_with(make).clone()
+            map.entry(key.clone()).or_insert_with(build).clone()
         })
     }
 
@@ -104,13 +104,13 @@ impl<K: Clone + Eq + Hash, V: Clone> ShardedMap<K, V> {
         for shard in &self.shards {
             let _writing = shard.writing.lock().unwrap_or_else(PoisonError::into_inner);
             let old = shard.map.load();
-            let kept: HashMap<K, V> = old
+            let retained: HashMap<K, V> = old
                 .iter()
                 .filter(|(key, value)| keep(key, value))
                 .map(|(key, value)| (key.clone(), value.clone()))
                 .collect();
-            if kept.len() < old.len() {
-                shard.map.store(Arc::new(kept));
+            if retained.len() < old.len() {
+                shard.map.store(Arc::new(retained));
             }
         }
     }

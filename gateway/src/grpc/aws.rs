@@ -23,18 +23,18 @@ pub(super) async fn call(
     operation: &'static str,
     members: Map<String, Value>,
 ) -> Result<Value, Status> {
-    let request_id = app.seams.random.uuid();
-    let mut counted = counted(app, &caller, request_id.clone(), ("lambda", operation));
+    let request_id = app.node_env.random.uuid();
+    let mut counted = counted(app, &caller, request_id.clone(), "lambda", operation);
     let request = RequestInfo {
         id: request_id,
         ..RequestInfo::default()
     };
     let cx = platform::context(app, &caller, request);
     let response = run(&cx, app, operation, members.into()).await;
-    let answered = response
+    let response_result = response
         .as_ref()
         .map_or_else(ApiError::status, |(status, _)| *status);
-    counted.line.status = answered.as_u16();
+    counted.line.status = response_result.as_u16();
     drop(counted);
     let (_, response) = response.map_err(|error| status(&error))?;
     Ok(Value::Object(response.members()))
@@ -53,7 +53,7 @@ async fn run(
         service.ok_or_else(|| ApiError::internal_failure("there is no such operation"))?;
     service.authorize(cx, operation, &members).await?;
     let reply = service.call(cx, operation.name, members).await?;
-    let response = MODEL.success(operation, &reply, &cx.asked.id);
+    let response = MODEL.success(operation, &reply, &cx.request.id);
     Ok((response.status(), reply))
 }
 

@@ -30,8 +30,8 @@ impl Service for ClusterService {
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
         let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
-        let request_id = self.app.seams.random.uuid();
-        let mut counted = counted(&self.app, &caller, request_id, ("cluster", "Status"));
+        let request_id = self.app.node_env.random.uuid();
+        let mut counted = counted(&self.app, &caller, request_id, "cluster", "Status");
         let reply = self
             .app
             .controllers
@@ -46,7 +46,7 @@ impl Service for ClusterService {
                 applied_index: cluster.applied,
                 nodes: cluster.nodes.into_iter().map(node).collect(),
             })),
-            other => Err(Status::internal(format!("unexpected answer {other:?}"))),
+            other => Err(Status::internal(format!("unexpected response {other:?}"))),
         }
     }
 }

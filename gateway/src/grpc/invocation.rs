@@ -8,7 +8,7 @@ use futures::{Stream, stream};
 use hearth_aws_protocol::ApiError;
 use hearth_core::limits::FRAME_BYTES;
 use hearth_lambda::LambdaComponents;
-use hearth_lambda::invoke::{Invocation as Asked, accept, prepare, run};
+use hearth_lambda::invoke::{Invocation as LambdaInvocation, accept, prepare, run};
 use hearth_node::telemetry::set_parent;
 use hearth_proto::v1 as pb;
 use hearth_routing::InvokeOutcome;
@@ -40,20 +40,19 @@ impl InvocationService {
     async fn with<T>(
         &self,
         request: Request<pb::InvokeRequest>,
-        work: impl AsyncFnOnce(&LambdaComponents, Asked<'_>) -> Result<T, ApiError>,
+        work: impl AsyncFnOnce(&LambdaComponents, LambdaInvocation<'_>) -> Result<T, ApiError>,
     ) -> Result<(T, String), Status> {
         let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
-        let request_id = self.app.seams.random.uuid();
-        let method = ("lambda", "Invoke");
-        let mut counted = counted(&self.app, &caller, request_id.clone(), method);
+        let request_id = self.app.node_env.random.uuid();
+        let mut counted = counted(&self.app, &caller, request_id.clone(), "lambda", "Invoke");
         let mut headers = request.metadata().clone().into_headers();
-        ensure_trace_id(&mut headers, &self.app.seams);
+        ensure_trace_id(&mut headers, &self.app.node_env);
         let span = debug_span!("request", request_id, operation = "Invoke");
         if let Some(parent) = headers.get("traceparent").and_then(|v| v.to_str().ok()) {
             set_parent(&span, parent);
         }
         let input = request.into_inner();
-        let asked = Asked {
+        let invocation = LambdaInvocation {
             caller: &InvocationCaller {
                 app: &self.app,
                 caller: &caller,
@@ -67,11 +66,11 @@ impl InvocationService {
             tenant_id: Some(input.tenant_id.as_str()).filter(|id| !id.is_empty()),
             trace: trace(&headers),
         };
-        let response = work(&self.app.lambda, asked).instrument(span).await;
-        let answered = response
+        let response = work(&self.app.lambda, invocation).instrument(span).await;
+        let response_result = response
             .as_ref()
             .map_or_else(ApiError::status, |_| StatusCode::OK);
-        counted.line.status = answered.as_u16();
+        counted.line.status = response_result.as_u16();
         Ok((response.map_err(|error| status(&error))?, request_id))
     }
 
@@ -79,8 +78,8 @@ impl InvocationService {
         &self,
         request: Request<pb::InvokeRequest>,
     ) -> Result<(InvokeOutcome, String), Status> {
-        let work = async |lambda: &LambdaComponents, asked: Asked<'_>| {
-            let ready = prepare(lambda, asked).await?;
+        let work = async |lambda: &LambdaComponents, invocation: LambdaInvocation<'_>| {
+            let ready = prepare(lambda, invocation).await?;
             run(lambda, ready).await
         };
         self.with(request, work).await
@@ -114,8 +113,9 @@ impl Service for InvocationService {
         &self,
         request: Request<pb::InvokeRequest>,
     ) -> Result<Response<pb::InvokeEventResponse>, Status> {
-        let work =
-            async |lambda: &LambdaComponents, asked: Asked<'_>| accept(lambda, asked, None).await;
+        let work = async |lambda: &LambdaComponents, invocation: LambdaInvocation<'_>| {
+            accept(lambda, invocation, None).await
+        };
         let (_, request_id) = self.with(request, work).await?;
         Ok(Response::new(pb::InvokeEventResponse { request_id }))
     }

@@ -27,7 +27,7 @@ use tower::Layer as _;
 
 use crate::app::App;
 use crate::http::audit::AuditLine;
-use crate::http::tracked::TrackedRequest;
+use crate::http::tracking::TrackedRequest;
 
 /// The maximum size of a message without its payload.
 const ENVELOPE_BYTES: usize = 64 << 10;
@@ -103,12 +103,13 @@ fn counted<'a>(
     app: &'a App,
     caller: &Caller,
     request_id: String,
-    (service, method): (&'static str, &'static str),
+    service: &'static str,
+    method: &'static str,
 ) -> TrackedRequest<'a> {
     let mut line = AuditLine::new(request_id, caller.source);
-    line.seen.service = service;
-    line.seen.operation = Some(method);
-    line.seen.set_caller(caller);
+    line.record.service = service;
+    line.record.operation = Some(method);
+    line.record.set_caller(caller);
     TrackedRequest::begin(app, line)
 }
 

@@ -56,7 +56,7 @@ const INVOCATIONS: [&str; 6] = [
 /// line too.
 #[derive(Debug)]
 pub(crate) struct AuditLine {
-    pub(crate) seen: AuditRecord,
+    pub(crate) record: AuditRecord,
     pub(crate) request_id: String,
     /// The HTTP status of the response, once there is one.
     pub(crate) status: u16,
@@ -66,7 +66,7 @@ pub(crate) struct AuditLine {
 impl AuditLine {
     pub(crate) fn new(request_id: String, source: Option<IpAddr>) -> Self {
         Self {
-            seen: AuditRecord::default(),
+            record: AuditRecord::default(),
             request_id,
             status: CLIENT_CLOSED_REQUEST,
             source,
@@ -76,16 +76,16 @@ impl AuditLine {
 
 impl Drop for AuditLine {
     fn drop(&mut self) {
-        if !self.seen.is_written() {
+        if !self.record.is_written() {
             return;
         }
         let source = self.source.map(|ip| ip.to_canonical().to_string());
         info!(
             target: "hearth::audit",
             request_id = self.request_id,
-            caller = self.seen.caller.as_deref().unwrap_or("unknown"),
-            service = self.seen.service,
-            operation = self.seen.operation.unwrap_or("unknown"),
+            caller = self.record.caller.as_deref().unwrap_or("unknown"),
+            service = self.record.service,
+            operation = self.record.operation.unwrap_or("unknown"),
             source = %source.as_deref().unwrap_or("unknown"),
             status = self.status,
             "control call"
@@ -101,10 +101,10 @@ mod tests {
     #[test]
     fn requests_at_both_kinds_of_apis_have_no_line() {
         let all = ServiceRegistry::all();
-        let fronts = ["apigateway", "apigatewayv2"].map(|client| {
+        let frontends = ["apigateway", "apigatewayv2"].map(|client| {
             let service = all.by_client_name(client).unwrap();
-            service.front().unwrap().name
+            service.frontend().unwrap().name
         });
-        assert!(fronts.into_iter().all(is_unaudited), "{fronts:?}");
+        assert!(frontends.into_iter().all(is_unaudited), "{frontends:?}");
     }
 }

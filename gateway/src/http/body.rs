@@ -100,9 +100,9 @@ impl BodyError {
 
     /// Whether more of the body may still arrive. A client that sent `Expect` gets its 100 Continue
     /// when the body is first polled.
-    pub(super) fn has_unread_body(self, asks_first: bool) -> bool {
+    pub(super) fn has_unread_body(self, expects_continue: bool) -> bool {
         match self {
-            Self::DeclaredTooLarge => !asks_first,
+            Self::DeclaredTooLarge => !expects_continue,
             Self::TooLarge | Self::NoMemory => true,
             Self::Slow | Self::Truncated => false,
         }
@@ -242,8 +242,9 @@ mod tests {
 
     #[test]
     fn a_client_is_not_asked_for_a_body_that_is_too_long() {
-        let has_rest =
-            |error: BodyError| [false, true].map(|asks_first| error.has_unread_body(asks_first));
+        let has_rest = |error: BodyError| {
+            [false, true].map(|expects_continue| error.has_unread_body(expects_continue))
+        };
         assert_eq!(has_rest(BodyError::DeclaredTooLarge), [true, false]);
         // The client has already received 100 Continue and is sending.
         assert_eq!(has_rest(BodyError::TooLarge), [true, true]);

@@ -35,7 +35,7 @@ pub(super) async fn download(app: &App, parts: &Parts, request_id: &str) -> Resp
         .get(&digest, &app.admission.code_memory)
         .await
     {
-        // The response takes over the memory (`sending`).
+        // The response takes over the memory (`outgoing_body`).
         Ok((content, _memory)) => {
             let mut response = Response::new(content);
             *response.status_mut() = StatusCode::OK;

@@ -27,14 +27,14 @@ pub(super) fn preflight(request: &Parts) -> Option<Response<Bytes>> {
     if request.method != Method::OPTIONS || !request.headers.contains_key(ORIGIN) {
         return None;
     }
-    let wanted = request.headers.get(ACCESS_CONTROL_REQUEST_METHOD)?;
-    let method = Method::from_bytes(wanted.as_bytes()).ok()?;
+    let requested = request.headers.get(ACCESS_CONTROL_REQUEST_METHOD)?;
+    let method = Method::from_bytes(requested.as_bytes()).ok()?;
     let (path, query) = (request.uri.path(), request.uri.query());
     router::find(MODEL.operations, method.as_str(), path, query)?;
     let mut response = Response::new(Bytes::new());
     let headers = response.headers_mut();
     headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, ANY);
-    headers.insert(ACCESS_CONTROL_ALLOW_METHODS, wanted.clone());
+    headers.insert(ACCESS_CONTROL_ALLOW_METHODS, requested.clone());
     headers.insert(ACCESS_CONTROL_MAX_AGE, MAX_AGE);
     if let Some(names) = request.headers.get(ACCESS_CONTROL_REQUEST_HEADERS) {
         headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
@@ -54,7 +54,7 @@ mod tests {
 
     const INVOKE: &str = "/2015-03-31/functions/f/invocations";
 
-    fn asked(method: &str, path: &str, headers: &[(&str, &str)]) -> Option<HeaderMap> {
+    fn response_to(method: &str, path: &str, headers: &[(&str, &str)]) -> Option<HeaderMap> {
         let mut request = http::Request::builder().method(method).uri(path);
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -70,7 +70,7 @@ mod tests {
             ("access-control-request-method", "POST"),
             ("access-control-request-headers", "authorization,x-amz-date"),
         ];
-        let response = asked("OPTIONS", INVOKE, &headers).unwrap();
+        let response = response_to("OPTIONS", INVOKE, &headers).unwrap();
         assert_eq!(response[ACCESS_CONTROL_ALLOW_ORIGIN], "*");
         assert_eq!(response[ACCESS_CONTROL_ALLOW_METHODS], "POST");
         assert_eq!(
@@ -91,7 +91,7 @@ mod tests {
             ("OPTIONS", "/", &[origin, post]),
             ("OPTIONS", "/_hearth/code/00", &[origin, post]),
         ] {
-            assert_eq!(asked(method, path, headers), None, "{method} {path}");
+            assert_eq!(response_to(method, path, headers), None, "{method} {path}");
         }
     }
 }

@@ -76,7 +76,7 @@ mod tests {
 
     use super::*;
 
-    fn asked(discovery: &Discovery, method: Method, path: &str) -> Option<Value> {
+    fn response_to(discovery: &Discovery, method: Method, path: &str) -> Option<Value> {
         let request = http::Request::builder().method(method).uri(path).body(());
         let (parts, ()) = request.unwrap().into_parts();
         let response = discovery.respond(&parts)?;
@@ -87,17 +87,17 @@ mod tests {
     fn the_issuer_leads_to_the_keys_of_all_secrets() {
         let secrets = ["new".to_owned(), "old".to_owned()];
         let discovery = Discovery::new("https://h/x", &secrets, "c");
-        let found = asked(&discovery, Method::GET, CONFIGURATION).unwrap();
+        let found = response_to(&discovery, Method::GET, CONFIGURATION).unwrap();
         assert_eq!(found["issuer"], "https://h/x");
         assert_eq!(found["jwks_uri"], "https://h/x/.well-known/jwks.json");
-        let found = asked(&discovery, Method::GET, KEYS).unwrap();
-        let wanted = secrets.map(|secret| json!(IdentityKey::new(&secret, "c").public()));
-        assert_eq!(found["keys"], json!(wanted));
+        let found = response_to(&discovery, Method::GET, KEYS).unwrap();
+        let requested = secrets.map(|secret| json!(IdentityKey::new(&secret, "c").public()));
+        assert_eq!(found["keys"], json!(requested));
         assert_eq!(found["keys"][0].get("d"), None, "no private half");
         for (method, path) in [(Method::POST, KEYS), (Method::GET, "/.well-known/other")] {
-            assert_eq!(asked(&discovery, method, path), None);
+            assert_eq!(response_to(&discovery, method, path), None);
         }
         let none = Discovery::new("", &[], "c");
-        assert_eq!(asked(&none, Method::GET, CONFIGURATION), None);
+        assert_eq!(response_to(&none, Method::GET, CONFIGURATION), None);
     }
 }

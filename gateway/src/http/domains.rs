@@ -53,16 +53,19 @@ pub(super) fn route<'a>(app: &'a App, parts: &mut Parts) -> Option<(&'a Arc<Serv
     if let Some(found) = services.route_frontend(&without_host(parts)) {
         return Some(found);
     }
-    let ask = |service: &str, parts: &Parts| {
+    let query = |service: &str, parts: &Parts| {
         let service = services.by_client_name(service)?;
-        Some((service, (service.front()?.owner)(&services.mirror, parts)?))
+        Some((
+            service,
+            (service.frontend()?.owner)(&services.mirror, parts)?,
+        ))
     };
     match *host.split('.').collect::<Vec<_>>() {
         // The services read these hosts as the names of APIs and user pools, not as custom domains.
         [_, "execute-api", _, ..] => {
-            return ask("apigateway", parts).or_else(|| ask("apigatewayv2", parts));
+            return query("apigateway", parts).or_else(|| query("apigatewayv2", parts));
         }
-        [_, "auth", region, ..] if region == app.options.region => return ask(USER_POOLS, parts),
+        [_, "auth", region, ..] if region == app.options.region => return query(USER_POOLS, parts),
         _ => {}
     }
     let names = app.parts.get::<ClusterNames>();
@@ -71,7 +74,7 @@ pub(super) fn route<'a>(app: &'a App, parts: &mut Parts) -> Option<(&'a Arc<Serv
         return None;
     }
     parts.extensions.insert(CustomDomainMarker);
-    ask(service, parts)
+    query(service, parts)
 }
 
 /// Returns the host names of a request: that of its header, and that of its URI.
@@ -167,7 +170,11 @@ mod tests {
         let services = crate::services::ServiceRegistry::all();
         for (kind, service) in KINDS {
             assert!(
-                services.by_client_name(service).unwrap().front().is_some(),
+                services
+                    .by_client_name(service)
+                    .unwrap()
+                    .frontend()
+                    .is_some(),
                 "{kind}"
             );
         }

@@ -13,7 +13,7 @@ use hearth_routing::Budget;
 use prometheus_client::metrics::gauge::Gauge;
 
 /// The number of checks within the shortest limit.
-const LOOKS: u32 = 4;
+const CHECKS: u32 = 4;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
 /// The time that running requests get to finish on a connection that is closing gracefully. It is
 /// the longest function timeout, plus the waits before and after the run.
@@ -93,8 +93,12 @@ impl ExchangeTable {
         let is_over =
             |since: MonotonicMs, limit: Duration| Duration::from_millis(now.since(since)) >= limit;
         if self.open.is_empty() {
-            let has_begun = self.next > 0;
-            let limit = if has_begun { limits.idle } else { limits.first };
+            let has_started = self.next > 0;
+            let limit = if has_started {
+                limits.idle
+            } else {
+                limits.first
+            };
             return is_over(self.idle_since, limit).then_some(CloseReason::Idle);
         }
         let waiting = self.open.values().flatten();
@@ -157,7 +161,7 @@ impl ExchangeTracker {
     /// Returns when the connection must be closed.
     pub(super) async fn overdue(&self, limits: ConnectionTimeouts) -> CloseReason {
         let shortest = limits.stall.min(limits.first).min(limits.idle);
-        let pause = (shortest / LOOKS).max(SHORTEST_PAUSE);
+        let pause = (shortest / CHECKS).max(SHORTEST_PAUSE);
         loop {
             tokio::time::sleep(pause).await;
             let now = self.now();

@@ -66,7 +66,7 @@ pub(super) fn set_keep_alive(headers: &mut HeaderMap) {
 async fn streamed(app: &Arc<App>, cx: &Context, response: Response<Bytes>) -> HandledResponse {
     let (mut parts, body) = response.into_parts();
     let Some(streamed) = parts.extensions.remove::<StreamedInvocation>() else {
-        return answered(Response::from_parts(parts, full(body)));
+        return handled_response(Response::from_parts(parts, full(body)));
     };
     let call = app.streamed_call(cx, streamed).await;
     let written = match call {
@@ -74,15 +74,15 @@ async fn streamed(app: &Arc<App>, cx: &Context, response: Response<Bytes>) -> Ha
         Err(_) => None,
     };
     let Some(mut response) = written else {
-        return refused(StatusCode::BAD_GATEWAY, "Internal server error", false);
+        return reject(StatusCode::BAD_GATEWAY, "Internal server error", false);
     };
     for (name, value) in &parts.headers {
         response.headers_mut().entry(name).or_insert(value.clone());
     }
-    answered(response)
+    handled_response(response)
 }
 
-fn answered(response: Response<ResponseBody>) -> HandledResponse {
+fn handled_response(response: Response<ResponseBody>) -> HandledResponse {
     HandledResponse {
         response,
         must_close: false,
@@ -97,55 +97,55 @@ pub(super) async fn handle(
     client: Client<'_>,
     request: Request<Incoming>,
     request_id: &str,
-    seen: &mut AuditRecord,
+    audit: &mut AuditRecord,
 ) -> HandledResponse {
     let (mut parts, mut body) = request.into_parts();
     let (version, method) = (parts.version, parts.method.clone());
     let stays = stays_open(&parts);
-    let Some(front) = service.front() else {
-        return refused(StatusCode::NOT_FOUND, "Not Found", false);
+    let Some(frontend) = service.frontend() else {
+        return reject(StatusCode::NOT_FOUND, "Not Found", false);
     };
-    (seen.service, seen.operation) = (service.model.name, Some(front.name));
-    let asks_first = parts.headers.contains_key(EXPECT);
+    (audit.service, audit.operation) = (service.model.name, Some(frontend.name));
+    let expects_continue = parts.headers.contains_key(EXPECT);
     let limits = BodyLimits {
-        max_bytes: front.body_max_bytes,
+        max_bytes: frontend.body_max_bytes,
         idle: app.options.body_idle_timeout.0,
         total: app.options.body_timeout.0,
     };
     let sent = match body::read(&mut body, limits, client.memory).await {
         Ok(sent) => sent,
         Err(error) => {
-            let is_read = error.has_unread_body(asks_first) && body::drain(&mut body).await;
+            let is_read = error.has_unread_body(expects_continue) && body::drain(&mut body).await;
             let status = error.into_api_error(String::new()).status();
-            return refused(status, "Request Too Long", !is_read);
+            return reject(status, "Request Too Long", !is_read);
         }
     };
     if domains::is_query_call(app, &parts, &sent) {
-        return refused(StatusCode::FORBIDDEN, "Forbidden", false);
+        return reject(StatusCode::FORBIDDEN, "Forbidden", false);
     }
-    let asked = RequestInfo {
+    let request_info = RequestInfo {
         id: request_id.to_owned(),
         origin: origin::request_origin(&parts),
         trace_id: invoke::trace(&parts.headers).id.to_owned(),
     };
     let mut owner = Caller::anonymous(owner);
     owner.source = Some(client.ip);
-    let cx = platform::context(app, &owner, asked);
+    let cx = platform::context(app, &owner, request_info);
     let opening = sockets::WebSocketHandshake::from_request(&mut parts);
-    let serving = AssertUnwindSafe((front.serve)(&cx, Request::from_parts(parts, sent)));
+    let serving = AssertUnwindSafe((frontend.serve)(&cx, Request::from_parts(parts, sent)));
     match serving.catch_unwind().await {
         Ok(response) => {
             let opened = sockets::upgrade_if_accepted(app, &cx, opening, response);
             let mut handled = streamed(app, &cx, opened).await;
-            handled.response = without_forbidden_body((version, &method), handled.response);
+            handled.response = without_forbidden_body(version, &method, handled.response);
             if stays {
                 set_keep_alive(handled.response.headers_mut());
             }
             handled
         }
         Err(_) => {
-            error!(service = service.model.name, "a front panicked");
-            refused(
+            error!(service = service.model.name, "a frontend panicked");
+            reject(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "Internal server error",
                 false,
@@ -154,7 +154,7 @@ pub(super) async fn handle(
     }
 }
 
-fn refused(status: StatusCode, message: &str, must_close: bool) -> HandledResponse {
+fn reject(status: StatusCode, message: &str, must_close: bool) -> HandledResponse {
     let body = serde_json::json!({ "message": message }).to_string();
     let mut response = Response::new(full(Bytes::from(body)));
     *response.status_mut() = status;

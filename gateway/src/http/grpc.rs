@@ -15,7 +15,7 @@ use tokio::time::Sleep;
 use tonic::Status;
 use tower::Service as _;
 
-use super::sending::OutgoingBody;
+use super::outgoing_body::OutgoingBody;
 use super::stack::{ClientRequest, Connection, REQUEST_BYTES};
 use crate::grpc::PeerAddr;
 use crate::options::Options;
@@ -37,7 +37,7 @@ pub(super) async fn serve(request: ClientRequest) -> Response<OutgoingBody> {
         exchange.memory()
     };
     let memory = Arc::clone(memory);
-    let Some(room) = memory.take(REQUEST_BYTES) else {
+    let Some(available) = memory.take(REQUEST_BYTES) else {
         app.admission.metrics.shed.inc();
         let rejected = Status::unavailable("too many requests are in flight");
         let rejected = rejected.into_http::<tonic::body::Body>().map(Either::Right);
@@ -50,7 +50,7 @@ pub(super) async fn serve(request: ClientRequest) -> Response<OutgoingBody> {
     // The parsed message exists until the call has its response, and its memory is counted until
     // then.
     drop(taken);
-    response.map(|body| OutgoingBody::new(Either::Right(body), exchange, Some(room), &memory))
+    response.map(|body| OutgoingBody::new(Either::Right(body), exchange, Some(available), &memory))
 }
 
 /// Whether the call is for health or reflection, which accept calls from every client.

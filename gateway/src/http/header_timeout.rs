@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 /// The maximum number of bytes of a head that are kept. API Gateway allows 10,240 bytes of headers.
-const KEPT_MAX: usize = 10_240;
+const BUFFERED_MAX: usize = 10_240;
 /// The prefix of a Lambda Invoke request. Its head is not kept, so that invocations pay no copy.
 const INVOCATION: &[u8] = b"POST /2015-03-31/";
 
@@ -63,8 +63,8 @@ impl RequestProgress {
     fn keep(&self, bytes: &[u8]) {
         if !bytes.starts_with(INVOCATION) {
             let mut head = self.head();
-            let room = KEPT_MAX.saturating_sub(head.len());
-            head.extend_from_slice(&bytes[..room.min(bytes.len())]);
+            let available = BUFFERED_MAX.saturating_sub(head.len());
+            head.extend_from_slice(&bytes[..available.min(bytes.len())]);
         }
     }
 }

@@ -188,7 +188,10 @@ async fn handle(
     }
     let log_tail = ready.log_tail;
     let (outcome, arn) = durable::invoke(&app.lambda, ready, name).await?;
-    Ok(with_execution_arn(answer(call, outcome, log_tail), arn))
+    Ok(with_execution_arn(
+        build_response(call, outcome, log_tail),
+        arn,
+    ))
 }
 
 /// Adds the ARN of a durable execution to its response.
@@ -247,7 +250,7 @@ pub(super) fn insert(headers: &mut HeaderMap, name: HeaderName, value: &str) {
     }
 }
 
-fn answer(
+fn build_response(
     call: &VerifiedInvocation<'_>,
     outcome: InvokeOutcome,
     log_tail: bool,

@@ -83,10 +83,10 @@ pub(super) async fn handle(
 
 impl EventStream {
     /// Returns the messages that report how the invocation ended.
-    fn last_messages(&self, ended: InvocationResult) -> Bytes {
+    fn last_messages(&self, completed: InvocationResult) -> Bytes {
         let mut complete = Complete::default();
         let mut messages = Vec::new();
-        match ended {
+        match completed {
             Ok(outcome) if outcome.function_error.is_empty() => {
                 // A function that does not stream responds all at once.
                 if !outcome.payload.is_empty() {
@@ -130,8 +130,8 @@ impl Body for EventStream {
         let message = match std::task::ready!(this.running.poll_part(cx)) {
             Some(part) => Some(chunk(&part)),
             None => {
-                let ended = this.running.take_result();
-                ended.map(|ended| this.last_messages(ended))
+                let completed = this.running.take_result();
+                completed.map(|completed| this.last_messages(completed))
             }
         };
         Poll::Ready(message.map(|bytes| Ok(Frame::data(bytes))))

@@ -31,10 +31,10 @@ impl Metrics {
             requests: metrics
                 .register_counters("gateway_requests", "Requests by operation and status"),
             request_seconds: metrics
-                .register_seconds("gateway_request", "Time from head to answer"),
+                .register_seconds("gateway_request", "Time from request head to response"),
             shed: metrics.register_counter(
                 "gateway_shed",
-                "Requests refused because too many were in flight or took too much memory",
+                "Requests rejected because too many were in flight or took too much memory",
             ),
             in_flight: metrics.register_gauge(
                 "gateway_in_flight",

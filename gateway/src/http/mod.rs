@@ -11,9 +11,9 @@
 //! - `body` reads bodies within their limits.
 //! - `cors` allows calls from web pages.
 //! - `header_timeout` disconnects slow clients.
-//! - `sending` is a response being sent.
+//! - `outgoing_body` is a response being sent.
 //! - `exchanges` has the state of a connection.
-//! - `tracked` records a request in the metrics and in the audit log (`audit`).
+//! - `tracking` records a request in the metrics and in the audit log (`audit`).
 
 pub(crate) mod audit;
 pub(crate) mod authorization_cache;
@@ -31,16 +31,16 @@ pub(crate) mod invoke;
 mod invoke_stream;
 pub(crate) mod metrics;
 mod origin;
+mod outgoing_body;
 mod proxy;
 mod public;
 mod router;
 mod s3_events;
-mod sending;
 pub(crate) mod server;
 mod services;
 mod signed;
 pub(crate) mod sockets;
 mod stack;
 pub(crate) mod trace;
-pub(crate) mod tracked;
+pub(crate) mod tracking;
 mod url;

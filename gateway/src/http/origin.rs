@@ -26,7 +26,7 @@ mod tests {
 
     #[test]
     fn addresses_are_https_where_the_client_came_by_it() {
-        for (forwarded, wanted) in [
+        for (forwarded, requested) in [
             (None, "http://h"),
             (Some("http"), "http://h"),
             (Some("https"), "https://h"),
@@ -38,7 +38,7 @@ mod tests {
                 request = request.header(FORWARDED_PROTO, forwarded);
             }
             let (request, ()) = request.body(()).unwrap().into_parts();
-            assert_eq!(request_origin(&request), wanted, "{forwarded:?}");
+            assert_eq!(request_origin(&request), requested, "{forwarded:?}");
         }
     }
 }

@@ -100,40 +100,40 @@ async fn browser_request(
     client: Client<'_>,
     head: &Parts,
     body: &mut Incoming,
-    asked: &RequestInfo,
-    seen: &mut AuditRecord,
+    request_info: &RequestInfo,
+    audit: &mut AuditRecord,
 ) -> Option<Response<Body>> {
     let address = address(app, head)
         .ok()
         .filter(|_| public::is_unsigned(head))?;
     let bucket = &address.bucket;
-    if website::is_host(&asked.origin) && head.method != Method::OPTIONS {
-        seen.operation = Some("Website");
+    if website::is_host(&request_info.origin) && head.method != Method::OPTIONS {
+        audit.operation = Some("Website");
         let client = AnonymousClient {
             source: client.ip,
             head,
             bucket,
         };
-        let cx = client.context(app, asked.clone()).await;
+        let cx = client.context(app, request_info.clone()).await;
         let request = PageRequest {
-            origin: &asked.origin,
+            origin: &request_info.origin,
             key: &address.key,
         };
         return Some(website::serve(app, cx, request, &address, head).await);
     }
     let boundary = form::boundary(head).filter(|_| address.key.is_empty())?;
-    seen.operation = Some("PostObject");
+    audit.operation = Some("PostObject");
     let request = FormRequest {
         app,
         client,
         head,
         bucket,
-        asked: asked.clone(),
+        request_info: request_info.clone(),
     };
-    let response = request.upload(boundary, body, seen).await;
+    let response = request.upload(boundary, body, audit).await;
     let mut response = response.unwrap_or_else(|error| {
         OtherService::s3()
-            .error_response(&error, &asked.id)
+            .error_response(&error, &request_info.id)
             .map(Body::from)
     });
     response
@@ -150,16 +150,16 @@ pub(super) async fn handle(
     parts: Parts,
     mut body: Incoming,
     request_id: &str,
-    seen: &mut AuditRecord,
+    audit: &mut AuditRecord,
 ) -> HandledResponse {
     let ProxyTarget {
         name,
         service,
         protocol,
     } = target;
-    (seen.service, seen.operation) = (name, Some("PassedOn"));
+    (audit.service, audit.operation) = (name, Some("PassedOn"));
     let passed = if service == Service::S3 {
-        forward_s3_request(app, client, parts, body, request_id, seen).await
+        forward_s3_request(app, client, parts, body, request_id, audit).await
     } else {
         match signed::read(
             app,
@@ -172,12 +172,12 @@ pub(super) async fn handle(
         .await
         {
             Ok((caller, sent)) => {
-                seen.set_caller(&caller);
+                audit.set_caller(&caller);
                 let cx = platform::context(app, &caller, RequestInfo::default());
                 let reply = json::send(app, &cx, service, parts, sent).await;
-                reply.map_err(|error| refused(error, false))
+                reply.map_err(|error| reject(error, false))
             }
-            Err(refused) => Err(refused),
+            Err(reject) => Err(reject),
         }
     };
     match passed {
@@ -192,7 +192,7 @@ pub(super) async fn handle(
     }
 }
 
-fn refused(error: ApiError, must_close: bool) -> SignedRequestRejection {
+fn reject(error: ApiError, must_close: bool) -> SignedRequestRejection {
     SignedRequestRejection { error, must_close }
 }
 
@@ -203,20 +203,25 @@ async fn forward_s3_request(
     mut parts: Parts,
     mut body: Incoming,
     request_id: &str,
-    seen: &mut AuditRecord,
+    audit: &mut AuditRecord,
 ) -> Result<Response<Body>, SignedRequestRejection> {
-    let asks_first = parts.headers.contains_key(EXPECT);
+    let expects_continue = parts.headers.contains_key(EXPECT);
     // This is how a browser asks whether a page may send a request. It cannot sign the preflight.
     let is_preflight = parts.method == Method::OPTIONS
         && parts.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
         && body.is_end_stream();
-    let asked = RequestInfo {
+    let request_info = RequestInfo {
         id: request_id.to_owned(),
         origin: origin::request_origin(&parts),
         trace_id: trace(&parts.headers).id.to_owned(),
     };
     if let Some(mut response) = Box::pin(browser_request(
-        app, client, &parts, &mut body, &asked, seen,
+        app,
+        client,
+        &parts,
+        &mut body,
+        &request_info,
+        audit,
     ))
     .await
     {
@@ -227,12 +232,12 @@ async fn forward_s3_request(
         }
         return Ok(response);
     }
-    let prepared = prepare(app, client, is_preflight, &mut parts, asked, seen).await;
+    let prepared = prepare(app, client, is_preflight, &mut parts, request_info, audit).await;
     let (streamed, authorized) = match prepared {
         Ok(prepared) => prepared,
         Err(error) => {
-            let is_read = !asks_first && body::drain(&mut body).await;
-            return Err(refused(error, !is_read));
+            let is_read = !expects_continue && body::drain(&mut body).await;
+            return Err(reject(error, !is_read));
         }
     };
     let chunks = match streamed {
@@ -257,7 +262,7 @@ async fn forward_s3_request(
         Some((cx, address)) => Box::pin(buckets::send(app, &cx, &address, request)).await,
         None => proxy::forward(app, Service::S3, request).await,
     };
-    reply.map_err(|error| refused(error, !is_read.load(Ordering::Relaxed)))
+    reply.map_err(|error| reject(error, !is_read.load(Ordering::Relaxed)))
 }
 
 /// Checks the caller and the permissions, and rewrites the URL for the server. A browser's
@@ -268,7 +273,7 @@ async fn prepare(
     is_preflight: bool,
     parts: &mut Parts,
     request: RequestInfo,
-    seen: &mut AuditRecord,
+    audit: &mut AuditRecord,
 ) -> Result<(StreamedBody, Option<(Context, AuthorizedAddress)>), ApiError> {
     let mut address = address(app, parts)?;
     if is_preflight {
@@ -294,7 +299,7 @@ async fn prepare(
     let claimed = old.unwrap_or_else(|| app.auth.begin("s3", parts, app.unix_ms()))?;
     let (mut caller, streamed) = claimed.streamed(parts)?;
     caller.source = Some(client.ip);
-    seen.set_caller(&caller);
+    audit.set_caller(&caller);
     let cx = platform::context(app, &caller, request);
     let address = buckets::authorize(app, &cx, address, parts).await?;
     Ok((streamed, Some((cx, address))))

@@ -36,7 +36,7 @@ pub(super) async fn handle(
     body: &mut Incoming,
     request_id: &str,
 ) -> HandledResponse {
-    let (done, must_close) = match answer(app, client, parts, body, request_id).await {
+    let (done, must_close) = match respond(app, client, parts, body, request_id).await {
         Ok(()) => (Ok(()), false),
         Err(error) => (Err(error), !body::drain(body).await),
     };
@@ -52,7 +52,7 @@ pub(super) async fn handle(
     }
 }
 
-async fn answer(
+async fn respond(
     app: &Arc<App>,
     client: Client<'_>,
     parts: &Parts,

@@ -153,13 +153,13 @@ async fn connection(
     let peer = stream.peer().ip();
     let stream = HeaderTimeout::new(stream, app.options.header_timeout.0, in_request.clone());
     let last_minute = app.options.shutdown_timeout.0;
-    let clock = Arc::clone(&app.seams.clock);
+    let clock = Arc::clone(&app.node_env.clock);
     let exchanges = ExchangeTracker::new(
         clock,
         &app.admission.body_memory,
         &app.admission.unauthenticated,
     );
-    let begun = exchanges.clone();
+    let started = exchanges.clone();
     let limits = limits(&app);
     let connection = Arc::new(Connection { app, grpc, peer });
     let service = service_fn(move |mut request: Request<Incoming>| {
@@ -168,7 +168,7 @@ async fn connection(
             let _ = speaks_http2.set(());
         }
         let (connection, in_request) = (Arc::clone(&connection), in_request.clone());
-        let exchange = begun.begin();
+        let exchange = started.begin();
         // The head must count as complete already here, before the work on the response starts. The
         // connection is read before that, and would wait for more of the head.
         if let Some(head) = in_request.begin() {
@@ -190,9 +190,9 @@ async fn connection(
     let serving = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     tokio::pin!(serving);
     let (mut is_draining, mut dismissed_at) = (false, None);
-    let ended = loop {
+    let completed = loop {
         tokio::select! {
-            ended = serving.as_mut() => break Some(ended),
+            completed = serving.as_mut() => break Some(completed),
             () = token.cancelled() => {
                 serving.as_mut().graceful_shutdown();
                 break tokio::time::timeout(last_minute, serving).await.ok();
@@ -215,7 +215,7 @@ async fn connection(
             }
         }
     };
-    if let Some(Err(error)) = ended {
-        debug!(%error, "a connection ended");
+    if let Some(Err(error)) = completed {
+        debug!(%error, "a connection closed");
     }
 }

@@ -103,7 +103,10 @@ pub(super) async fn handle(
         } else {
             debug!(code = error.code().name, "a request was rejected");
         }
-        service.model.refusal(&parts, &error, request_id).map(full)
+        service
+            .model
+            .rejection(&parts, &error, request_id)
+            .map(full)
     });
     HandledResponse {
         response,
@@ -173,7 +176,7 @@ async fn respond(
         }
     });
     let reply = reply.await.unwrap_or_else(|_| {
-        let text = "The handler ended without an answer.";
+        let text = "The handler terminated without a response.";
         Err(ApiError::internal_failure(text))
     });
     let (reply, accepted) = (reply?, parts.headers.get(ACCEPT));

@@ -32,13 +32,13 @@ pub(super) async fn read(
     body: &mut Incoming,
 ) -> Result<(Caller, Bytes), SignedRequestRejection> {
     // A client that sent `Expect` gets no 100 Continue if its request is already rejected.
-    let asks_first = parts.headers.contains_key(EXPECT);
+    let expects_continue = parts.headers.contains_key(EXPECT);
     let claimed =
         match debug_span!("auth").in_scope(|| app.auth.begin(service, parts, app.unix_ms())) {
             Ok(claimed) => claimed,
             Err(error) => {
-                debug!(message = error.message(), "a request was refused");
-                let is_read = !asks_first && body::drain(body).await;
+                debug!(message = error.message(), "a request was rejected");
+                let is_read = !expects_continue && body::drain(body).await;
                 return Err(SignedRequestRejection {
                     error,
                     must_close: !is_read,
@@ -53,7 +53,7 @@ pub(super) async fn read(
     let sent = match body::read(body, limits, client.memory).await {
         Ok(sent) => sent,
         Err(error) => {
-            let is_read = error.has_unread_body(asks_first) && body::drain(body).await;
+            let is_read = error.has_unread_body(expects_continue) && body::drain(body).await;
             return Err(SignedRequestRejection {
                 error: error.into_api_error(limit.message()),
                 must_close: !is_read,

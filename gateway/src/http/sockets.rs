@@ -79,7 +79,7 @@ impl WebSocketHandshake {
     }
 }
 
-fn refused(status: StatusCode) -> Response<Bytes> {
+fn reject(status: StatusCode) -> Response<Bytes> {
     let mut response = Response::new(Bytes::new());
     *response.status_mut() = status;
     response
@@ -96,14 +96,14 @@ pub(super) fn upgrade_if_accepted(
         return response;
     };
     let Some(WebSocketHandshake { connection, key }) = opening else {
-        return refused(StatusCode::UPGRADE_REQUIRED);
+        return reject(StatusCode::UPGRADE_REQUIRED);
     };
     let places = app.parts.get::<SocketPermits>();
     let place = places.and_then(|places| Arc::clone(&places.0).try_acquire_owned().ok());
     let Some(place) = place else {
-        return refused(StatusCode::SERVICE_UNAVAILABLE);
+        return reject(StatusCode::SERVICE_UNAVAILABLE);
     };
-    let mut reply = refused(StatusCode::SWITCHING_PROTOCOLS);
+    let mut reply = reject(StatusCode::SWITCHING_PROTOCOLS);
     let headers = reply.headers_mut();
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
@@ -135,7 +135,7 @@ async fn serve_socket(
     let Some(talking) = accept.begin(cx, Socket { incoming, outgoing }) else {
         return;
     };
-    let passing = async {
+    let forwarding = async {
         // The service learns of the close when its message stream ends, even if the client
         // disconnected before the connection was open.
         let connection = match connection.await {
@@ -147,13 +147,13 @@ async fn serve_socket(
             .max_frame_size(Some(MESSAGE_MAX_BYTES))
             .max_write_buffer_size(4 * MESSAGE_MAX_BYTES);
         let stream = WebSocketStream::from_raw_socket(connection, Role::Server, Some(config));
-        let passing = forward_messages(&app, stream.await, to_service, from_service);
+        let forwarding = forward_messages(&app, stream.await, to_service, from_service);
         // The error means that the connection has reached its maximum lifetime.
-        let _ = timeout(LIFE_MAX, passing).await;
+        let _ = timeout(LIFE_MAX, forwarding).await;
     };
     // A panic in a service closes this connection and nothing else.
     let talking = AssertUnwindSafe(talking).catch_unwind();
-    if futures::join!(talking, passing).0.is_err() {
+    if futures::join!(talking, forwarding).0.is_err() {
         error!("the work with a WebSocket panicked");
     }
 }

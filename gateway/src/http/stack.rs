@@ -23,9 +23,9 @@ use tracing::{Instrument as _, debug_span, info_span};
 use super::audit::{AuditLine, is_unaudited};
 use super::exchanges::Exchange;
 use super::handler::{Client, HandledResponse, full};
+use super::outgoing_body::OutgoingBody;
 use super::router::{self, Destination};
-use super::sending::OutgoingBody;
-use super::tracked::TrackedRequest;
+use super::tracking::TrackedRequest;
 use super::{body, code, cors, frontends, grpc, proxy, s3_events, services, trace, url};
 use crate::app::App;
 
@@ -104,10 +104,10 @@ fn route(request: ClientRequest) -> PendingRequest {
         exchange,
     } = request;
     let app = &connection.app;
-    let id = app.seams.random.uuid();
+    let id = app.node_env.random.uuid();
     let (mut parts, body) = http.into_parts();
     let destination = router::route(app, &mut parts);
-    trace::ensure_trace_id(&mut parts.headers, &app.seams);
+    trace::ensure_trace_id(&mut parts.headers, &app.node_env);
     let memory = Arc::clone(match &destination {
         // This memory holds the bodies from anonymous clients, and the responses that they do not read.
         Destination::FunctionUrl(target) if url::is_public(app, target) => {
@@ -178,7 +178,7 @@ fn instrument(
     let is_invocation = match &request.destination {
         Destination::FunctionUrl(_) => false,
         Destination::Frontend(service, _) => service
-            .front()
+            .frontend()
             .is_some_and(|frontend| is_unaudited(frontend.name)),
         _ => is_invocation(&request.parts.uri),
     };
@@ -234,7 +234,7 @@ async fn dispatch(request: Box<RoutedRequest>) -> Result<HandledResponse, Infall
         memory: &memory,
     };
     let mut tracked = TrackedRequest::begin(app, AuditLine::new(id, Some(ip)));
-    let (id, audit) = (tracked.line.request_id.as_str(), &mut tracked.line.seen);
+    let (id, audit) = (tracked.line.request_id.as_str(), &mut tracked.line.record);
     let handled = match destination {
         Destination::FunctionUrl(target) => {
             let request = Request::from_parts(parts, body);
@@ -287,7 +287,7 @@ async fn reject_unknown_service(
     body: &mut Incoming,
     request_id: &str,
 ) -> HandledResponse {
-    let response = service.refusal(app.auth.services(), request_id);
+    let response = service.rejection(app.auth.services(), request_id);
     let is_read = !parts.headers.contains_key(EXPECT) && body::drain(body).await;
     HandledResponse {
         response: response.map(full),

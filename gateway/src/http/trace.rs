@@ -37,7 +37,7 @@ fn from_w3c(traceparent: &str) -> Option<String> {
 /// Adds a trace id if the client sent none: the id of its W3C trace, or a new one. The function's
 /// tracing continues it. An id that is longer than any real chain of traces is ignored. The
 /// function gets the id as a header, and AWS's runtimes fail on headers of 100 KB.
-pub(crate) fn ensure_trace_id(headers: &mut HeaderMap, seams: &NodeEnv) {
+pub(crate) fn ensure_trace_id(headers: &mut HeaderMap, node_env: &NodeEnv) {
     let sent = headers.get(&TRACE_ID);
     if sent.is_some_and(|id| id.len() <= TRACE_ID_MAX_BYTES) {
         return;
@@ -45,9 +45,9 @@ pub(crate) fn ensure_trace_id(headers: &mut HeaderMap, seams: &NodeEnv) {
     let sent = headers.get(TRACEPARENT).and_then(|v| v.to_str().ok());
     let id = sent.and_then(from_w3c);
     let new_id = || {
-        let random = &seams.random;
-        let chance = [random.u64(), random.u64(), random.u64()];
-        new_trace_id(UnixMs(seams.clock.unix_ms()), chance)
+        let random = &node_env.random;
+        let random_bits = [random.u64(), random.u64(), random.u64()];
+        new_trace_id(UnixMs(node_env.clock.unix_ms()), random_bits)
     };
     if let Ok(value) = HeaderValue::try_from(id.unwrap_or_else(new_id)) {
         headers.insert(TRACE_ID, value);
@@ -60,27 +60,27 @@ mod tests {
 
     #[test]
     fn a_trace_id_is_made_only_where_there_is_none() {
-        let seams = NodeEnv::system();
+        let node_env = NodeEnv::system();
         let mut headers = HeaderMap::new();
-        ensure_trace_id(&mut headers, &seams);
-        let made = headers[&TRACE_ID].to_str().unwrap().to_owned();
+        ensure_trace_id(&mut headers, &node_env);
+        let created = headers[&TRACE_ID].to_str().unwrap().to_owned();
         assert_eq!(
-            made.len(),
+            created.len(),
             "Root=1-12345678-123456789012345678901234;Parent=1234567890123456;Sampled=0".len()
         );
-        ensure_trace_id(&mut headers, &seams);
-        assert_eq!(headers[&TRACE_ID], made);
+        ensure_trace_id(&mut headers, &node_env);
+        assert_eq!(headers[&TRACE_ID], created);
     }
 
     #[test]
     fn a_trace_id_that_is_longer_than_any_chain_makes_it_is_replaced() {
-        let seams = NodeEnv::system();
-        for (length, is_kept) in [(TRACE_ID_MAX_BYTES, true), (TRACE_ID_MAX_BYTES + 1, false)] {
+        let node_env = NodeEnv::system();
+        for (length, is_retained) in [(TRACE_ID_MAX_BYTES, true), (TRACE_ID_MAX_BYTES + 1, false)] {
             let sent = HeaderValue::from_str(&"x".repeat(length)).unwrap();
             let mut headers = HeaderMap::from_iter([(TRACE_ID, sent.clone())]);
-            ensure_trace_id(&mut headers, &seams);
-            assert_eq!(headers[&TRACE_ID] == sent, is_kept);
-            assert!(is_kept || headers[&TRACE_ID].as_bytes().starts_with(b"Root=1-"));
+            ensure_trace_id(&mut headers, &node_env);
+            assert_eq!(headers[&TRACE_ID] == sent, is_retained);
+            assert!(is_retained || headers[&TRACE_ID].as_bytes().starts_with(b"Root=1-"));
         }
     }
 
@@ -103,8 +103,8 @@ mod tests {
             ("00-1-2-3".to_owned(), None),
             (String::new(), None),
         ];
-        for (sent, wanted) in cases {
-            assert_eq!(from_w3c(&sent), wanted, "{sent}");
+        for (sent, requested) in cases {
+            assert_eq!(from_w3c(&sent), requested, "{sent}");
         }
     }
 }

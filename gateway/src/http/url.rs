@@ -87,9 +87,9 @@ pub(super) async fn handle(
     client: Client<'_>,
     request: Request<Incoming>,
     request_id: &str,
-    seen: &mut AuditRecord,
+    audit: &mut AuditRecord,
 ) -> HandledResponse {
-    (seen.service, seen.operation) = ("lambda", Some(OPERATION));
+    (audit.service, audit.operation) = ("lambda", Some(OPERATION));
     let (parts, mut body) = request.into_parts();
     tracing::Span::current().record("operation", OPERATION);
     // This is read before the URL is looked up, because the URL may arrive in the meantime.
@@ -112,8 +112,7 @@ pub(super) async fn handle(
             call.respond(&mut body).await
         }
     };
-    let asked = (parts.version, &parts.method);
-    let mut response = without_forbidden_body(asked, response);
+    let mut response = without_forbidden_body(parts.version, &parts.method, response);
     let headers = response.headers_mut();
     if let Ok(id) = HeaderValue::from_str(request_id) {
         headers.insert(REQUEST_ID, id);
@@ -150,19 +149,19 @@ impl UrlRequest<'_> {
 
     async fn invoked(&self, body: &mut Incoming) -> Result<Response<ResponseBody>, Rejection> {
         // A client that sent `Expect` gets no 100 Continue if its request is already rejected.
-        let asks_first = self.parts.headers.contains_key(EXPECT);
+        let expects_continue = self.parts.headers.contains_key(EXPECT);
         let unread = |error| Rejection {
             error,
-            drain: !asks_first,
+            drain: !expects_continue,
         };
         let claimed = match self.url.config.auth {
             UrlAuth::None => self.check_may_call(None).map(|()| None),
             UrlAuth::AwsIam => {
-                let begun = self
+                let started = self
                     .app
                     .auth
                     .begin("lambda", self.parts, self.app.unix_ms());
-                begun.map(Some).map_err(unsigned)
+                started.map(Some).map_err(unsigned)
             }
         };
         let claimed = claimed.map_err(unread)?;
@@ -177,7 +176,7 @@ impl UrlRequest<'_> {
             error: error.into_api_error(format!(
                 "Request must be smaller than {SYNC_REQUEST_MAX_BYTES} bytes for the InvokeFunction operation"
             )),
-            drain: error.has_unread_body(asks_first),
+            drain: error.has_unread_body(expects_continue),
         })?;
         let signer = match claimed {
             None => None,
@@ -296,7 +295,7 @@ pub(super) async fn streamed(
         });
     }
     let content_type = running.content_type();
-    let begun = if prelude::has_prelude(&content_type) {
+    let started = if prelude::has_prelude(&content_type) {
         read_head(&mut running).await
     } else {
         Some((
@@ -304,7 +303,7 @@ pub(super) async fn streamed(
             Bytes::new(),
         ))
     };
-    Ok(begun.map(|(head, first)| {
+    Ok(started.map(|(head, first)| {
         let body = StreamingBody {
             running,
             first,
@@ -320,7 +319,7 @@ async fn read_head(running: &mut RunningInvocation) -> Option<(ResponseHead, Byt
     while let Some(part) = poll_fn(|cx| running.poll_part(cx)).await {
         match prelude.push(&part) {
             Ok(None) => {}
-            Ok(Some(begun)) => return Some(begun),
+            Ok(Some(started)) => return Some(started),
             Err(MalformedResponse) => return None,
         }
     }
@@ -384,7 +383,8 @@ fn respond(head: ResponseHead, body: ResponseBody) -> Response<ResponseBody> {
 /// Removes the body of a response that must not have one. With HTTP/1.1 hyper removes such a body
 /// itself. With HTTP/2 hyper keeps it, and clients reject the whole response.
 pub(super) fn without_forbidden_body(
-    (version, method): (Version, &Method),
+    version: Version,
+    method: &Method,
     response: Response<ResponseBody>,
 ) -> Response<ResponseBody> {
     let is_empty = matches!(
@@ -453,13 +453,13 @@ mod tests {
             (Method::HEAD, Version::HTTP_11, 200, (false, None)),
         ] {
             let request = Request::builder().method(&method).version(version);
-            let (asked, ()) = request.body(()).unwrap().into_parts();
+            let (requested, ()) = request.body(()).unwrap().into_parts();
             let head = ResponseHead {
                 status: StatusCode::from_u16(status).unwrap(),
                 ..ResponseHead::ok("text/html")
             };
             let response = respond(head, full(Bytes::from_static(b"<p>")));
-            let response = without_forbidden_body((asked.version, &asked.method), response);
+            let response = without_forbidden_body(requested.version, &requested.method, response);
             let length = response.headers().get(CONTENT_LENGTH);
             let length = length.map(|length| length.to_str().unwrap());
             let found = (response.body().is_end_stream(), length);

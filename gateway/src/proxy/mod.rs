@@ -424,10 +424,10 @@ mod tests {
         let memory = InMemoryPlatform::new(0);
         for (service, _) in SERVICES {
             let action = format!("{service}:Operation");
-            let ask =
+            let query =
                 |cx: Context| check(&owner, &cx, &RequiredPermission::new(&action, "*"), None);
-            assert!(ask(memory.context(&owner)).is_ok(), "{service}");
-            let rejected = ask(memory.context(&other)).unwrap_err();
+            assert!(query(memory.context(&owner)).is_ok(), "{service}");
+            let rejected = query(memory.context(&other)).unwrap_err();
             assert!(
                 rejected.message().contains("111111111111 alone"),
                 "{service}"
@@ -437,7 +437,7 @@ mod tests {
                 Permissions::from_evaluator(|request: &AccessQuery<'_>| {
                     Err(ApiError::access_denied(request.action))
                 });
-            let rejected = ask(without_permission).unwrap_err();
+            let rejected = query(without_permission).unwrap_err();
             assert_eq!(rejected.message(), action);
         }
     }

@@ -76,7 +76,7 @@ pub(super) async fn wrap(
     let body = body.map_err(|error| ApiError::service_unavailable(error.to_string()))?;
     let body = body.to_bytes();
     let _memory = app.admission.body_memory.hold(2 * body.len());
-    let (iam, random) = (app.iam.clone(), app.seams.random.clone());
+    let (iam, random) = (app.iam.clone(), app.node_env.random.clone());
     let stream = stream.to_owned();
     let bind = move |token: &str| {
         let vault = &iam.vaults.sessions;
@@ -120,13 +120,15 @@ fn replace_in_cbor(
     member: &str,
     bind: impl Fn(&str) -> Option<String>,
 ) -> Option<Vec<u8>> {
-    let wanted = cbor::write(&member.into(), "Data");
+    let requested = cbor::write(&member.into(), "Data");
     let (_, _, mut rest) = cbor_head(body)?;
     while rest.first().is_some_and(|first| *first != CBOR_BREAK) {
-        let is_wanted = rest.starts_with(&wanted);
+        let is_requested = rest.starts_with(&requested);
         let value = skip_cbor(rest, CBOR_DEPTH_MAX)?;
         rest = skip_cbor(value, CBOR_DEPTH_MAX)?;
-        if is_wanted && let Some(token) = cbor::read(&value[..value.len() - rest.len()])?.as_str() {
+        if is_requested
+            && let Some(token) = cbor::read(&value[..value.len() - rest.len()])?.as_str()
+        {
             let bound = cbor::write(&bind(token)?.into(), "Data");
             return Some([&body[..body.len() - value.len()], &bound, rest].concat());
         }

@@ -78,15 +78,15 @@ impl Subscriber for CapturedLines {
 
 #[tokio::test]
 async fn control_calls_by_grpc_leave_a_line() {
-    let heard = CapturedLines::default();
-    let _hearing = heard.listen();
+    let captured = CapturedLines::default();
+    let _hearing = captured.listen();
     let cluster = cluster(&["f"], vec![FakeWorker::new(1, 9, &[])], Some(9)).await;
     let url = format!("http://{}", cluster.gateway.addr);
     let channel = Endpoint::from_shared(url).unwrap().connect_lazy();
     let delete = signed(pb::DeleteFunctionRequest { name: "f".into() });
     let mut functions = FunctionsClient::new(channel);
     functions.delete_function(delete).await.unwrap();
-    let line = heard.line("DeleteFunction").await;
+    let line = captured.line("DeleteFunction").await;
     for part in ["status=204", "source=127.0.0.1", ":root\""] {
         assert!(line.contains(part), "{part}: {line}");
     }
@@ -95,8 +95,8 @@ async fn control_calls_by_grpc_leave_a_line() {
 /// A caller cannot hide a change by disconnecting before the response.
 #[tokio::test]
 async fn a_control_call_whose_client_goes_away_leaves_a_line() {
-    let heard = CapturedLines::default();
-    let _hearing = heard.listen();
+    let captured = CapturedLines::default();
+    let _hearing = captured.listen();
     let cluster = cluster(&["f"], vec![FakeWorker::new(1, 9, &[])], Some(9)).await;
     // The gateway keeps retrying the request.
     cluster.controller.not_done.store(u32::MAX, SeqCst);
@@ -109,7 +109,7 @@ async fn a_control_call_whose_client_goes_away_leaves_a_line() {
         response = cluster.send("DELETE", "/2015-03-31/functions/f", "") => panic!("{response:?}"),
         () = request => {}
     }
-    let line = heard.line("DeleteFunction").await;
+    let line = captured.line("DeleteFunction").await;
     assert!(
         line.contains("status=499") && line.contains(":root\""),
         "{line}"

@@ -45,7 +45,7 @@ pub(crate) struct FakeController {
     pub(crate) workers: Vec<(Arc<FakeWorker>, String)>,
     /// The permits that NeedCapacity grants. `None`: the limit is reached.
     pub(crate) grants: Option<u32>,
-    pub(crate) asked: AtomicU32,
+    pub(crate) capacity_requests: AtomicU32,
     pub(crate) gets: AtomicU32,
     /// Whether controllers deduplicate writes by token, and report this ability.
     pub(crate) takes_once: AtomicBool,
@@ -100,10 +100,10 @@ impl FakeController {
                     let text = format!("Function already exist: {name}");
                     return Err(Error::new(ErrorCode::ResourceConflict, text));
                 }
-                let mut made = function(name.as_str(), 1);
-                (made.latest.config, made.latest.code, made.tags) = (config, code, tags);
-                functions.insert(name.to_string(), made.clone());
-                Ok(ControlReply::Function(Box::new(made)))
+                let mut created = function(name.as_str(), 1);
+                (created.latest.config, created.latest.code, created.tags) = (config, code, tags);
+                functions.insert(name.to_string(), created.clone());
+                Ok(ControlReply::Function(Box::new(created)))
             }
             ControlRequest::GetFunction { name, .. } => {
                 self.gets.fetch_add(1, SeqCst);
@@ -204,7 +204,7 @@ impl Control for SharedController {
         request: Request<pb::NeedCapacityRequest>,
     ) -> Result<Response<pb::NeedCapacityReply>, Status> {
         use pb::need_capacity_reply::Outcome;
-        self.0.asked.fetch_add(1, SeqCst);
+        self.0.capacity_requests.fetch_add(1, SeqCst);
         let lose = |left: u32| left.checked_sub(1);
         if self.0.not_done.fetch_update(SeqCst, SeqCst, lose).is_ok() {
             return Err(Status::unavailable("no leader"));
@@ -325,7 +325,7 @@ pub(crate) async fn cluster_with(
         blobs: Mutex::default(),
         workers: served,
         grants,
-        asked: AtomicU32::new(0),
+        capacity_requests: AtomicU32::new(0),
         gets: AtomicU32::new(0),
         takes_once: AtomicBool::new(true),
         once: Mutex::default(),

@@ -17,7 +17,7 @@ use tonic_health::pb::health_client::HealthClient;
 
 use super::cluster::{Cluster, cluster, cluster_with};
 use super::grpc::signed;
-use super::unread::without_window;
+use super::slow_clients::without_window;
 use super::worker::FakeWorker;
 use crate::options::Auth;
 
@@ -36,7 +36,7 @@ async fn until_metric(cluster: &Cluster, line: &str) {
             let request = http::Request::get(&url).body(Full::default()).unwrap();
             let metrics = cluster.request(request).await.body;
             let text = String::from_utf8_lossy(&metrics);
-            if text.lines().any(|shown| shown == line) {
+            if text.lines().any(|output| output == line) {
                 return;
             }
         }
@@ -63,8 +63,8 @@ async fn streamed_responses_and_grpc_calls_are_in_flight_until_they_end() {
     );
     let request = http::Request::post(url).body(Full::new(Bytes::from_static(b"1")));
     let mut client = without_window(&cluster).await;
-    let begun = client.send_request(request.unwrap()).await.unwrap();
-    assert_eq!(begun.status(), 200);
+    let started = client.send_request(request.unwrap()).await.unwrap();
+    assert_eq!(started.status(), 200);
     until_metric(&cluster, "hearth_gateway_in_flight 1").await;
     let mut invocation = InvocationClient::new(channel(&cluster));
     let invoke = signed(pb::InvokeRequest {
@@ -74,7 +74,7 @@ async fn streamed_responses_and_grpc_calls_are_in_flight_until_they_end() {
     });
     let held = tokio::spawn(async move { invocation.invoke(invoke).await });
     until_metric(&cluster, "hearth_gateway_in_flight 2").await;
-    drop(begun);
+    drop(started);
     held.abort();
     until_metric(&cluster, "hearth_gateway_in_flight 0").await;
     let closed = r#"hearth_gateway_requests_total{operation="Invoke",status="499"} 1"#;
@@ -97,8 +97,8 @@ async fn http2_clients_get_a_goaway_whenever_they_connected() {
         assert_eq!(response.status(), 403);
         response.into_body().collect().await.unwrap();
         drain.request(true);
-        let ended = tokio::time::timeout(LONG, connection).await;
-        assert!(ended.is_ok(), "drains before: {drains_before}");
+        let completed = tokio::time::timeout(LONG, connection).await;
+        assert!(completed.is_ok(), "drains before: {drains_before}");
         // Until here the client could have sent more requests.
         drop(client);
     }

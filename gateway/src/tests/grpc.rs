@@ -48,13 +48,13 @@ async fn functions_are_made_invoked_and_deleted() {
     };
     let rejected = functions.create_function(create.clone()).await.unwrap_err();
     assert_eq!(rejected.code(), Code::Unauthenticated);
-    let made = functions
+    let created = functions
         .create_function(signed(create.clone()))
         .await
         .unwrap()
         .into_inner();
     assert_eq!(
-        (made.name.as_str(), made.state.as_str()),
+        (created.name.as_str(), created.state.as_str()),
         ("echo", "Active")
     );
     let twice = functions.create_function(signed(create)).await.unwrap_err();
@@ -118,8 +118,8 @@ async fn a_message_that_does_not_come_is_not_waited_for() {
         .header("content-type", "application/grpc")
         .body(StreamBody::new(stream::pending()))
         .unwrap();
-    let answering = client.send_request(request);
-    let response = tokio::time::timeout(std::time::Duration::from_secs(20), answering).await;
+    let pending_response = client.send_request(request);
+    let response = tokio::time::timeout(std::time::Duration::from_secs(20), pending_response).await;
     let response = response.expect("an answer in time").unwrap();
     let late = (Code::DeadlineExceeded as i32).to_string();
     assert_eq!(response.headers()["grpc-status"], late);

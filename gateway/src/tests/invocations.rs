@@ -26,7 +26,10 @@ async fn warm_invocation_asks_no_controller() {
     }
     let controller = &cluster.controller;
     assert_eq!(
-        (controller.asked.load(SeqCst), controller.gets.load(SeqCst)),
+        (
+            controller.capacity_requests.load(SeqCst),
+            controller.gets.load(SeqCst)
+        ),
         (0, 0)
     );
     cluster.gateway.shutdown().await;
@@ -37,7 +40,7 @@ async fn cold_start_gets_permits_then_a_sandbox_and_binds_late() {
     let cluster = cluster(&["echo"], vec![worker(0, &[])], Some(5)).await;
     let responses = futures::future::join_all((0..4).map(|_| cluster.invoke("echo", "1"))).await;
     assert!(responses.iter().all(|response| response.status == 200));
-    assert!(cluster.controller.asked.load(SeqCst) >= 1);
+    assert!(cluster.controller.capacity_requests.load(SeqCst) >= 1);
     let seen = cluster.worker(0).seen.lock().unwrap();
     let started: u32 = seen.starts.iter().sum();
     assert!((1..=4).contains(&started), "{seen:?}");
@@ -73,7 +76,7 @@ async fn at_the_limit_the_response_is_awss_throttle_and_is_remembered() {
             })
         );
     }
-    assert!(cluster.controller.asked.load(SeqCst) <= 3);
+    assert!(cluster.controller.capacity_requests.load(SeqCst) <= 3);
 }
 
 /// Worker rejections fail an invocation only after the leader has responded.
@@ -225,7 +228,7 @@ async fn requests_in_flight_end_before_the_gateway_does() {
         {
             tokio::task::yield_now().await;
         }
-        controller.workers[0].0.make_idle("echo").await;
+        controller.workers[0].0.set_idle("echo").await;
     };
     let ((response, cluster), ()) = tokio::join!(invoked, waiting);
     assert_eq!(response.status, 200);

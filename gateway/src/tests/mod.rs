@@ -10,9 +10,9 @@ mod logs;
 mod operations;
 mod pages;
 mod resource_types;
+mod slow_clients;
 mod slow_workers;
 mod unauthenticated;
-mod unread;
 mod wire;
 mod worker;
 

@@ -31,40 +31,41 @@ fn list() -> String {
 }
 
 /// Compares a section of a documentation page with its source, or writes it.
-fn check(page: &str, (begin, end): (&str, &str), wanted: &str) {
+fn check(page: &str, begin: &str, end: &str, expected: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../docs")
         .join(page);
     let text = std::fs::read_to_string(&path).unwrap();
     let (before, rest) = text.split_once(begin).unwrap();
     let (_, after) = rest.split_once(end).unwrap();
-    let wanted = format!("{before}{begin}{wanted}\n{end}{after}");
+    let expected = format!("{before}{begin}{expected}\n{end}{after}");
     if std::env::var_os("HEARTH_WRITE").is_some() {
-        std::fs::write(&path, &wanted).unwrap();
+        std::fs::write(&path, &expected).unwrap();
         return;
     }
     assert!(
-        text == wanted,
+        text == expected,
         "docs/{page} has another list: run `make fix`"
     );
 }
 
 #[test]
 fn pages_have_the_operations_and_the_resource_types_that_work() {
-    check("services/api.md", (BEGIN, END), &list());
+    check("services/api.md", BEGIN, END, &list());
     let services = crate::services::ServiceRegistry::all();
     let types: Vec<String> = services
         .resource_types
         .names()
         .map(|name| format!("- `{name}`"))
         .collect();
-    let marks = (
+    let (begin, end) = (
         "<!-- resource types: written by `make fix` -->\n",
         "<!-- /resource types -->",
     );
     check(
         "start/applications.md",
-        marks,
+        begin,
+        end,
         &format!("\n{}\n", types.join("\n")),
     );
 }

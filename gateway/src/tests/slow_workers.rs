@@ -52,14 +52,14 @@ async fn a_stopped_worker_is_sent_nothing_more_and_what_it_has_is_not_repeated()
     let later = async {
         let mut quick = 0;
         while quick < 20 {
-            let begun = clock();
+            let started = clock();
             let response =
                 tokio::time::timeout(Duration::from_millis(300), cluster.invoke("echo", "1"));
             quick = match response.await {
                 Ok(response) if response.status == 200 => quick + 1,
                 _ => 0,
             };
-            assert!(begun.elapsed() < LONG);
+            assert!(started.elapsed() < LONG);
         }
         cluster.worker(0).frozen.send_replace(false);
     };

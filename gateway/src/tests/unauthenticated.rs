@@ -17,7 +17,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 
 use super::cluster::{Cluster, SECRET, cluster_with};
-use super::unread::{endless_body, without_window};
+use super::slow_clients::{endless_body, without_window};
 use super::worker::FakeWorker;
 use crate::options::Auth;
 use crate::testing::{NEW_YEAR, function};
@@ -135,8 +135,8 @@ async fn memory_is_counted_for_the_event_and_not_for_the_body() {
     };
     tokio::select! {
         response = &mut held => panic!("it never answers: {response:?}"),
-        given = tokio::time::timeout(Duration::from_secs(20), handed_over) => {
-            given.expect("an event in time");
+        provided = tokio::time::timeout(Duration::from_secs(20), handed_over) => {
+            provided.expect("an event in time");
         }
     }
     let payload = format!("\"{}\"", "x".repeat(1_500 << 10));
@@ -158,8 +158,8 @@ async fn an_event_is_counted_until_its_streamed_response_ends() {
     );
     let request = http::Request::post(url).body(Full::new(payload(400 << 10)));
     let mut client = without_window(&cluster).await;
-    let begun = client.send_request(request.unwrap()).await.unwrap();
-    assert_eq!(begun.status(), 200);
+    let started = client.send_request(request.unwrap()).await.unwrap();
+    assert_eq!(started.status(), 200);
     assert_eq!(cluster.invoke("echo", payload(350 << 10)).await.status, 503);
-    drop(begun);
+    drop(started);
 }

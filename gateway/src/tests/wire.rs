@@ -40,11 +40,11 @@ fn create_body(name: &str, zip: &[u8]) -> String {
 async fn a_function_is_made_read_listed_and_deleted() {
     let cluster = plain(&["z"]).await;
     let zip = zip_with("main.py", b"x = 1");
-    let made = cluster
+    let created = cluster
         .send("POST", "/2015-03-31/functions", create_body("f", &zip))
         .await;
     assert_eq!(
-        (made.status, made.json()["FunctionName"].as_str()),
+        (created.status, created.json()["FunctionName"].as_str()),
         (201, Some("f"))
     );
     let found = cluster.send("GET", "/2015-03-31/functions/f", "").await;
@@ -107,10 +107,10 @@ async fn a_write_whose_response_was_lost_succeeds() {
     let body = create_body("f", &zip_with("main.py", b"x = 1"));
     let lose = || cluster.controller.lost_responses.store(1, SeqCst);
     lose();
-    let made = cluster
+    let created = cluster
         .send("POST", "/2015-03-31/functions", body.clone())
         .await;
-    assert_eq!(made.status, 201);
+    assert_eq!(created.status, 201);
     let twice = cluster.send("POST", "/2015-03-31/functions", body).await;
     assert_eq!(
         (twice.status, twice.json()["message"].as_str()),
@@ -457,7 +457,7 @@ async fn a_flood_is_rejected_at_the_door() {
             tokio::task::yield_now().await;
         }
         let rejected = cluster.invoke("f", "1").await;
-        cluster.worker(0).make_idle("f").await;
+        cluster.worker(0).set_idle("f").await;
         rejected
     };
     let (first, second) = tokio::join!(waiting, other);

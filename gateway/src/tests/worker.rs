@@ -156,7 +156,7 @@ impl FakeWorker {
     /// Grants permits and reports them.
     pub(crate) async fn grant(&self, permits: u32) {
         *self.permits.lock().unwrap() = permits;
-        self.say_load().await;
+        self.report_load().await;
     }
 
     fn received(&self, function: &str) -> u64 {
@@ -358,7 +358,7 @@ fn note_piece(worker: &FakeWorker, length: usize) {
 }
 
 impl FakeWorker {
-    async fn say_load(&self) {
+    async fn report_load(&self) {
         let outs = self.outs.lock().unwrap().clone();
         for out in outs {
             send(&out, Out::Load(self.load())).await;
@@ -375,16 +375,16 @@ impl FakeWorker {
                 *idle.entry(function).or_default() += hung;
             }
         }
-        self.say_load().await;
+        self.report_load().await;
     }
 
     /// Makes one sandbox of the function idle.
-    pub(crate) async fn make_idle(&self, function: &str) {
+    pub(crate) async fn set_idle(&self, function: &str) {
         self.counts
             .idle
             .lock()
             .unwrap()
             .insert(function.to_owned(), 1);
-        self.say_load().await;
+        self.report_load().await;
     }
 }

@@ -55,7 +55,7 @@ pub(crate) struct OutboundClient {
     /// The client for other gateways.
     relay_client: OnceLock<Client>,
     /// The address by which other gateways reach this one, and the ports that this one listens on.
-    own: OnceLock<(String, [SocketAddr; 2])>,
+    listener: OnceLock<(String, [SocketAddr; 2])>,
     /// The running requests to this gateway itself.
     own_requests: OnceLock<Arc<Budget>>,
 }
@@ -92,17 +92,22 @@ impl OutboundClient {
     /// Records the address by which other gateways reach this one, and the ports that it listens on.
     pub(crate) fn set_address(&self, address: String, ports: [SocketAddr; 2]) {
         // The gateway listens at the same addresses for its whole lifetime.
-        let _ = self.own.set((address, ports));
+        let _ = self.listener.set((address, ports));
     }
 
     /// Returns that address. It is empty until the gateway listens.
     pub(crate) fn address(&self) -> String {
-        let address = self.own.get().map(|(address, _)| address.clone());
+        let address = self.listener.get().map(|(address, _)| address.clone());
         address.unwrap_or_default()
     }
 
     fn set_internal(&self, mut internal: Vec<SocketAddr>) {
-        internal.extend(self.own.get().into_iter().flat_map(|(_, ports)| *ports));
+        internal.extend(
+            self.listener
+                .get()
+                .into_iter()
+                .flat_map(|(_, ports)| *ports),
+        );
         lock(&self.filter).internal = internal;
     }
 
@@ -201,20 +206,23 @@ impl OutboundClient {
 
     /// Sends a request to this gateway's client port, whichever port of the cluster its URL has.
     async fn send_to_self(&self, request: reqwest::Request) -> Result<Response<Bytes>, CallError> {
-        let own = self.own.get().map(|(_, [client_port, _])| *client_port);
+        let listener = self
+            .listener
+            .get()
+            .map(|(_, [client_port, _])| *client_port);
         let permit = self
             .own_requests
             .get_or_init(|| Budget::new(OWN_REQUESTS_MAX))
             .take(1);
-        let (mut own, _permit) = own.zip(permit).ok_or_else(|| {
+        let (mut listener, _permit) = listener.zip(permit).ok_or_else(|| {
             CallError::new(
                 "BadGateway",
                 "The gateway has too many requests to itself.",
                 502,
             )
         })?;
-        if own.ip().is_unspecified() {
-            own.set_ip(Ipv4Addr::LOCALHOST.into());
+        if listener.ip().is_unspecified() {
+            listener.set_ip(Ipv4Addr::LOCALHOST.into());
         }
         let body = request
             .body()
@@ -237,7 +245,7 @@ impl OutboundClient {
         let forwarded = forwarded.body(body.unwrap_or_default());
         let forwarded =
             forwarded.map_err(|_| CallError::new("BadGateway", "The URL is invalid.", 502))?;
-        self.relay(&own.to_string(), forwarded).await
+        self.relay(&listener.to_string(), forwarded).await
     }
 
     /// Rejects `host:port` names of a non-HTTP protocol if one of their addresses is denied in

@@ -72,10 +72,8 @@ impl<'a> InvokeRequest<'a> {
     /// Evaluates a resource policy or an authorizer's policy for an anonymous client.
     pub fn evaluate(&self, policy: &Policy) -> PolicyResult {
         let cx = self.cx;
-        let facts = ConditionContext::for_any_request(
-            cx.caller.source,
-            (&cx.region, cx.platform.unix_ms()),
-        );
+        let facts =
+            ConditionContext::for_any_request(cx.caller.source, &cx.region, cx.platform.unix_ms());
         let facts = self.with_header_keys(facts);
         let context = facts.context();
         let evaluate = |resource: &str| {

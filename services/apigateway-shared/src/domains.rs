@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn a_domain_is_a_dns_name_that_is_not_the_clusters() {
         let mut cx = InMemoryPlatform::new(1).context(&"123456789012".parse().unwrap());
-        cx.asked.origin = "https://cloud.example.com".to_owned();
+        cx.request.origin = "https://cloud.example.com".to_owned();
         for (name, expected) in [
             ("shop.example.com", Ok(())),
             ("*.shop.example.com", Ok(())),

@@ -97,8 +97,8 @@ mod tests {
             ("{}", None),
             ("", None),
         ] {
-            let answered = EndpointResponse::mock(body.as_bytes());
-            assert_eq!(answered.map(|received| received.status), status, "{body}");
+            let result = EndpointResponse::mock(body.as_bytes());
+            assert_eq!(result.map(|received| received.status), status, "{body}");
         }
     }
 }

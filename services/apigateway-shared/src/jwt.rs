@@ -51,12 +51,12 @@ impl IssuerKeyCache {
         all.get(issuer).cloned()
     }
 
-    fn keep(&self, issuer: &str, kept: CachedKeys) {
+    fn keep(&self, issuer: &str, cache: CachedKeys) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() >= ISSUERS_MAX && !all.contains_key(issuer) {
             all.clear();
         }
-        all.insert(issuer.to_owned(), kept);
+        all.insert(issuer.to_owned(), cache);
     }
 }
 
@@ -88,9 +88,9 @@ pub struct TokenRequirements<'a> {
 /// The token is not valid for this issuer, audience and scopes.
 pub async fn check(
     cx: &Context,
-    kept: &IssuerKeyCache,
+    cache: &IssuerKeyCache,
     token: &str,
-    wanted: TokenRequirements<'_>,
+    requirements: TokenRequirements<'_>,
 ) -> Result<Map<String, Value>, TokenRejection> {
     let header =
         decode_header(token).map_err(|_| TokenRejection::Invalid("the token is malformed"))?;
@@ -104,7 +104,7 @@ pub async fn check(
         ));
     }
     let id = header.kid.as_deref().unwrap_or_default();
-    let keys = keys(cx, kept, wanted.issuer, id).await;
+    let keys = keys(cx, cache, requirements.issuer, id).await;
     let keys = keys.ok_or(TokenRejection::Invalid("the issuer's keys cannot be read"))?;
     let key = keys
         .find(id)
@@ -117,7 +117,7 @@ pub async fn check(
     validation.required_spec_claims.clear();
     let read = decode::<Map<String, Value>>(token, &key, &validation);
     let read = read.map_err(|_| TokenRejection::Invalid("the signature is invalid"))?;
-    validate_claims(&read.claims, wanted, cx.platform.unix_ms())?;
+    validate_claims(&read.claims, requirements, cx.platform.unix_ms())?;
     Ok(read.claims)
 }
 
@@ -129,9 +129,9 @@ pub fn issuer(token: &str) -> Option<String> {
 }
 
 /// Returns the keys of an issuer. They are fetched again after two hours, or for an unknown key.
-async fn keys(cx: &Context, kept: &IssuerKeyCache, issuer: &str, id: &str) -> Option<Arc<JwkSet>> {
+async fn keys(cx: &Context, cache: &IssuerKeyCache, issuer: &str, id: &str) -> Option<Arc<JwkSet>> {
     let now_ms = cx.platform.unix_ms();
-    let known = kept.of(issuer);
+    let known = cache.of(issuer);
     if let Some(known) = &known {
         let has_key = known
             .keys
@@ -166,7 +166,7 @@ async fn keys(cx: &Context, kept: &IssuerKeyCache, issuer: &str, id: &str) -> Op
             ..known.unwrap_or_default()
         },
     };
-    kept.keep(issuer, new.clone());
+    cache.keep(issuer, new.clone());
     new.keys
 }
 
@@ -195,18 +195,18 @@ fn claim_values(claim: Option<&Value>) -> Vec<&str> {
 /// Checks the claims of a token with a valid signature.
 fn validate_claims(
     claims: &Map<String, Value>,
-    wanted: TokenRequirements<'_>,
+    requirements: TokenRequirements<'_>,
     now_ms: u64,
 ) -> Result<(), TokenRejection> {
     let invalid = |text| Err(TokenRejection::Invalid(text));
-    if claims.get("iss").and_then(Value::as_str) != Some(wanted.issuer) {
+    if claims.get("iss").and_then(Value::as_str) != Some(requirements.issuer) {
         return invalid("the token has another issuer");
     }
     // "API Gateway validates client_id only if aud is not present."
     let audience = claims.get("aud").or_else(|| claims.get("client_id"));
     let audience = claim_values(audience);
-    let is_meant = |own: &String| audience.contains(&own.as_str());
-    if !wanted.audience.is_empty() && !wanted.audience.iter().any(is_meant) {
+    let is_match = |claimed: &String| audience.contains(&claimed.as_str());
+    if !requirements.audience.is_empty() && !requirements.audience.iter().any(is_match) {
         return invalid("the token has another audience");
     }
     let seconds = |name: &str| claims.get(name).and_then(Value::as_f64);
@@ -223,11 +223,11 @@ fn validate_claims(
     {
         return invalid("the token is not valid yet");
     }
-    let own = claims.get("scope").or_else(|| claims.get("scp"));
-    let own = claim_values(own);
-    let mut own = own.iter().flat_map(|scopes| scopes.split(' '));
-    let is_let =
-        wanted.scopes.is_empty() || own.any(|own| wanted.scopes.iter().any(|one| one == own));
+    let claimed = claims.get("scope").or_else(|| claims.get("scp"));
+    let claimed = claim_values(claimed);
+    let mut claimed = claimed.iter().flat_map(|scopes| scopes.split(' '));
+    let is_let = requirements.scopes.is_empty()
+        || claimed.any(|claimed| requirements.scopes.iter().any(|one| one == claimed));
     if is_let {
         Ok(())
     } else {
@@ -286,9 +286,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_issuer_is_asked_rarely_whether_or_not_it_responds() {
-        let asked = Arc::new(AtomicU32::new(0));
-        let counted = Arc::clone(&asked);
+    fn an_issuer_is_queried_rarely_whether_or_not_it_responds() {
+        let fetch_count = Arc::new(AtomicU32::new(0));
+        let counted = Arc::clone(&fetch_count);
         // The issuer responds only to the second attempt.
         let issuer = move |_: &str, request: Request<Bytes>| {
             let is_discovery = request.uri().path().ends_with("configuration");
@@ -303,7 +303,7 @@ mod tests {
         };
         let memory = InMemoryPlatform::serving(0, Vec::new(), issuer);
         let cx = memory.context(&"123456789012".parse().unwrap());
-        let kept = IssuerKeyCache::default();
+        let cache = IssuerKeyCache::default();
         for (pause_ms, attempts, has_keys) in [
             (0, 1, false),
             (AGAIN_MS - 1, 1, false),
@@ -314,8 +314,8 @@ mod tests {
             (1, 4, true),
         ] {
             memory.advance(pause_ms);
-            let found = run(keys(&cx, &kept, "https://i", "unknown"));
-            let seen = (asked.load(Relaxed), found.is_some());
+            let found = run(keys(&cx, &cache, "https://i", "unknown"));
+            let seen = (fetch_count.load(Relaxed), found.is_some());
             assert_eq!(seen, (attempts, has_keys));
         }
     }
@@ -323,7 +323,7 @@ mod tests {
     #[test]
     fn claims_are_checked_as_on_aws() {
         let (audience, scopes) = (["me".to_owned()], ["read".to_owned()]);
-        let wanted = TokenRequirements {
+        let requirements = TokenRequirements {
             issuer: "https://i",
             audience: &audience,
             scopes: &scopes,
@@ -333,7 +333,7 @@ mod tests {
             let mut claims_of = good.as_object().unwrap().clone();
             claims_of.extend(change.as_object().unwrap().clone());
             claims_of.retain(|_, value| !value.is_null());
-            validate_claims(&claims_of, wanted, 100_000)
+            validate_claims(&claims_of, requirements, 100_000)
         };
         assert_eq!(check(json!({})), Ok(()));
         assert_eq!(check(json!({"aud": null, "client_id": "me"})), Ok(()));

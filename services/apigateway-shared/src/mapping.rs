@@ -108,8 +108,8 @@ impl Mapping {
     ///
     /// # Errors
     /// The mappings together would read too many bytes of the body.
-    pub fn values(&self, given: &MappingInput<'_>) -> Result<Vec<String>, LimitExceeded> {
-        if self.reads_body() && given.body.len() > self.body_max_bytes {
+    pub fn values(&self, mapping_input: &MappingInput<'_>) -> Result<Vec<String>, LimitExceeded> {
+        if self.reads_body() && mapping_input.body.len() > self.body_max_bytes {
             return Err(LimitExceeded);
         }
         let one = |value: Option<&Value>| value.and_then(scalar).into_iter().collect();
@@ -124,16 +124,16 @@ impl Mapping {
             ValueSource::Static(text) => vec![text.clone()],
             ValueSource::Context(path) => {
                 let pointer = format!("/{}", path.replace('.', "/"));
-                one(given.context.pointer(&pointer))
+                one(mapping_input.context.pointer(&pointer))
             }
-            ValueSource::StageVariable(name) => one(given.variables.get(name)),
-            ValueSource::Path(name) => one(given.path.get(name)),
+            ValueSource::StageVariable(name) => one(mapping_input.variables.get(name)),
+            ValueSource::Path(name) => one(mapping_input.path.get(name)),
             ValueSource::Query(name, all) => {
-                let values = given.query.iter().filter(|(key, _)| key == name);
+                let values = mapping_input.query.iter().filter(|(key, _)| key == name);
                 chosen(values.map(|(_, value)| value.clone()).collect(), *all)
             }
             ValueSource::Header(name, all) => {
-                let values = given.headers.get_all(name.as_str()).iter();
+                let values = mapping_input.headers.get_all(name.as_str()).iter();
                 let values =
                     values.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
                 let values: Vec<String> = values.collect();
@@ -143,16 +143,16 @@ impl Mapping {
                     chosen(values, false)
                 }
             }
-            ValueSource::Body => vec![String::from_utf8_lossy(given.body).into_owned()],
+            ValueSource::Body => vec![String::from_utf8_lossy(mapping_input.body).into_owned()],
             ValueSource::BodyPart(template) => {
-                let body = String::from_utf8_lossy(given.body);
+                let body = String::from_utf8_lossy(mapping_input.body);
                 let rendered = template.render(&Request {
                     body: &body,
-                    path: given.path,
+                    path: mapping_input.path,
                     query: &Map::new(),
                     headers: &Map::new(),
-                    context: given.context,
-                    stage_variables: given.variables,
+                    context: mapping_input.context,
+                    stage_variables: mapping_input.variables,
                 });
                 let text = rendered.map(|rendered| rendered.text).unwrap_or_default();
                 Some(text)
@@ -249,7 +249,7 @@ mod tests {
         }
         let query = [("q", "a"), ("q", "b")];
         let query = query.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let given = MappingInput {
+        let mapping_input = MappingInput {
             path: path.as_object().unwrap(),
             query: &query,
             headers: &headers,
@@ -272,17 +272,17 @@ mod tests {
             ("method.request.body.none", vec![]),
         ] {
             let mapping = Mapping::new("integration.request.header.to", from).unwrap();
-            assert_eq!(mapping.values(&given).unwrap(), values, "{from}");
+            assert_eq!(mapping.values(&mapping_input).unwrap(), values, "{from}");
         }
         assert!(Mapping::new("other", "'a'").is_none());
         let uri = expand_stage_variables(
             "http://${stageVariables.v}.a/${stageVariables.none}${x",
-            given.variables,
+            mapping_input.variables,
         );
         assert_eq!(uri.unwrap(), "http://var.a/${x");
         let long = "${stageVariables.v}".repeat(100_000);
         assert_eq!(
-            expand_stage_variables(&long, given.variables),
+            expand_stage_variables(&long, mapping_input.variables),
             Err(LimitExceeded)
         );
     }

@@ -32,11 +32,11 @@ pub async fn call_service(cx: &Context, sent: &EndpointRequest) -> Option<Endpoi
     // "arn:aws:apigateway:{region}:{subdomain.service|service}:path|action/{service_api}".
     let arn = Arn::parse(&sent.uri)?;
     let (service, address) = (arn.account, arn.resource);
-    let answered = match (service, address.split_once('/')?) {
+    let result = match (service, address.split_once('/')?) {
         ("s3", ("path", path)) => object(cx, path, sent).await,
-        (_, address) => operation(cx, service, address, sent).await,
+        (_, (kind, rest)) => operation(cx, service, kind, rest, sent).await,
     };
-    Some(answered.unwrap_or_else(|failure| {
+    Some(result.unwrap_or_else(|failure| {
         let body = json!({ "__type": failure.code, "message": failure.message });
         EndpointResponse::json(failure.status, &body)
     }))
@@ -46,7 +46,8 @@ pub async fn call_service(cx: &Context, sent: &EndpointRequest) -> Option<Endpoi
 async fn operation(
     cx: &Context,
     service: &str,
-    (kind, rest): (&str, &str),
+    kind: &str,
+    rest: &str,
     sent: &EndpointRequest,
 ) -> Result<EndpointResponse, CallError> {
     let target = sent
@@ -91,7 +92,7 @@ async fn operation(
             &json!({
                 format!("{name}Response"): {
                     format!("{name}Result"): output,
-                    "ResponseMetadata": { "RequestId": cx.asked.id },
+                    "ResponseMetadata": { "RequestId": cx.request.id },
                 },
             }),
         )

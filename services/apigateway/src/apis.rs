@@ -12,11 +12,11 @@ use crate::definition::{Definition, LoadedApi, change};
 use crate::documents::{BasePath, Deployment, RestApi, Stage};
 use crate::entity::{Entity, EntityPage, limit, new_id, now};
 use crate::errors::{bad_request, no_api, too_many};
+use crate::large_values;
 use crate::model::{
     CreateRestApiRequest, DeleteRestApiRequest, GetRestApiRequest, GetRestApisRequest,
     UpdateRestApiRequest,
 };
-use crate::packed;
 use crate::patches::{self, Patch, PatchField, PatchFieldKind, field};
 
 /// The maximum number of APIs per account: "Regional APIs 600, Edge-optimized APIs 120, Private
@@ -26,7 +26,7 @@ const APIS_MAX: u32 = 1_320;
 const COMPRESSION_MAX_BYTES: i64 = 10_485_760;
 
 /// The API members that are returned exactly as the client set them.
-const GIVEN: &[&str] = &[
+const INPUT_MEMBERS: &[&str] = &[
     "name",
     "description",
     "version",
@@ -67,9 +67,9 @@ pub(crate) async fn create_rest_api(
         }
         None => new_api(cx, &id),
     };
-    let given = Entity::from(Value::Object(members.clone())).only(GIVEN);
+    let provided = Entity::from(Value::Object(members.clone())).only(INPUT_MEMBERS);
     api.extend(
-        given
+        provided
             .iter()
             .map(|(name, value)| (name.clone(), value.clone())),
     );
@@ -120,7 +120,7 @@ pub(crate) async fn create(
         let prefix = format!("{id}/{}/", new_id(cx, 12));
         let value = RestApi {
             api: api.clone(),
-            definition: packed::write(cx, &mut plan, prefix, &definition).await?,
+            definition: large_values::write(cx, &mut plan, prefix, &definition).await?,
         };
         plan.create(NewDocument {
             name: &id,

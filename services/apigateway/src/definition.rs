@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::documents::RestApi;
 use crate::entity::{Entity, new_id};
-use crate::packed;
+use crate::large_values;
 
 /// The definition of an API.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -203,9 +203,9 @@ impl LoadedApi {
         &mut self,
         cx: &Context,
         plan: &mut TransactionBuilder,
-    ) -> Result<packed::ChunkedValueRef, Error> {
+    ) -> Result<large_values::ChunkedValueRef, Error> {
         let prefix = format!("{}/{}/", self.id(), new_id(cx, 12));
-        let packed = packed::write(cx, plan, prefix, &self.definition).await?;
+        let packed = large_values::write(cx, plan, prefix, &self.definition).await?;
         self.found.value.definition.remove(plan);
         self.found.value.definition = packed.clone();
         plan.replace(&self.found)?;

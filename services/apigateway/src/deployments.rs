@@ -15,7 +15,7 @@ use crate::model::{
 };
 use crate::patches::{self, PatchField, PatchFieldKind, field};
 use crate::snapshot::Snapshot;
-use crate::{packed, stages};
+use crate::{large_values, stages};
 
 /// The maximum number of deployments per API. The limit is Hearth's own.
 const DEPLOYMENTS_MAX: u32 = 1_000;
@@ -45,7 +45,7 @@ pub(crate) async fn create_deployment(
         stage(cx, &mut plan, &api_id, &id, &snapshot.definition, &input).await?;
         let rejection = too_many("Maximum number of deployments for this API has been reached.");
         plan.require_fewer_than::<Deployment>(&format!("{api_id}/"), DEPLOYMENTS_MAX, rejection);
-        let snapshot = packed::write(cx, &mut plan, format!("{name}/"), &snapshot).await?;
+        let snapshot = large_values::write(cx, &mut plan, format!("{name}/"), &snapshot).await?;
         let value = Deployment {
             deployment: deployment.clone(),
             snapshot,
@@ -72,7 +72,7 @@ fn check(definition: &Definition) -> Result<(), Error> {
     if methods.any(|(_, _, method)| !method.contains_key("methodIntegration")) {
         Err(bad_request("No integration defined for method"))
     } else {
-        crate::front::check_patterns(definition).map_err(bad_request)
+        crate::frontend::check_patterns(definition).map_err(bad_request)
     }
 }
 
@@ -89,9 +89,9 @@ async fn stage(
     let canary = input.canary_settings.as_ref();
     let Some(name) = name else {
         let Some(_) = canary else { return Ok(()) };
-        let given = input.stage_name.as_deref().unwrap_or("null");
+        let provided = input.stage_name.as_deref().unwrap_or("null");
         let text = "Invalid deployment content specified.Non null and non empty stageName must be provided for canary deployment.";
-        return Err(bad_request(format!("{text} Provided value is {given}")));
+        return Err(bad_request(format!("{text} Provided value is {provided}")));
     };
     let found = cx.get::<Stage>(&format!("{api}/{name}")).await?;
     let settings = json!({
@@ -119,9 +119,9 @@ async fn stage(
     match canary {
         Some(canary) => stage.set("canarySettings", canary_of(deployment, canary)),
         None => {
-            let given = Entity::from(settings);
+            let provided = Entity::from(settings);
             stage.extend(
-                given
+                provided
                     .iter()
                     .map(|(name, value)| (name.clone(), value.clone())),
             );

@@ -60,10 +60,10 @@ pub(crate) async fn get_documentation_parts(
         .into_iter()
         .filter(|(_, part)| {
             let location = &part["location"];
-            let is = |member: &str, wanted: &Option<String>| {
-                wanted
+            let is = |member: &str, requested: &Option<String>| {
+                requested
                     .as_ref()
-                    .is_none_or(|wanted| location[member] == **wanted)
+                    .is_none_or(|requested| location[member] == **requested)
             };
             is("type", &input.type_) && is("path", &input.path) && is("name", &input.name_query)
         });

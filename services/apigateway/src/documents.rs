@@ -7,7 +7,7 @@ use hearth_kit::{DocumentType, StoredDocument, WatchedDocument};
 use serde::{Deserialize, Serialize};
 
 use crate::entity::Entity;
-use crate::packed::{ChunkedValueRef, ValueChunk};
+use crate::large_values::{ChunkedValueRef, ValueChunk};
 
 /// A REST API. Its document is named by the API's id and holds its tags.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -47,10 +47,10 @@ impl WatchedDocument for RestApi {
 }
 
 impl WatchedDocument for ValueChunk {
-    type View = crate::front::ChunkView;
+    type View = crate::frontend::ChunkView;
 
     fn view(found: StoredDocument<Self>) -> Self::View {
-        crate::front::ChunkView::new(found.value)
+        crate::frontend::ChunkView::new(found.value)
     }
 }
 

@@ -200,8 +200,12 @@ fn no_mapping() -> Error {
 }
 
 /// Returns the path of a mapping, which is `(none)` for an empty one.
-fn path(asked: &str) -> &str {
-    if asked.is_empty() { NO_PATH } else { asked }
+fn path(requested: &str) -> &str {
+    if requested.is_empty() {
+        NO_PATH
+    } else {
+        requested
+    }
 }
 
 /// Checks that the API and the stage of a mapping exist.

@@ -2,7 +2,7 @@
 //!
 //! API Gateway has dozens of entity types, which clients create as a whole and update member by
 //! member with patches. So they are stored as AWS returns them. Requests are served from typed
-//! forms, which `front` builds from a deployment.
+//! forms, which `frontend` builds from a deployment.
 
 use std::ops::{Deref, DerefMut};
 
@@ -96,7 +96,7 @@ impl Entity {
         }
         match value {
             Value::Object(map) => map,
-            _ => unreachable!("the value was made an object"),
+            _ => unreachable!("the value was converted to an object"),
         }
     }
 
@@ -157,9 +157,9 @@ pub(crate) fn limit(request: Option<i32>) -> usize {
 pub(crate) fn page(
     all: impl IntoIterator<Item = (String, Entity)>,
     position: Option<&str>,
-    limit_asked: Option<i32>,
+    requested_limit: Option<i32>,
 ) -> EntityPage {
-    let limit = limit(limit_asked);
+    let limit = limit(requested_limit);
     let sorted = hearth_kit::page::SortedPage::new(position, false, limit);
     let sorted = sorted.or_else(|| hearth_kit::page::SortedPage::new(None, false, limit));
     let Some(mut sorted) = sorted else {
@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_have_25_items_unless_a_client_asks_for_another_number() {
+    fn pages_have_25_items_unless_a_client_requests_another_number() {
         let all = || (0..60).map(|n| (format!("{n:02}"), Entity::from(json!({ "n": n }))));
         let first = page(all(), None, None);
         assert_eq!(first.items.len(), 25);

@@ -66,8 +66,8 @@ pub(crate) async fn put_integration(
 ) -> Result<Entity, Error> {
     let InputWithMembers { input, members } = input;
     let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
-    let given = Entity::from(Value::Object(members));
-    let mut new = given.only(&[
+    let provided = Entity::from(Value::Object(members));
+    let mut new = provided.only(&[
         "cacheKeyParameters",
         "cacheNamespace",
         "connectionId",
@@ -145,14 +145,14 @@ pub(crate) fn check(integration: &Entity) -> Result<(), Error> {
             "Response transfer mode STREAM is only supported for HTTP_PROXY and AWS_PROXY integrations",
         ));
     }
-    let most = if is_streamed {
+    let max = if is_streamed {
         STREAM_MAX_MS
     } else {
         TIMEOUT_MAX_MS
     };
     let timeout = integration.get("timeoutInMillis").and_then(Value::as_i64);
-    if timeout.is_some_and(|timeout| !(TIMEOUT_MIN_MS..=most).contains(&timeout)) {
-        let range = format!("between {TIMEOUT_MIN_MS} ms and {most} ms");
+    if timeout.is_some_and(|timeout| !(TIMEOUT_MIN_MS..=max).contains(&timeout)) {
+        let range = format!("between {TIMEOUT_MIN_MS} ms and {max} ms");
         return Err(bad_request(format!("Timeout should be {range}")));
     }
     let parameters = integration
@@ -283,11 +283,11 @@ pub(crate) async fn put_integration_response(
     cx: &Context,
     input: RawIntegrationResponseInput,
 ) -> Result<Entity, Error> {
-    let given = Entity::from(Value::Object(input.0));
-    let text = |member| given.text(member).unwrap_or_default();
+    let provided = Entity::from(Value::Object(input.0));
+    let text = |member| provided.text(member).unwrap_or_default();
     let (resource, name) = (text("resourceId"), text("httpMethod"));
     let status = text("statusCode").to_owned();
-    let mut new = given.only(&[
+    let mut new = provided.only(&[
         "contentHandling",
         "responseParameters",
         "responseTemplates",

@@ -2,7 +2,7 @@
 //!
 //! This file is the table of operations. `definition` has the parts of an API, `documents` the
 //! stored types, and a file for each topic has the handlers. `openapi` reads and writes whole APIs.
-//! `front` serves client requests to deployed APIs.
+//! `frontend` serves client requests to deployed APIs.
 
 mod access;
 mod account;
@@ -17,14 +17,14 @@ mod documents;
 mod domains;
 mod entity;
 mod errors;
-mod front;
+mod frontend;
 mod integrations;
 mod keys;
+mod large_values;
 mod methods;
 pub mod model;
 mod models;
 mod openapi;
-mod packed;
 mod patches;
 mod plans;
 mod resources;
@@ -56,10 +56,10 @@ pub fn service() -> Service {
         .with_authorizer(access::authorize)
         .with_resource_tags(access::tags)
         .with_validator(validate)
-        .with_frontend(front::front())
-        .with_component::<front::RateLimiters>()
-        .with_component::<front::AuthorizerCache>()
-        .with_component::<front::ResponseCache>()
+        .with_frontend(frontend::http_frontend())
+        .with_component::<frontend::RateLimiters>()
+        .with_component::<frontend::AuthorizerCache>()
+        .with_component::<frontend::ResponseCache>()
         .with_component::<IssuerKeyCache>()
         .with_component::<AccessLogs>()
         .with_component::<usage::Counts>()
@@ -70,7 +70,7 @@ pub fn service() -> Service {
             })
         })
         .with_watched::<documents::RestApi>()
-        .with_watched::<packed::ValueChunk>()
+        .with_watched::<large_values::ValueChunk>()
         .with_watched::<documents::Stage>()
         .with_watched::<documents::Account>()
         .with_watched::<documents::ApiKey>()
@@ -161,7 +161,7 @@ fn add_account_operations(service: Service) -> Service {
         .on(stages::get_stages)
         .on(stages::update_stage)
         .on(stages::delete_stage)
-        .on(front::test_invoke_method)
+        .on(frontend::test_invoke_method)
         .on(stages::flush_stage_cache)
         .on(stages::flush_stage_authorizers_cache)
         .on(keys::create_api_key)

@@ -235,12 +235,12 @@ mod tests {
             field("requestModels", PatchFieldKind::Texts),
             field("binaryMediaTypes", PatchFieldKind::List),
         ];
-        let change = |given: &[(&str, &str, &str)]| {
+        let change = |provided: &[(&str, &str, &str)]| {
             let mut entity = Entity::from(json!({
                 "description": "old", "requestModels": { "a/b": "A" }, "binaryMediaTypes": ["image/png"],
             }));
-            let given = operations(given);
-            let patches = read(Some(&given)).unwrap();
+            let provided = operations(provided);
+            let patches = read(Some(&provided)).unwrap();
             let changed = apply(&mut entity, &patches, FIELDS, |_| missing("no entry"));
             changed
                 .map(|()| Value::from(entity))

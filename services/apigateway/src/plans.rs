@@ -140,10 +140,10 @@ pub(crate) async fn get_usage_plans(
     let after = input.position.as_deref().and_then(hearth_kit::page::after);
     let (items, position) = cx
         .list::<UsagePlan, _>("", after, limit(input.limit), |found| {
-            let is_wanted = of_key
+            let is_selected = of_key
                 .as_ref()
                 .is_none_or(|plans| plans.contains(&found.name));
-            is_wanted.then(|| found.value.0.with_tags(&found.tags, false))
+            is_selected.then(|| found.value.0.with_tags(&found.tags, false))
         })
         .await?;
     Ok(EntityPage { items, position })
@@ -355,8 +355,8 @@ pub(crate) async fn get_usage_plan_keys(
         let names: Vec<&str> = ids.iter().map(String::as_str).collect();
         for found in cx.get_all::<ApiKey>(&names).await? {
             let name = found.value.0.text("name").unwrap_or_default();
-            let is_wanted = name.starts_with(&begin);
-            all.extend(is_wanted.then(|| (found.name.clone(), keys::to_plan_key_entity(&found))));
+            let is_selected = name.starts_with(&begin);
+            all.extend(is_selected.then(|| (found.name.clone(), keys::to_plan_key_entity(&found))));
         }
     }
     Ok(page(all, input.position.as_deref(), input.limit))

@@ -69,7 +69,7 @@ fn to_response_entity(definition: &Definition, kind: &str) -> Entity {
     let is_general = status(kind).is_none();
     let general = || of(fallback_type(kind)).filter(|_| !is_general);
     let mut shown = match (of(kind), general()) {
-        (Some(own), _) => own,
+        (Some(configured), _) => configured,
         (None, Some(mut general)) => {
             general.set("defaultResponse", true);
             general
@@ -96,12 +96,12 @@ pub(crate) async fn put_gateway_response(
 ) -> Result<Entity, Error> {
     let InputWithMembers { input, members } = input;
     let kind = input.response_type;
-    let given = Entity::from(Value::Object(members));
-    let given = given.only(&["statusCode", "responseParameters", "responseTemplates"]);
+    let provided = Entity::from(Value::Object(members));
+    let provided = provided.only(&["statusCode", "responseParameters", "responseTemplates"]);
     let mut new = default();
     new.set("defaultResponse", false);
     new.extend(
-        given
+        provided
             .iter()
             .map(|(name, value)| (name.clone(), value.clone())),
     );
@@ -138,8 +138,8 @@ pub(crate) async fn update_gateway_response(
     let patches = patches::read(input.patch_operations.as_ref())?;
     let kind = input.response_type;
     change(cx, &input.rest_api_id, no_api, |api| {
-        let own = api.definition.responses.get(&kind);
-        let mut new = own.cloned().unwrap_or_else(default);
+        let configured = api.definition.responses.get(&kind);
+        let mut new = configured.cloned().unwrap_or_else(default);
         new.set("defaultResponse", false);
         for patch in &patches {
             let is_status = patches::is_whole(patch, "statusCode");

@@ -211,8 +211,8 @@ fn set_method(stage: &mut Entity, key: String, member: &str, value: Value) {
             "unauthorizedCacheControlHeaderStrategy": "SUCCEED_WITH_RESPONSE_HEADER",
         })
     });
-    if let Value::Object(own) = settings.entry(key).or_insert(all) {
-        own.insert(member.to_owned(), value);
+    if let Value::Object(method_settings) = settings.entry(key).or_insert(all) {
+        method_settings.insert(member.to_owned(), value);
     }
 }
 

@@ -206,11 +206,11 @@ impl Output for StageList {
 
 pub(crate) async fn get_stages(cx: &Context, input: GetStagesRequest) -> Result<StageList, Error> {
     let api = LoadedApi::open(cx, &input.rest_api_id, no_api).await?;
-    let wanted = input.deployment_id;
+    let requested = input.deployment_id;
     let mut item = Vec::new();
     cx.each::<Stage>(&format!("{}/", api.id()), |found| {
         let stage = found.value.0;
-        if wanted.is_none() || stage.text("deploymentId") == wanted.as_deref() {
+        if requested.is_none() || stage.text("deploymentId") == requested.as_deref() {
             item.push(stage.with_tags(&found.tags, false));
         }
     })

@@ -10,24 +10,25 @@ use serde_json::{Map, Value, json};
 /// A platform with this service, and the owner of an account.
 pub(crate) fn platform() -> (Arc<InMemoryPlatform>, Context) {
     // The fake web server echoes the request's URL and body.
-    let outside = |service: &str, request: http::Request<Bytes>| {
+    let external_service = |service: &str, request: http::Request<Bytes>| {
         let text = format!("{service} {} {}", request.method(), request.uri());
         let mut response = http::Response::new(Bytes::from(text));
         *response.status_mut() = http::StatusCode::ACCEPTED;
         response
     };
-    let memory = InMemoryPlatform::serving(1_700_000_000_000, vec![crate::service()], outside);
+    let memory =
+        InMemoryPlatform::serving(1_700_000_000_000, vec![crate::service()], external_service);
     let cx = memory.context(&"123456789012".parse().unwrap());
     (memory, cx)
 }
 
-pub(crate) fn ask(cx: &Context, operation: &str, input: Value) -> Result<Value, CallError> {
+pub(crate) fn try_call(cx: &Context, operation: &str, input: Value) -> Result<Value, CallError> {
     run(cx.call("apigateway", operation, input)).map(Value::Object)
 }
 
 /// Calls an operation that succeeds.
 pub(crate) fn call(cx: &Context, operation: &str, input: Value) -> Value {
-    let response = ask(cx, operation, input);
+    let response = try_call(cx, operation, input);
     response.unwrap_or_else(|failure| panic!("{operation}: {failure}"))
 }
 
@@ -104,7 +105,7 @@ fn an_api_has_defaults_and_changes_by_patches() {
         "{shown}"
     );
     call(&cx, "DeleteRestApi", json!({ "restApiId": api["id"] }));
-    let missing = ask(&cx, "GetRestApi", json!({ "restApiId": api["id"] }));
+    let missing = try_call(&cx, "GetRestApi", json!({ "restApiId": api["id"] }));
     let expected = format!(
         "Invalid API identifier specified 123456789012:{}",
         api["id"].as_str().unwrap()
@@ -119,7 +120,7 @@ fn resources_are_a_tree_without_cycles() {
     let of_api = json!({ "restApiId": api["id"] });
     let create = |parent: &Value, part: &str| {
         let input = json!({ "parentId": parent, "pathPart": part });
-        ask(&cx, "CreateResource", merged(&of_api, input))
+        try_call(&cx, "CreateResource", merged(&of_api, input))
     };
     let pets = create(&api["rootResourceId"], "pets").unwrap();
     let pet = create(&pets["id"], "{id}").unwrap();
@@ -142,7 +143,7 @@ fn resources_are_a_tree_without_cycles() {
     let patch = |id: &Value, op: &str, path: &str, value: &Value| {
         let operations = json!([{ "op": op, "path": path, "value": value }]);
         let input = json!({ "resourceId": id, "patchOperations": operations });
-        ask(&cx, "UpdateResource", merged(&of_api, input))
+        try_call(&cx, "UpdateResource", merged(&of_api, input))
     };
     let cycle = patch(&pets["id"], "replace", "/parentId", &pet["id"]);
     assert_eq!(text(cycle), "Resources cannot be cyclical.");
@@ -191,7 +192,10 @@ fn a_method_refers_to_what_exists() {
             "Invalid Resource identifier specified",
         ),
     ] {
-        assert_eq!(text(ask(&cx, "PutMethod", merged(&post, more))), rejection);
+        assert_eq!(
+            text(try_call(&cx, "PutMethod", merged(&post, more))),
+            rejection
+        );
     }
     let response = merged(
         &place,
@@ -212,7 +216,7 @@ fn a_method_refers_to_what_exists() {
         place["resourceId"]
     );
     let broken = merged(&place, json!({ "type": "HTTPS" }));
-    let rejection = text(ask(&cx, "PutIntegration", broken));
+    let rejection = text(try_call(&cx, "PutIntegration", broken));
     assert!(
         rejection.contains("Value 'HTTPS' at 'putIntegrationInput.type'"),
         "{rejection}"
@@ -241,13 +245,13 @@ fn a_deployment_stays_while_a_stage_serves_it() {
     });
     assert_eq!(stage, expected);
     let delete = merged(&of_api, json!({ "deploymentId": deployment["id"] }));
-    let rejected = ask(&cx, "DeleteDeployment", delete.clone());
+    let rejected = try_call(&cx, "DeleteDeployment", delete.clone());
     assert_eq!(
         text(rejected),
         "Active stages pointing to this deployment must be moved or deleted"
     );
     let canary = json!({ "canarySettings": { "percentTraffic": 50.0 } });
-    let rejected = text(ask(
+    let rejected = text(try_call(
         &cx,
         "CreateDeployment",
         merged(&of_api, canary.clone()),
@@ -293,7 +297,7 @@ fn keys_have_one_value_and_plans_serve_stages_that_exist() {
     );
     assert_eq!(key["value"], value);
     assert_eq!(
-        text(ask(&cx, "CreateApiKey", json!({ "value": value }))),
+        text(try_call(&cx, "CreateApiKey", json!({ "value": value }))),
         "API Key already exists"
     );
     let get = json!({ "apiKey": key["id"] });
@@ -311,7 +315,7 @@ fn keys_have_one_value_and_plans_serve_stages_that_exist() {
     let patch = |op: &str, path: &str, value: Value| {
         let operations = json!([{ "op": op, "path": path, "value": value }]);
         let input = json!({ "usagePlanId": plan["id"], "patchOperations": operations });
-        ask(&cx, "UpdateUsagePlan", input)
+        try_call(&cx, "UpdateUsagePlan", input)
     };
     let rejected = text(patch("add", "/apiStages", json!("x:dev")));
     let expected = format!(
@@ -363,7 +367,7 @@ fn all_things_with_an_arn_have_tags() {
         );
         assert_eq!(call(&cx, "GetTags", arn), json!({ "tags": { "b": "2" } }));
     }
-    let rejected = ask(
+    let rejected = try_call(
         &cx,
         "GetTags",
         json!({ "resourceArn": "arn:aws:apigateway:us-east-1::/x" }),
@@ -372,7 +376,7 @@ fn all_things_with_an_arn_have_tags() {
 }
 
 #[test]
-fn an_exported_document_makes_the_same_api() {
+fn an_exported_document_creates_the_same_api() {
     let (_, cx) = platform();
     let document = json!({
         "openapi": "3.0.1", "info": { "title": "pets", "version": "7" },

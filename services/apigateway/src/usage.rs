@@ -109,16 +109,24 @@ fn day_of(unix_ms: u64) -> i64 {
     i64::try_from(unix_ms / DAY_MS).unwrap_or_default()
 }
 
+/// Identifies the count of one usage document on one day.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct CountKey {
+    account: AccountId,
+    name: String,
+    day: i64,
+}
+
 /// The requests that a gateway has counted and not sent yet, by account, document and day.
 #[derive(Debug, Default)]
-pub(crate) struct Counts(Mutex<HashMap<(AccountId, String, i64), i64>>);
+pub(crate) struct Counts(Mutex<HashMap<CountKey, i64>>);
 
 impl Counts {
-    fn all(&self) -> MutexGuard<'_, HashMap<(AccountId, String, i64), i64>> {
+    fn all(&self) -> MutexGuard<'_, HashMap<CountKey, i64>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn add(&self, key: (AccountId, String, i64), requests: i64) {
+    fn add(&self, key: CountKey, requests: i64) {
         let mut all = self.all();
         if all.len() < COUNTS_MAX || all.contains_key(&key) {
             *all.entry(key).or_default() += requests;
@@ -136,16 +144,20 @@ pub(crate) fn try_consume_quota(
     let day = day_of(cx.platform.unix_ms());
     let name = format!("{key}/{plan}");
     let counts = cx.part::<Counts>();
-    let place = (cx.account().clone(), name, day);
+    let count_key = CountKey {
+        account: cx.account().clone(),
+        name,
+        day,
+    };
     if quota.is_some() {
-        let known = cx.watched::<KeyUsage>(&place.1);
+        let known = cx.watched::<KeyUsage>(&count_key.name);
         let known = known.as_deref().cloned().unwrap_or_default();
-        let own = counts.all().get(&place).copied().unwrap_or_default();
-        if known.remaining(&Quota::new(quota), day) <= own {
+        let unsent = counts.all().get(&count_key).copied().unwrap_or_default();
+        if known.remaining(&Quota::new(quota), day) <= unsent {
             return false;
         }
     }
-    counts.add(place, 1);
+    counts.add(count_key, 1);
     true
 }
 
@@ -161,7 +173,7 @@ pub(crate) async fn work(cx: Context) {
 pub(crate) async fn flush_counts(cx: &Context) {
     let counted = std::mem::take(&mut *cx.part::<Counts>().all());
     let mut accounts: BTreeMap<AccountId, Vec<(String, i64, i64)>> = BTreeMap::new();
-    for ((account, name, day), requests) in counted {
+    for (CountKey { account, name, day }, requests) in counted {
         let of_account = accounts.entry(account).or_default();
         of_account.push((name, day, requests));
     }
@@ -174,8 +186,12 @@ pub(crate) async fn flush_counts(cx: &Context) {
             };
             warn!(%account, %error, "the usage of API keys is sent again later");
             for (name, day, requests) in counted {
-                let place = (account.clone(), name.clone(), *day);
-                cx.part::<Counts>().add(place, *requests);
+                let count_key = CountKey {
+                    account: account.clone(),
+                    name: name.clone(),
+                    day: *day,
+                };
+                cx.part::<Counts>().add(count_key, *requests);
             }
         }
     }
@@ -241,7 +257,11 @@ pub(crate) async fn get_usage(cx: &Context, input: GetUsageRequest) -> Result<Us
         let Some(key) = found.name.strip_suffix(&end) else {
             return;
         };
-        if input.key_id.as_ref().is_none_or(|wanted| wanted == key) {
+        if input
+            .key_id
+            .as_ref()
+            .is_none_or(|requested| requested == key)
+        {
             let used = |day| found.value.days.get(&day).copied().unwrap_or_default();
             let days =
                 (first..=last).map(|day| vec![used(day), found.value.remaining(&quota, day)]);
@@ -268,15 +288,15 @@ pub(crate) async fn update_usage(cx: &Context, input: UpdateUsageRequest) -> Res
     cx.get::<PlanKey>(&name).await?.ok_or_else(no_key)?;
     let quota = Quota::new(plan.value.0.map("quota"));
     let day = day_of(cx.platform.unix_ms());
-    let mut wanted = None;
+    let mut requested = None;
     for patch in &patches {
         let number = patch.value.and_then(|value| value.parse::<i64>().ok());
         match (patch.op, patch.path, number) {
-            ("replace", "/remaining", Some(number)) if number >= 0 => wanted = Some(number),
+            ("replace", "/remaining", Some(number)) if number >= 0 => requested = Some(number),
             _ => return Err(bad_request(format!("Invalid patch path {}", patch.path))),
         }
     }
-    let wanted = wanted.ok_or_else(|| bad_request("A patch of /remaining is required"))?;
+    let requested = requested.ok_or_else(|| bad_request("A patch of /remaining is required"))?;
     // Include this gateway's unflushed counts.
     flush_counts(cx).await;
     add(cx, &[(name.clone(), day, 0)]).await?;
@@ -290,11 +310,11 @@ pub(crate) async fn update_usage(cx: &Context, input: UpdateUsageRequest) -> Res
             .value
             .extra
             .1
-            .saturating_add(wanted.saturating_sub(left));
+            .saturating_add(requested.saturating_sub(left));
         Ok(found.value.clone())
     });
     let used: KeyUsage = changed.await?.ok_or_else(no_key)?;
-    let today = vec![used.days.get(&day).copied().unwrap_or_default(), wanted];
+    let today = vec![used.days.get(&day).copied().unwrap_or_default(), requested];
     Ok(Usage {
         usage_plan_id: Some(id),
         items: Some(BTreeMap::from([(key, vec![today])])),

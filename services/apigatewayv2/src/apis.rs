@@ -10,13 +10,13 @@ use hearth_kit::{
 };
 use serde_json::{Value, json};
 
-use crate::answers::{bad_request, build_response, format_timestamp, list, not_found, too_many};
 use crate::change::{ApiUpdate, change, id};
 use crate::documents::{
     Api, Definition, Deployment, Domain, MemberMap, PartKind, Stage, pairs, text,
 };
 use crate::parts::limits;
 use crate::program::route_key;
+use crate::responses::{bad_request, build_response, format_timestamp, list, not_found, too_many};
 use crate::{rules, stages};
 
 /// The length of the IDs.
@@ -75,7 +75,7 @@ fn quick_create(
     let is_function = target
         .as_str()
         .is_some_and(|target| target.starts_with("arn:"));
-    let made = json!({
+    let created = json!({
         "IntegrationId": integration,
         "ApiGatewayManaged": true,
         "IntegrationType": if is_function { "AWS_PROXY" } else { "HTTP_PROXY" },
@@ -91,7 +91,7 @@ fn quick_create(
         "Target": format!("integrations/{integration}"),
     });
     for (kind, id, part) in [
-        (PartKind::Integration, integration, made),
+        (PartKind::Integration, integration, created),
         (PartKind::Route, route, way),
     ] {
         let mut part = part.as_object().cloned().unwrap_or_default();
@@ -194,9 +194,9 @@ pub(crate) fn response_members(cx: &Context, found: StoredDocument<Api>) -> Memb
 /// Returns the API's URL, as reachable by the client of this request.
 fn endpoint(cx: &Context, id: &str, members: &MemberMap) -> String {
     let is_websocket = text(members, "ProtocolType") == Some("WEBSOCKET");
-    let address = match cx.asked.origin.as_str() {
+    let address = match cx.request.origin.as_str() {
         "" => format!("https://{id}.execute-api.{}.amazonaws.com", cx.region),
-        origin => format!("{origin}{}{id}", crate::front::PREFIX),
+        origin => format!("{origin}{}{id}", crate::frontend::PREFIX),
     };
     match (is_websocket, address.strip_prefix("http")) {
         (true, Some(rest)) => format!("ws{rest}"),
@@ -267,7 +267,7 @@ fn retarget(api: &mut ApiUpdate, quick: &[Option<Value>; 3]) -> Result<(), Error
     let definition = &mut api.definition.value;
     let is_managed =
         |part: &&mut MemberMap| part.get("ApiGatewayManaged") == Some(&Value::Bool(true));
-    let needs_quick = || bad_request("The API was not made by quick create.");
+    let needs_quick = || bad_request("The API was not created by quick create.");
     let key_is_valid = key.as_ref().and_then(Value::as_str);
     if key_is_valid.is_some_and(|key| route_key(key).is_none()) {
         return Err(bad_request(

@@ -9,8 +9,8 @@ use hearth_kit::{
 };
 use serde_json::{Value, json};
 
-use crate::answers::{bad_request, format_timestamp, not_found};
 use crate::documents::{Api, Definition, Deployment, MemberMap, Stage, text};
+use crate::responses::{bad_request, format_timestamp, not_found};
 
 /// The maximum size of a stored definition, in bytes. The limit is Hearth's own. A transaction
 /// contains the definition twice, and is limited to 160 KB. A definition is compressed to about a

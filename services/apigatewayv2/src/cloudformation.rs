@@ -16,7 +16,7 @@ const fn api_child_row(noun: &'static str, id: &'static str) -> CrudResource {
         service: SERVICE,
         noun,
         id,
-        answer: id,
+        id_member: id,
         path: &["ApiId"],
     }
 }
@@ -101,7 +101,7 @@ const TYPES: &[ResourceHandlers] = &[
             service: SERVICE,
             noun: "RouteResponse",
             id: "RouteResponseId",
-            answer: "RouteResponseId",
+            id_member: "RouteResponseId",
             path: &["ApiId", "RouteId"]
         },
         ["RouteResponseId"]
@@ -112,7 +112,7 @@ const TYPES: &[ResourceHandlers] = &[
             service: SERVICE,
             noun: "IntegrationResponse",
             id: "IntegrationResponseId",
-            answer: "IntegrationResponseId",
+            id_member: "IntegrationResponseId",
             path: &["ApiId", "IntegrationId"]
         },
         ["IntegrationResponseId"]
@@ -123,7 +123,7 @@ const TYPES: &[ResourceHandlers] = &[
             service: SERVICE,
             noun: "DomainName",
             id: "DomainName",
-            answer: "DomainName",
+            id_member: "DomainName",
             path: &[]
         },
         [
@@ -138,7 +138,7 @@ const TYPES: &[ResourceHandlers] = &[
             service: SERVICE,
             noun: "ApiMapping",
             id: "ApiMappingId",
-            answer: "ApiMappingId",
+            id_member: "ApiMappingId",
             path: &["DomainName"]
         },
         ["ApiMappingId"]
@@ -333,6 +333,6 @@ async fn read_integration(job: &ResourceJob<'_>) -> Result<Value, CallError> {
         .await?;
     let expected = Value::Object(with_parameter_maps(&job.properties));
     let is_same = is_equivalent(&expected["ResponseParameters"], &actual);
-    let wanted = job.property("ResponseParameters").filter(|_| is_same);
-    Ok(json!({ "ResponseParameters": wanted.unwrap_or(&actual) }))
+    let desired = job.property("ResponseParameters").filter(|_| is_same);
+    Ok(json!({ "ResponseParameters": desired.unwrap_or(&actual) }))
 }

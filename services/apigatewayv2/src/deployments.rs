@@ -4,10 +4,10 @@ use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
 use hearth_kit::{Context, Error, HandlerFuture, StoredDocument, too_many_writers};
 use serde_json::Value;
 
-use crate::answers::{bad_request, build_response, list, not_found, too_many};
 use crate::change::{ApiUpdate, deployed};
 use crate::documents::{Api, Deployment, PartKind, text};
 use crate::parts::limits;
+use crate::responses::{bad_request, build_response, list, not_found, too_many};
 use crate::stages::member;
 
 /// The maximum number of deployments per API. The limit is Hearth's own, as gateways have all

@@ -9,11 +9,11 @@ use hearth_kit::{
 };
 use serde_json::{Value, json};
 
-use crate::answers::{bad_request, build_response, conflict, list, not_found, too_many};
 use crate::apis::TAGS;
 use crate::change::id;
 use crate::documents::{Api, Domain, MemberMap, Stage, pairs, text};
 use crate::parts::limits;
+use crate::responses::{bad_request, build_response, conflict, list, not_found, too_many};
 
 /// The maximum number of domains per account, and of mappings per domain. Sources:
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-account-level-limits-table.html>
@@ -172,9 +172,9 @@ pub(crate) fn update<'a>(
         let name = name_of(&members.named);
         check_supported(&members.named)?;
         let change = |found: &mut StoredDocument<Domain>| {
-            let mut wanted = members.named.clone();
-            wanted.remove("DomainName");
-            found.value.members.extend(wanted);
+            let mut requested = members.named.clone();
+            requested.remove("DomainName");
+            found.value.members.extend(requested);
             complete(&mut found.value.members, &cx.region);
             Ok(shown(cx, found))
         };
@@ -254,8 +254,8 @@ pub(crate) fn create_mapping<'a>(
         mapping.insert("ApiMappingId".to_owned(), id.clone().into());
         check_target(cx, &mapping).await?;
         let change = |found: &mut StoredDocument<Domain>| put(found, &id, mapping.clone());
-        let made = cx.update(&domain, change).await?;
-        build_response(operation, made.ok_or_else(|| missing(&domain))?)
+        let created = cx.update(&domain, change).await?;
+        build_response(operation, created.ok_or_else(|| missing(&domain))?)
     })
 }
 
@@ -265,14 +265,16 @@ pub(crate) fn update_mapping<'a>(
     members: InputMembers,
 ) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let mut wanted = members.named;
-        let domain = name_of(&wanted);
-        wanted.remove("DomainName");
-        let id = text(&wanted, "ApiMappingId").unwrap_or_default().to_owned();
+        let mut requested = members.named;
+        let domain = name_of(&requested);
+        requested.remove("DomainName");
+        let id = text(&requested, "ApiMappingId")
+            .unwrap_or_default()
+            .to_owned();
         let changed = |found: &StoredDocument<Domain>| {
             let mapping = found.value.mappings.get(&id);
             let mut mapping = mapping.ok_or_else(|| not_found("ApiMapping", &id))?.clone();
-            mapping.extend(wanted.clone());
+            mapping.extend(requested.clone());
             Ok(mapping)
         };
         let before = cx.get::<Domain>(&domain).await?;
@@ -282,8 +284,8 @@ pub(crate) fn update_mapping<'a>(
             let mapping = changed(found)?;
             put(found, &id, mapping)
         };
-        let made = cx.update(&domain, change).await?;
-        build_response(operation, made.ok_or_else(|| missing(&domain))?)
+        let created = cx.update(&domain, change).await?;
+        build_response(operation, created.ok_or_else(|| missing(&domain))?)
     })
 }
 

@@ -1,11 +1,10 @@
 //! Amazon API Gateway, version 2: HTTP and WebSocket APIs.
 //!
 //! This file is the table of operations. `documents` has the stored types. `families` lists the
-//! parts of an API, such as routes, and `parts` has their operations. `front` serves the requests
+//! parts of an API, such as routes, and `parts` has their operations. `frontend` serves the requests
 //! to the APIs themselves, and `sockets` has the open connections of WebSocket APIs.
 
 mod access;
-mod answers;
 mod apis;
 mod change;
 mod cloudformation;
@@ -13,11 +12,12 @@ mod deployments;
 mod documents;
 mod domains;
 mod families;
-mod front;
+mod frontend;
 pub mod model;
 mod openapi;
 mod parts;
 mod program;
+mod responses;
 mod rules;
 mod settings;
 mod sockets;
@@ -44,7 +44,7 @@ pub fn service() -> Service {
         .with_watched::<documents::Stage>()
         .with_watched::<documents::Deployment>()
         .with_watched::<documents::Domain>()
-        .with_frontend(front::front())
+        .with_frontend(frontend::http_frontend())
         .with_periodic_task(sockets::connections::remove_stale_connections)
         .with_component::<sockets::connections::Connections>()
         .with_component::<AccessLogs>()

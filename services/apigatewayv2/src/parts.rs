@@ -4,10 +4,10 @@ use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
 use hearth_kit::{Context, Error, HandlerFuture, page};
 use serde_json::Value;
 
-use crate::answers::{bad_request, build_response, list, not_found};
 use crate::change::{ApiUpdate, change, id};
 use crate::documents::{Definition, MemberMap, PartKind, text};
 use crate::families::{self, PartFamily};
+use crate::responses::{bad_request, build_response, list, not_found};
 use crate::rules;
 
 /// The length of the IDs.
@@ -156,9 +156,9 @@ pub(crate) fn get_all<'a>(
     Box::pin(async move {
         let request = PartRequest::new(operation, members)?;
         let definition = request.definition(cx).await?;
-        let own = definition.all(request.family.kind);
-        let own = own.filter(|(key, _)| key.starts_with(&request.parent));
-        paged(&request, own)
+        let matching = definition.all(request.family.kind);
+        let matching = matching.filter(|(key, _)| key.starts_with(&request.parent));
+        paged(&request, matching)
     })
 }
 

@@ -8,7 +8,7 @@ use hearth_aws_protocol::proxy::request::percent_decoded;
 use serde_json::Value;
 
 use crate::documents::{Definition, MemberMap, PartKind, pairs, text, texts};
-use crate::sockets::mapped::IntegrationMappings;
+use crate::sockets::mapped_integration::IntegrationMappings;
 
 /// The routes of a deployment.
 #[derive(Debug, Default)]
@@ -156,7 +156,11 @@ pub(crate) fn route_key(key: &str) -> Option<RouteKey> {
 impl RoutePattern {
     /// Returns the path parameters if this pattern matches.
     fn parameters(&self, method: &str, path: &str) -> Option<BTreeMap<String, String>> {
-        if self.method.as_ref().is_some_and(|own| own != method) {
+        if self
+            .method
+            .as_ref()
+            .is_some_and(|expected| expected != method)
+        {
             return None;
         }
         let mut rest = Some(path.strip_prefix('/').unwrap_or(path));
@@ -169,8 +173,8 @@ impl RoutePattern {
             };
             rest = after;
             match segment {
-                Segment::Exact(own) => {
-                    if percent_decoded(first.as_bytes()) != *own {
+                Segment::Exact(expected) => {
+                    if percent_decoded(first.as_bytes()) != *expected {
                         return None;
                     }
                 }

@@ -3,9 +3,9 @@
 use hearth_kit::Error;
 use serde_json::{Value, json};
 
-use crate::answers::{bad_request, conflict, too_many};
 use crate::documents::{Definition, MemberMap, PartKind, text, texts};
 use crate::program::route_key;
+use crate::responses::{bad_request, conflict, too_many};
 
 /// Returns the maximum number of parts of a kind. Source:
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/http-api-quotas.html>
@@ -167,13 +167,13 @@ fn integration(part: &MemberMap, is_websocket: bool) -> Result<(), Error> {
     if !["1.0", "2.0"].contains(&version) || (version == "2.0" && is_websocket) {
         return Err(bad_request("Invalid payload format version specified"));
     }
-    let most = if is_websocket { 29_000 } else { 30_000 };
+    let max = if is_websocket { 29_000 } else { 30_000 };
     let timeout = part.get("TimeoutInMillis").and_then(Value::as_u64);
-    if timeout.is_some_and(|ms| (50..=most).contains(&ms)) {
+    if timeout.is_some_and(|ms| (50..=max).contains(&ms)) {
         Ok(())
     } else {
         Err(bad_request(format!(
-            "Timeout should be between 50 ms and {most} ms"
+            "Timeout should be between 50 ms and {max} ms"
         )))
     }
 }

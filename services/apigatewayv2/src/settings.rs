@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::documents::{MemberMap, pairs, text, texts};
-use crate::front::kept::StageCache;
+use crate::frontend::cache::StageCache;
 
 /// The settings of an API.
 #[derive(Debug)]
@@ -68,7 +68,7 @@ pub(crate) struct StageView {
     /// The ARN of the log group for access logs, and the format of their lines.
     pub(crate) access_log: Option<(String, String)>,
     pub(crate) throttles: Throttles,
-    pub(crate) kept: StageCache,
+    pub(crate) cache: StageCache,
 }
 
 /// The rate limits of a stage.
@@ -107,7 +107,7 @@ impl StageView {
     pub(crate) fn admits(&self, route: &str, now_ms: u64) -> bool {
         let throttle = self.throttles.routes.get(route);
         let throttle = throttle.or(self.throttles.default.as_ref());
-        throttle.is_none_or(|throttle| self.kept.admits(route, *throttle, now_ms))
+        throttle.is_none_or(|throttle| self.cache.admits(route, *throttle, now_ms))
     }
 
     pub(crate) fn new(members: &MemberMap) -> Self {
@@ -129,7 +129,7 @@ impl StageView {
                     .filter_map(|(key, value)| Some((key.clone(), Throttle::new(Some(value))?)))
                     .collect(),
             },
-            kept: StageCache::default(),
+            cache: StageCache::default(),
         }
     }
 }

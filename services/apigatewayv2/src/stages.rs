@@ -5,14 +5,14 @@ use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
 use hearth_kit::{Context, Error, HandlerFuture, NewDocument, StoredDocument, too_many_writers};
 use serde_json::{Value, json};
 
-use crate::answers::{
-    bad_request, build_response, conflict, format_timestamp, list, not_found, too_many,
-};
 use crate::apis::TAGS;
 use crate::change::{ApiUpdate, STAGES_MAX};
 use crate::deployments::existing;
 use crate::documents::{Api, Deployment, MemberMap, Stage, pairs, text};
 use crate::parts::limits;
+use crate::responses::{
+    bad_request, build_response, conflict, format_timestamp, list, not_found, too_many,
+};
 
 pub(crate) fn member(members: &MemberMap, name: &str) -> String {
     text(members, name).unwrap_or_default().to_owned()
@@ -175,19 +175,21 @@ pub(crate) fn update<'a>(
     members: InputMembers,
 ) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let mut wanted = members.named;
-        let (api, name) = (member(&wanted, "ApiId"), member(&wanted, "StageName"));
-        wanted.remove("ApiId");
-        if let Some(id) = text(&wanted, "DeploymentId") {
+        let mut requested = members.named;
+        let (api, name) = (member(&requested, "ApiId"), member(&requested, "StageName"));
+        requested.remove("ApiId");
+        if let Some(id) = text(&requested, "DeploymentId") {
             existing(cx, &api, id).await?;
         }
         let stage = change_stage(cx, &api, &name, |stage| {
-            let is_automatic = wanted.get("AutoDeploy").or_else(|| stage.get("AutoDeploy"));
-            if is_automatic == Some(&Value::Bool(true)) && wanted.contains_key("DeploymentId") {
+            let is_automatic = requested
+                .get("AutoDeploy")
+                .or_else(|| stage.get("AutoDeploy"));
+            if is_automatic == Some(&Value::Bool(true)) && requested.contains_key("DeploymentId") {
                 let text = "Deployment ID cannot be specified when AutoDeploy is enabled";
                 return Err(bad_request(text));
             }
-            stage.extend(wanted.clone());
+            stage.extend(requested.clone());
             Ok(())
         });
         build_response(operation, stage.await?)

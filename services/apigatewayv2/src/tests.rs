@@ -26,9 +26,9 @@ impl Cluster {
 
     /// Creates a cluster with external servers.
     pub(crate) fn with(
-        outside: impl Fn(&str, Request<Bytes>) -> Response<Bytes> + Send + Sync + 'static,
+        external_service: impl Fn(&str, Request<Bytes>) -> Response<Bytes> + Send + Sync + 'static,
     ) -> Self {
-        let memory = InMemoryPlatform::serving(NOW_MS, vec![crate::service()], outside);
+        let memory = InMemoryPlatform::serving(NOW_MS, vec![crate::service()], external_service);
         let account: AccountId = "123456789012".parse().unwrap();
         let cx = memory.context(&account);
         Self { memory, cx }
@@ -76,15 +76,15 @@ fn an_api_is_built_of_single_parts() {
         })
     );
     let target = format!("integrations/{id}");
-    let wanted = json!({"ApiId": api, "RouteKey": "GET /a/{b}", "Target": target});
-    let route = cluster.ok("CreateRoute", wanted.clone());
+    let requested = json!({"ApiId": api, "RouteKey": "GET /a/{b}", "Target": target});
+    let route = cluster.ok("CreateRoute", requested.clone());
     let route_id = &route["RouteId"];
     let expected = json!({
         "ApiKeyRequired": false, "AuthorizationType": "NONE", "RouteId": route_id,
         "RouteKey": "GET /a/{b}", "Target": target,
     });
     assert_eq!(route, expected);
-    let (code, text) = cluster.call("CreateRoute", wanted).unwrap_err();
+    let (code, text) = cluster.call("CreateRoute", requested).unwrap_err();
     assert_eq!(code, codes::CONFLICT);
     assert_eq!(
         text,
@@ -151,12 +151,12 @@ fn automatic_stages_follow_the_api_and_others_wait_for_a_deployment() {
     let api = cluster.api();
     let stage = |name: &str| cluster.ok("GetStage", json!({"ApiId": api, "StageName": name}));
     let automatic = json!({"ApiId": api, "StageName": "$default", "AutoDeploy": true});
-    let made = cluster.ok("CreateStage", automatic);
-    assert_eq!(made["CreatedDate"], "2023-11-14T22:13:20Z");
+    let created = cluster.ok("CreateStage", automatic);
+    assert_eq!(created["CreatedDate"], "2023-11-14T22:13:20Z");
     cluster.ok("CreateStage", json!({"ApiId": api, "StageName": "prod"}));
     cluster.ok("CreateRoute", json!({"ApiId": api, "RouteKey": "GET /"}));
     let first = stage("$default")["DeploymentId"].clone();
-    assert!(first.is_string() && first != made["DeploymentId"]);
+    assert!(first.is_string() && first != created["DeploymentId"]);
     assert!(stage("prod")["DeploymentId"].is_null());
     let deployed = json!({"ApiId": api, "StageName": "prod", "Description": "one"});
     let deployment = cluster.ok("CreateDeployment", deployed);

@@ -181,10 +181,12 @@ impl ResultFormat<'_> {
                 return (results, Some(start_s));
             }
             let later = sums.split_off(&(end_s, Vec::<String>::new()));
-            let own = std::mem::replace(&mut sums, later);
-            let own = own.into_iter().filter(|((at_s, _), _)| *at_s == start_s);
+            let matching = std::mem::replace(&mut sums, later);
+            let matching = matching
+                .into_iter()
+                .filter(|((at_s, _), _)| *at_s == start_s);
             let groups: Vec<(Vec<String>, LineTotal)> =
-                own.map(|((_, keys), sum)| (keys, sum)).collect();
+                matching.map(|((_, keys), sum)| (keys, sum)).collect();
             count += groups.len();
             let total = match (self.is_grouped, groups.first()) {
                 (true, _) => BTreeMap::new(),

@@ -171,23 +171,23 @@ impl BillLine {
         if let Some(one) = &filter.not {
             return Ok(!self.is_in(one)?);
         }
-        if let Some(wanted) = &filter.dimensions {
-            let value = self.dimension(wanted.key.as_deref().unwrap_or_default())?;
-            let options = wanted.match_options.as_deref().unwrap_or_default();
-            let values = wanted.values.as_deref().unwrap_or_default();
+        if let Some(requested) = &filter.dimensions {
+            let value = self.dimension(requested.key.as_deref().unwrap_or_default())?;
+            let options = requested.match_options.as_deref().unwrap_or_default();
+            let values = requested.values.as_deref().unwrap_or_default();
             return Ok(is_match(Some(value), values, options));
         }
-        Ok(filter.tags.as_ref().is_some_and(|wanted| {
-            let value = self.tags.get(wanted.key.as_deref().unwrap_or_default());
-            let options = wanted.match_options.as_deref().unwrap_or_default();
-            let values = wanted.values.as_deref().unwrap_or_default();
+        Ok(filter.tags.as_ref().is_some_and(|requested| {
+            let value = self.tags.get(requested.key.as_deref().unwrap_or_default());
+            let options = requested.match_options.as_deref().unwrap_or_default();
+            let values = requested.values.as_deref().unwrap_or_default();
             is_match(value.map(String::as_str), values, options)
         }))
     }
 }
 
 /// Whether a value is one of the requested ones. The default is an exact comparison.
-fn is_match(value: Option<&str>, wanted: &[String], options: &[String]) -> bool {
+fn is_match(value: Option<&str>, requested: &[String], options: &[String]) -> bool {
     let has = |option: &str| options.iter().any(|one| one == option);
     if has("ABSENT") {
         return value.is_none();
@@ -202,7 +202,7 @@ fn is_match(value: Option<&str>, wanted: &[String], options: &[String]) -> bool 
     let Some(value) = value.map(fold) else {
         return false;
     };
-    wanted.iter().map(|one| fold(one)).any(|one| {
+    requested.iter().map(|one| fold(one)).any(|one| {
         if has("STARTS_WITH") {
             value.starts_with(&one)
         } else if has("ENDS_WITH") {
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn values_match_by_the_options_of_a_filter() {
-        let wanted = ["Ab".to_owned(), "x".to_owned()];
+        let requested = ["Ab".to_owned(), "x".to_owned()];
         let table: [(Option<&str>, &[&str], bool); 9] = [
             (Some("Ab"), &[], true),
             (Some("ab"), &[], false),
@@ -242,7 +242,7 @@ mod tests {
         for (value, options, expected) in table {
             let options: Vec<String> = options.iter().map(|one| (*one).to_owned()).collect();
             assert_eq!(
-                is_match(value, &wanted, &options),
+                is_match(value, &requested, &options),
                 expected,
                 "{value:?} {options:?}"
             );

@@ -62,7 +62,7 @@ impl Period {
         let mut at_s = start_s;
         while at_s < end_s {
             if limits_s.len() > SPANS_MAX {
-                let text = format!("An answer has at most {SPANS_MAX} spans of time.");
+                let text = format!("A response has at most {SPANS_MAX} spans of time.");
                 return Err(invalid(text));
             }
             at_s = match granularity {

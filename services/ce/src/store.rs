@@ -86,15 +86,15 @@ pub(crate) async fn read(cx: &Context, query: &Query) -> Result<(Vec<UsageRecord
     let request = pb::UsageRequest {
         query: serde_json::to_vec(query).unwrap_or_default().into(),
     };
-    let asked = workers.into_iter().map(|(id, mut client)| {
+    let requests = workers.into_iter().map(|(id, mut client)| {
         let request = request.clone();
         async move { (id, with_deadline(cx, collect(client.usage(request))).await) }
     });
-    for (id, response) in join_all(asked).await {
+    for (id, response) in join_all(requests).await {
         match response {
             Ok(used) => all.extend::<Vec<UsageRecord>>(used),
             Err(status) if status.code() == Code::ResourceExhausted => {
-                let text = "The answer is too large. Ask for a shorter time, or for months.";
+                let text = "The response is too large. Request a shorter time, or for months.";
                 return Err(invalid(text));
             }
             Err(status) => {

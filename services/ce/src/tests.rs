@@ -53,7 +53,7 @@ fn context_with_usage() -> Context {
     cx
 }
 
-fn ask(cx: &Context, operation: &str, more: Value) -> Result<Value, String> {
+fn query(cx: &Context, operation: &str, more: Value) -> Result<Value, String> {
     let mut input = json!({"TimePeriod": {"Start": "2023-11-01", "End": "2023-12-01"}});
     let members = input.as_object_mut().unwrap();
     members.extend(more.as_object().unwrap().clone());
@@ -68,7 +68,7 @@ fn costs(cx: &Context, more: Value) -> Result<Value, String> {
         json!({"Granularity": "MONTHLY", "Metrics": ["UnblendedCost", "UsageQuantity"]});
     let members = input.as_object_mut().unwrap();
     members.extend(more.as_object().unwrap().clone());
-    ask(cx, "GetCostAndUsage", input)
+    query(cx, "GetCostAndUsage", input)
 }
 
 #[test]
@@ -137,11 +137,11 @@ fn filters_contain_filters() {
 #[test]
 fn dimensions_and_tags_have_values() {
     let cx = context_with_usage();
-    let services = ask(&cx, "GetDimensionValues", json!({"Dimension": "SERVICE"})).unwrap();
+    let services = query(&cx, "GetDimensionValues", json!({"Dimension": "SERVICE"})).unwrap();
     let values = services["DimensionValues"].as_array().unwrap().iter();
     let values: Vec<&Value> = values.map(|one| &one["Value"]).collect();
     assert_eq!(values, ["AWS Lambda", "Amazon Simple Queue Service"]);
-    let tags = |more| ask(&cx, "GetTags", more).unwrap()["Tags"].clone();
+    let tags = |more| query(&cx, "GetTags", more).unwrap()["Tags"].clone();
     assert_eq!(tags(json!({})), json!(["team"]));
     assert_eq!(tags(json!({"TagKey": "team"})), json!(["blue"]));
 }

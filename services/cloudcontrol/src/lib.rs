@@ -78,7 +78,7 @@ fn from_service_failure(failure: CallError) -> Error {
     Error::new(code, failure.message)
 }
 
-fn refused(rejection: RequestRejection) -> Error {
+fn rejection_error(rejection: RequestRejection) -> Error {
     match rejection {
         RequestRejection::TokenConflict => Error::new(
             codes::CLIENT_TOKEN_CONFLICT,
@@ -161,11 +161,17 @@ async fn create_resource(
         let text = format!("Model validation failed (#: required key [{name}] not found)");
         return Err(invalid(text));
     }
-    let about = (input.role_arn, input.client_token);
-    requests::role_or_caller_context(cx, about.0.as_ref())?;
-    let progress = requests::begin(cx, &kind, Change::Create(properties), about).await;
+    requests::role_or_caller_context(cx, input.role_arn.as_ref())?;
+    let progress = requests::begin(
+        cx,
+        &kind,
+        Change::Create(properties),
+        input.role_arn,
+        input.client_token,
+    )
+    .await;
     Ok(CreateResourceOutput {
-        progress_event: Some(event(progress.map_err(refused)?)),
+        progress_event: Some(event(progress.map_err(rejection_error)?)),
     })
 }
 
@@ -215,9 +221,9 @@ async fn update_resource(
         return Err(Error::new(codes::NOT_UPDATABLE, text));
     }
     let change = Change::Update(found, properties);
-    let progress = requests::begin(cx, &kind, change, (role, input.client_token)).await;
+    let progress = requests::begin(cx, &kind, change, role, input.client_token).await;
     Ok(UpdateResourceOutput {
-        progress_event: Some(event(progress.map_err(refused)?)),
+        progress_event: Some(event(progress.map_err(rejection_error)?)),
     })
 }
 
@@ -230,9 +236,9 @@ async fn delete_resource(
     let acting = requests::role_or_caller_context(cx, role.as_ref())?;
     let (_, found) = read(&acting, &kind, "DELETE", &identifier).await?;
     let change = Change::Delete(found);
-    let progress = requests::begin(cx, &kind, change, (role, input.client_token)).await;
+    let progress = requests::begin(cx, &kind, change, role, input.client_token).await;
     Ok(DeleteResourceOutput {
-        progress_event: Some(event(progress.map_err(refused)?)),
+        progress_event: Some(event(progress.map_err(rejection_error)?)),
     })
 }
 
@@ -265,8 +271,7 @@ async fn list_resources(
         Some(model) => object(&model, "ResourceModel")?,
         None => Map::new(),
     };
-    let page = (&model, input.next_token.as_deref());
-    let (found, next_token) = requests::list(&acting, &kind, page)
+    let (found, next_token) = requests::list(&acting, &kind, &model, input.next_token.as_deref())
         .await
         .map_err(from_service_failure)?;
     let found = found.into_iter();
@@ -300,18 +305,23 @@ async fn list_resource_requests(
     input: ListResourceRequestsInput,
 ) -> Result<ListResourceRequestsOutput, Error> {
     let filter = input.resource_request_status_filter.unwrap_or_default();
-    let has = |wanted: &Option<Vec<String>>, value: &str| {
-        let wanted = wanted.as_ref().filter(|wanted| !wanted.is_empty());
-        wanted.is_none_or(|wanted| wanted.iter().any(|one| one == value))
+    let has = |requested: &Option<Vec<String>>, value: &str| {
+        let requested = requested.as_ref().filter(|requested| !requested.is_empty());
+        requested.is_none_or(|requested| requested.iter().any(|one| one == value))
     };
-    let is_wanted = |progress: &RequestProgress| {
+    let is_selected = |progress: &RequestProgress| {
         has(&filter.operations, progress.action) && has(&filter.operation_statuses, progress.status)
     };
     let limit = input
         .max_results
         .and_then(|limit| usize::try_from(limit).ok());
-    let page = (input.next_token.as_deref(), limit.unwrap_or(PAGE));
-    let found = requests::requests(cx, page, is_wanted).await?;
+    let found = requests::requests(
+        cx,
+        input.next_token.as_deref(),
+        limit.unwrap_or(PAGE),
+        is_selected,
+    )
+    .await?;
     let (found, next_token) =
         found.ok_or_else(|| invalid("The next token is not one of this operation."))?;
     Ok(ListResourceRequestsOutput {

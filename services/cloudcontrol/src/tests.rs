@@ -33,10 +33,10 @@ async fn call(
 
 /// Starts a change, lets a gateway work until it is complete, and returns its last progress.
 async fn change(cx: &Context, operation: &str, input: Value) -> Value {
-    let begun = call(cx, operation, input).await.unwrap();
-    let token = begun["ProgressEvent"]["RequestToken"].clone();
+    let started = call(cx, operation, input).await.unwrap();
+    let token = started["ProgressEvent"]["RequestToken"].clone();
     let work = hearth_cloudformation::service().work().unwrap()(cx.clone());
-    let ended = async {
+    let completed = async {
         loop {
             cx.platform.wait(Duration::from_millis(100)).await;
             let found = call(
@@ -50,7 +50,7 @@ async fn change(cx: &Context, operation: &str, input: Value) -> Value {
             }
         }
     };
-    match select(work, pin!(ended)).await {
+    match select(work, pin!(completed)).await {
         Either::Right((progress, _)) => progress,
         Either::Left(_) => unreachable!("a gateway never ends"),
     }
@@ -65,7 +65,7 @@ async fn state(cx: &Context, name: &str) -> Result<Value, String> {
 }
 
 #[test]
-fn a_resource_is_made_changed_and_deleted() {
+fn a_resource_is_created_changed_and_deleted() {
     block_on(async {
         let cx = platform();
         let desired = json!({ "Name": "p", "Type": "String", "Value": "{1}", "Tags": {"a": "b"} });

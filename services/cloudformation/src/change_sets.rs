@@ -62,7 +62,7 @@ pub(crate) async fn create_change_set(
     };
     let id = cx.arn("cloudformation", &format!("changeSet/{set}/{}", cx.uuid()));
     let kinds = [OperationKind::Update, OperationKind::Create];
-    let mut made = ChangeSet {
+    let mut change_set = ChangeSet {
         id: id.clone(),
         name: set,
         status: "CREATE_COMPLETE".to_owned(),
@@ -74,13 +74,21 @@ pub(crate) async fn create_change_set(
         ..ChangeSet::default()
     };
     let imports = is_import.then(|| input.resources_to_import.unwrap_or_default());
-    let imports = (imports, input.import_existing_resources == Some(true));
-    fill(cx, (request, imports), &stack, &mut made).await?;
+    let imports_existing = input.import_existing_resources == Some(true);
+    fill(
+        cx,
+        request,
+        imports,
+        imports_existing,
+        &stack,
+        &mut change_set,
+    )
+    .await?;
     if cx.get::<Stack>(&stack.name).await?.is_none() {
         store_new(cx, &stack, "User Initiated").await?;
     }
     let mut plan = cx.plan();
-    plan.write(new(&document, &made))?;
+    plan.write(new(&document, &change_set))?;
     cx.commit(plan).await?;
     Ok(CreateChangeSetOutput {
         id: Some(id),
@@ -100,43 +108,42 @@ fn is_creation(kind: Option<&str>, found: Option<&Stack>) -> bool {
 /// Adds the definition and its changes to a change set, or the reason why it cannot be executed.
 async fn fill(
     cx: &Context,
-    (request, (imports, imports_existing)): (
-        DefinitionInput,
-        (Option<Vec<ResourceToImport>>, bool),
-    ),
+    request: DefinitionInput,
+    imports: Option<Vec<ResourceToImport>>,
+    imports_existing: bool,
     stack: &Stack,
-    made: &mut ChangeSet,
+    change_set: &mut ChangeSet,
 ) -> Result<(), Error> {
-    let fail = |made: &mut ChangeSet, reason: String| {
-        "FAILED".clone_into(&mut made.status);
-        "UNAVAILABLE".clone_into(&mut made.execution);
-        made.reason = Some(reason);
+    let fail = |change_set: &mut ChangeSet, reason: String| {
+        "FAILED".clone_into(&mut change_set.status);
+        "UNAVAILABLE".clone_into(&mut change_set.execution);
+        change_set.reason = Some(reason);
     };
     match prepare(cx, request, Some(stack)).await {
         // On AWS the transform runs after the response, so its failure fails the change set instead
         // of the request.
         Err(error) if error.message().starts_with("Transform ") => {
-            fail(made, error.message().to_owned())
+            fail(change_set, error.message().to_owned())
         }
         Err(error) => return Err(error),
         Ok(mut prepared) => {
             let mut changes = preview::changes(cx, stack, &prepared).await?;
-            if let Some(given) = imports {
-                let imports = import::identifiers(cx, &prepared.template, given)?;
+            if let Some(provided) = imports {
+                let imports = import::identifiers(cx, &prepared.template, provided)?;
                 import::check(cx, &mut changes, &imports).await?;
                 prepared.definition.imports = imports;
             } else if imports_existing {
                 import::check_free(cx, &changes).await?;
             }
-            let is_update = made.kind == OperationKind::Update;
+            let is_update = change_set.kind == OperationKind::Update;
             let is_same = is_update && changes.is_empty();
             if is_same && !preview::is_new(cx, stack, &prepared).await? {
-                fail(made, NOTHING.to_owned());
+                fail(change_set, NOTHING.to_owned());
             }
-            made.changes =
+            change_set.changes =
                 StoredText::store(cx, stack.unique(), &preview::serialize_changes(&changes))
                     .await?;
-            made.target = prepared.store(cx, stack.unique()).await?;
+            change_set.target = prepared.store(cx, stack.unique()).await?;
         }
     }
     Ok(())
@@ -340,7 +347,7 @@ async fn set_execution_status(cx: &Context, document: &str, execution: &str) -> 
 
 /// Marks the change sets that were created for an earlier state of a stack as obsolete. Returns the
 /// texts of all its change sets.
-pub(crate) async fn make_obsolete(cx: &Context, stack: &Stack) -> Result<Vec<StoredText>, Error> {
+pub(crate) async fn mark_obsolete(cx: &Context, stack: &Stack) -> Result<Vec<StoredText>, Error> {
     let (prefix, mut all) = (format!("{}/", stack.unique()), Vec::new());
     cx.each(&prefix, |found: StoredDocument<ChangeSet>| all.push(found))
         .await?;
@@ -379,7 +386,7 @@ pub(crate) async fn execute_change_set(
     operation.disable_rollback =
         input.disable_rollback == Some(true) || on_failure.as_deref() == Some("DO_NOTHING");
     set_execution_status(cx, &found.name, "EXECUTE_IN_PROGRESS").await?;
-    let begun = begin(cx, &stack, operation, |stack| {
+    let started = begin(cx, &stack, operation, |stack| {
         stack.change_set = Some(set.id.clone());
         if set.settings.role_arn.is_some() {
             stack.settings.role_arn.clone_from(&set.settings.role_arn);
@@ -387,7 +394,7 @@ pub(crate) async fn execute_change_set(
         stack.settings.on_failure.clone_from(&on_failure);
         stack.times.updated_ms = Some(cx.platform.unix_ms());
     });
-    if let Err(error) = begun.await {
+    if let Err(error) = started.await {
         set_execution_status(cx, &found.name, "AVAILABLE").await?;
         return Err(error);
     }

@@ -32,18 +32,21 @@ pub(crate) fn blocks(arguments: &[Value]) -> Result<Value, String> {
     let default = if width == 32 { 8 } else { 64 };
     let bits = bits.first().map_or(Ok(default), |bits| text(bits).parse());
     let bits: u32 = bits.map_err(|_| malformed())?;
-    let room = width.min(128) - prefix.min(width);
-    let fits = bits <= room && (room - bits >= 8 || count <= 1 << (room - bits));
+    let host_bits = width.min(128) - prefix.min(width);
+    let fits = bits <= host_bits && (host_bits - bits >= 8 || count <= 1 << (host_bits - bits));
     if !(1..=BLOCKS_MAX).contains(&count) || prefix > width || bits == 0 || !fits {
         let text = format!(
-            "Template error: Fn::Cidr cannot make {count} blocks with {bits} bits of {block}"
+            "Template error: Fn::Cidr cannot create {count} blocks with {bits} bits of {block}"
         );
         return Err(text);
     }
     // A 128-bit block is the whole address space.
     let size = 1_u128.checked_shl(bits).unwrap_or(0);
-    let start = start & !(1_u128.checked_shl(room).map_or(u128::MAX, |size| size - 1));
-    let made = (0..u128::from(count)).map(|index| {
+    let start = start
+        & !(1_u128
+            .checked_shl(host_bits)
+            .map_or(u128::MAX, |size| size - 1));
+    let created = (0..u128::from(count)).map(|index| {
         let address = start + index * size;
         let address = match u32::try_from(address) {
             Ok(address) if width == 32 => IpAddr::V4(Ipv4Addr::from(address)),
@@ -51,7 +54,7 @@ pub(crate) fn blocks(arguments: &[Value]) -> Result<Value, String> {
         };
         format!("{address}/{}", width - bits)
     });
-    Ok(made.collect())
+    Ok(created.collect())
 }
 
 #[cfg(test)]
@@ -62,13 +65,13 @@ mod tests {
 
     #[test]
     fn blocks_follow_each_other() {
-        let made = blocks(json!(["192.168.0.0/24", 3, 5]).as_array().unwrap()).unwrap();
+        let created = blocks(json!(["192.168.0.0/24", 3, 5]).as_array().unwrap()).unwrap();
         assert_eq!(
-            made,
+            created,
             json!(["192.168.0.0/27", "192.168.0.32/27", "192.168.0.64/27"])
         );
-        let made = blocks(json!(["2001:db8::/56", "2"]).as_array().unwrap()).unwrap();
-        assert_eq!(made, json!(["2001:db8::/64", "2001:db8:0:1::/64"]));
+        let created = blocks(json!(["2001:db8::/56", "2"]).as_array().unwrap()).unwrap();
+        assert_eq!(created, json!(["2001:db8::/64", "2001:db8:0:1::/64"]));
         for wrong in [
             json!(["10.0.0.0/24", 9, 5]),
             json!(["x/8", 1]),

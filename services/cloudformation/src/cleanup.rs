@@ -20,24 +20,24 @@ use crate::{nested, ownership};
 impl OperationRun<'_> {
     /// Deletes what the template does not have, and what was replaced. Returns those that failed.
     pub(crate) async fn clean_up(&self) -> Result<Failures, Error> {
-        let kept: BTreeSet<String> = match self.dependencies() {
+        let retained: BTreeSet<String> = match self.dependencies() {
             Ok(dependencies) => dependencies.into_keys().collect(),
             Err(error) => return Ok(vec![(String::new(), reason(error))]),
         };
-        self.refresh_policies(&kept).await?;
-        for id in self.live(nested::TYPE, &kept).iter().map(|one| &one.id) {
+        self.refresh_policies(&retained).await?;
+        for id in self.live(nested::TYPE, &retained).iter().map(|one| &one.id) {
             nested::clean_up(self.cx, id).await?;
         }
         let (mut busy, mut failures) = (BTreeSet::new(), Failures::new());
         let mut steps: FuturesUnordered<Step<'_>> = FuturesUnordered::new();
         loop {
-            let room = CONCURRENT_MAX.saturating_sub(steps.len());
-            let next = removable(&self.resources(), &kept, &busy);
-            for removal in next.into_iter().take(room) {
-                let (name, kept) = (removal.name().to_owned(), &kept);
+            let capacity = CONCURRENT_MAX.saturating_sub(steps.len());
+            let next = removable(&self.resources(), &retained, &busy);
+            for removal in next.into_iter().take(capacity) {
+                let (name, retained) = (removal.name().to_owned(), &retained);
                 busy.insert(name.clone());
                 steps.push(Box::pin(async move {
-                    match self.remove(&removal, kept).await {
+                    match self.remove(&removal, retained).await {
                         Ok(failure) => (name, Ok(()), failure),
                         Err(error) => (name, Err(error), None),
                     }
@@ -45,7 +45,7 @@ impl OperationRun<'_> {
             }
             let Some((name, stored, failure)) = steps.next().await else {
                 if self.operation.kind == OperationKind::Update && !failures.is_empty() {
-                    self.abandon(&kept).await?;
+                    self.abandon(&retained).await?;
                 }
                 return Ok(failures);
             };
@@ -60,13 +60,13 @@ impl OperationRun<'_> {
 
     /// Removes from the stack the resources that an update could not delete, so that no later
     /// update deletes them.
-    async fn abandon(&self, kept: &BTreeSet<String>) -> Result<(), Error> {
+    async fn abandon(&self, retained: &BTreeSet<String>) -> Result<(), Error> {
         let resources = self.resources().clone();
         for (name, mut resource) in resources {
-            if !kept.contains(&name) {
+            if !retained.contains(&name) {
                 if resource.status != "DELETE_FAILED" {
                     let reason = "A resource that could not be deleted depends on it.".to_owned();
-                    self.event(&name, &resource, ("DELETE_SKIPPED", Some(reason)))
+                    self.event(&name, &resource, "DELETE_SKIPPED", Some(reason))
                         .await?;
                 }
                 self.remove_record(&name).await?;
@@ -90,17 +90,19 @@ impl OperationRun<'_> {
     /// Deletes the resources whose creation failed halfway in an operation without rollback, so that
     /// this one can create them again. Returns those that failed.
     pub(crate) async fn remove_incomplete(&self) -> Result<Failures, Error> {
-        let (mut incomplete, mut kept) = (Vec::new(), BTreeSet::new());
+        let (mut incomplete, mut retained) = (Vec::new(), BTreeSet::new());
         for (name, resource) in self.resources().iter() {
             if resource.status == "CREATE_FAILED" && resource.physical.is_some() {
                 incomplete.push(name.clone());
             } else {
-                kept.insert(name.clone());
+                retained.insert(name.clone());
             }
         }
         let mut failures = Failures::new();
         for name in incomplete {
-            let failure = self.remove(&Removal::Whole(name.clone()), &kept).await?;
+            let failure = self
+                .remove(&Removal::Whole(name.clone()), &retained)
+                .await?;
             failures.extend(failure.map(|reason| (name, reason)));
         }
         Ok(failures)
@@ -108,8 +110,9 @@ impl OperationRun<'_> {
 
     /// Evaluates the conditional deletion policies of the resources that leave the stack. Earlier
     /// releases stored `Delete` for all of them.
-    async fn refresh_policies(&self, kept: &BTreeSet<String>) -> Result<(), Error> {
-        if self.operation.is_rollback || self.resources().keys().all(|name| kept.contains(name)) {
+    async fn refresh_policies(&self, retained: &BTreeSet<String>) -> Result<(), Error> {
+        if self.operation.is_rollback || self.resources().keys().all(|name| retained.contains(name))
+        {
             return Ok(());
         }
         let definition = &self.stack.current;
@@ -120,7 +123,10 @@ impl OperationRun<'_> {
             definition,
             ..self.scope(&physical, false)
         };
-        for declared in template.resources().filter(|one| !kept.contains(one.name)) {
+        for declared in template
+            .resources()
+            .filter(|one| !retained.contains(one.name))
+        {
             let policy = declared.policy("DeletionPolicy", &scope);
             if let Some(resource) = self.resources().get_mut(declared.name)
                 && resource.on_delete == "Delete"
@@ -133,10 +139,10 @@ impl OperationRun<'_> {
     }
 
     /// Returns the physical resources of a type that stay in the stack.
-    fn live(&self, kind: &str, kept: &BTreeSet<String>) -> Vec<PhysicalResource> {
+    fn live(&self, kind: &str, retained: &BTreeSet<String>) -> Vec<PhysicalResource> {
         let resources = self.resources();
         let all = resources.iter();
-        let live = all.filter(|(name, one)| one.kind == kind && kept.contains(*name));
+        let live = all.filter(|(name, one)| one.kind == kind && retained.contains(*name));
         live.filter_map(|(_, one)| one.physical.clone()).collect()
     }
 
@@ -159,7 +165,7 @@ impl OperationRun<'_> {
     async fn remove(
         &self,
         removal: &Removal,
-        kept: &BTreeSet<String>,
+        retained: &BTreeSet<String>,
     ) -> Result<Option<String>, Error> {
         let name = removal.name();
         let Some(mut resource) = self.resources().get(name).cloned() else {
@@ -172,14 +178,13 @@ impl OperationRun<'_> {
                 ..resource.clone()
             };
             if self.may_delete(name, &resource.on_replace) {
-                let about = ("DELETE_IN_PROGRESS", None);
-                self.event(name, &shown, about).await?;
-                if let Err(failure) = self.delete(name, &shown, kept).await {
+                self.event(name, &shown, "DELETE_IN_PROGRESS", None).await?;
+                if let Err(failure) = self.delete(name, &shown, retained).await {
                     return self.fail_deletion(name, resource, &failure).await;
                 }
-                self.event(name, &shown, ("DELETE_COMPLETE", None)).await?;
+                self.event(name, &shown, "DELETE_COMPLETE", None).await?;
             } else {
-                self.event(name, &shown, ("DELETE_SKIPPED", None)).await?;
+                self.event(name, &shown, "DELETE_SKIPPED", None).await?;
             }
             resource.replaced = None;
             self.store_without_event(name, resource.clone()).await?;
@@ -189,14 +194,14 @@ impl OperationRun<'_> {
         }
         let mut status = "DELETE_SKIPPED";
         if self.may_delete(name, &resource.on_delete) {
-            let about = ("DELETE_IN_PROGRESS", None);
-            self.store(name, &mut resource, about).await?;
-            if let Err(failure) = self.delete(name, &resource, kept).await {
+            self.store(name, &mut resource, "DELETE_IN_PROGRESS", None)
+                .await?;
+            if let Err(failure) = self.delete(name, &resource, retained).await {
                 return self.fail_deletion(name, resource, &failure).await;
             }
             status = "DELETE_COMPLETE";
         }
-        self.event(name, &resource, (status, None)).await?;
+        self.event(name, &resource, status, None).await?;
         self.remove_record(name).await.map(|()| None)
     }
 
@@ -207,8 +212,8 @@ impl OperationRun<'_> {
         failure: &CallError,
     ) -> Result<Option<String>, Error> {
         let reason = Some(self.reason(failure));
-        let about = ("DELETE_FAILED", reason.clone());
-        self.store(name, &mut resource, about).await?;
+        self.store(name, &mut resource, "DELETE_FAILED", reason.clone())
+            .await?;
         Ok(reason)
     }
 
@@ -217,15 +222,17 @@ impl OperationRun<'_> {
         &self,
         name: &str,
         resource: &Resource,
-        kept: &BTreeSet<String>,
+        retained: &BTreeSet<String>,
     ) -> Result<(), CallError> {
         let Some(kind) = self.cx.platform.resource_types().get(&resource.kind) else {
             return Ok(());
         };
-        let live = self.live(&resource.kind, kept);
+        let live = self.live(&resource.kind, retained);
         let left = resource.physical.clone().and_then(|physical| {
             let mut others = live.iter();
-            others.try_fold(physical, |own, other| ownership::without(kind, own, other))
+            others.try_fold(physical, |current, other| {
+                ownership::without(kind, current, other)
+            })
         });
         let Some(physical) = left else {
             return Ok(());
@@ -236,12 +243,12 @@ impl OperationRun<'_> {
             logical_id: name,
             kind: &resource.kind,
             token: &resource.token,
-            given: Map::new(),
+            unresolved: Map::new(),
             properties: Map::new(),
             changed: BTreeSet::new(),
             before: Some(&physical),
             may_exist: false,
-            begun: Mutex::default(),
+            partial: Mutex::default(),
         };
         self.attempt(&job, kind.handlers.delete).await
     }

@@ -6,7 +6,7 @@ use hearth_kit::requests::GetParameter;
 use hearth_kit::{Context, Error};
 
 use crate::documents::{Definition, Stack};
-use crate::model::{Parameter as Given, Tag, codes};
+use crate::model::{Parameter as InputParameter, Tag, codes};
 use crate::parameters::{self, Parameter};
 use crate::scope::Scope;
 use crate::template::{DeclaredResource, Template};
@@ -19,7 +19,7 @@ pub(crate) struct DefinitionInput {
     pub(crate) body: Option<String>,
     pub(crate) url: Option<String>,
     pub(crate) use_previous: bool,
-    pub(crate) parameters: Vec<Given>,
+    pub(crate) parameters: Vec<InputParameter>,
     /// If `None`, the stack keeps its tags.
     pub(crate) tags: Option<Vec<Tag>>,
     pub(crate) capabilities: Vec<String>,
@@ -94,9 +94,9 @@ pub(crate) async fn prepare(
         (template, original.clone())
     };
     // The transform may have added parameters of its own.
-    let made =
+    let created =
         parameters::values(template.section("Parameters"), &[], &nothing).unwrap_or_default();
-    for (name, value) in made {
+    for (name, value) in created {
         values.entry(name).or_insert(value);
     }
     check(cx, stack, &template, &values)?;
@@ -131,8 +131,8 @@ async fn original(
     request: &DefinitionInput,
     stack: Option<&Stack>,
 ) -> Result<String, Error> {
-    let given = source::template(cx, request.body.as_deref(), request.url.as_deref()).await?;
-    match (given, stack.filter(|_| request.use_previous)) {
+    let provided = source::template(cx, request.body.as_deref(), request.url.as_deref()).await?;
+    match (provided, stack.filter(|_| request.use_previous)) {
         (Some(text), _) => Ok(text),
         (None, Some(stack)) => stack.current.original.load(cx, stack.unique()).await,
         (None, None) => Err(invalid(

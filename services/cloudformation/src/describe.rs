@@ -143,14 +143,14 @@ pub(crate) async fn list_stacks(
     input: ListStacksInput,
 ) -> Result<ListStacksOutput, Error> {
     let filter = input.stack_status_filter.unwrap_or_default();
-    let is_wanted = |stack: &Stack| {
+    let is_selected = |stack: &Stack| {
         stack.request.is_none() && (filter.is_empty() || filter.contains(&stack.status))
     };
     let mut stacks = page::SortedPage::new(input.next_token.as_deref(), true, PAGE)
         .ok_or_else(|| invalid("The next token is not one of this operation."))?;
     // The newest stacks come first.
     let mut take = |stack: Stack| {
-        if is_wanted(&stack) {
+        if is_selected(&stack) {
             let key = format!("{:020}{}", stack.times.created_ms, stack.id);
             stacks.push(key, summary(stack));
         }

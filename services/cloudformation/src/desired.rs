@@ -18,19 +18,19 @@ impl OperationRun<'_> {
         &self,
         change: &PendingChange,
     ) -> Result<Map<String, Value>, CallError> {
-        let given = Value::Object(change.properties.clone());
-        let mut desired = match dynamic::resolve(self.cx, given).await? {
+        let provided = Value::Object(change.properties.clone());
+        let mut desired = match dynamic::resolve(self.cx, provided).await? {
             Value::Object(properties) => properties,
             _ => Map::new(),
         };
         // An earlier release may have accepted the properties that the stack already has.
-        let is_checked = |name: &str| match &change.wanted {
+        let is_checked = |name: &str| match &change.planned_action {
             _ if self.operation.is_rollback => false,
             ResourceAction::Update(changed) => changed.contains(name),
             _ => true,
         };
         change.kind.validate(&mut desired, is_checked)?;
-        if let ResourceAction::Update(changed) = &change.wanted {
+        if let ResourceAction::Update(changed) = &change.planned_action {
             if let Some(name) = changed.iter().find(|name| change.kind.is_immutable(name)) {
                 let text = format!("Updates are not allowed for property - {name}.");
                 return Err(CallError::new("InvalidRequest", text, 400));
@@ -39,7 +39,7 @@ impl OperationRun<'_> {
             change.kind.add_defaults(&mut desired, changed, account);
         } else {
             let is_final = self.operation.disable_rollback && !self.operation.is_rollback;
-            if change.wanted == ResourceAction::Replace && is_final {
+            if change.planned_action == ResourceAction::Replace && is_final {
                 let text = "Replacement type updates not supported on stack with disable-rollback.";
                 return Err(CallError::new("InvalidRequest", text, 400));
             }
@@ -67,12 +67,12 @@ impl OperationRun<'_> {
             logical_id: &change.name,
             kind: change.kind.name,
             token: &change.resource.token,
-            given: Map::new(),
+            unresolved: Map::new(),
             properties: desired.clone(),
             changed: Default::default(),
             before: None,
             may_exist: false,
-            begun: Default::default(),
+            partial: Default::default(),
         };
         // A caller who may not read the resource may still create it.
         if let Ok(Some(_)) = change.kind.actual_state(&job).await {

@@ -69,9 +69,9 @@ pub(crate) async fn archive_deleted_stack(
         cx.commit(plan).await?;
     }
     let current = &found.value.current;
-    let kept = [&current.original, &current.processed];
+    let retained = [&current.original, &current.processed];
     let is_request = found.value.request.is_some();
-    StoredText::delete_unused(cx, &unique, if is_request { &[] } else { &kept }).await?;
+    StoredText::delete_unused(cx, &unique, if is_request { &[] } else { &retained }).await?;
     for mut plan in cx.attempts() {
         let Some(mut found) = cx.get::<Stack>(name).await? else {
             return Ok(());

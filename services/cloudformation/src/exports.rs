@@ -195,7 +195,7 @@ pub(crate) fn outputs(run: &OperationRun<'_>) -> Result<Vec<Output>, String> {
                 .stack
                 .outputs
                 .iter()
-                .any(|own| own.export.as_ref() == Some(export))
+                .any(|output| output.export.as_ref() == Some(export))
         {
             return Err(format!(
                 "Export with name {export} is already exported by another stack."

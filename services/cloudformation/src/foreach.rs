@@ -34,27 +34,27 @@ pub(crate) fn expand(
     items: &dyn Fn(&Value) -> Result<Vec<Value>, String>,
     output: &OutputBudget,
 ) -> Result<Value, String> {
-    let mut room = LoopBudget {
+    let mut budget = LoopBudget {
         members: MEMBERS_MAX,
         output,
     };
-    at(value, items, &mut room)
+    at(value, items, &mut budget)
 }
 
 fn at(
     value: &Value,
     items: &dyn Fn(&Value) -> Result<Vec<Value>, String>,
-    room: &mut LoopBudget,
+    budget: &mut LoopBudget,
 ) -> Result<Value, String> {
     match value {
-        Value::Array(parts) => parts.iter().map(|part| at(part, items, room)).collect(),
+        Value::Array(parts) => parts.iter().map(|part| at(part, items, budget)).collect(),
         Value::Object(members) => {
             let mut out = Map::new();
             for (name, value) in members {
                 if name.starts_with("Fn::ForEach::") {
-                    out.extend(repeat(value, items, room)?);
+                    out.extend(repeat(value, items, budget)?);
                 } else {
-                    out.insert(name.clone(), at(value, items, room)?);
+                    out.insert(name.clone(), at(value, items, budget)?);
                 }
             }
             Ok(Value::Object(out))
@@ -66,7 +66,7 @@ fn at(
 fn repeat(
     arguments: &Value,
     items: &dyn Fn(&Value) -> Result<Vec<Value>, String>,
-    room: &mut LoopBudget,
+    budget: &mut LoopBudget,
 ) -> Result<Map<String, Value>, String> {
     let wrong = || {
         "Transform AWS::LanguageExtensions failed with: Fn::ForEach layout is incorrect".to_owned()
@@ -78,15 +78,15 @@ fn repeat(
     let identifier = identifier.as_str().ok_or_else(wrong)?;
     let mut out = Map::new();
     for item in items(collection)? {
-        room.take(0, ELEMENT_BYTES)?;
+        budget.take(0, ELEMENT_BYTES)?;
         let item = text(&item);
         for (name, value) in body {
-            room.take(1, 0)?;
-            let name = substitute_item(name, (identifier, &item), room)?;
-            let value = substituted(value, (identifier, &item), room)?;
-            let value = at(&value, items, room)?;
+            budget.take(1, 0)?;
+            let name = substitute_item(name, identifier, &item, budget)?;
+            let value = substituted(value, identifier, &item, budget)?;
+            let value = at(&value, items, budget)?;
             match (name.starts_with("Fn::ForEach::"), value) {
-                (true, value) => out.extend(repeat(&value, items, room)?),
+                (true, value) => out.extend(repeat(&value, items, budget)?),
                 (false, value) => drop(out.insert(name, value)),
             }
         }
@@ -97,12 +97,13 @@ fn repeat(
 /// Replaces `${X}` by the item, and `&{X}` by its letters and digits.
 fn substitute_item(
     text: &str,
-    (identifier, item): (&str, &str),
-    room: &mut LoopBudget,
+    identifier: &str,
+    item: &str,
+    budget: &mut LoopBudget,
 ) -> Result<String, String> {
     let (whole, plain) = (format!("${{{identifier}}}"), format!("&{{{identifier}}}"));
     let places = text.matches(&whole).count() + text.matches(&plain).count();
-    room.take(
+    budget.take(
         0,
         STRING_BYTES + identifier.len() + text.len() + places * item.len(),
     )?;
@@ -113,27 +114,33 @@ fn substitute_item(
     Ok(text.replace(&whole, item).replace(&plain, &letters))
 }
 
-fn substituted(value: &Value, of: (&str, &str), room: &mut LoopBudget) -> Result<Value, String> {
+fn substituted(
+    value: &Value,
+    identifier: &str,
+    item: &str,
+    budget: &mut LoopBudget,
+) -> Result<Value, String> {
     Ok(match value {
-        Value::String(text) => substitute_item(text, of, room)?.into(),
+        Value::String(text) => substitute_item(text, identifier, item, budget)?.into(),
         Value::Array(parts) => {
-            room.take(0, ARRAY_BYTES + parts.len() * ELEMENT_BYTES)?;
-            let parts = parts.iter().map(|part| substituted(part, of, room));
+            budget.take(0, ARRAY_BYTES + parts.len() * ELEMENT_BYTES)?;
+            let parts = parts
+                .iter()
+                .map(|part| substituted(part, identifier, item, budget));
             Value::Array(parts.collect::<Result<_, _>>()?)
         }
         Value::Object(members) => {
-            let (identifier, item) = of;
             if members.len() == 1 && members.get("Ref").and_then(Value::as_str) == Some(identifier)
             {
-                room.take(0, item.len())?;
+                budget.take(0, item.len())?;
                 return Ok(item.into());
             }
-            room.take(0, OBJECT_BYTES + members.len() * ELEMENT_BYTES)?;
+            budget.take(0, OBJECT_BYTES + members.len() * ELEMENT_BYTES)?;
             let mut out = Map::new();
             for (name, value) in members {
                 out.insert(
-                    substitute_item(name, of, room)?,
-                    substituted(value, of, room)?,
+                    substitute_item(name, identifier, item, budget)?,
+                    substituted(value, identifier, item, budget)?,
                 );
             }
             match out.get("Fn::Sub") {
@@ -156,12 +163,12 @@ mod tests {
     #[test]
     fn members_are_repeated_with_their_items() {
         let items = |collection: &Value| Ok(collection.as_array().cloned().unwrap_or_default());
-        let given = json!({"Resources": {"Fn::ForEach::Topics": ["Name", ["a", "b-c"],
+        let provided = json!({"Resources": {"Fn::ForEach::Topics": ["Name", ["a", "b-c"],
             {"Topic&{Name}": {"Properties": {"N": {"Ref": "Name"}, "S": "${Name}.fifo"}}}]}, "x": 1});
         let expected = json!({"Resources": {"Topica": {"Properties": {"N": "a", "S": "a.fifo"}},
             "Topicbc": {"Properties": {"N": "b-c", "S": "b-c.fifo"}}}, "x": 1});
         assert_eq!(
-            expand(&given, &items, &OutputBudget::default()),
+            expand(&provided, &items, &OutputBudget::default()),
             Ok(expected)
         );
         assert!(

@@ -337,11 +337,13 @@ fn substitute(
     let malformed = "Template error: One or more Fn::Sub intrinsic functions don't specify expected \
                      arguments. Specify a string as first argument, and an optional second argument \
                      to specify a mapping of values to replace in the string";
-    let (pattern, own) = match argument {
+    let (pattern, variables) = match argument {
         Value::String(pattern) => (pattern.as_str(), None),
         Value::Array(parts) => match parts.as_slice() {
             [Value::String(pattern)] => (pattern.as_str(), None),
-            [Value::String(pattern), Value::Object(own)] => (pattern.as_str(), Some(own)),
+            [Value::String(pattern), Value::Object(variables)] => {
+                (pattern.as_str(), Some(variables))
+            }
             _ => return Err(wrong(malformed)),
         },
         _ => return Err(wrong(malformed)),
@@ -368,7 +370,7 @@ fn substitute(
             check_length(&out)?;
             continue;
         }
-        let value = match own.and_then(|own| own.get(name)) {
+        let value = match variables.and_then(|variables| variables.get(name)) {
             Some(value) => at(value, known, left)?,
             None => match name.split_once('.') {
                 Some((resource, attribute)) => Some(known.attribute(resource, attribute)?),
@@ -468,14 +470,14 @@ fn collect(value: &Value, found: &mut Vec<(String, Option<String>)>) {
 }
 
 fn substituted(argument: &Value, found: &mut Vec<(String, Option<String>)>) {
-    let (pattern, own) = match argument {
+    let (pattern, variables) = match argument {
         Value::Array(parts) => (parts.first(), parts.get(1).and_then(Value::as_object)),
         other => (Some(other), None),
     };
     let pattern = pattern.and_then(Value::as_str).unwrap_or_default();
     for part in pattern.split("${").skip(1) {
         let name = part.split('}').next().unwrap_or_default().trim();
-        let is_own = own.is_some_and(|own| own.contains_key(name));
+        let is_own = variables.is_some_and(|variables| variables.contains_key(name));
         if name.starts_with('!') || is_own {
             continue;
         }
@@ -485,7 +487,8 @@ fn substituted(argument: &Value, found: &mut Vec<(String, Option<String>)>) {
         };
         found.push((resource.to_owned(), attribute));
     }
-    own.into_iter()
+    variables
+        .into_iter()
         .flat_map(Map::values)
         .for_each(|value| collect(value, found));
 }
@@ -555,7 +558,7 @@ mod tests {
 
     #[test]
     fn functions_have_the_documented_values() {
-        for (given, expected) in [
+        for (provided, expected) in [
             (
                 json!({"Fn::Join": ["-", ["a", {"Ref": "P"}, 3]]}),
                 json!("a-<P>-3"),
@@ -603,16 +606,16 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                resolve(&given, &example()).unwrap(),
+                resolve(&provided, &example()).unwrap(),
                 Some(expected),
-                "{given}"
+                "{provided}"
             );
         }
     }
 
     #[test]
     fn wrong_arguments_are_named() {
-        for given in [
+        for provided in [
             json!({"Fn::Join": "a"}),
             json!({"Fn::Select": [5, ["a"]]}),
             json!({"Fn::FindInMap": ["M", "x", "y"]}),
@@ -620,10 +623,10 @@ mod tests {
             json!({"Ref": ["a"]}),
             json!({"Fn::GetAtt": "a"}),
         ] {
-            let error = resolve(&given, &example()).unwrap_err();
+            let error = resolve(&provided, &example()).unwrap_err();
             assert!(
                 matches!(error, ResolveError::Wrong(text) if text.starts_with("Template error")),
-                "{given}"
+                "{provided}"
             );
         }
         let waits = resolve(&json!([{"Ref": "Later"}]), &example());

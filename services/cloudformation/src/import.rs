@@ -40,8 +40,8 @@ pub(crate) fn adopt<'a>(job: &'a ResourceJob<'a>) -> ResourceFuture<'a, Physical
 /// Returns the properties that identify a resource, as far as they are given.
 fn identifier(schema: &Schema, properties: &Map<String, Value>) -> Map<String, Value> {
     let parts = schema.identifier.iter();
-    let given = parts.filter_map(|name| Some((name.clone(), properties.get(name)?.clone())));
-    given.filter(|(_, value)| !value.is_null()).collect()
+    let provided = parts.filter_map(|name| Some((name.clone(), properties.get(name)?.clone())));
+    provided.filter(|(_, value)| !value.is_null()).collect()
 }
 
 /// The types whose service may create a resource without the gateway finding out, if the gateway
@@ -99,10 +99,10 @@ fn unsupported(kind: &str) -> CallError {
 pub(crate) fn identifiers(
     cx: &Context,
     template: &Template,
-    given: Vec<ResourceToImport>,
+    provided: Vec<ResourceToImport>,
 ) -> Result<BTreeMap<String, Map<String, Value>>, Error> {
     let mut found = BTreeMap::new();
-    for one in given {
+    for one in provided {
         let kind = one.resource_type;
         let name = one.logical_resource_id;
         let declared = template.resource(&name).filter(|known| known.kind == kind);

@@ -76,7 +76,7 @@ pub fn service() -> Service {
         .with_watched::<Stack>()
         .with_background_task(work::work)
         .with_periodic_task(|cx| Box::pin(requests::delete_expired(cx)))
-        .with_frontend(signals::FRONT)
+        .with_frontend(signals::FRONTEND)
         .on(change_sets::create_change_set)
         .on(change_sets::delete_change_set)
         .on(change_sets::describe_change_set)

@@ -15,7 +15,7 @@ use crate::model::{
 use crate::stacks::{self, CleanupTiming};
 
 pub(crate) const TYPE: &str = "AWS::CloudFormation::Stack";
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of polls, which bounds an operation to one day.
 const LOOKS_MAX: u32 = 432_000;
 /// The number of events that are searched for the reason for a failure.
@@ -27,7 +27,7 @@ const CAPABILITIES: [&str; 3] = [
 ];
 
 fn parameters(job: &ResourceJob<'_>) -> Vec<Parameter> {
-    let given = job.property("Parameters").and_then(Value::as_object);
+    let provided = job.property("Parameters").and_then(Value::as_object);
     let one = |(key, value): (&String, &Value)| Parameter {
         parameter_key: Some(key.clone()),
         parameter_value: Some(match value {
@@ -36,7 +36,7 @@ fn parameters(job: &ResourceJob<'_>) -> Vec<Parameter> {
         }),
         ..Parameter::default()
     };
-    given.into_iter().flatten().map(one).collect()
+    provided.into_iter().flatten().map(one).collect()
 }
 
 fn tags(job: &ResourceJob<'_>) -> Vec<Tag> {
@@ -58,7 +58,7 @@ pub(crate) async fn create(job: &ResourceJob<'_>) -> Result<PhysicalResource, Ca
     };
     match stacks::create(job.cx, input, Some(&job.stack.id)).await {
         Err(error) if error.code().name == "AlreadyExistsException" => {}
-        made => drop(made?),
+        created => drop(created?),
     }
     let handle = json!({ "Name": name });
     job.record_partial(&PhysicalResource {
@@ -154,7 +154,7 @@ async fn wait_until_idle(cx: &Context, name: &str) -> Result<Option<Stack>, Erro
         if !stack.as_ref().is_some_and(Stack::is_busy) {
             break;
         }
-        cx.platform.wait(LOOK_EVERY).await;
+        cx.platform.wait(POLL_INTERVAL).await;
     }
     Ok(stack)
 }

@@ -48,31 +48,31 @@ pub(crate) fn entries(
 /// Returns the part of a physical resource that another one of its type does not own too.
 pub(crate) fn without(
     kind: &ResourceType,
-    mut own: PhysicalResource,
+    mut current: PhysicalResource,
     other: &PhysicalResource,
 ) -> Option<PhysicalResource> {
     if kind.is_custom() {
-        return Some(own);
+        return Some(current);
     }
     if !kind.rules.is_attachment {
         // Other ids are unique only within the parent that the handle names.
-        let is_same_parent = own.id.starts_with("arn:") || own.handle == other.handle;
-        return (own.id != other.id || !is_same_parent).then_some(own);
+        let is_same_parent = current.id.starts_with("arn:") || current.handle == other.handle;
+        return (current.id != other.id || !is_same_parent).then_some(current);
     }
     let is_same_name = |(name, value): (&String, &Value)| {
         value.is_array() || other.handle.get(name) == Some(value)
     };
-    if !own.handle.iter().all(is_same_name) {
-        return Some(own);
+    if !current.handle.iter().all(is_same_name) {
+        return Some(current);
     }
-    let mut is_left = !own.attempts.is_empty();
-    for (name, value) in &mut own.handle {
+    let mut is_left = !current.attempts.is_empty();
+    for (name, value) in &mut current.handle {
         if let (Value::Array(items), Some(Value::Array(taken))) = (value, other.handle.get(name)) {
             items.retain(|item| !taken.contains(item));
             is_left |= !items.is_empty();
         }
     }
-    is_left.then_some(own)
+    is_left.then_some(current)
 }
 
 #[cfg(test)]
@@ -83,11 +83,11 @@ mod tests {
 
     #[test]
     fn a_deletion_leaves_what_another_resource_owns() {
-        let left = |kind: &str, own: Value, other: Value| {
-            let [own, other] = [own, other].map(|one| serde_json::from_value(one).unwrap());
+        let left = |kind: &str, current: Value, other: Value| {
+            let [current, other] = [current, other].map(|one| serde_json::from_value(one).unwrap());
             let left = without(
                 crate::tests::resource_types().get(kind).unwrap(),
-                own,
+                current,
                 &other,
             );
             left.map(|left| Value::Object(left.handle))

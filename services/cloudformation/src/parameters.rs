@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use crate::functions::{boolean, text};
 use crate::invalid;
-use crate::model::Parameter as Given;
+use crate::model::Parameter as InputParameter;
 
 /// The prefix of parameter types whose values are names of SSM parameters.
 const OF_SSM: &str = "AWS::SSM::Parameter::Value<";
@@ -69,11 +69,11 @@ pub(crate) fn ssm_name<'p>(declared: &Value, parameter: &'p Parameter) -> Option
 /// A value is missing or breaks a rule, or there is a value for an unknown parameter.
 pub(crate) fn values(
     declared: &Map<String, Value>,
-    given: &[Given],
+    provided: &[InputParameter],
     previous: &BTreeMap<String, Parameter>,
 ) -> Result<BTreeMap<String, Parameter>, Error> {
-    let key = |one: &Given| one.parameter_key.clone().unwrap_or_default();
-    let unknown: Vec<String> = given
+    let key = |one: &InputParameter| one.parameter_key.clone().unwrap_or_default();
+    let unknown: Vec<String> = provided
         .iter()
         .map(key)
         .filter(|key| !declared.contains_key(key))
@@ -87,8 +87,8 @@ pub(crate) fn values(
     }
     let (mut values, mut missing) = (BTreeMap::new(), Vec::new());
     for (name, rules) in declared {
-        let given = given.iter().find(|one| key(one) == *name);
-        let value = match given {
+        let provided = provided.iter().find(|one| key(one) == *name);
+        let value = match provided {
             Some(one) if one.use_previous_value == Some(true) => {
                 let previous = previous.get(name).map(|previous| previous.value.clone());
                 let text = format!(
@@ -169,9 +169,11 @@ fn check(name: &str, kind: &str, rules: &Value, value: &str) -> Result<(), Error
     let rule = |member: &str| rules.get(member);
     let number = |member: &str| rule(member).and_then(|value| text(value).parse::<f64>().ok());
     let rejected = |problem: String| {
-        let own = rule("ConstraintDescription").map(text);
-        let own = own.map(|own| format!("Parameter {name} failed to satisfy constraint: {own}"));
-        Err(invalid(own.unwrap_or(problem)))
+        let configured = rule("ConstraintDescription").map(text);
+        let configured = configured.map(|configured| {
+            format!("Parameter {name} failed to satisfy constraint: {configured}")
+        });
+        Err(invalid(configured.unwrap_or(problem)))
     };
     let items: Vec<&str> = if kind.contains("List") {
         value.split(',').map(str::trim).collect()
@@ -234,11 +236,11 @@ mod tests {
 
     use super::*;
 
-    fn given(key: &str, value: &str) -> Given {
-        Given {
+    fn provided(key: &str, value: &str) -> InputParameter {
+        InputParameter {
             parameter_key: Some(key.to_owned()),
             parameter_value: Some(value.to_owned()),
-            ..Given::default()
+            ..InputParameter::default()
         }
     }
 
@@ -247,18 +249,21 @@ mod tests {
         let declared = json!({"A": {"Type": "String"}, "B": {"Type": "CommaDelimitedList", "Default": "x, y"},
             "C": {"Type": "Number", "Default": 5, "NoEcho": true}});
         let declared = declared.as_object().unwrap();
-        let first = values(declared, &[given("A", "1")], &BTreeMap::new()).unwrap();
+        let first = values(declared, &[provided("A", "1")], &BTreeMap::new()).unwrap();
         assert_eq!(first["B"].reference(), json!(["x", "y"]));
         assert_eq!(
             (first["C"].reference(), first["C"].display_value()),
             (json!("5"), "****".to_owned())
         );
-        let kept = Given {
+        let retained = InputParameter {
             parameter_key: Some("A".to_owned()),
             use_previous_value: Some(true),
-            ..Given::default()
+            ..InputParameter::default()
         };
-        assert_eq!(values(declared, &[kept], &first).unwrap()["A"].value, "1");
+        assert_eq!(
+            values(declared, &[retained], &first).unwrap()["A"].value,
+            "1"
+        );
     }
 
     #[test]
@@ -289,7 +294,7 @@ mod tests {
             let declared = json!({"P": rules});
             let rejected = values(
                 declared.as_object().unwrap(),
-                &[given("P", value)],
+                &[provided("P", value)],
                 &BTreeMap::new(),
             );
             let rejected = rejected.unwrap_err();
@@ -299,7 +304,7 @@ mod tests {
         let declared = declared.as_object().unwrap();
         let missing = values(declared, &[], &BTreeMap::new()).unwrap_err();
         assert_eq!(missing.message(), "Parameters: [P] must have values");
-        let unknown = values(declared, &[given("Q", "")], &BTreeMap::new()).unwrap_err();
+        let unknown = values(declared, &[provided("Q", "")], &BTreeMap::new()).unwrap_err();
         assert_eq!(
             unknown.message(),
             "Parameters: [Q] do not exist in the template"

@@ -229,13 +229,13 @@ impl Preview<'_> {
         &self,
         run: &OperationRun<'_>,
         definition: &Definition,
-        given: &Value,
+        provided: &Value,
     ) -> Result<Map<String, Value>, Error> {
         let scope = Scope {
             definition,
             ..run.scope(&self.physical, true)
         };
-        Ok(resolve_properties(given, &scope)?)
+        Ok(resolve_properties(provided, &scope)?)
     }
 
     /// Returns the change of a declared resource, if it has one.
@@ -249,13 +249,13 @@ impl Preview<'_> {
         let Some(kind) = self.new.cx.platform.resource_types().get(declared.kind) else {
             return Ok(None);
         };
-        let given = masked(declared.properties(), fresh);
+        let provided = masked(declared.properties(), fresh);
         let [_, definition] = self.parameters;
-        let properties = self.properties(&self.new, definition, &given)?;
+        let properties = self.properties(&self.new, definition, &provided)?;
         let digests = kind.digests(&properties, &definition.tags);
-        let wanted = required_action(resource, kind, &digests);
+        let requested = required_action(resource, kind, &digests);
         let [before, after] = &self.shown;
-        let after = strings(&self.properties(&self.new, after, &given)?);
+        let after = strings(&self.properties(&self.new, after, &provided)?);
         let Some(resource) = resource else {
             return Ok(Some(Change {
                 action: "Add".to_owned(),
@@ -276,14 +276,14 @@ impl Preview<'_> {
             let is_replacing = kind.needs_replacement(name, &physical.digests, &digests);
             details.extend(detail(is_replacing, name, &before, &after, causes));
         }
-        let is_possible = wanted == ResourceAction::Nothing;
+        let is_possible = requested == ResourceAction::Nothing;
         if is_possible {
             details = possible_changes(declared, kind, changed);
             if details.is_empty() {
                 return Ok(None);
             }
         }
-        let is_replaced = wanted == ResourceAction::Replace;
+        let is_replaced = requested == ResourceAction::Replace;
         let policy =
             declared.policy("UpdateReplacePolicy", &self.new.scope(&self.physical, true))?;
         Ok(Some(Change {

@@ -58,20 +58,20 @@ pub(crate) fn split_reason(reason: &str) -> (&str, &str) {
 
 /// Adds the short properties of a resource to its attributes, since `Fn::GetAtt` can read both.
 fn with_properties(
-    mut made: PhysicalResource,
+    mut created: PhysicalResource,
     properties: &Map<String, Value>,
 ) -> PhysicalResource {
     for (name, value) in properties {
-        let given = text(value);
+        let provided = text(value);
         let is_short =
-            !value.is_object() && !value.is_array() && given.len() <= ATTRIBUTE_MAX_BYTES;
+            !value.is_object() && !value.is_array() && provided.len() <= ATTRIBUTE_MAX_BYTES;
         // A dynamic reference stays unresolved, unless the type itself reports the value.
-        let is_reported = made.attributes.contains_key(name) && given.contains("{{resolve:");
+        let is_reported = created.attributes.contains_key(name) && provided.contains("{{resolve:");
         if is_short && !is_reported {
-            made.attributes.insert(name.clone(), value.clone());
+            created.attributes.insert(name.clone(), value.clone());
         }
     }
-    made
+    created
 }
 
 impl OperationRun<'_> {
@@ -110,7 +110,7 @@ impl OperationRun<'_> {
         let (name, kind, mut resource) = (&change.name, change.kind, change.resource);
         // A custom resource's attributes come only from its function.
         if !kind.handlers.attributes.contains(&"*") {
-            if let ResourceAction::Update(changed) = &change.wanted {
+            if let ResourceAction::Update(changed) = &change.planned_action {
                 let is_removed =
                     |name: &String| changed.contains(name) && !change.properties.contains_key(name);
                 let attributes = &mut physical.attributes;
@@ -125,7 +125,7 @@ impl OperationRun<'_> {
         physical.attempts.clear();
         self.invalidate_predecessors(name, kind, &physical).await?;
         // An update may return another physical resource, and a replacement may have the same id.
-        let is_replacement = change.wanted == ResourceAction::Replace && !kind.is_custom();
+        let is_replacement = change.planned_action == ResourceAction::Replace && !kind.is_custom();
         let before = resource.physical.take();
         if let Some(before) = before.filter(|one| is_replacement || one.id != physical.id)
             && ownership::without(kind, before.clone(), &physical).is_some()
@@ -135,14 +135,16 @@ impl OperationRun<'_> {
         (resource.physical, resource.drift) = (Some(physical), None);
         if verb == "CREATE" {
             let started = Some("Resource creation Initiated".to_owned());
-            self.event(name, &resource, ("CREATE_IN_PROGRESS", started))
+            self.event(name, &resource, "CREATE_IN_PROGRESS", started)
                 .await?;
         }
-        let about = (
-            &*format!("{verb}_COMPLETE"),
+        self.store(
+            name,
+            &mut resource,
+            &format!("{verb}_COMPLETE"),
             kind.warning(&change.properties),
-        );
-        self.store(name, &mut resource, about).await
+        )
+        .await
     }
 
     /// Marks the resources that leave the stack, and that a new one has overwritten. A rollback then
@@ -186,13 +188,14 @@ impl OperationRun<'_> {
         &self,
         name: &str,
         resource: &mut Resource,
-        (status, reason): (&str, Option<String>),
+        status: &str,
+        reason: Option<String>,
     ) -> Result<(), Error> {
         resource.status = status.to_owned();
         resource.reason.clone_from(&reason);
         resource.changed_ms = self.cx.platform.unix_ms();
         let document = format!("{}/{name}", self.stack.unique());
-        let event = self.made_event(name, resource, (status, reason));
+        let event = self.build_event(name, resource, status, reason);
         let mut plan = self.cx.plan();
         plan.write(new(&document, resource))?;
         plan.write(new(&self.event_name(), &event))?;
@@ -228,7 +231,8 @@ impl OperationRun<'_> {
         self.store(
             name,
             &mut resource,
-            (&format!("{verb}_FAILED"), Some(reason.to_owned())),
+            &format!("{verb}_FAILED"),
+            Some(reason.to_owned()),
         )
         .await
     }
@@ -251,9 +255,10 @@ impl OperationRun<'_> {
         &self,
         name: &str,
         resource: &Resource,
-        about: (&str, Option<String>),
+        status: &str,
+        reason: Option<String>,
     ) -> Result<(), Error> {
-        let event = self.made_event(name, resource, about);
+        let event = self.build_event(name, resource, status, reason);
         let mut plan = self.cx.plan();
         plan.write(new(&self.event_name(), &event))?;
         self.cx.commit(plan).await?;
@@ -261,11 +266,12 @@ impl OperationRun<'_> {
         Ok(())
     }
 
-    fn made_event(
+    fn build_event(
         &self,
         name: &str,
         resource: &Resource,
-        (status, reason): (&str, Option<String>),
+        status: &str,
+        reason: Option<String>,
     ) -> Event {
         Event {
             id: format!("{name}-{}", self.cx.uuid()),
@@ -307,8 +313,8 @@ mod tests {
         let reference = "{{resolve:secretsmanager:s}}";
         let reported =
             hearth_kit::cloudformation::physical("p", json!({ "Value": "hunter2" }), Value::Null);
-        let given = json!({ "Description": reference, "Value": reference });
-        let attributes = with_properties(reported, given.as_object().unwrap()).attributes;
+        let provided = json!({ "Description": reference, "Value": reference });
+        let attributes = with_properties(reported, provided.as_object().unwrap()).attributes;
         assert_eq!(
             Value::from(attributes),
             json!({ "Description": reference, "Value": "hunter2" })

@@ -24,9 +24,9 @@ use crate::text::StoredText;
 /// The prefix of the stack names. Generated resource names start with it too.
 const PREFIX: &str = "cloudcontrol";
 /// "Resource operation requests expire after 7 days."
-const REQUEST_KEPT_MS: u64 = 7 * 24 * 3_600_000;
+const REQUEST_RETENTION_MS: u64 = 7 * 24 * 3_600_000;
 /// Deleted stacks are shown for 90 days.
-const STACK_KEPT_MS: u64 = 90 * 24 * 3_600_000;
+const STACK_RETENTION_MS: u64 = 90 * 24 * 3_600_000;
 /// The number of documents deleted per transaction.
 const AT_ONCE: usize = 50;
 
@@ -120,7 +120,8 @@ pub async fn read(
 pub async fn list(
     cx: &Context,
     kind: &str,
-    (model, token): (&Map<String, Value>, Option<&str>),
+    model: &Map<String, Value>,
+    token: Option<&str>,
 ) -> Result<(Vec<Map<String, Value>>, Option<String>), CallError> {
     match importable(cx, kind) {
         Some(of) => of.list(cx, model, token).await,
@@ -143,7 +144,8 @@ pub async fn begin(
     cx: &Context,
     kind: &str,
     change: Change,
-    (role, token): (Option<String>, Option<String>),
+    role: Option<String>,
+    token: Option<String>,
 ) -> Result<RequestProgress, RequestRejection> {
     let digest = digest(&format!("{kind} {change:?}"));
     let unique = match &token {
@@ -192,12 +194,12 @@ pub async fn begin(
         };
         plan.write(new(&format!("{unique}/{noun}"), &resource))?;
         if action == OperationKind::Update {
-            stack.current = template(cx, (kind, noun), before, &unique).await?;
+            stack.current = template(cx, kind, noun, before, &unique).await?;
         }
     }
     if action != OperationKind::Delete {
         let after = writable(cx, kind, properties);
-        running.target = template(cx, (kind, noun), after, &unique).await?;
+        running.target = template(cx, kind, noun, after, &unique).await?;
     }
     crate::steps::in_progress_status(&running, Phase::Bring).clone_into(&mut stack.status);
     stack.operation = Some(running);
@@ -225,7 +227,7 @@ fn new_stack(
         },
         settings: Settings {
             role_arn: role,
-            origin: cx.asked.origin.clone(),
+            origin: cx.request.origin.clone(),
             ..Settings::default()
         },
         request: Some(request),
@@ -263,7 +265,8 @@ fn writable(cx: &Context, kind: &str, mut properties: Map<String, Value>) -> Map
 /// Stores the template of a stack with one resource.
 async fn template(
     cx: &Context,
-    (kind, noun): (&str, &str),
+    kind: &str,
+    noun: &str,
     properties: Map<String, Value>,
     unique: &str,
 ) -> Result<crate::documents::Definition, Error> {
@@ -283,11 +286,11 @@ pub(crate) fn identifier(run: &OperationRun<'_>) -> String {
         return String::new();
     };
     let resources = run.resources();
-    let made = resources
+    let created = resources
         .values()
         .next()
         .and_then(|one| one.physical.as_ref());
-    let Some((made, schema)) = made.zip(schema(run.cx, &request.kind)) else {
+    let Some((created, schema)) = created.zip(schema(run.cx, &request.kind)) else {
         return request.identifier.clone();
     };
     let declared = run.template.resources().next();
@@ -298,10 +301,10 @@ pub(crate) fn identifier(run: &OperationRun<'_>) -> String {
     let own = schema
         .identifier
         .iter()
-        .map(|name| (name.clone(), made.id.as_str().into()));
+        .map(|name| (name.clone(), created.id.as_str().into()));
     let mut properties: Map<String, Value> = own.collect();
     properties.extend(declared.unwrap_or_default());
-    properties.extend(made.attributes.clone());
+    properties.extend(created.attributes.clone());
     schema.identifier(&properties)
 }
 
@@ -362,15 +365,16 @@ pub async fn progress(cx: &Context, token: &str) -> Result<Option<RequestProgres
 /// The controllers do not respond.
 pub async fn requests(
     cx: &Context,
-    (token, limit): (Option<&str>, usize),
-    is_wanted: impl Fn(&RequestProgress) -> bool + Send + Sync,
+    token: Option<&str>,
+    limit: usize,
+    is_selected: impl Fn(&RequestProgress) -> bool + Send + Sync,
 ) -> Result<Option<(Vec<RequestProgress>, Option<String>)>, Error> {
     let Some(mut page) = page::SortedPage::new(token, true, limit) else {
         return Ok(None);
     };
     let mut take = |stack: &Stack| {
         let progress = stack.request.is_some().then(|| shown(stack));
-        if let Some(progress) = progress.filter(&is_wanted) {
+        if let Some(progress) = progress.filter(&is_selected) {
             let key = format!("{:020}{}", progress.started_ms, progress.token);
             page.push(key, progress);
         }
@@ -410,13 +414,13 @@ pub(crate) async fn delete_expired(cx: &Context) -> Result<(), Error> {
     let mut old = Vec::new();
     cx.each("", |found: Document<DeletedStack>| {
         let stack = found.value.0;
-        let kept = if stack.request.is_some() {
-            REQUEST_KEPT_MS
+        let retained = if stack.request.is_some() {
+            REQUEST_RETENTION_MS
         } else {
-            STACK_KEPT_MS
+            STACK_RETENTION_MS
         };
         let ended_ms = stack.times.deleted_ms.unwrap_or(stack.times.created_ms);
-        if now.saturating_sub(ended_ms) > kept {
+        if now.saturating_sub(ended_ms) > retained {
             old.push(found.name);
         }
     })

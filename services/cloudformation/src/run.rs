@@ -59,7 +59,7 @@ pub(crate) struct PendingChange {
     pub(crate) kind: &'static ResourceType,
     declared_kind: String,
     pub(crate) resource: Resource,
-    pub(crate) wanted: ResourceAction,
+    pub(crate) planned_action: ResourceAction,
     pub(crate) properties: Map<String, Value>,
     pub(crate) digests: BTreeMap<String, String>,
 }
@@ -85,8 +85,8 @@ impl OperationRun<'_> {
             } else {
                 Vec::new()
             };
-            let room = CONCURRENT_MAX.saturating_sub(steps.len());
-            for name in next.into_iter().take(room) {
+            let capacity = CONCURRENT_MAX.saturating_sub(steps.len());
+            for name in next.into_iter().take(capacity) {
                 busy.insert(name.clone());
                 match self.change(&name) {
                     Ok(None) => drop(done.insert(name)),
@@ -174,10 +174,10 @@ impl OperationRun<'_> {
     /// Returns the physical resources that exist.
     pub(crate) fn physical(&self) -> BTreeMap<String, PhysicalResource> {
         let resources = self.resources();
-        let made = resources
+        let created = resources
             .iter()
             .filter_map(|(name, one)| Some((name.clone(), one.physical.clone()?)));
-        made.collect()
+        created.collect()
     }
 
     /// Returns the change that a resource needs. Returns `None` if it is up to date.
@@ -194,7 +194,7 @@ impl OperationRun<'_> {
         let properties = crate::template::resolve_properties(declared.properties(), &scope)?;
         let digests = kind.digests(&properties, &self.facts.tags);
         let mut resource = self.resources().get(name).cloned().unwrap_or_default();
-        let wanted = self.with_external_changes(
+        let planned_action = self.with_external_changes(
             required_action(Some(&resource), kind, &digests),
             kind,
             &properties,
@@ -211,7 +211,7 @@ impl OperationRun<'_> {
             &resource.on_replace,
         );
         let is_settled = resource.status != "UPDATE_FAILED";
-        if wanted == ResourceAction::Nothing
+        if planned_action == ResourceAction::Nothing
             && is_settled
             && known == (&rules.0, &rules.1, &rules.2)
         {
@@ -220,7 +220,11 @@ impl OperationRun<'_> {
         (resource.depends_on, resource.on_delete, resource.on_replace) = rules;
         let is_interrupted =
             resource.status.ends_with("_IN_PROGRESS") && !resource.token.is_empty();
-        if matches!(wanted, ResourceAction::Create | ResourceAction::Replace) && !is_interrupted {
+        if matches!(
+            planned_action,
+            ResourceAction::Create | ResourceAction::Replace
+        ) && !is_interrupted
+        {
             resource.token = self.cx.uuid();
         }
         Ok(Some(PendingChange {
@@ -229,7 +233,7 @@ impl OperationRun<'_> {
             kind,
             declared_kind: declared.kind.to_owned(),
             resource,
-            wanted,
+            planned_action,
             properties,
             digests,
         }))
@@ -239,14 +243,14 @@ impl OperationRun<'_> {
     /// the values of dynamic references.
     fn with_external_changes(
         &self,
-        wanted: ResourceAction,
+        planned_action: ResourceAction,
         kind: &ResourceType,
         properties: &Map<String, Value>,
     ) -> ResourceAction {
         let settings = &self.stack.settings;
         let is_cleanup = settings.parent.is_some() && !settings.is_cleanup_deferred;
         let is_update = self.operation.kind == OperationKind::Update && !self.operation.is_import();
-        match wanted {
+        match planned_action {
             ResourceAction::Nothing if kind.name == nested::TYPE && is_update && !is_cleanup => {
                 ResourceAction::Update(BTreeSet::new())
             }
@@ -283,30 +287,29 @@ impl OperationRun<'_> {
 
     async fn try_change(&self, mut change: PendingChange) -> Result<Option<String>, Error> {
         let name = change.name.clone();
-        if change.wanted == ResourceAction::Nothing {
+        if change.planned_action == ResourceAction::Nothing {
             if change.resource.status == "UPDATE_FAILED" {
-                let about = ("UPDATE_COMPLETE", None);
-                self.store(&name, &mut change.resource, about).await?;
+                self.store(&name, &mut change.resource, "UPDATE_COMPLETE", None)
+                    .await?;
             } else {
                 // Only the dependencies or the policies are new.
                 self.store_without_event(&name, change.resource).await?;
             }
             return Ok(None);
         }
-        let verb = match change.wanted {
+        let verb = match change.planned_action {
             ResourceAction::Create if self.import(&change).is_some() => "IMPORT",
             ResourceAction::Create => "CREATE",
             _ => "UPDATE",
         };
         change.resource.kind.clone_from(&change.declared_kind);
-        let why = (change.wanted == ResourceAction::Replace).then(|| REPLACING.to_owned());
-        let started = (&*format!("{verb}_IN_PROGRESS"), why);
-        if change.wanted == ResourceAction::Restore {
+        let why = (change.planned_action == ResourceAction::Replace).then(|| REPLACING.to_owned());
+        let in_progress = format!("{verb}_IN_PROGRESS");
+        if change.planned_action == ResourceAction::Restore {
             let resource = &mut change.resource;
-            self.store(&name, resource, started).await?;
+            self.store(&name, resource, &in_progress, why).await?;
             std::mem::swap(&mut resource.physical, &mut resource.replaced);
-            self.store(&name, resource, ("UPDATE_COMPLETE", None))
-                .await?;
+            self.store(&name, resource, "UPDATE_COMPLETE", None).await?;
             return Ok(None);
         }
         let cx = &self
@@ -314,7 +317,11 @@ impl OperationRun<'_> {
             .await?;
         let before = change.resource.physical.clone();
         let desired = self.desired_state(&change).await;
-        match (&change.wanted, &mut change.resource.physical, &desired) {
+        match (
+            &change.planned_action,
+            &mut change.resource.physical,
+            &desired,
+        ) {
             (_, _, Err(_)) => {}
             // From here on the service may have the old or the new values.
             (ResourceAction::Update(changed), Some(physical), _) => {
@@ -327,7 +334,8 @@ impl OperationRun<'_> {
                 change.resource.is_name_free = free.await;
             }
         }
-        self.store(&name, &mut change.resource, started).await?;
+        self.store(&name, &mut change.resource, &in_progress, why)
+            .await?;
         let result = match desired {
             Ok(desired) => self.create_or_update(cx, &mut change, desired).await,
             Err(failure) => Err(failure),
@@ -339,8 +347,13 @@ impl OperationRun<'_> {
             }
             Err(failure) => {
                 let reason = self.reason(&failure);
-                let about = (&*format!("{verb}_FAILED"), Some(reason.clone()));
-                self.store(&name, &mut change.resource, about).await?;
+                self.store(
+                    &name,
+                    &mut change.resource,
+                    &format!("{verb}_FAILED"),
+                    Some(reason.clone()),
+                )
+                .await?;
                 Ok(Some(reason))
             }
         }
@@ -349,7 +362,9 @@ impl OperationRun<'_> {
     /// Returns the identifier of an existing resource that the change imports into the stack.
     pub(crate) fn import(&self, change: &PendingChange) -> Option<&Map<String, Value>> {
         let import = self.operation.target.imports.get(&change.name);
-        import.filter(|_| change.wanted == ResourceAction::Create && !self.operation.is_rollback)
+        import.filter(|_| {
+            change.planned_action == ResourceAction::Create && !self.operation.is_rollback
+        })
     }
 
     /// Calls a resource's service to create or update it. After a failure, the resource records
@@ -360,7 +375,7 @@ impl OperationRun<'_> {
         change: &mut PendingChange,
         desired: Map<String, Value>,
     ) -> Result<PhysicalResource, CallError> {
-        let (before, changed) = match &change.wanted {
+        let (before, changed) = match &change.planned_action {
             ResourceAction::Update(changed) => (change.resource.physical.as_ref(), changed.clone()),
             _ => (None, BTreeSet::new()),
         };
@@ -370,12 +385,12 @@ impl OperationRun<'_> {
             logical_id: &change.name,
             kind: &change.resource.kind,
             token: &change.resource.token,
-            given: change.properties.clone(),
+            unresolved: change.properties.clone(),
             properties: desired,
             changed,
             before,
             may_exist: change.is_interrupted && change.resource.is_name_free,
-            begun: Mutex::default(),
+            partial: Mutex::default(),
         };
         let act = match self.import(change) {
             Some(_) => import::adopt,
@@ -391,21 +406,21 @@ impl OperationRun<'_> {
                 result = self.attempt(&job, act).await;
             }
         }
-        let Some(mut begun) = job.take_partial().filter(|_| result.is_err()) else {
+        let Some(mut partial) = job.take_partial().filter(|_| result.is_err()) else {
             return result;
         };
         let resource = &mut change.resource;
-        match (&change.wanted, &mut resource.physical) {
-            (_, None) => resource.physical = Some(begun),
+        match (&change.planned_action, &mut resource.physical) {
+            (_, None) => resource.physical = Some(partial),
             (ResourceAction::Update(_), Some(physical))
-                if physical.id == begun.id || change.kind.is_custom() =>
+                if physical.id == partial.id || change.kind.is_custom() =>
             {
-                physical.add_attempt(begun.handle);
+                physical.add_attempt(partial.handle);
             }
             // The cleanup deletes an incomplete replacement. No template restores it.
             _ => {
-                begun.invalidate([String::new()]);
-                resource.replaced.get_or_insert(begun);
+                partial.invalidate([String::new()]);
+                resource.replaced.get_or_insert(partial);
             }
         }
         result

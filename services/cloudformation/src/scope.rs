@@ -77,7 +77,7 @@ impl<'a> Scope<'a> {
         })
     }
 
-    fn made(&self, name: &str) -> Result<Option<&PhysicalResource>, ResolveError> {
+    fn created(&self, name: &str) -> Result<Option<&PhysicalResource>, ResolveError> {
         match self.physical.get(name) {
             Some(physical) => Ok(Some(physical)),
             None if self.is_preview => Ok(None),
@@ -104,22 +104,22 @@ impl ResolveContext for Scope<'_> {
                 "Template format error: Unresolved resource dependencies [{name}] in the Resources block of the template"
             )));
         }
-        let made = self.made(name)?;
-        Ok(Some(made.map_or_else(
+        let created = self.created(name)?;
+        Ok(Some(created.map_or_else(
             || format!("{{{{{name}}}}}").into(),
-            |made| made.id.as_str().into(),
+            |created| created.id.as_str().into(),
         )))
     }
 
     fn attribute(&self, resource: &str, attribute: &str) -> Result<Value, ResolveError> {
-        let Some(made) = self.made(resource)? else {
+        let Some(created) = self.created(resource)? else {
             return Ok(format!("{{{{{resource}.{attribute}}}}}").into());
         };
-        let found = made.attributes.get(attribute).cloned();
+        let found = created.attributes.get(attribute).cloned();
         // A custom resource may respond with nested data.
         let nested = || {
             let mut parts = attribute.split('.');
-            let first = made.attributes.get(parts.next()?)?;
+            let first = created.attributes.get(parts.next()?)?;
             parts
                 .try_fold(first, |value, part| value.get(part))
                 .cloned()

@@ -28,7 +28,7 @@ const RUNTIME: &str = "python3.11";
 /// The maximum number of polls until the new function is ready, and the interval between them: 20
 /// seconds in total.
 const LOOKS_MAX: u32 = 400;
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CODE: &str = include_str!("serverless.py");
 
 /// Translates a SAM template.
@@ -143,7 +143,7 @@ async fn install(cx: &Context, name: &str) -> Result<(), CallError> {
         if state(cx, name).await?.as_deref() != Some("Pending") {
             break;
         }
-        cx.platform.wait(LOOK_EVERY).await;
+        cx.platform.wait(POLL_INTERVAL).await;
     }
     Ok(())
 }

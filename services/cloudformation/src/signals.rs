@@ -25,7 +25,7 @@ const ENDPOINT: &str = "http://127.0.0.1:9100";
 const RESPONSE_MAX_BYTES: usize = 4_096;
 /// The maximum number of responses per wait condition.
 const RESPONSES_MAX: usize = 100;
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The responses to one request. The document is named by the URL's random token.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -42,7 +42,7 @@ impl DocumentType for Signal {
 }
 
 /// The HTTP frontend for the response URLs.
-pub(crate) const FRONT: HttpFrontend = HttpFrontend {
+pub(crate) const FRONTEND: HttpFrontend = HttpFrontend {
     name: "PutSignal",
     body_max_bytes: HttpFrontend::SMALL_BODY_MAX_BYTES,
     owner,
@@ -126,7 +126,7 @@ pub(crate) async fn wait(
             );
             return Err(CallError::new("NotStabilized", text, 400));
         }
-        cx.platform.wait(LOOK_EVERY).await;
+        cx.platform.wait(POLL_INTERVAL).await;
     }
 }
 

@@ -164,7 +164,7 @@ pub(crate) async fn create(
             is_protected: input.enable_termination_protection == Some(true),
             disable_rollback: operation.disable_rollback,
             on_failure,
-            origin: cx.asked.origin.clone(),
+            origin: cx.request.origin.clone(),
             parent: root,
             ..Settings::default()
         },
@@ -191,7 +191,6 @@ pub(crate) async fn store_new(cx: &Context, stack: &Stack, reason: &str) -> Resu
     let text = format!("Limit for stack has been exceeded ({STACKS_MAX}).");
     plan.require_fewer_than::<Stack>("", STACKS_MAX, Error::new(codes::LIMIT_EXCEEDED, text));
     plan.create(new(&stack.name, stack))?;
-    let about = (stack.status.as_str(), Some(reason.to_owned()));
     let token = stack
         .operation
         .as_ref()
@@ -199,7 +198,13 @@ pub(crate) async fn store_new(cx: &Context, stack: &Stack, reason: &str) -> Resu
     let number = cx.platform.unix_ms() * events::PER_MS;
     plan.write(NewDocument {
         name: &events::document(stack.unique(), number),
-        value: &event(cx, stack, about, token),
+        value: &event(
+            cx,
+            stack,
+            stack.status.as_str(),
+            Some(reason.to_owned()),
+            token,
+        ),
         tags: &BTreeMap::new(),
         secret: None,
     })?;
@@ -335,12 +340,17 @@ pub(crate) async fn begin(
             found.value.settings.is_cleanup_deferred = false;
             found.value.settings.is_parent_rollback = false;
         }
-        found.value.settings.origin.clone_from(&cx.asked.origin);
+        found.value.settings.origin.clone_from(&cx.request.origin);
         change(&mut found.value);
         plan.replace(&found)?;
-        let about = (status, Some("User Initiated".to_owned()));
         let number = cx.platform.unix_ms() * events::PER_MS;
-        let event = event(cx, &found.value, about, operation.token.clone());
+        let event = event(
+            cx,
+            &found.value,
+            status,
+            Some("User Initiated".to_owned()),
+            operation.token.clone(),
+        );
         plan.write(new(&events::document(stack.unique(), number), &event))?;
         if cx.commit(plan).await? {
             return Ok(());
@@ -427,7 +437,9 @@ pub(crate) async fn cancel_update_stack(
 /// Starts a rollback of a stack that stopped partway.
 async fn roll_back(
     cx: &Context,
-    (name, statuses, what): (&str, &[&str], &str),
+    name: &str,
+    statuses: &[&str],
+    what: &str,
     skipped: Vec<String>,
     token: Option<String>,
 ) -> Result<String, Error> {
@@ -456,13 +468,16 @@ pub(crate) async fn continue_update_rollback(
     input: ContinueUpdateRollbackInput,
 ) -> Result<ContinueUpdateRollbackOutput, Error> {
     let name = input.stack_name;
-    let about = (
-        name.as_str(),
-        ["UPDATE_ROLLBACK_FAILED"].as_slice(),
-        "continue update rollback",
-    );
     let skipped = input.resources_to_skip.unwrap_or_default();
-    roll_back(cx, about, skipped, input.client_request_token).await?;
+    roll_back(
+        cx,
+        &name,
+        &["UPDATE_ROLLBACK_FAILED"],
+        "continue update rollback",
+        skipped,
+        input.client_request_token,
+    )
+    .await?;
     Ok(ContinueUpdateRollbackOutput::default())
 }
 
@@ -471,12 +486,15 @@ pub(crate) async fn rollback_stack(
     input: RollbackStackInput,
 ) -> Result<RollbackStackOutput, Error> {
     let name = input.stack_name;
-    let about = (
-        name.as_str(),
-        ["CREATE_FAILED", "UPDATE_FAILED"].as_slice(),
+    let id = roll_back(
+        cx,
+        &name,
+        &["CREATE_FAILED", "UPDATE_FAILED"],
         "be rolled back",
-    );
-    let id = roll_back(cx, about, Vec::new(), input.client_request_token).await?;
+        Vec::new(),
+        input.client_request_token,
+    )
+    .await?;
     Ok(RollbackStackOutput {
         stack_id: Some(id),
         ..RollbackStackOutput::default()

@@ -112,10 +112,10 @@ impl Removal {
 /// Returns what can be deleted now: no other resource that is to be deleted depends on it.
 pub(crate) fn removable(
     resources: &BTreeMap<String, Resource>,
-    kept: &BTreeSet<String>,
+    retained: &BTreeSet<String>,
     running: &BTreeSet<String>,
 ) -> Vec<Removal> {
-    let is_leaving = |name: &String| !kept.contains(name);
+    let is_leaving = |name: &String| !retained.contains(name);
     let depends = |on: &String| {
         let all = resources.iter();
         let mut pending = all.filter(|(name, one)| is_leaving(name) || one.replaced.is_some());
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn resources_are_made_after_those_they_depend_on_and_deleted_before_them() {
+    fn resources_are_created_after_those_they_depend_on_and_deleted_before_them() {
         let dependencies = BTreeMap::from([
             ("a".to_owned(), names(&[])),
             ("b".to_owned(), names(&["a"])),

@@ -49,13 +49,13 @@ const MEMBERS: [&str; 11] = [
 /// # Errors
 /// A function is invalid, or the properties are not a map.
 pub(crate) fn resolve_properties(
-    given: &Value,
+    provided: &Value,
     known: &dyn ResolveContext,
 ) -> Result<Map<String, Value>, ResolveError> {
     // A custom resource may have a single property with the name `Condition`.
-    let resolved = match given.as_object() {
+    let resolved = match provided.as_object() {
         Some(all) if !all.contains_key("Fn::If") => return members(all, known),
-        _ => resolve(given, known)?,
+        _ => resolve(provided, known)?,
     };
     match resolved {
         None | Some(Value::Null) => Ok(Map::new()),
@@ -521,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named_before_anything_is_made() {
+    fn mistakes_are_named_before_anything_is_created() {
         let parameter = "Type: AWS::SSM::Parameter";
         for (text, expected) in [
             (format!("Resources:\n  A:\n    {parameter}"), "fine"),

@@ -95,14 +95,14 @@ impl StoredText {
         Ok(text)
     }
 
-    /// Deletes all texts of a stack, except those that `kept` names.
+    /// Deletes all texts of a stack, except those that `retained` names.
     ///
     /// # Errors
     /// The controllers do not respond.
     pub(crate) async fn delete_unused(
         cx: &Context,
         unique: &str,
-        kept: &[&Self],
+        retained: &[&Self],
     ) -> Result<(), Error> {
         let mut names = Vec::new();
         let prefix = format!("{unique}/");
@@ -110,11 +110,11 @@ impl StoredText {
             names.push(found.name)
         })
         .await?;
-        let is_kept = |name: &String| {
+        let is_retained = |name: &String| {
             let digest = name.split('/').nth(1).unwrap_or_default();
-            kept.iter().any(|text| text.digest == digest)
+            retained.iter().any(|text| text.digest == digest)
         };
-        names.retain(|name| !is_kept(name));
+        names.retain(|name| !is_retained(name));
         for some in names.chunks(50) {
             let mut plan = cx.plan();
             some.iter().for_each(|name| plan.remove::<TextChunk>(name));

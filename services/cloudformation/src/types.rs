@@ -81,11 +81,11 @@ async fn call_provider(
     let handle = job.before.and_then(|before| before.handles().last());
     let before = handle.map(|handle| handle.get("Properties").cloned().unwrap_or_default());
     // The stored properties have references in place of secrets.
-    let kept = match (&before, request) {
+    let retained = match (&before, request) {
         (Some(before), "Delete") => before.clone(),
-        _ => Value::Object(strings(&job.given)),
+        _ => Value::Object(strings(&job.unresolved)),
     };
-    let (properties, before) = with_secrets(job.cx, &kept, before, request).await?;
+    let (properties, before) = with_secrets(job.cx, &retained, before, request).await?;
     let function = properties.get("ServiceToken").map(text).unwrap_or_default();
     let seconds = properties.get("ServiceTimeout").map(text);
     let seconds = seconds.and_then(|text| text.trim().parse().ok());
@@ -125,7 +125,7 @@ async fn call_provider(
         signals::mark_invoked(job.cx, &token).await?;
     }
     if request == "Update" {
-        job.record_handle(job.id(), json!({ "Properties": kept }));
+        job.record_handle(job.id(), json!({ "Properties": retained }));
     }
     let timeout = seconds
         .map_or(RESPONSE_TIMEOUT, Duration::from_secs)
@@ -136,7 +136,7 @@ async fn call_provider(
     }
     let response = responses?.into_iter().next().unwrap_or_default();
     let member = |name: &str| response.get(name).map(text).unwrap_or_default();
-    let handle = json!({ "Properties": kept });
+    let handle = json!({ "Properties": retained });
     job.record_partial(&physical(member("PhysicalResourceId"), Value::Null, handle));
     if member("Status") != "SUCCESS" {
         let reason = format!(
@@ -149,7 +149,7 @@ async fn call_provider(
     let id = Some(member("PhysicalResourceId")).filter(|id| !id.is_empty());
     let id = id.unwrap_or_else(|| job.id().to_owned());
     let data = response.get("Data").cloned().unwrap_or_default();
-    Ok(physical(id, data, json!({ "Properties": kept })))
+    Ok(physical(id, data, json!({ "Properties": retained })))
 }
 
 /// Sends a request to the provider of a custom resource, which is a topic or a function.
@@ -170,18 +170,18 @@ async fn send(job: &ResourceJob<'_>, provider: &str, event: &Value) -> Result<()
 /// Returns the new and the old properties with the secrets that they refer to.
 async fn with_secrets(
     cx: &Context,
-    kept: &Value,
+    retained: &Value,
     before: Option<Value>,
     request: &str,
 ) -> Result<(Value, Option<Value>), CallError> {
     let Some(before) = before else {
-        return Ok((dynamic::resolve(cx, kept.clone()).await?, None));
+        return Ok((dynamic::resolve(cx, retained.clone()).await?, None));
     };
     // A secret that no longer exists must not block the deletion of the resource.
     let old = dynamic::resolve(cx, before.clone()).await.unwrap_or(before);
     let new = match request {
         "Delete" => old.clone(),
-        _ => dynamic::resolve(cx, kept.clone()).await?,
+        _ => dynamic::resolve(cx, retained.clone()).await?,
     };
     Ok((new, Some(old)))
 }

@@ -25,7 +25,7 @@ use crate::text::StoredText;
 use crate::{change_sets, events, exports, invalid, notices, requests};
 
 /// The interval between two scans of all stacks.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of scans without a heartbeat after which a gateway counts as lost: 10 seconds.
 const SILENT_LOOKS: u32 = 50;
 const BEAT_EVERY: Duration = Duration::from_secs(2);
@@ -65,16 +65,16 @@ pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
                 if !operation.owner.is_empty() && looks.1 < SILENT_LOOKS {
                     continue;
                 }
-                let own = cx.in_account(&key.0);
-                if claim_operation(&own, &key.1, (&operation.owner, operation.beat), &me)
+                let owned = cx.in_account(&key.0);
+                if claim_operation(&owned, &key.1, &operation.owner, operation.beat, &me)
                     .await
                     .unwrap_or(false)
                 {
                     taken.insert(key.clone());
-                    running.push(Box::pin(carry_out(own, key, me.clone())));
+                    running.push(Box::pin(carry_out(owned, key, me.clone())));
                 }
             }
-            let wait = pin!(cx.platform.wait(LOOK_EVERY));
+            let wait = pin!(cx.platform.wait(POLL_INTERVAL));
             if running.is_empty() {
                 wait.await;
             } else if let Either::Left((Some(key), _)) = select(running.next(), wait).await {
@@ -89,14 +89,15 @@ pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
 async fn claim_operation(
     cx: &Context,
     name: &str,
-    seen: (&str, u64),
+    seen_owner: &str,
+    seen_beat: u64,
     me: &str,
 ) -> Result<bool, Error> {
     let taken = cx.update::<Stack, _>(name, |found| {
         let Some(operation) = &mut found.value.operation else {
             return Ok(false);
         };
-        let is_free = (operation.owner.as_str(), operation.beat) == seen;
+        let is_free = operation.owner == seen_owner && operation.beat == seen_beat;
         if is_free {
             me.clone_into(&mut operation.owner);
             operation.beat += 1;
@@ -128,8 +129,8 @@ async fn send_heartbeats(cx: &Context, name: &str, me: &str) {
         cx.platform.wait(BEAT_EVERY).await;
         let beat = cx.update::<Stack, _>(name, |found| {
             let operation = found.value.operation.as_mut();
-            let own = operation.filter(|operation| operation.owner == me);
-            Ok(own.map(|operation| operation.beat += 1).is_some())
+            let owned = operation.filter(|operation| operation.owner == me);
+            Ok(owned.map(|operation| operation.beat += 1).is_some())
         });
         if let Ok(None | Some(false)) = beat.await {
             return;
@@ -267,7 +268,7 @@ fn identity(owner: &Context, stack: &Stack) -> Context {
         }
         (None, None) => anonymous(),
     };
-    cx.asked.origin.clone_from(&stack.settings.origin);
+    cx.request.origin.clone_from(&stack.settings.origin);
     cx
 }
 
@@ -356,7 +357,8 @@ async fn change(
         let event = event(
             owner,
             run.stack,
-            (status, reason),
+            status,
+            reason,
             run.operation.token.clone(),
         );
         let mut plan = owner.plan();
@@ -371,7 +373,8 @@ async fn change(
 pub(crate) fn event(
     cx: &Context,
     stack: &Stack,
-    (status, reason): (&str, Option<String>),
+    status: &str,
+    reason: Option<String>,
     token: Option<String>,
 ) -> Event {
     Event {
@@ -445,9 +448,9 @@ async fn finish(
             return;
         }
         // A stack that could not be created keeps its template for inspection.
-        let is_kept =
+        let is_retained =
             operation.kind == OperationKind::Create && operation.target != Definition::default();
-        if end == OperationOutcome::Complete && !operation.is_rollback || is_kept {
+        if end == OperationOutcome::Complete && !operation.is_rollback || is_retained {
             stack.current = operation.target.clone();
             stack.current.imports.clear();
             stack.outputs.clone_from(&outputs);
@@ -457,8 +460,13 @@ async fn finish(
         }
     };
     if is_deleted {
-        let about = (status, reason.clone());
-        let event = event(owner, stack, about, operation.token.clone());
+        let event = event(
+            owner,
+            stack,
+            status,
+            reason.clone(),
+            operation.token.clone(),
+        );
         notices::publish_event(owner, stack, &event).await;
         let event = Some((run.event_name(), event));
         let end = |stack: &mut Stack| {
@@ -470,13 +478,13 @@ async fn finish(
     }
     // This must run while the stack is busy: as soon as it is idle, the next update may store its
     // template.
-    let planned = change_sets::make_obsolete(owner, stack).await?;
-    let kept = [&stack.current, &operation.target]
+    let planned = change_sets::mark_obsolete(owner, stack).await?;
+    let retained = [&stack.current, &operation.target]
         .into_iter()
         .chain(&stack.settings.previous);
-    let kept = kept.flat_map(|one| [&one.original, &one.processed]);
-    let kept: Vec<&StoredText> = kept.chain(&planned).collect();
-    StoredText::delete_unused(owner, stack.unique(), &kept).await?;
+    let retained = retained.flat_map(|one| [&one.original, &one.processed]);
+    let retained: Vec<&StoredText> = retained.chain(&planned).collect();
+    StoredText::delete_unused(owner, stack.unique(), &retained).await?;
     change(owner, run, status, reason, settle).await
 }
 

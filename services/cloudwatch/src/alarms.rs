@@ -112,10 +112,10 @@ fn check_queries(input: &PutMetricAlarmInput) -> Result<(), Error> {
     let periods = input.evaluation_periods.unwrap_or_default();
     let all = period_s.saturating_mul(u64::try_from(periods).unwrap_or_default());
     // Periods of an hour or more may span a week.
-    let most = if period_s >= 3_600 { 7 * DAY_S } else { DAY_S };
-    if all > most {
+    let max = if period_s >= 3_600 { 7 * DAY_S } else { DAY_S };
+    if all > max {
         return Err(invalid(format!(
-            "Metrics cannot be checked across more than a day (EvaluationPeriods * Period must be <= {most})."
+            "Metrics cannot be checked across more than a day (EvaluationPeriods * Period must be <= {max})."
         )));
     }
     Ok(())
@@ -147,11 +147,11 @@ async fn put(
     cx: &Context,
     name: &str,
     mut members: Map<String, Value>,
-    given: Option<Vec<Tag>>,
+    provided: Option<Vec<Tag>>,
 ) -> Result<(), Error> {
     members.remove("Tags");
     check_actions(&members)?;
-    let new_tags = TAGS.create(given)?;
+    let new_tags = TAGS.create(provided)?;
     for mut plan in cx.attempts() {
         let now_ms = cx.platform.unix_ms();
         let found = cx.get::<Alarm>(name).await?;
@@ -162,11 +162,18 @@ async fn put(
         };
         let text = format!("Alarm \"{name}\" {verb}");
         let data = json!({ "version": "1.0", "type": verb, "alarm": members });
-        let item = ("ConfigurationUpdate", text, data);
         if let Some(mut found) = found {
             found.value.members.clone_from(&members);
             found.value.updated_ms = now_ms;
-            history::record_item(&mut plan, name, &mut found.value, now_ms, item)?;
+            history::record_item(
+                &mut plan,
+                name,
+                &mut found.value,
+                now_ms,
+                "ConfigurationUpdate",
+                text,
+                data,
+            )?;
             plan.replace(&found)?;
         } else {
             let mut alarm = Alarm {
@@ -181,7 +188,15 @@ async fn put(
                 },
                 ..Alarm::default()
             };
-            history::record_item(&mut plan, name, &mut alarm, now_ms, item)?;
+            history::record_item(
+                &mut plan,
+                name,
+                &mut alarm,
+                now_ms,
+                "ConfigurationUpdate",
+                text,
+                data,
+            )?;
             let full = "The maximum number of alarms for this account has been reached.";
             plan.require_fewer_than::<Alarm>(
                 "",
@@ -292,8 +307,8 @@ fn names(names: Vec<String>) -> Result<Vec<String>, Error> {
     }
 }
 
-async fn set_actions(cx: &Context, given: Vec<String>, is_enabled: bool) -> Result<(), Error> {
-    for name in names(given)? {
+async fn set_actions(cx: &Context, provided: Vec<String>, is_enabled: bool) -> Result<(), Error> {
+    for name in names(provided)? {
         let set = |found: &mut StoredDocument<Alarm>| {
             let members = &mut found.value.members;
             members.insert("ActionsEnabled".to_owned(), is_enabled.into());

@@ -17,8 +17,8 @@ const PERIODS_MAX: usize = 100_800;
 const DEPTH_MAX: usize = 200;
 /// The maximum number of values that a request's expressions may produce, and the extra allowance
 /// per value read. A value takes about 32 bytes. The limits are Hearth's own.
-const MADE_MAX: usize = 300_000;
-const MADE_PER_READ: usize = 8;
+const COMPUTED_MAX: usize = 300_000;
+const COMPUTED_PER_READ: usize = 8;
 
 /// A time series.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -57,10 +57,10 @@ pub(crate) struct EvaluationScope<'a> {
     open: BTreeSet<String>,
     depth: usize,
     /// The number of values that may still be produced.
-    room: usize,
+    capacity: usize,
 }
 
-fn fault<T>(text: impl Into<MathError>) -> Result<T, MathError> {
+fn math_error<T>(text: impl Into<MathError>) -> Result<T, MathError> {
     Err(text.into())
 }
 
@@ -83,7 +83,7 @@ impl<'a> EvaluationScope<'a> {
             known: BTreeMap::new(),
             open: BTreeSet::new(),
             depth: 0,
-            room: MADE_MAX + MADE_PER_READ * read,
+            capacity: COMPUTED_MAX + COMPUTED_PER_READ * read,
         }
     }
 
@@ -97,10 +97,10 @@ impl<'a> EvaluationScope<'a> {
         }
         let expressions = self.expressions;
         let Some(expression) = expressions.get(id) else {
-            return fault(format!("There is no query with the id {id}."));
+            return math_error(format!("There is no query with the id {id}."));
         };
         if !self.open.insert(id.to_owned()) {
-            return fault(format!("The expression {id} refers to itself."));
+            return math_error(format!("The expression {id} refers to itself."));
         }
         let value = self.value(expression)?;
         self.open.remove(id);
@@ -114,7 +114,7 @@ impl<'a> EvaluationScope<'a> {
             Value::One(series) => Ok(vec![series]),
             Value::Many(all) => Ok(all),
             Value::Number(_) | Value::Text(_) => {
-                fault("The expression does not result in a time series.")
+                math_error("The expression does not result in a time series.")
             }
         }
     }
@@ -123,19 +123,19 @@ impl<'a> EvaluationScope<'a> {
     fn value(&mut self, expression: &Expression) -> MathResult {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return fault("The expressions have too many operations in one another.");
+            return math_error("The expressions have too many operations in one another.");
         }
         let value = self.unlimited(expression)?;
         self.depth -= 1;
         self.check_value_budget(value.size())?;
-        self.room -= value.size();
+        self.capacity -= value.size();
         Ok(value)
     }
 
     /// Fails if this many more values would exceed the limit.
     fn check_value_budget(&self, values: usize) -> Result<(), MathError> {
-        if values > self.room {
-            fault("The expressions have too many values.")
+        if values > self.capacity {
+            math_error("The expressions have too many values.")
         } else {
             Ok(())
         }
@@ -192,13 +192,13 @@ impl<'a> EvaluationScope<'a> {
         }
         let mut values = values.into_iter();
         let Some(first) = values.next() else {
-            return fault(format!("The function {name} needs a parameter."));
+            return math_error(format!("The function {name} needs a parameter."));
         };
         match (name, values.next(), values.next()) {
             ("FILL", Some(filler), None) => self.fill(first, &filler),
             ("IF", Some(yes), no) => choose(&first, &yes, no.as_ref()),
             (name, None, None) => function(name, first),
-            _ => fault(format!("The function {name} has other parameters.")),
+            _ => math_error(format!("The function {name} has other parameters.")),
         }
     }
 
@@ -266,7 +266,7 @@ impl Value {
         match self {
             Self::One(series) => Ok(vec![series]),
             Self::Many(all) => Ok(all),
-            Self::Number(_) | Self::Text(_) => fault("A time series is needed here."),
+            Self::Number(_) | Self::Text(_) => math_error("A time series is needed here."),
         }
     }
 
@@ -275,7 +275,7 @@ impl Value {
         match self {
             Self::One(series) => Ok(Self::One(change(&series))),
             Self::Many(all) => Ok(Self::Many(all.iter().map(change).collect())),
-            Self::Number(_) | Self::Text(_) => fault("A time series is needed here."),
+            Self::Number(_) | Self::Text(_) => math_error("A time series is needed here."),
         }
     }
 
@@ -320,7 +320,7 @@ fn binary(operator: Operator, left: Value, right: Value) -> MathResult {
         (left, Value::Number(right)) => left.map_numbers(&|left| apply(operator, left, right)),
         (Value::One(left), right) => right.map(&|right| combined(operator, &left, right)),
         (left, Value::One(right)) => left.map(&|left| combined(operator, left, &right)),
-        _ => fault("Two arrays cannot be combined."),
+        _ => math_error("Two arrays cannot be combined."),
     }
 }
 
@@ -360,7 +360,7 @@ fn choose(condition: &Value, yes: &Value, no: Option<&Value>) -> MathResult {
     });
     let series: Vec<&Series> = series.collect();
     let Some(first) = series.first() else {
-        return fault("The function IF needs a time series.");
+        return math_error("The function IF needs a time series.");
     };
     let times = series.iter().flat_map(|series| series.values.keys());
     let times: BTreeSet<u64> = times.copied().collect();
@@ -436,7 +436,7 @@ fn function(name: &str, value: Value) -> MathResult {
         "RUNNING_SUM" => value.map(&running_sum),
         "PERIOD" => match value {
             Value::One(series) => Ok(Value::Number(seconds(series.period_s))),
-            _ => fault("The function PERIOD needs a metric."),
+            _ => math_error("The function PERIOD needs a metric."),
         },
         "FIRST" | "LAST" | "METRIC_COUNT" | "REMOVE_EMPTY" => {
             let mut all = value.many()?;
@@ -454,7 +454,7 @@ fn function(name: &str, value: Value) -> MathResult {
             };
             Ok(Value::One(one.unwrap_or_default()))
         }
-        _ => fault(format!("Hearth does not have the function {name}.")),
+        _ => math_error(format!("Hearth does not have the function {name}.")),
     }
 }
 

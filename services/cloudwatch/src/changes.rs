@@ -85,7 +85,9 @@ pub(crate) async fn change(
                 name,
                 &mut *alarm,
                 now_ms,
-                ("StateUpdate", text, data),
+                "StateUpdate",
+                text,
+                data,
             )?;
             let change = AlarmStateChange {
                 id,

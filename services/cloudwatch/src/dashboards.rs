@@ -136,18 +136,18 @@ pub(crate) const TAGS: TagRules = TagRules::new(|error| invalid(error.to_string(
 
 /// Changes or lists the tags of an alarm or a dashboard.
 pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
-    let given = &request.resource;
+    let provided = &request.resource;
     // Policies were evaluated for this ARN, so it must be the resource's own.
-    let (name, tags) = match Arn::parts(given).type_and_id() {
-        ("alarm", name) if *given == crate::documents::arn(cx, name) => {
+    let (name, tags) = match Arn::parts(provided).type_and_id() {
+        ("alarm", name) if *provided == crate::documents::arn(cx, name) => {
             (name, cx.apply_tags::<Alarm>(name, &request).await?)
         }
-        ("dashboard", name) if *given == arn(cx, name) => {
+        ("dashboard", name) if *provided == arn(cx, name) => {
             (name, cx.apply_tags::<Dashboard>(name, &request).await?)
         }
         _ => {
             return Err(invalid_value(format!(
-                "The ARN {given} names no alarm or dashboard."
+                "The ARN {provided} names no alarm or dashboard."
             )));
         }
     };

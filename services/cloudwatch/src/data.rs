@@ -22,7 +22,7 @@ const VALUES_MAX: usize = 100_800;
 /// limit is Hearth's own: more than a day by minute for 500 metrics.
 const READ_MAX: u64 = 1_000_000;
 /// How long workers retain values, unless the operator configures otherwise.
-const KEPT_S: u64 = 15 * 86_400;
+const RETENTION_S: u64 = 15 * 86_400;
 /// The age of the oldest values of AWS: "15 months". Requests for all times start there.
 const OLDEST_S: u64 = 455 * 86_400;
 /// "Search expressions [...] can return up to 100 time series" for alarms, and 500 for others.
@@ -37,7 +37,7 @@ const FOUND_S: u64 = 14 * 86_400;
 /// The metric of a query, with the requested statistic.
 #[derive(Clone, Debug)]
 struct MetricSource {
-    wanted: RequestedMetric,
+    requested: RequestedMetric,
     statistic: Statistic,
     unit: Option<String>,
     label: String,
@@ -60,7 +60,7 @@ impl MetricSource {
             return Err(invalid(text));
         }
         Ok(Self {
-            wanted: RequestedMetric {
+            requested: RequestedMetric {
                 metric: Metric {
                     namespace: metric.namespace.unwrap_or_default(),
                     name: metric.metric_name.unwrap_or_default(),
@@ -80,16 +80,16 @@ impl MetricSource {
         let mut by_time: BTreeMap<u64, Stats> = BTreeMap::new();
         // The rows are sorted by their index.
         let begin = rows.partition_point(|row| row.index < index);
-        let own = rows[begin..].iter().take_while(|row| row.index == index);
+        let matching = rows[begin..].iter().take_while(|row| row.index == index);
         let has_unit = |row: &&MetricRow| self.unit.as_ref().is_none_or(|unit| *unit == row.unit);
-        for row in own.filter(has_unit) {
+        for row in matching.filter(has_unit) {
             by_time.entry(row.at_s).or_default().merge(&row.stats);
         }
         let values = by_time.into_iter();
         let values = values.filter_map(|(at, stats)| Some((at, self.statistic.compute(&stats)?)));
         Series {
             label: self.label.clone(),
-            period_s: self.wanted.period_s,
+            period_s: self.requested.period_s,
             values: values.collect(),
         }
     }
@@ -195,7 +195,7 @@ impl QueryPlan {
                 let values = metric.dimensions.values().cloned();
                 let label: Vec<String> = values.chain([metric.name.clone()]).collect();
                 let source = MetricSource {
-                    wanted: RequestedMetric {
+                    requested: RequestedMetric {
                         metric,
                         period_s: search.period_s,
                         has_distribution: search.statistic.needs_distribution(),
@@ -224,22 +224,27 @@ pub(crate) async fn evaluate(
 ) -> Result<Vec<(usize, Vec<Series>)>, Error> {
     let mut plan = read(queries)?;
     plan.search(cx).await?;
-    let span_s = span.to_s.saturating_sub(span.from_s).min(KEPT_S);
+    let span_s = span.to_s.saturating_sub(span.from_s).min(RETENTION_S);
     let sources = plan.sources.iter();
-    let count: u64 = sources.map(|(_, one)| span_s / one.wanted.period_s).sum();
+    let count: u64 = sources
+        .map(|(_, one)| span_s / one.requested.period_s)
+        .sum();
     if count > READ_MAX {
         return Err(invalid(format!(
             "The queries have up to {count} values, and the limit is {READ_MAX}. Use longer periods or a shorter time."
         )));
     }
-    let wanted = plan.sources.iter().map(|(_, source)| source.wanted.clone());
+    let requested = plan
+        .sources
+        .iter()
+        .map(|(_, source)| source.requested.clone());
     let span = Query {
-        wanted: wanted.collect(),
+        wanted: requested.collect(),
         ..span
     };
     let (rows, is_complete) = store::read(cx, &span).await;
     if needs_all && !is_complete {
-        return Err(Error::service_unavailable("A worker does not answer."));
+        return Err(Error::service_unavailable("A worker does not respond."));
     }
     let sources = plan.sources.iter().enumerate();
     let all: Vec<Series> = sources
@@ -314,14 +319,14 @@ pub(crate) async fn get_metric_data(
         ..Query::default()
     };
     let results = evaluate(cx, &queries, span, false).await?;
-    let most = input
+    let max = input
         .max_datapoints
-        .and_then(|most| usize::try_from(most).ok());
-    let most = most.unwrap_or(VALUES_MAX).clamp(1, VALUES_MAX);
+        .and_then(|max| usize::try_from(max).ok());
+    let max = max.unwrap_or(VALUES_MAX).clamp(1, VALUES_MAX);
     let is_ascending = input.scan_by.as_deref() == Some("TimestampAscending");
     let mut cut = Page {
         skipped,
-        room: most,
+        capacity: max,
         is_cut: false,
     };
     let mut shown = Vec::new();
@@ -333,7 +338,7 @@ pub(crate) async fn get_metric_data(
     }
     let next = cut
         .is_cut
-        .then(|| page::token(&(skipped + most).to_string()));
+        .then(|| page::token(&(skipped + max).to_string()));
     Ok(GetMetricDataOutput {
         metric_data_results: Some(shown),
         next_token: next,
@@ -345,7 +350,7 @@ pub(crate) async fn get_metric_data(
 struct Page {
     /// The number of values from earlier pages that remain to be skipped.
     skipped: usize,
-    room: usize,
+    capacity: usize,
     is_cut: bool,
 }
 
@@ -357,7 +362,7 @@ impl Page {
             self.skipped -= count;
             return None;
         }
-        if self.room == 0 && count > 0 {
+        if self.capacity == 0 && count > 0 {
             self.is_cut = true;
             return None;
         }
@@ -367,9 +372,9 @@ impl Page {
         }
         values.drain(..self.skipped.min(count));
         self.skipped = 0;
-        let is_partial = values.len() > self.room;
-        values.truncate(self.room);
-        self.room -= values.len();
+        let is_partial = values.len() > self.capacity;
+        values.truncate(self.capacity);
+        self.capacity -= values.len();
         self.is_cut |= is_partial;
         let (times, values): (Vec<u64>, Vec<f64>) = values.into_iter().unzip();
         let times = times.into_iter().map(|at| timestamp(at * 1_000));

@@ -141,7 +141,7 @@ pub(crate) async fn describe_alarms(
         _ => {
             let prefix = input.alarm_name_prefix.unwrap_or_default();
             let limit = input.max_records;
-            let limit = limit.and_then(|most| usize::try_from(most).ok());
+            let limit = limit.and_then(|max| usize::try_from(max).ok());
             cx.list(&prefix, after, limit.unwrap_or(PAGE), take).await?
         }
     };
@@ -162,7 +162,7 @@ pub(crate) async fn describe_alarms_for_metric(
     cx: &Context,
     input: DescribeAlarmsForMetricInput,
 ) -> Result<AlarmsForMetricBody, Error> {
-    let wanted = dimensions(input.dimensions.as_deref());
+    let requested = dimensions(input.dimensions.as_deref());
     let texts = [
         ("MetricName", Some(&input.metric_name)),
         ("Namespace", Some(&input.namespace)),
@@ -173,20 +173,20 @@ pub(crate) async fn describe_alarms_for_metric(
     let mut metric_alarms = Vec::new();
     cx.each::<Alarm>("", |found| {
         let alarm = &found.value;
-        let has_texts = texts
-            .iter()
-            .all(|(name, wanted)| wanted.is_none_or(|wanted| alarm.text(name) == Some(wanted)));
+        let has_texts = texts.iter().all(|(name, requested)| {
+            requested.is_none_or(|requested| alarm.text(name) == Some(requested))
+        });
         let period = alarm.members.get("Period").and_then(Value::as_i64);
         let has_period = input
             .period
-            .is_none_or(|wanted| period == Some(i64::from(wanted)));
-        let own = alarm.members.get("Dimensions").and_then(Value::as_array);
-        let own = own.into_iter().flatten().filter_map(|one| {
+            .is_none_or(|requested| period == Some(i64::from(requested)));
+        let alarm_dimensions = alarm.members.get("Dimensions").and_then(Value::as_array);
+        let alarm_dimensions = alarm_dimensions.into_iter().flatten().filter_map(|one| {
             let text = |name: &str| one[name].as_str().map(str::to_owned);
             Some((text("Name")?, text("Value")?))
         });
-        let own: BTreeMap<String, String> = own.collect();
-        if has_texts && has_period && own == wanted && !alarm.is_composite() {
+        let alarm_dimensions: BTreeMap<String, String> = alarm_dimensions.collect();
+        if has_texts && has_period && alarm_dimensions == requested && !alarm.is_composite() {
             metric_alarms.push(alarm.describe(cx, &found.name));
         }
     })

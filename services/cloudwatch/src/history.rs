@@ -25,7 +25,9 @@ pub(crate) fn record_item(
     name: &str,
     alarm: &mut Alarm,
     at_ms: u64,
-    (about, summary, data): (&str, String, Value),
+    about: &str,
+    summary: String,
+    data: Value,
 ) -> Result<(), Error> {
     let item = HistoryRecord {
         alarm: name.to_owned(),
@@ -68,9 +70,16 @@ pub(crate) async fn add(cx: &Context, name: &str, summary: &str, data: Value) ->
         let Some(mut found) = cx.get::<Alarm>(name).await? else {
             return Ok(());
         };
-        let item = ("Action", summary.to_owned(), data.clone());
         let now_ms = cx.platform.unix_ms();
-        record_item(&mut plan, name, &mut found.value, now_ms, item)?;
+        record_item(
+            &mut plan,
+            name,
+            &mut found.value,
+            now_ms,
+            "Action",
+            summary.to_owned(),
+            data.clone(),
+        )?;
         plan.replace(&found)?;
         if cx.commit(plan).await? {
             return Ok(());
@@ -83,9 +92,7 @@ pub(crate) async fn describe_alarm_history(
     cx: &Context,
     input: DescribeAlarmHistoryInput,
 ) -> Result<DescribeAlarmHistoryOutput, Error> {
-    let limit = input
-        .max_records
-        .and_then(|most| usize::try_from(most).ok());
+    let limit = input.max_records.and_then(|max| usize::try_from(max).ok());
     let is_descending = input.scan_by.as_deref() != Some("TimestampAscending");
     let token = input.next_token.as_deref();
     let sorted = page::SortedPage::new(token, is_descending, limit.unwrap_or(100));
@@ -93,18 +100,19 @@ pub(crate) async fn describe_alarm_history(
         sorted.ok_or_else(|| Error::new(codes::INVALID_NEXT_TOKEN, "The NextToken is invalid."))?;
     let ms = |time: Option<Timestamp>| time.map(|at| seconds(at) * 1_000);
     let (from, to) = (ms(input.start_date), ms(input.end_date));
-    let is = |wanted: &Option<String>, value: &str| wanted.as_ref().is_none_or(|one| one == value);
+    let is =
+        |requested: &Option<String>, value: &str| requested.as_ref().is_none_or(|one| one == value);
     let kinds = input.alarm_types.unwrap_or_default();
     let prefix = input.alarm_name.as_ref();
     let prefix = prefix.map_or_else(String::new, |name| format!("{name}:"));
     cx.each::<HistoryRecord>(&prefix, |found| {
         let item = found.value;
-        let is_wanted = is(&input.alarm_name, &item.alarm)
+        let is_selected = is(&input.alarm_name, &item.alarm)
             && is(&input.history_item_type, &item.about)
             && (kinds.is_empty() || kinds.contains(&item.kind))
             && from.is_none_or(|from| item.at_ms >= from)
             && to.is_none_or(|to| item.at_ms <= to);
-        if is_wanted {
+        if is_selected {
             sorted.push(format!("{:014}{}", item.at_ms, found.name), item);
         }
     })

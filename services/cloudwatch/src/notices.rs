@@ -111,7 +111,7 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
                 None => {
                     // The next tick evaluates those composite alarms that fail now.
                     drop(composites::evaluate_dependents(cx, &change.name).await);
-                    ended(put_event(cx, &change).await, attempt.number)
+                    delivery_outcome(put_event(cx, &change).await, attempt.number)
                 }
             },
             AlarmDelivery::Action { action, change } => {
@@ -145,7 +145,7 @@ async fn wait(cx: &Context, change: &AlarmStateChange, age: Duration) -> Option<
     })
 }
 
-fn ended(result: Result<(), CallError>, number: u32) -> DeliveryOutcome {
+fn delivery_outcome(result: Result<(), CallError>, number: u32) -> DeliveryOutcome {
     match result {
         Ok(()) => DeliveryOutcome::Done,
         Err(failure) if failure.is_retryable() && number < ATTEMPTS_MAX => DeliveryOutcome::Retry {
@@ -203,7 +203,7 @@ async fn run_action(
         Ok(()) => ("Succeeded", "Successfully executed", Value::Null),
         Err(failure) => ("Failed", "Failed to execute", failure.to_string().into()),
     };
-    let outcome = ended(done, number);
+    let outcome = delivery_outcome(done, number);
     if !matches!(outcome, DeliveryOutcome::Retry { .. }) {
         let data = json!({
             "actionState": state,

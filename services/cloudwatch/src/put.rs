@@ -19,9 +19,9 @@ const PAST_S: u64 = 14 * 86_400;
 const FUTURE_S: u64 = 2 * 3_600;
 
 /// Returns the dimensions of a metric by name.
-pub(crate) fn dimensions(given: Option<&[Dimension]>) -> BTreeMap<String, String> {
-    let given = given.unwrap_or_default().iter();
-    let pairs = given.map(|one| (one.name.clone(), one.value.clone()));
+pub(crate) fn dimensions(provided: Option<&[Dimension]>) -> BTreeMap<String, String> {
+    let provided = provided.unwrap_or_default().iter();
+    let pairs = provided.map(|one| (one.name.clone(), one.value.clone()));
     pairs.collect()
 }
 
@@ -56,11 +56,11 @@ pub(crate) async fn put_metric_data(cx: &Context, input: PutMetricDataInput) -> 
 /// Returns the time of a value, by its resolution.
 fn time(
     place: &str,
-    given: Option<Timestamp>,
+    provided: Option<Timestamp>,
     resolution: Option<i32>,
     now_s: u64,
 ) -> Result<u64, Error> {
-    let at_s = given.map_or(now_s, seconds);
+    let at_s = provided.map_or(now_s, seconds);
     let text = |rule: &str| format!("The parameter {place}.Timestamp must specify a time {rule}.");
     if at_s.saturating_add(PAST_S) < now_s {
         return Err(invalid_value(text("within the past two weeks")));
@@ -109,10 +109,12 @@ fn stats(place: &str, datum: &MetricDatum) -> Result<Stats, Error> {
         (_, Some(_), Some(_)) => Err(both("Values", "StatisticValues")),
         (Some(value), None, None) => Ok(Stats::from_value(value, 1.0)),
         (None, Some(values), None) => of_values(place, values, datum.counts.as_deref()),
-        (None, None, Some(set)) => {
-            let limits = (set.minimum, set.maximum);
-            Ok(Stats::from_statistic_set(set.sample_count, set.sum, limits))
-        }
+        (None, None, Some(set)) => Ok(Stats::from_statistic_set(
+            set.sample_count,
+            set.sum,
+            set.minimum,
+            set.maximum,
+        )),
         (None, None, None) => Err(missing(format!(
             "At least one of the parameters {place}.Value, {place}.Values or {place}.StatisticValues is required."
         ))),

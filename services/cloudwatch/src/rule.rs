@@ -50,7 +50,7 @@ impl Rule {
     pub(crate) fn holds(&self, state: &dyn Fn(&str) -> Option<String>) -> bool {
         match self {
             Self::Constant(value) => *value,
-            Self::Is(wanted, name) => state(name).is_some_and(|state| state == *wanted),
+            Self::Is(requested, name) => state(name).is_some_and(|state| state == *requested),
             Self::Not(inner) => !inner.holds(state),
             Self::All(rules) => rules.iter().all(|rule| rule.holds(state)),
             Self::Any(rules) => rules.iter().any(|rule| rule.holds(state)),

@@ -105,13 +105,13 @@ impl MetricSearch {
 
 impl SearchTerm {
     fn is_in(&self, properties: &[(&str, &str)]) -> bool {
-        let wanted = self.value.to_ascii_lowercase();
+        let requested = self.value.to_ascii_lowercase();
         properties.iter().any(|(name, value)| {
             let is_own = self.property.as_ref().is_none_or(|own| own == name);
             let has_value = if self.is_exact {
                 self.value == *value
             } else {
-                value.to_ascii_lowercase().contains(&wanted)
+                value.to_ascii_lowercase().contains(&requested)
             };
             is_own && (has_value || self.property.is_none() && self.value == *name)
         })

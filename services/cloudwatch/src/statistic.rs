@@ -227,7 +227,7 @@ mod tests {
         for name in ["", "sum", "p101", "p", "tm", "TM(1:2", "TM(12)", "é9"] {
             assert_eq!(Statistic::parse(name), None, "{name}");
         }
-        let set = Stats::from_statistic_set(4.0, 9.0, (1.0, 5.0));
+        let set = Stats::from_statistic_set(4.0, 9.0, 1.0, 5.0);
         assert_eq!(Statistic::parse("p50").unwrap().compute(&set), None);
     }
 }

@@ -92,8 +92,8 @@ fn datapoint(
     extended: &BTreeMap<String, Statistic>,
 ) -> Datapoint {
     let of = |name: &str, statistic: Statistic| {
-        let is_wanted = simple.iter().any(|wanted| wanted == name);
-        statistic.compute(&row.stats).filter(|_| is_wanted)
+        let is_selected = simple.iter().any(|requested| requested == name);
+        statistic.compute(&row.stats).filter(|_| is_selected)
     };
     let extended = extended.iter();
     let extended =

@@ -56,7 +56,7 @@ pub async fn with_deadline<T>(
 ) -> Result<T, Status> {
     match select(pin!(request), pin!(cx.platform.wait(DEADLINE))).await {
         Either::Left((response, _)) => response,
-        Either::Right(_) => Err(Status::deadline_exceeded("no answer in time")),
+        Either::Right(_) => Err(Status::deadline_exceeded("no response in time")),
     }
 }
 
@@ -178,7 +178,7 @@ pub async fn collect<T: DeserializeOwned>(
 fn merge_responses<T>(responses: Vec<(NodeId, Result<Vec<T>, Status>)>) -> impl Iterator<Item = T> {
     responses.into_iter().flat_map(|(id, response)| {
         response.unwrap_or_else(|status| {
-            warn!(worker = %id, %status, "an answer lacks the metrics of one worker");
+            warn!(worker = %id, %status, "a response lacks the metrics of one worker");
             Vec::new()
         })
     })
@@ -188,9 +188,9 @@ fn merge_responses<T>(responses: Vec<(NodeId, Result<Vec<T>, Status>)>) -> impl 
 pub(crate) async fn read(cx: &Context, query: &Query) -> (Vec<MetricRow>, bool) {
     let account = cx.account();
     let counters = cx.part::<Counters>();
-    let own = counters.with(|table| table.read(account, query));
+    let local = counters.with(|table| table.read(account, query));
     let Some(workers) = workers(cx) else {
-        return (own, true);
+        return (local, true);
     };
     let readers = cx.platform.parts().get::<LogReaders>();
     let are_all = readers.is_some_and(|readers| readers.covers_all_workers(workers.len()));
@@ -198,14 +198,14 @@ pub(crate) async fn read(cx: &Context, query: &Query) -> (Vec<MetricRow>, bool) 
         account: account.to_string(),
         query: written(query).into(),
     };
-    let asked = workers.into_iter().map(|(id, mut client)| {
+    let requests = workers.into_iter().map(|(id, mut client)| {
         let request = request.clone();
         async move { (id, with_deadline(cx, collect(client.read(request))).await) }
     });
-    let responses = join_all(asked).await;
+    let responses = join_all(requests).await;
     let is_complete = are_all && responses.iter().all(|(_, response)| response.is_ok());
     (
-        metrics::merge(merge_responses(responses).chain(own)),
+        metrics::merge(merge_responses(responses).chain(local)),
         is_complete,
     )
 }
@@ -214,19 +214,19 @@ pub(crate) async fn read(cx: &Context, query: &Query) -> (Vec<MetricRow>, bool) 
 pub(crate) async fn list(cx: &Context, listing: &MetricListQuery) -> Vec<Metric> {
     let account: &AccountId = cx.account();
     let counters = cx.part::<Counters>();
-    let own = counters.with(|table| table.list(account, listing));
+    let local = counters.with(|table| table.list(account, listing));
     let Some(workers) = workers(cx) else {
-        return own;
+        return local;
     };
     let request = pb::ListMetricsRequest {
         account: account.to_string(),
         listing: written(listing).into(),
     };
-    let asked = workers.into_iter().map(|(id, mut client)| {
+    let requests = workers.into_iter().map(|(id, mut client)| {
         let request = request.clone();
         async move { (id, with_deadline(cx, collect(client.list(request))).await) }
     });
-    let found = merge_responses(join_all(asked).await).chain(own);
+    let found = merge_responses(join_all(requests).await).chain(local);
     let sorted: BTreeMap<String, Metric> =
         found.map(|metric: Metric| (metric.key(), metric)).collect();
     sorted.into_values().take(listing.limit).collect()

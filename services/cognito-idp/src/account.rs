@@ -4,7 +4,6 @@ use hearth_kit::{Context, Error};
 
 use crate::attributes::{self, to_attribute_map};
 use crate::documents::{User, UserSecrets, list_contains, read_setting};
-use crate::home::{PoolContext, invalid, unauthorized};
 use crate::messages::UserMessage;
 use crate::model::{
     ChangePasswordRequest, ChangePasswordResponse, DeleteUserAttributesRequest,
@@ -16,6 +15,7 @@ use crate::model::{
     VerifyUserAttributeRequest, VerifyUserAttributeResponse, codes,
 };
 use crate::passwords;
+use crate::pool_context::{PoolContext, invalid, unauthorized};
 use crate::signin::{AuthParams, SignInAttempt};
 use crate::tokens::{RefreshClaims, TokenBearer, is_revocable};
 use crate::users::AliasClaimMode;
@@ -66,9 +66,9 @@ pub(crate) async fn change_password(
     }
     let password = input.proposed_password;
     passwords::check(&passwords::policy(&home), &password)?;
-    let sealed = passwords::hash_password(&home, &user.value.username, &password).await?;
+    let encrypted = passwords::hash_password(&home, &user.value.username, &password).await?;
     let change = |_: &mut User, secrets: &mut UserSecrets| {
-        passwords::set(secrets, sealed.clone(), None);
+        passwords::set(secrets, encrypted.clone(), None);
         Ok(())
     };
     home.change(&user.name, AliasClaimMode::Free, change)
@@ -193,14 +193,19 @@ pub(crate) async fn verify_user_attribute(
         TokenBearer::for_self_service(cx, &input.access_token).await?;
     let attribute = input.attribute_name;
     let code = input.code;
-    let code = (attribute.as_str(), code.as_str(), AliasClaimMode::Free);
-    let verified = home.with_code(&user.name, code, |user, _, purpose| {
-        if let Some((_, value)) = purpose.split_once('=') {
-            user.attributes.insert(attribute.clone(), value.to_owned());
-        }
-        let flag = format!("{attribute}_verified");
-        user.attributes.insert(flag, "true".to_owned());
-    });
+    let verified = home.with_code(
+        &user.name,
+        attribute.as_str(),
+        code.as_str(),
+        AliasClaimMode::Free,
+        |user, _, purpose| {
+            if let Some((_, value)) = purpose.split_once('=') {
+                user.attributes.insert(attribute.clone(), value.to_owned());
+            }
+            let flag = format!("{attribute}_verified");
+            user.attributes.insert(flag, "true".to_owned());
+        },
+    );
     verified.await?;
     Ok(VerifyUserAttributeResponse::default())
 }
@@ -260,10 +265,11 @@ pub(crate) async fn revoke(attempt: &SignInAttempt, token: &str) -> Result<(), E
 /// Finds a client and authenticates it by its secret, if it has one.
 async fn authenticated_client(
     cx: &Context,
-    (client, secret): (&str, Option<&str>),
+    client: &str,
+    secret: Option<&str>,
     metadata: Option<AuthParams>,
 ) -> Result<SignInAttempt, Error> {
-    let attempt = SignInAttempt::for_client(cx, (None, client), metadata).await?;
+    let attempt = SignInAttempt::for_client(cx, None, client, metadata).await?;
     if attempt.app.check_secret(secret) {
         Ok(attempt)
     } else {
@@ -275,8 +281,13 @@ pub(crate) async fn revoke_token(
     cx: &Context,
     input: RevokeTokenRequest,
 ) -> Result<RevokeTokenResponse, Error> {
-    let client = (input.client_id.as_str(), input.client_secret.as_deref());
-    let attempt = authenticated_client(cx, client, None).await?;
+    let attempt = authenticated_client(
+        cx,
+        input.client_id.as_str(),
+        input.client_secret.as_deref(),
+        None,
+    )
+    .await?;
     revoke(&attempt, &input.token).await?;
     Ok(RevokeTokenResponse::default())
 }
@@ -285,8 +296,13 @@ pub(crate) async fn get_tokens_from_refresh_token(
     cx: &Context,
     input: GetTokensFromRefreshTokenRequest,
 ) -> Result<GetTokensFromRefreshTokenResponse, Error> {
-    let client = (input.client_id.as_str(), input.client_secret.as_deref());
-    let attempt = authenticated_client(cx, client, input.client_metadata).await?;
+    let attempt = authenticated_client(
+        cx,
+        input.client_id.as_str(),
+        input.client_secret.as_deref(),
+        input.client_metadata,
+    )
+    .await?;
     let token = input.refresh_token;
     let (refresh, user) = attempt.refreshed(&token).await?;
     Ok(GetTokensFromRefreshTokenResponse {

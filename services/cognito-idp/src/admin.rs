@@ -5,7 +5,6 @@ use hearth_kit::{Context, Error, StoredDocument, page, timestamp};
 use crate::attributes::{self, to_attribute_map};
 use crate::documents::{User, UserSecrets, UserState};
 use crate::filters::Filter;
-use crate::home::{PoolContext, invalid, unauthorized};
 use crate::messages::UserMessage;
 use crate::model::{
     AdminConfirmSignUpRequest, AdminConfirmSignUpResponse, AdminCreateUserRequest,
@@ -17,6 +16,7 @@ use crate::model::{
     AdminUpdateUserAttributesResponse, AdminUserGlobalSignOutRequest,
     AdminUserGlobalSignOutResponse, ListUsersRequest, ListUsersResponse, UserType, codes,
 };
+use crate::pool_context::{PoolContext, invalid, unauthorized};
 use crate::signin::AuthParams;
 use crate::users::{AliasClaimMode, to_user_type};
 use crate::{account, passwords, signup, triggers};
@@ -87,7 +87,8 @@ pub(crate) async fn admin_create_user(
             &home,
             &user,
             &password,
-            (UserState::ForceChangePassword, until_ms),
+            UserState::ForceChangePassword,
+            until_ms,
         )
         .await?;
         invite(&home, &input, &user.value, &password).await?;
@@ -100,8 +101,16 @@ pub(crate) async fn admin_create_user(
     attributes::check(home.settings(), &user.attributes, None)?;
     let metadata = input.client_metadata.clone().unwrap_or_default();
     let validation = to_attribute_map(input.validation_data.iter().flatten().cloned());
-    let reason = ("PreSignUp_AdminCreateUser", NO_CLIENT);
-    signup::pre_sign_up(&home, reason, &login, &user, &validation, &metadata).await?;
+    signup::pre_sign_up(
+        &home,
+        "PreSignUp_AdminCreateUser",
+        NO_CLIENT,
+        &login,
+        &user,
+        &validation,
+        &metadata,
+    )
+    .await?;
     let secrets = UserSecrets {
         password: Some(passwords::hash_password(&home, &user.username, &password).await?),
         password_until_ms: until_ms,
@@ -174,12 +183,13 @@ async fn set_password(
     home: &PoolContext,
     user: &StoredDocument<User>,
     password: &str,
-    (status, until_ms): (UserState, Option<u64>),
+    status: UserState,
+    until_ms: Option<u64>,
 ) -> Result<(), Error> {
-    let sealed = passwords::hash_password(home, &user.value.username, password).await?;
+    let encrypted = passwords::hash_password(home, &user.value.username, password).await?;
     let change = |user: &mut User, secrets: &mut UserSecrets| {
         user.status = status;
-        passwords::set(secrets, sealed.clone(), until_ms);
+        passwords::set(secrets, encrypted.clone(), until_ms);
         Ok(())
     };
     home.change(&user.name, AliasClaimMode::Free, change).await
@@ -193,11 +203,11 @@ pub(crate) async fn admin_set_user_password(
     let password = input.password;
     passwords::check(&passwords::policy(&home), &password)?;
     let user = home.user(&input.username).await?;
-    let state = match input.permanent {
+    let (status, until_ms) = match input.permanent {
         Some(true) => (UserState::Confirmed, None),
         _ => (UserState::ForceChangePassword, Some(temporary_until(&home))),
     };
-    set_password(&home, &user, &password, state).await?;
+    set_password(&home, &user, &password, status, until_ms).await?;
     Ok(AdminSetUserPasswordResponse::default())
 }
 
@@ -237,8 +247,15 @@ pub(crate) async fn admin_confirm_sign_up(
         .change(&user.name, AliasClaimMode::Free, change)
         .await?;
     let metadata = input.client_metadata.unwrap_or_default();
-    let reason = ("PostConfirmation", "PostConfirmation_ConfirmSignUp");
-    triggers::notify_trigger(&home, reason, (NO_CLIENT, &user), &metadata).await?;
+    triggers::notify_trigger(
+        &home,
+        "PostConfirmation",
+        "PostConfirmation_ConfirmSignUp",
+        NO_CLIENT,
+        &user,
+        &metadata,
+    )
+    .await?;
     Ok(AdminConfirmSignUpResponse::default())
 }
 
@@ -293,7 +310,8 @@ pub(crate) fn limit(limit: Option<i32>) -> usize {
 /// Returns a page of matching users. A batch of the list may contain none.
 pub(crate) async fn matching(
     home: &PoolContext,
-    (token, limit): (Option<&str>, usize),
+    token: Option<&str>,
+    limit: usize,
     is_match: impl Fn(&User) -> bool + Send + Sync,
 ) -> Result<(Vec<UserType>, Option<String>), Error> {
     let mut after = after(token)?;
@@ -319,11 +337,16 @@ pub(crate) async fn list_users(
 ) -> Result<ListUsersResponse, Error> {
     let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let filter = Filter::read(input.filter.as_deref().unwrap_or_default())?;
-    let place = (input.pagination_token.as_deref(), limit(input.limit));
-    let (mut users, next) = matching(&home, place, |user| filter.matches(user)).await?;
-    if let Some(wanted) = &input.attributes_to_get {
+    let (mut users, next) = matching(
+        &home,
+        input.pagination_token.as_deref(),
+        limit(input.limit),
+        |user| filter.matches(user),
+    )
+    .await?;
+    if let Some(requested) = &input.attributes_to_get {
         for attributes in users.iter_mut().filter_map(|user| user.attributes.as_mut()) {
-            attributes.retain(|one| wanted.contains(&one.name));
+            attributes.retain(|one| requested.contains(&one.name));
         }
     }
     Ok(ListUsersResponse {

@@ -6,19 +6,19 @@ use hearth_kit::{Context, Error, StoredDocument};
 use serde_json::json;
 
 use crate::documents::{User, UserSecrets};
-use crate::home::{PoolContext, invalid, unauthorized};
 use crate::model::{
     AdminSetUserMFAPreferenceRequest, AdminSetUserMFAPreferenceResponse,
     AssociateSoftwareTokenRequest, AssociateSoftwareTokenResponse, SetUserMFAPreferenceRequest,
     SetUserMFAPreferenceResponse, SoftwareTokenMfaSettingsType, VerifySoftwareTokenRequest,
     VerifySoftwareTokenResponse, codes,
 };
+use crate::pool_context::{PoolContext, invalid, unauthorized};
 use crate::signin::{
     AuthParams, ChallengeSession, SESSION, SignInAttempt, session_of, split_session,
 };
 use crate::tokens::TokenBearer;
 use crate::users::AliasClaimMode;
-use crate::{passwords, sealing};
+use crate::{encryption, passwords};
 
 const SECRET_LEN: usize = 20;
 const STEP_MS: u64 = 30_000;
@@ -52,26 +52,26 @@ pub(crate) fn code(secret: &[u8], step: u64) -> String {
 }
 
 /// Returns the time step after `used` that this code belongs to. The clocks may differ by one step.
-fn step(secret: &[u8], given: &str, now_ms: u64, used: u64) -> Option<u64> {
+fn step(secret: &[u8], provided: &str, now_ms: u64, used: u64) -> Option<u64> {
     let now = now_ms / STEP_MS;
-    let is_given = |step: &u64| {
-        verify_slices_are_equal(code(secret, *step).as_bytes(), given.as_bytes()).is_ok()
+    let is_provided = |step: &u64| {
+        verify_slices_are_equal(code(secret, *step).as_bytes(), provided.as_bytes()).is_ok()
     };
     let mut steps = now.saturating_sub(1)..=now + 1;
-    steps.find(|step| *step > used && is_given(step))
+    steps.find(|step| *step > used && is_provided(step))
 }
 
 /// Checks the code of a user's app.
 pub(crate) async fn check(
     home: &PoolContext,
     user: &StoredDocument<User>,
-    given: &str,
+    provided: &str,
 ) -> Result<(), Error> {
     let now_ms = home.now_ms();
     let change = |user: &mut User, secrets: &mut UserSecrets| {
         passwords::check_wait(user.failures, now_ms)?;
         let secret = secrets.app.clone().unwrap_or_default();
-        let step = step(&secret, given, now_ms, secrets.app_step);
+        let step = step(&secret, provided, now_ms, secrets.app_step);
         let step = step.filter(|_| !secret.is_empty());
         secrets.app_step = step.unwrap_or(secrets.app_step);
         if step.is_none() {
@@ -105,9 +105,9 @@ impl TotpEnrollee {
                 TokenBearer::for_self_service(cx, token.unwrap_or_default()).await?,
             )));
         };
-        let (pool, sealed) = split_session(session);
+        let (pool, encrypted) = split_session(session);
         let home = PoolContext::from_any_account(cx, pool).await?;
-        let read = sealing::open::<ChallengeSession>(&home, SESSION, &sealed)?;
+        let read = encryption::open::<ChallengeSession>(&home, SESSION, &encrypted)?;
         let client = read.ok_or_else(|| unauthorized("Invalid session for the user."))?;
         let app = home.client(&client.client).await?;
         let attempt = SignInAttempt {
@@ -116,7 +116,7 @@ impl TotpEnrollee {
             metadata: AuthParams::new(),
             is_at_page: false,
         };
-        let session = session_of(&attempt, SETUP, &sealed)?;
+        let session = session_of(&attempt, SETUP, &encrypted)?;
         let user = attempt.user_of(&session).await?;
         Ok(Self::Session(Box::new((attempt, user))))
     }
@@ -134,8 +134,9 @@ impl TotpEnrollee {
             return Ok(None);
         };
         let (attempt, user) = &**both;
-        let parts = (json!({}), json!({ "verified": is_verified }));
-        Ok(attempt.issue_challenge(SETUP, user, parts)?.session)
+        Ok(attempt
+            .issue_challenge(SETUP, user, json!({}), json!({ "verified": is_verified }))?
+            .session)
     }
 }
 
@@ -172,11 +173,11 @@ pub(crate) async fn verify_software_token(
     let is_session = session.is_some();
     let (home, user) = owner.home();
     let now_ms = home.now_ms();
-    let given = input.user_code;
+    let provided = input.user_code;
     let change = |user: &mut User, secrets: &mut UserSecrets| {
         let secret = secrets.new_app.clone();
         let secret = secret.ok_or_else(|| invalid("The user has no new authenticator app."))?;
-        let step = step(&secret, &given, now_ms, 0)
+        let step = step(&secret, &provided, now_ms, 0)
             .ok_or_else(|| Error::new(codes::ENABLE_SOFTWARE_TOKEN_MFA, "Code mismatch"))?;
         secrets.app_step = step;
         secrets.app = secrets.new_app.take();

@@ -6,8 +6,8 @@ use hearth_kit::Error;
 use serde_json::{Value, json};
 
 use crate::documents::{JsonObject, User, list_contains, read_setting};
-use crate::home::{AppClient, PoolContext, invalid, unauthorized};
 use crate::model::{AttributeType, SchemaAttributeType};
+use crate::pool_context::{AppClient, PoolContext, invalid, unauthorized};
 
 /// The maximum number of custom attributes.
 /// <https://docs.aws.amazon.com/cognito/latest/developerguide/limits.html>
@@ -39,7 +39,7 @@ const STANDARD: [&str; 21] = [
 ];
 
 fn standard(name: &str) -> Value {
-    let (kind, least, most) = match name {
+    let (kind, least, max) = match name {
         "email_verified" | "phone_number_verified" => ("Boolean", "", ""),
         "updated_at" => ("Number", "0", ""),
         "birthdate" => ("String", "10", "10"),
@@ -55,7 +55,7 @@ fn standard(name: &str) -> Value {
         "String" if name == "identities" => attribute["StringAttributeConstraints"] = json!({}),
         "String" => {
             attribute["StringAttributeConstraints"] =
-                json!({ "MinLength": least, "MaxLength": most });
+                json!({ "MinLength": least, "MaxLength": max });
         }
         "Number" => attribute["NumberAttributeConstraints"] = json!({ "MinValue": least }),
         _ => {}
@@ -65,9 +65,9 @@ fn standard(name: &str) -> Value {
 
 /// Returns the schema of a pool: the standard attributes with the changes of a request, and the
 /// custom attributes.
-pub(crate) fn schema(wanted: &[Value]) -> Result<Vec<Value>, Error> {
+pub(crate) fn schema(requested: &[Value]) -> Result<Vec<Value>, Error> {
     let mut all: Vec<Value> = STANDARD.map(standard).into();
-    for one in wanted {
+    for one in requested {
         let name = one["Name"].as_str().unwrap_or_default();
         match all.iter().position(|known| known["Name"] == name) {
             Some(place) => {
@@ -83,13 +83,13 @@ pub(crate) fn schema(wanted: &[Value]) -> Result<Vec<Value>, Error> {
 }
 
 /// Returns a custom attribute with its defaults.
-pub(crate) fn custom(wanted: &Value) -> Result<Value, Error> {
-    let name = wanted["Name"].as_str().unwrap_or_default();
-    if name.is_empty() || wanted["Required"] == true {
+pub(crate) fn custom(requested: &Value) -> Result<Value, Error> {
+    let name = requested["Name"].as_str().unwrap_or_default();
+    if name.is_empty() || requested["Required"] == true {
         let text = format!("Required custom attributes are not supported currently. ({name})");
         return Err(invalid(text));
     }
-    let is_of_developer = wanted["DeveloperOnlyAttribute"] == true;
+    let is_of_developer = requested["DeveloperOnlyAttribute"] == true;
     let prefix = if is_of_developer {
         "dev:custom:"
     } else {
@@ -99,7 +99,7 @@ pub(crate) fn custom(wanted: &Value) -> Result<Value, Error> {
         "AttributeDataType": "String", "DeveloperOnlyAttribute": false, "Mutable": true,
         "Required": false,
     });
-    for (member, value) in wanted.as_object().into_iter().flatten() {
+    for (member, value) in requested.as_object().into_iter().flatten() {
         attribute[member.as_str()] = value.clone();
     }
     attribute["Name"] = format!("{prefix}{}", name.trim_start_matches("custom:")).into();
@@ -157,7 +157,7 @@ fn validation_error(known: &SchemaAttributeType, value: &str) -> Option<String> 
     let length = u32::try_from(value.chars().count()).unwrap_or(u32::MAX);
     let text = known.string_attribute_constraints.as_ref();
     let number = known.number_attribute_constraints.as_ref();
-    let (size, least, most) = match known.attribute_data_type.as_deref() {
+    let (size, least, max) = match known.attribute_data_type.as_deref() {
         Some("Number") => {
             let Ok(size) = value.parse::<f64>() else {
                 return Some("Type for attribute is not a number".to_owned());
@@ -185,7 +185,7 @@ fn validation_error(known: &SchemaAttributeType, value: &str) -> Option<String> 
     if least.is_some_and(|least| size < least) {
         return Some("The value is smaller than the minimum".to_owned());
     }
-    let is_over = most.is_some_and(|most| size > most);
+    let is_over = max.is_some_and(|max| size > max);
     is_over.then(|| "The value is greater than the maximum".to_owned())
 }
 
@@ -326,14 +326,14 @@ mod tests {
 
     #[test]
     fn values_follow_the_schema() {
-        let wanted = [
+        let requested = [
             json!({ "Name": "email", "Required": true }),
             json!({ "Name": "plan", "StringAttributeConstraints": { "MaxLength": "4" } }),
             json!({ "Name": "age", "AttributeDataType": "Number", "Mutable": false }),
         ];
-        let schema = schema(&wanted).unwrap();
+        let schema = schema(&requested).unwrap();
         let settings = JsonObject::from_iter([("SchemaAttributes".to_owned(), schema.into())]);
-        for (name, value, fault) in [
+        for (name, value, failure) in [
             ("custom:plan", "gold", ""),
             ("custom:plan", "silver", "maximum"),
             ("custom:age", "x", "number"),
@@ -347,7 +347,7 @@ mod tests {
             let text = check(&settings, &values, None).map_err(|error| error.to_string());
             let text = text.err().unwrap_or_default();
             assert!(
-                text.contains(fault) && text.is_empty() == fault.is_empty(),
+                text.contains(failure) && text.is_empty() == failure.is_empty(),
                 "{name} {text}"
             );
         }

@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 
 use crate::admin::{after, limit};
 use crate::documents::{Client, JsonObject, list_contains};
-use crate::home::{AppClient, PoolContext, SMALL, invalid, no_client, random, text};
 use crate::model::{
     DeleteUserPoolClientRequest, ListUserPoolClientsRequest, ListUserPoolClientsResponse,
     UserPoolClientDescription, codes,
 };
+use crate::pool_context::{AppClient, PoolContext, SMALL, invalid, no_client, random, text};
 use crate::pools::json_output;
 
 /// <https://docs.aws.amazon.com/cognito/latest/developerguide/limits.html>
@@ -23,19 +23,19 @@ const ID_LEN: usize = 26;
 const SECRET_LEN: usize = 52;
 
 /// Returns the settings of a client after a request.
-fn settings(mut given: JsonObject) -> Result<JsonObject, Error> {
+fn settings(mut provided: JsonObject) -> Result<JsonObject, Error> {
     for name in ["UserPoolId", "ClientId", "GenerateSecret", "ClientSecret"] {
-        given.remove(name);
+        provided.remove(name);
     }
-    given.retain(|_, value| !value.is_null());
-    if given
+    provided.retain(|_, value| !value.is_null());
+    if provided
         .get("RefreshTokenRotation")
         .is_some_and(|rotation| rotation["Feature"] == "ENABLED")
     {
         return Err(invalid("Hearth does not rotate refresh tokens."));
     }
-    let flows = given.get("AllowedOAuthFlows").and_then(Value::as_array);
-    let is_machine = list_contains(&given, "AllowedOAuthFlows", "client_credentials");
+    let flows = provided.get("AllowedOAuthFlows").and_then(Value::as_array);
+    let is_machine = list_contains(&provided, "AllowedOAuthFlows", "client_credentials");
     if is_machine && flows.is_some_and(|flows| flows.len() > 1) {
         let text =
             "client_credentials flow can not be selected along with code flow or implicit flow.";
@@ -47,9 +47,9 @@ fn settings(mut given: JsonObject) -> Result<JsonObject, Error> {
         "AllowedOAuthFlowsUserPoolClient": false,
     });
     for (name, value) in defaults.as_object().into_iter().flatten() {
-        given.entry(name).or_insert_with(|| value.clone());
+        provided.entry(name).or_insert_with(|| value.clone());
     }
-    Ok(given)
+    Ok(provided)
 }
 
 /// Returns the response that describes a client.
@@ -78,11 +78,11 @@ pub(crate) fn create<'a>(
 ) -> HandlerFuture<'a> {
     Box::pin(async move {
         let home = PoolContext::from_account(cx, text(&members.named, "UserPoolId")).await?;
-        let given = members.named.get("ClientSecret").and_then(Value::as_str);
-        let is_made = members.named.get("GenerateSecret") == Some(&Value::Bool(true));
-        let secret = match given {
+        let provided = members.named.get("ClientSecret").and_then(Value::as_str);
+        let is_generated = members.named.get("GenerateSecret") == Some(&Value::Bool(true));
+        let secret = match provided {
             Some(secret) => Some(secret.to_owned()),
-            None => is_made.then(|| random(cx, SMALL, SECRET_LEN)),
+            None => is_generated.then(|| random(cx, SMALL, SECRET_LEN)),
         };
         let now_ms = home.now_ms();
         let app = AppClient(StoredDocument {

@@ -14,7 +14,7 @@ const CLIENT: CrudResource = CrudResource {
     service: SERVICE,
     noun: "UserPoolClient",
     id: "ClientId",
-    answer: "UserPoolClient.ClientId",
+    id_member: "UserPoolClient.ClientId",
     path: &["UserPoolId"],
 };
 
@@ -51,7 +51,7 @@ const TYPES: &[ResourceHandlers] = &[
             service: SERVICE,
             noun: "ResourceServer",
             id: "Identifier",
-            answer: "ResourceServer.Identifier",
+            id_member: "ResourceServer.Identifier",
             path: &["UserPoolId"],
         },
         []
@@ -115,8 +115,8 @@ fn pool(job: &ResourceJob<'_>) -> Map<String, Value> {
     let name = job.name("UserPoolName", 128);
     input.insert("PoolName".to_owned(), name.into());
     let mut tags = json!(job.tags());
-    if let Some(own) = job.property("UserPoolTags").and_then(Value::as_object) {
-        for (key, value) in own {
+    if let Some(configured) = job.property("UserPoolTags").and_then(Value::as_object) {
+        for (key, value) in configured {
             tags[key.as_str()] = value.clone();
         }
     }
@@ -127,12 +127,12 @@ fn pool(job: &ResourceJob<'_>) -> Map<String, Value> {
 async fn create_pool(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let input = Value::Object(pool(job));
     let response = job.call(SERVICE, "CreateUserPool", input).await?;
-    let made = response.get("UserPool").and_then(Value::as_object);
-    let made = made.cloned().unwrap_or_default();
-    let id = member(&made, "Id");
+    let created = response.get("UserPool").and_then(Value::as_object);
+    let created = created.cloned().unwrap_or_default();
+    let id = member(&created, "Id");
     let provider = format!("cognito-idp.{}.amazonaws.com/{id}", job.cx.region);
     let attributes = json!({
-        "Arn": member(&made, "Arn"), "ProviderName": provider,
+        "Arn": member(&created, "Arn"), "ProviderName": provider,
         "ProviderURL": format!("https://{provider}"), "UserPoolId": id,
     });
     Ok(physical(id, attributes, Value::Null))
@@ -146,9 +146,9 @@ async fn update_pool(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallErro
         let known = response.get("UserPool").cloned().unwrap_or_default();
         let known = known["SchemaAttributes"].as_array().cloned();
         let known = known.unwrap_or_default();
-        let wanted = job.property("Schema").and_then(Value::as_array).cloned();
-        let mut wanted = wanted.unwrap_or_default();
-        wanted.retain(|one| {
+        let desired = job.property("Schema").and_then(Value::as_array).cloned();
+        let mut desired = desired.unwrap_or_default();
+        desired.retain(|one| {
             let name = one["Name"].as_str().unwrap_or_default();
             let is_known = |known: &Value| {
                 let known = known["Name"].as_str().unwrap_or_default();
@@ -156,8 +156,8 @@ async fn update_pool(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallErro
             };
             !known.iter().any(is_known)
         });
-        if !wanted.is_empty() {
-            let input = json!({ "UserPoolId": job.id(), "CustomAttributes": wanted });
+        if !desired.is_empty() {
+            let input = json!({ "UserPoolId": job.id(), "CustomAttributes": desired });
             job.call(SERVICE, "AddCustomAttributes", input).await?;
         }
     }
@@ -183,11 +183,11 @@ async fn put_named_resource(
     job: &ResourceJob<'_>,
     operation: &str,
     property: &str,
-    most: usize,
+    max: usize,
 ) -> Result<PhysicalResource, CallError> {
     let name = match job.before {
         Some(before) if operation != ADMIN_CREATE => before.id.clone(),
-        _ => job.name(property, most),
+        _ => job.name(property, max),
     };
     let mut input = job.properties.clone();
     input.insert(property.to_owned(), name.as_str().into());
@@ -290,8 +290,8 @@ async fn read_pool(job: &ResourceJob<'_>) -> Result<Value, CallError> {
         .await?;
     pool["UserPoolName"] = pool["Name"].take();
     if let Some(tags) = pool["UserPoolTags"].as_object_mut() {
-        let own = job.property("UserPoolTags").unwrap_or(&Value::Null);
-        tags.retain(|key, _| own.get(key).is_some() || !job.stack.tags.contains_key(key));
+        let configured = job.property("UserPoolTags").unwrap_or(&Value::Null);
+        tags.retain(|key, _| configured.get(key).is_some() || !job.stack.tags.contains_key(key));
     }
     Ok(pool)
 }

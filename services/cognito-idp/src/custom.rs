@@ -5,9 +5,9 @@ use hearth_kit::{Error, StoredDocument};
 use serde_json::{Value, json};
 
 use crate::documents::User;
-use crate::home::invalid;
 use crate::model::{InitiateAuthResponse, codes};
 use crate::passwords;
+use crate::pool_context::invalid;
 use crate::signin::{AuthParams, ChallengeSession, SignInAttempt, required_param, wrong_password};
 use crate::triggers::{TriggerEvent, attributes};
 
@@ -34,8 +34,8 @@ pub(crate) async fn next(
     });
     let empty = json!({ "challengeName": null, "issueTokens": null, "failAuthentication": null });
     let source = "DefineAuthChallenge_Authentication";
-    let asked = home.invoke_trigger(event("DefineAuthChallenge", source, request, empty));
-    let step = asked.await?.ok_or_else(|| {
+    let invocation = home.invoke_trigger(event("DefineAuthChallenge", source, request, empty));
+    let step = invocation.await?.ok_or_else(|| {
         invalid("Custom auth lambda trigger is not configured for the user pool.")
     })?;
     if step["failAuthentication"] == true {
@@ -57,18 +57,18 @@ pub(crate) async fn next(
         "challengeMetadata": null,
     });
     let source = "CreateAuthChallenge_Authentication";
-    let asked = home.invoke_trigger(event("CreateAuthChallenge", source, request, empty));
-    let made = asked.await?.unwrap_or_default();
-    let mut parameters = made["publicChallengeParameters"].clone();
+    let invocation = home.invoke_trigger(event("CreateAuthChallenge", source, request, empty));
+    let created = invocation.await?.unwrap_or_default();
+    let mut parameters = created["publicChallengeParameters"].clone();
     if !parameters.is_object() {
         parameters = json!({});
     }
     parameters["USERNAME"] = value.username.as_str().into();
     let state = json!({
-        "history": history, "private": made["privateChallengeParameters"],
-        "metadata": made["challengeMetadata"],
+        "history": history, "private": created["privateChallengeParameters"],
+        "metadata": created["challengeMetadata"],
     });
-    attempt.issue_challenge(NAME, user, (parameters, state))
+    attempt.issue_challenge(NAME, user, parameters, state)
 }
 
 /// Has the functions verify a challenge answer.
@@ -80,7 +80,7 @@ pub(crate) async fn verify_answer(
 ) -> Result<InitiateAuthResponse, Error> {
     attempt.check_failures(user)?;
     let state = &session.state;
-    let asked = attempt.home.invoke_trigger(TriggerEvent {
+    let invocation = attempt.home.invoke_trigger(TriggerEvent {
         trigger: "VerifyAuthChallengeResponse",
         source: "VerifyAuthChallengeResponse_Authentication",
         client: attempt.app.id(),
@@ -92,7 +92,7 @@ pub(crate) async fn verify_answer(
         }),
         response: json!({ "answerCorrect": null }),
     });
-    let is_right = asked.await?.unwrap_or_default()["answerCorrect"] == true;
+    let is_right = invocation.await?.unwrap_or_default()["answerCorrect"] == true;
     // A client could send the same session with many answers. So wrong ones count as wrong
     // passwords.
     passwords::record_attempt(&attempt.home, user, is_right).await?;

@@ -10,8 +10,8 @@ use hearth_kit::requests::GenerateDataKey;
 use serde_json::Value;
 
 use crate::documents::internal_error;
-use crate::home::PoolContext;
 use crate::model::codes;
+use crate::pool_context::PoolContext;
 
 /// Version 1, "customer authenticated encrypted data", AES-256-GCM without derivation of keys.
 const HEAD: [u8; 4] = [1, 0x80, 0x00, 0x78];
@@ -39,13 +39,13 @@ fn put(message: &mut Vec<u8>, bytes: &[u8]) {
 /// counters.
 pub(crate) fn message(id: [u8; 16], key: &DataKey, pool: &str, plain: &[u8]) -> Option<Vec<u8>> {
     let aead = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &key.plain).ok()?);
-    let seal = |number: u8, facts: &[u8], text: &[u8]| {
+    let encrypt = |number: u8, facts: &[u8], text: &[u8]| {
         let mut nonce = [0; 12];
         nonce[11] = number;
         let mut text = text.to_vec();
         let unique = Nonce::assume_unique_for_key(nonce);
-        let sealed = aead.seal_in_place_append_tag(unique, Aad::from(facts), &mut text);
-        sealed.ok()?;
+        let encrypted = aead.seal_in_place_append_tag(unique, Aad::from(facts), &mut text);
+        encrypted.ok()?;
         Some([&nonce[..], &text].concat())
     };
     let mut pairs = vec![0, 1];
@@ -58,12 +58,12 @@ pub(crate) fn message(id: [u8; 16], key: &DataKey, pool: &str, plain: &[u8]) -> 
     put(&mut message, key.arn.as_bytes());
     put(&mut message, &key.encrypted);
     message.extend(END);
-    let proof = seal(0, &message, &[])?;
+    let proof = encrypt(0, &message, &[])?;
     message.extend(proof);
     let length = u64::try_from(plain.len()).ok()?.to_be_bytes();
     let facts = [&id[..], BODY, &[0, 0, 0, 1], &length].concat();
-    let sealed = seal(1, &facts, plain)?;
-    let (nonce, content) = sealed.split_at_checked(12)?;
+    let encrypted = encrypt(1, &facts, plain)?;
+    let (nonce, content) = encrypted.split_at_checked(12)?;
     message.extend([nonce, &length, content].concat());
     Some(message)
 }
@@ -113,8 +113,8 @@ mod tests {
             encrypted: vec![8; 4],
             arn: "arn:aws:kms:us-east-1:123456789012:key/k".to_owned(),
         };
-        let made = message([9; 16], &key, "us-east-1_a", b"123456").unwrap();
-        assert_eq!(hex::encode(made), MESSAGE);
+        let encrypted = message([9; 16], &key, "us-east-1_a", b"123456").unwrap();
+        assert_eq!(hex::encode(encrypted), MESSAGE);
     }
 
     const MESSAGE: &str = "\

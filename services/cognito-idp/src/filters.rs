@@ -4,7 +4,7 @@
 use hearth_kit::Error;
 
 use crate::documents::User;
-use crate::home::invalid;
+use crate::pool_context::invalid;
 
 /// The attributes that a filter can name.
 const KNOWN: [&str; 10] = [
@@ -31,7 +31,7 @@ pub(crate) struct Filter {
 impl Filter {
     /// Parses a filter.
     pub(crate) fn read(text: &str) -> Result<Self, Error> {
-        let fault = || invalid("Error while parsing filter");
+        let failure = || invalid("Error while parsing filter");
         if text.trim().is_empty() {
             return Ok(Self {
                 attribute: String::new(),
@@ -39,16 +39,16 @@ impl Filter {
                 is_prefix: true,
             });
         }
-        let (left, right) = text.split_once('=').ok_or_else(fault)?;
+        let (left, right) = text.split_once('=').ok_or_else(failure)?;
         let (attribute, is_prefix) = match left.trim_end().strip_suffix('^') {
             Some(attribute) => (attribute, true),
             None => (left, false),
         };
         let attribute = attribute.trim().trim_matches('"');
-        let value = right.trim().strip_prefix('"').ok_or_else(fault)?;
-        let value = value.strip_suffix('"').ok_or_else(fault)?;
+        let value = right.trim().strip_prefix('"').ok_or_else(failure)?;
+        let value = value.strip_suffix('"').ok_or_else(failure)?;
         if !KNOWN.contains(&attribute) {
-            return Err(fault());
+            return Err(failure());
         }
         Ok(Self {
             attribute: attribute.to_owned(),

@@ -6,7 +6,6 @@ use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_man
 
 use crate::admin::{after, limit, matching};
 use crate::documents::{Group, User, UserSecrets};
-use crate::home::PoolContext;
 use crate::model::{
     AdminAddUserToGroupRequest, AdminListGroupsForUserRequest, AdminListGroupsForUserResponse,
     AdminRemoveUserFromGroupRequest, CreateGroupRequest, CreateGroupResponse, DeleteGroupRequest,
@@ -14,6 +13,7 @@ use crate::model::{
     ListUsersInGroupRequest, ListUsersInGroupResponse, UpdateGroupRequest, UpdateGroupResponse,
     codes,
 };
+use crate::pool_context::PoolContext;
 use crate::users::AliasClaimMode;
 
 /// <https://docs.aws.amazon.com/cognito/latest/developerguide/limits.html>
@@ -212,9 +212,14 @@ pub(crate) async fn list_users_in_group(
 ) -> Result<ListUsersInGroupResponse, Error> {
     let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let group = find(&home, &input.group_name).await?;
-    let place = (input.next_token.as_deref(), limit(input.limit));
     let is_member = |user: &User| user.groups.values().any(|id| *id == group.value.id);
-    let (users, next_token) = matching(&home, place, is_member).await?;
+    let (users, next_token) = matching(
+        &home,
+        input.next_token.as_deref(),
+        limit(input.limit),
+        is_member,
+    )
+    .await?;
     Ok(ListUsersInGroupResponse {
         users: Some(users),
         next_token,

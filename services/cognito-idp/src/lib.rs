@@ -1,12 +1,12 @@
 //! Amazon Cognito user pools: users with their passwords, and tokens for applications.
 //!
-//! - `home` binds a pool to its owner's context, and has the app client. `documents` has the stored
+//! - `pool_context` binds a pool to its owner's context, and has the app client. `documents` has the stored
 //!   types.
 //! - `signin`, `respond`, `proof`, `refresh` and `custom` are the authentication flows. `tokens`
 //!   issues the tokens when they complete. `srp`, `passwords` and `apps` verify the credentials.
 //! - `triggers` invokes a pool's Lambda triggers. `messages` sends codes, which `envelope` encrypts
 //!   for functions.
-//! - `front` has the endpoints for unsigned requests, including `pages` and `oauth`.
+//! - `frontend` has the endpoints for unsigned requests, including `pages` and `oauth`.
 //! - The other files have the handlers, by topic.
 
 mod account;
@@ -17,21 +17,21 @@ mod clients;
 mod cloudformation;
 mod custom;
 mod documents;
+mod encryption;
 mod envelope;
 mod filters;
-mod front;
+mod frontend;
 mod groups;
-mod home;
 mod messages;
 pub mod model;
 mod oauth;
 mod pages;
 mod passwords;
+mod pool_context;
 mod pools;
 mod proof;
 mod refresh;
 mod respond;
-mod sealing;
 mod servers;
 mod signin;
 mod signup;
@@ -48,7 +48,7 @@ use hearth_aws_protocol::model::{Model, Operation};
 use hearth_kit::{AccessQuery, ArnScope, AuthorizeFuture, Context, InputMembers, Service};
 use serde_json::{Map, Value};
 
-pub use crate::front::issuer_response;
+pub use crate::frontend::issuer_response;
 use crate::model::codes;
 
 /// The API as AWS's model describes it.
@@ -64,7 +64,7 @@ pub fn service() -> Service {
         .with_authorizer(authorize)
         .with_resource_tags(|cx, arn| Box::pin(cx.tags::<documents::Pool>(arn.type_and_id().1)))
         .with_validator(servers::check)
-        .with_frontend(front::front())
+        .with_frontend(frontend::http_frontend())
         .with_component::<passwords::HashPermits>()
         .with_watched::<documents::Pool>()
         .with_watched::<documents::Client>()
@@ -160,8 +160,8 @@ fn users(service: Service) -> Service {
 
 /// Returns the pool that a request names.
 fn resources(scope: ArnScope<'_>, _: &str, members: &Map<String, Value>) -> Vec<String> {
-    let pool = home::text(members, "UserPoolId");
-    match home::text(members, "ResourceArn") {
+    let pool = pool_context::text(members, "UserPoolId");
+    match pool_context::text(members, "ResourceArn") {
         "" if pool.is_empty() => Vec::new(),
         "" => vec![scope.arn("cognito-idp", &format!("userpool/{pool}"))],
         arn if arn.starts_with("arn:") => vec![arn.to_owned()],
@@ -177,7 +177,7 @@ fn authorize<'a>(
     members: &'a InputMembers,
 ) -> AuthorizeFuture<'a> {
     Box::pin(async move {
-        if cx.caller.is_root() || front::OPEN.contains(&operation.name) {
+        if cx.caller.is_root() || frontend::OPEN.contains(&operation.name) {
             return Ok(());
         }
         let arns = resources(cx.scope(), operation.name, &members.named);

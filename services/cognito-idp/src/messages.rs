@@ -8,8 +8,8 @@ use hearth_kit::{CallError, Error};
 use serde_json::json;
 
 use crate::documents::{FailedAttempts, User, UserSecrets, VerificationCode};
-use crate::home::{PoolContext, random};
 use crate::model::{CodeDeliveryDetailsType, codes};
+use crate::pool_context::{PoolContext, random};
 use crate::triggers::{TriggerEvent, attributes};
 use crate::users::AliasClaimMode;
 use crate::{envelope, passwords};
@@ -117,7 +117,7 @@ impl PoolContext {
         }
         let source = format!("{sender}_{}", notice.source);
         let code = envelope::encrypt(self, secret).await?;
-        let asked = self.invoke_trigger(TriggerEvent {
+        let invocation = self.invoke_trigger(TriggerEvent {
             trigger: sender,
             source: &source,
             client: notice.client,
@@ -128,7 +128,7 @@ impl PoolContext {
             }),
             response: json!({}),
         });
-        match asked.await {
+        match invocation.await {
             // "Amazon Cognito doesn't expect any additional return information".
             Err(error) if error.code() != codes::INVALID_LAMBDA_RESPONSE => Err(error),
             _ => Ok(details(notice.attribute, address)),
@@ -214,7 +214,9 @@ impl PoolContext {
     pub(crate) async fn with_code(
         &self,
         user: &str,
-        (purpose, code, claiming): (&str, &str, AliasClaimMode),
+        purpose: &str,
+        code: &str,
+        claiming: AliasClaimMode,
         mut change: impl FnMut(&mut User, &mut UserSecrets, &str) + Send,
     ) -> Result<(), Error> {
         let now_ms = self.now_ms();

@@ -14,13 +14,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::documents::{JsonObject, User, UserSecrets, list_contains, read_setting};
-use crate::front::json_response;
-use crate::home::{AppClient, PoolContext, invalid, text};
+use crate::frontend::json_response;
 use crate::model::AuthenticationResultType;
+use crate::pool_context::{AppClient, PoolContext, invalid, text};
 use crate::signin::{AuthParams, SignInAttempt};
 use crate::tokens::{self, RefreshClaims, TokenBearer, TokenGrant};
 use crate::users::AliasClaimMode;
-use crate::{account, sealing};
+use crate::{account, encryption};
 
 const CODE: &str = "authorization code";
 
@@ -45,18 +45,21 @@ impl AuthorizationCode {
 }
 
 /// Returns the scopes that a client gets. An empty request stands for all of them.
-pub(crate) fn scopes(app: &AppClient, wanted: &str) -> Option<Vec<String>> {
-    let own: Vec<String> = read_setting(app.settings(), "AllowedOAuthScopes");
-    let wanted: Vec<String> = wanted.split_whitespace().map(str::to_owned).collect();
-    if wanted.is_empty() {
-        return Some(own);
+pub(crate) fn scopes(app: &AppClient, requested: &str) -> Option<Vec<String>> {
+    let configured: Vec<String> = read_setting(app.settings(), "AllowedOAuthScopes");
+    let requested: Vec<String> = requested.split_whitespace().map(str::to_owned).collect();
+    if requested.is_empty() {
+        return Some(configured);
     }
-    wanted.iter().all(|one| own.contains(one)).then_some(wanted)
+    requested
+        .iter()
+        .all(|one| configured.contains(one))
+        .then_some(requested)
 }
 
 /// Encodes an authorization code.
 pub(crate) fn code(home: &PoolContext, granted: &AuthorizationCode) -> Result<String, Error> {
-    Ok(URL_SAFE_NO_PAD.encode(sealing::seal(home, CODE, granted)?))
+    Ok(URL_SAFE_NO_PAD.encode(encryption::encrypt(home, CODE, granted)?))
 }
 
 /// Returns an OAuth error response: `{"error":"invalid_grant"}`.
@@ -78,7 +81,7 @@ fn oauth_error_for(error: &Error, code: &str) -> Response<Bytes> {
 async fn client(
     home: &PoolContext,
     parts: &Parts,
-    given: &AuthParams,
+    params: &AuthParams,
 ) -> Result<SignInAttempt, Error> {
     let header = parts.headers.get(AUTHORIZATION);
     let header = header.and_then(|value| value.to_str().ok()?.strip_prefix("Basic "));
@@ -86,7 +89,7 @@ async fn client(
     let (id, secret) = match header.as_deref().and_then(|header| header.split_once(':')) {
         Some((id, secret)) => (id, Some(secret)),
         None => {
-            let get = |name: &str| given.get(name).map(String::as_str);
+            let get = |name: &str| params.get(name).map(String::as_str);
             (get("client_id").unwrap_or_default(), get("client_secret"))
         }
     };
@@ -122,16 +125,16 @@ fn token_response(result: AuthenticationResultType) -> Response<Bytes> {
 pub(crate) async fn token(
     home: &PoolContext,
     parts: &Parts,
-    given: &AuthParams,
+    params: &AuthParams,
 ) -> Response<Bytes> {
-    let attempt = match client(home, parts, given).await {
+    let attempt = match client(home, parts, params).await {
         Ok(attempt) => attempt,
         Err(error) => return oauth_error_for(&error, "invalid_client"),
     };
-    let get = |name: &str| given.get(name).map_or("", String::as_str);
+    let get = |name: &str| params.get(name).map_or("", String::as_str);
     let result = match get("grant_type") {
         "client_credentials" => client_credentials(&attempt, get("scope")).await,
-        "authorization_code" => by_code(&attempt, given).await,
+        "authorization_code" => by_code(&attempt, params).await,
         "refresh_token" => match attempt.refreshed(get("refresh_token")).await {
             Ok((refresh, user)) => attempt.renew(refresh, &user).await,
             Err(error) => Err(error),
@@ -151,14 +154,14 @@ pub(crate) async fn token(
 /// Returns the token of an application that acts on its own behalf.
 async fn client_credentials(
     attempt: &SignInAttempt,
-    wanted: &str,
+    requested: &str,
 ) -> Result<AuthenticationResultType, Error> {
     let (home, app) = (&attempt.home, &attempt.app);
     let is_allowed = list_contains(app.settings(), "AllowedOAuthFlows", "client_credentials");
     if !is_allowed || app.0.secret.is_none() {
         return Err(invalid("unauthorized_client"));
     }
-    let scopes = scopes(app, wanted).ok_or_else(|| invalid("invalid_scope"))?;
+    let scopes = scopes(app, requested).ok_or_else(|| invalid("invalid_scope"))?;
     let now_s = home.now_ms() / 1_000;
     let validity_s = app.validity_s("AccessToken");
     let claims = json!({
@@ -177,24 +180,24 @@ async fn client_credentials(
 /// Exchanges a code for tokens.
 async fn by_code(
     attempt: &SignInAttempt,
-    given: &AuthParams,
+    params: &AuthParams,
 ) -> Result<AuthenticationResultType, Error> {
-    let get = |name: &str| given.get(name).map_or("", String::as_str);
+    let get = |name: &str| params.get(name).map_or("", String::as_str);
     let home = &attempt.home;
-    let sealed = URL_SAFE_NO_PAD.decode(get("code")).unwrap_or_default();
-    let granted: Option<AuthorizationCode> = sealing::open(home, CODE, &sealed)?;
-    let fault = || invalid("invalid_grant");
-    let granted = granted.ok_or_else(fault)?;
+    let encrypted = URL_SAFE_NO_PAD.decode(get("code")).unwrap_or_default();
+    let granted: Option<AuthorizationCode> = encryption::open(home, CODE, &encrypted)?;
+    let failure = || invalid("invalid_grant");
+    let granted = granted.ok_or_else(failure)?;
     let proof = URL_SAFE_NO_PAD.encode(digest(&SHA256, get("code_verifier").as_bytes()));
     let proof = verify_slices_are_equal(proof.as_bytes(), granted.challenge.as_bytes());
     let is_proven = granted.challenge.is_empty() || proof.is_ok();
     let is_own = granted.refresh.client == attempt.app.id();
     if !is_proven || !is_own || granted.redirect_uri != get("redirect_uri") {
-        return Err(fault());
+        return Err(failure());
     }
     let change = |_: &mut User, secrets: &mut UserSecrets| {
         let noted = secrets.codes.remove(&granted.purpose());
-        noted.map(drop).ok_or_else(fault)
+        noted.map(drop).ok_or_else(failure)
     };
     home.change(&granted.refresh.user, AliasClaimMode::Free, change)
         .await?;
@@ -226,13 +229,13 @@ pub(crate) async fn exchange(
 pub(crate) async fn revoke(
     home: &PoolContext,
     parts: &Parts,
-    given: &AuthParams,
+    params: &AuthParams,
 ) -> Response<Bytes> {
-    let attempt = match client(home, parts, given).await {
+    let attempt = match client(home, parts, params).await {
         Ok(attempt) => attempt,
         Err(error) => return oauth_error_for(&error, "invalid_client"),
     };
-    let token = given.get("token").map_or("", String::as_str);
+    let token = params.get("token").map_or("", String::as_str);
     match account::revoke(&attempt, token).await {
         Ok(()) => json_response(StatusCode::OK, &json!({})),
         Err(error) => oauth_error_for(&error, "invalid_request"),

@@ -15,10 +15,10 @@ use http::{Method, Response, StatusCode};
 use serde_json::json;
 
 use crate::documents::{Domain, User, UserSecrets, VerificationCode, list_contains};
-use crate::front::json_response;
-use crate::home::{AppClient, PoolContext, invalid};
+use crate::frontend::json_response;
 use crate::model::InitiateAuthResponse;
 use crate::oauth::{self, AuthorizationCode};
+use crate::pool_context::{AppClient, PoolContext, invalid};
 use crate::signin::{AuthParams, SignInAttempt};
 use crate::tokens::RefreshClaims;
 use crate::users::AliasClaimMode;
@@ -221,8 +221,8 @@ pub(crate) async fn serve(cx: &Context, parts: &Parts, body: &Bytes) -> Response
 
 /// Redirects back to the application. Browsers have no session here, so nothing else is to be done.
 async fn logout(home: &PoolContext, place: &PageLocation, query: &str) -> Response<Bytes> {
-    let given = form(query.as_bytes());
-    let get = |name: &str| given.get(name).map_or("", String::as_str);
+    let params = form(query.as_bytes());
+    let get = |name: &str| params.get(name).map_or("", String::as_str);
     let app = home.client(get("client_id")).await;
     let uri = get("logout_uri");
     match app {
@@ -254,8 +254,8 @@ async fn login(
         metadata: AuthParams::new(),
         is_at_page: true,
     };
-    let given = form(body);
-    let get = |name: &str| given.get(name).cloned().unwrap_or_default();
+    let params = form(body);
+    let get = |name: &str| params.get(name).cloned().unwrap_or_default();
     let challenge = get("challenge");
     let step = if challenge.is_empty() {
         let pairs = [("USERNAME", get("username")), ("PASSWORD", get("password"))];

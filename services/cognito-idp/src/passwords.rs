@@ -12,8 +12,8 @@ use tokio::sync::Semaphore;
 use crate::documents::{
     FailedAttempts, StoredPassword, User, UserSecrets, internal_error, read_setting,
 };
-use crate::home::{PoolContext, SMALL, random, unauthorized};
 use crate::model::{PasswordPolicyType, UserPoolPolicyType, codes};
+use crate::pool_context::{PoolContext, SMALL, random, unauthorized};
 use crate::srp;
 
 /// The cost of the hash: 16 MiB of memory (2^14 blocks of 1 KiB).
@@ -120,12 +120,12 @@ pub(crate) async fn hash_password(
     salt[0] = (salt[0] & 0x3f) | 0x40;
     let identity = srp_identity(home, username);
     let password = password.to_owned();
-    let made = run_blocking(&home.cx, move || {
+    let generated = run_blocking(&home.cx, move || {
         let verifier = srp::verifier(&identity, &password, &salt);
         let hash = hash(&password, &salt)?;
         Some((hash, verifier))
     });
-    let (hash, verifier) = made
+    let (hash, verifier) = generated
         .await?
         .ok_or_else(|| internal_error("The password cannot be stored."))?;
     Ok(StoredPassword {
@@ -269,8 +269,8 @@ mod tests {
             ("Passw0rds", "symbol"),
         ] {
             let checked = check(&policy, password).map_err(|error| error.to_string());
-            let is_told = checked.map_or_else(|text| text.contains(lack), |()| lack.is_empty());
-            assert!(is_told, "{password}");
+            let is_reported = checked.map_or_else(|text| text.contains(lack), |()| lack.is_empty());
+            assert!(is_reported, "{password}");
         }
     }
 

@@ -20,13 +20,13 @@ use crate::documents::{
     Client, Group, JsonObject, Pool, PoolKeys, ResourceServer, SignInAlias, User, internal_error,
     read_setting,
 };
-use crate::home::{PoolContext, invalid, no_pool, random, text};
 use crate::model::{
     AddCustomAttributesRequest, AddCustomAttributesResponse, DeleteUserPoolRequest,
     GetUserPoolMfaConfigRequest, GetUserPoolMfaConfigResponse, ListUserPoolsRequest,
     ListUserPoolsResponse, SetUserPoolMfaConfigRequest, SetUserPoolMfaConfigResponse,
     SoftwareTokenMfaConfigType, UserPoolDescriptionType, codes,
 };
+use crate::pool_context::{PoolContext, invalid, no_pool, random, text};
 
 /// <https://docs.aws.amazon.com/cognito/latest/developerguide/limits.html>
 const POOLS_MAX: u32 = 1_000;
@@ -73,19 +73,19 @@ fn defaults() -> Value {
 
 /// Returns the settings of a pool after a request. "If you don't provide a value for an attribute,
 /// Amazon Cognito sets it to its default value".
-fn settings(mut given: JsonObject, before: Option<&JsonObject>) -> Result<JsonObject, Error> {
+fn settings(mut provided: JsonObject, before: Option<&JsonObject>) -> Result<JsonObject, Error> {
     for name in ["UserPoolId", "UserPoolTags"] {
-        given.remove(name);
+        provided.remove(name);
     }
-    let wanted = given.remove("Schema").unwrap_or_default();
-    let name = given.remove("PoolName");
+    let requested = provided.remove("Schema").unwrap_or_default();
+    let name = provided.remove("PoolName");
     let name = name.or_else(|| before?.get("Name").cloned());
-    given.insert("Name".to_owned(), name.unwrap_or_default());
+    provided.insert("Name".to_owned(), name.unwrap_or_default());
     match before {
         Some(before) => {
             for name in LASTING {
-                given.remove(name);
-                given.extend(
+                provided.remove(name);
+                provided.extend(
                     before
                         .get(name)
                         .map(|value| (name.to_owned(), value.clone())),
@@ -93,15 +93,15 @@ fn settings(mut given: JsonObject, before: Option<&JsonObject>) -> Result<JsonOb
             }
         }
         None => {
-            let wanted = wanted.as_array().map(Vec::as_slice).unwrap_or_default();
-            given.insert("SchemaAttributes".to_owned(), schema(wanted)?.into());
+            let requested = requested.as_array().map(Vec::as_slice).unwrap_or_default();
+            provided.insert("SchemaAttributes".to_owned(), schema(requested)?.into());
         }
     }
-    given.retain(|_, value| !value.is_null());
+    provided.retain(|_, value| !value.is_null());
     for (name, value) in defaults().as_object().into_iter().flatten() {
-        given.entry(name).or_insert_with(|| value.clone());
+        provided.entry(name).or_insert_with(|| value.clone());
     }
-    let policies = &mut given["Policies"];
+    let policies = &mut provided["Policies"];
     if policies["PasswordPolicy"].is_null() {
         policies["PasswordPolicy"] = defaults()["Policies"]["PasswordPolicy"].clone();
     }
@@ -116,7 +116,7 @@ fn settings(mut given: JsonObject, before: Option<&JsonObject>) -> Result<JsonOb
             *member = value.clone();
         }
     }
-    Ok(given)
+    Ok(provided)
 }
 
 /// Returns a pool in the response format.
@@ -153,7 +153,7 @@ pub(crate) fn json_output(members: &Value) -> SerializedOutput {
 
 /// Generates a pool's keys. RSA is slow, so this runs on a blocking thread.
 async fn keys(cx: &Context) -> Result<(PoolKeys, Vec<u8>), Error> {
-    let made = blocking::run(|| {
+    let generated = blocking::run(|| {
         let pair = KeyPair::generate(KeySize::Rsa2048).ok()?;
         let private = AsDer::<Pkcs8V1Der<'_>>::as_der(&pair).ok()?;
         Some((
@@ -161,14 +161,14 @@ async fn keys(cx: &Context) -> Result<(PoolKeys, Vec<u8>), Error> {
             pair.public_key().as_ref().to_vec(),
         ))
     });
-    let made = made.await.ok().flatten();
+    let generated = generated.await.ok().flatten();
     let (signing, public) =
-        made.ok_or_else(|| internal_error("The keys of the pool cannot be made."))?;
-    let mut sealing = vec![0; 32];
-    cx.platform.fill_random(&mut sealing);
+        generated.ok_or_else(|| internal_error("The keys of the pool cannot be generated."))?;
+    let mut encryption_key = vec![0; 32];
+    cx.platform.fill_random(&mut encryption_key);
     let keys = PoolKeys {
         signing: signing.into(),
-        sealing: sealing.into(),
+        sealing: encryption_key.into(),
     };
     Ok((keys, public))
 }
@@ -328,11 +328,11 @@ pub(crate) async fn delete_user_pool(
     delete_all::<SignInAlias>(&home).await?;
     delete_all::<Group>(&home).await?;
     delete_all::<ResourceServer>(&home).await?;
-    let own = home.name("");
+    let prefix = home.name("");
     let mut plan = cx.plan();
-    plan.require_none::<Client>(&own, busy());
-    plan.require_none::<User>(&own, busy());
-    plan.require_none::<Group>(&own, busy());
+    plan.require_none::<Client>(&prefix, busy());
+    plan.require_none::<User>(&prefix, busy());
+    plan.require_none::<Group>(&prefix, busy());
     plan.delete(&home.pool);
     if cx.commit(plan).await? {
         Ok(())
@@ -346,11 +346,11 @@ pub(crate) async fn add_custom_attributes(
     input: AddCustomAttributesRequest,
 ) -> Result<AddCustomAttributesResponse, Error> {
     let id = input.user_pool_id;
-    let wanted = json!(input.custom_attributes);
+    let requested = json!(input.custom_attributes);
     let change = |found: &mut StoredDocument<Pool>| {
         let settings = &mut found.value.settings;
         let mut all: Vec<Value> = read_setting(settings, "SchemaAttributes");
-        for one in wanted.as_array().into_iter().flatten() {
+        for one in requested.as_array().into_iter().flatten() {
             let one = custom(one)?;
             if all.iter().any(|known| known["Name"] == one["Name"]) {
                 let text = format!("{}: Existing attribute already has name", one["Name"]);

@@ -8,8 +8,8 @@ use hearth_kit::Error;
 use serde_json::json;
 
 use crate::documents::{UserSecrets, read_setting, text_of};
-use crate::home::invalid;
 use crate::model::InitiateAuthResponse;
+use crate::pool_context::invalid;
 use crate::signin::{
     AuthParams, SignInAttempt, challenge, required_param, session_of, wrong_password,
 };
@@ -89,11 +89,11 @@ impl SignInAttempt {
     }
 
     /// Checks the proof that the client knows the password.
-    pub(crate) async fn prove(&self, given: &AuthParams) -> Result<InitiateAuthResponse, Error> {
-        let sent = required_param(given, "PASSWORD_CLAIM_SECRET_BLOCK")?;
+    pub(crate) async fn prove(&self, provided: &AuthParams) -> Result<InitiateAuthResponse, Error> {
+        let sent = required_param(provided, "PASSWORD_CLAIM_SECRET_BLOCK")?;
         let block = STANDARD.decode(sent).unwrap_or_default();
-        let claim = STANDARD.decode(required_param(given, "PASSWORD_CLAIM_SIGNATURE")?);
-        let time = required_param(given, "TIMESTAMP")?;
+        let claim = STANDARD.decode(required_param(provided, "PASSWORD_CLAIM_SIGNATURE")?);
+        let time = required_param(provided, "TIMESTAMP")?;
         let session = session_of(self, "PASSWORD_VERIFIER", &block)?;
         let user = self.user_of(&session).await?;
         self.check_failures(&user)?;

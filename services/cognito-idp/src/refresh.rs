@@ -3,8 +3,8 @@
 use hearth_kit::Error;
 
 use crate::documents::User;
-use crate::home::unauthorized;
 use crate::model::{AuthenticationResultType, InitiateAuthResponse};
+use crate::pool_context::unauthorized;
 use crate::signin::{AuthParams, SignInAttempt, required_param};
 use crate::tokens::{RefreshClaims, TokenGrant};
 
@@ -61,16 +61,16 @@ impl SignInAttempt {
     /// Issues new tokens for the flow `REFRESH_TOKEN_AUTH`.
     pub(crate) async fn by_refresh(
         &self,
-        given: &AuthParams,
+        params: &AuthParams,
     ) -> Result<InitiateAuthResponse, Error> {
         let (refresh, user) = self
-            .refreshed(required_param(given, "REFRESH_TOKEN")?)
+            .refreshed(required_param(params, "REFRESH_TOKEN")?)
             .await?;
         // Clients may know the user by any of these names.
         let names = ["sub", "email", "phone_number", "preferred_username"];
         let mut names = names.map(|name| user.attribute(name)).to_vec();
         names.push(&user.username);
-        let hash = given.get("SECRET_HASH").map(String::as_str);
+        let hash = params.get("SECRET_HASH").map(String::as_str);
         self.app.check_hash(hash, &names)?;
         Ok(InitiateAuthResponse {
             authentication_result: Some(self.renew(refresh, &user).await?),

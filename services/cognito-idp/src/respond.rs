@@ -3,8 +3,8 @@
 use hearth_kit::{Context, Error, HandlerFuture, InputMembers, SerializedOutput, StoredDocument};
 
 use crate::documents::{User, UserSecrets, UserState};
-use crate::home::{invalid, unauthorized};
 use crate::model::{InitiateAuthResponse, RespondToAuthChallengeRequest, codes};
+use crate::pool_context::{invalid, unauthorized};
 use crate::signin::{
     AuthParams, ChallengeSession, SignInAttempt, required_param, session_of, split_session,
     wrong_password,
@@ -32,26 +32,27 @@ impl SignInAttempt {
     async fn new_password(
         &self,
         user: &StoredDocument<User>,
-        given: &AuthParams,
+        params: &AuthParams,
     ) -> Result<InitiateAuthResponse, Error> {
         if user.value.status != UserState::ForceChangePassword {
             return Err(unauthorized("Invalid session for the user."));
         }
-        let password = required_param(given, "NEW_PASSWORD")?;
+        let password = required_param(params, "NEW_PASSWORD")?;
         passwords::check(&passwords::policy(&self.home), password)?;
-        let values = given.iter().filter_map(|(name, value)| {
+        let values = params.iter().filter_map(|(name, value)| {
             let name = name.strip_prefix("userAttributes.")?;
             Some((name.to_owned(), value.clone()))
         });
         let values: AuthParams = values.collect();
         attributes::check_writable(&self.app, &values)?;
         attributes::check(self.home.settings(), &values, Some(&user.value))?;
-        let sealed = passwords::hash_password(&self.home, &user.value.username, password).await?;
+        let encrypted =
+            passwords::hash_password(&self.home, &user.value.username, password).await?;
         let change = |user: &mut User, secrets: &mut UserSecrets| {
             attributes::apply(user, &values);
             attributes::check_required(self.home.settings(), &user.attributes)?;
             user.status = UserState::Confirmed;
-            passwords::set(secrets, sealed.clone(), None);
+            passwords::set(secrets, encrypted.clone(), None);
             Ok(())
         };
         self.home
@@ -68,21 +69,21 @@ impl SignInAttempt {
         &self,
         challenge: &str,
         session: &str,
-        given: &AuthParams,
+        params: &AuthParams,
     ) -> Result<InitiateAuthResponse, Error> {
         if challenge == "PASSWORD_VERIFIER" {
-            return self.prove(given).await;
+            return self.prove(params).await;
         }
-        let (_, sealed) = split_session(session);
-        let session = session_of(self, challenge, &sealed)?;
+        let (_, encrypted) = split_session(session);
+        let session = session_of(self, challenge, &encrypted)?;
         let user = self.user_of(&session).await?;
         let source = "TokenGeneration_Authentication";
         match challenge {
-            "NEW_PASSWORD_REQUIRED" => self.new_password(&user, given).await,
-            "CUSTOM_CHALLENGE" => custom::verify_answer(self, &session, &user, given).await,
+            "NEW_PASSWORD_REQUIRED" => self.new_password(&user, params).await,
+            "CUSTOM_CHALLENGE" => custom::verify_answer(self, &session, &user, params).await,
             "SOFTWARE_TOKEN_MFA" => {
                 self.check_failures(&user)?;
-                let code = required_param(given, "SOFTWARE_TOKEN_MFA_CODE")?;
+                let code = required_param(params, "SOFTWARE_TOKEN_MFA_CODE")?;
                 apps::check(&self.home, &user, code).await?;
                 self.finish(&user, source).await
             }
@@ -115,15 +116,16 @@ pub(crate) fn respond<'a>(
         let input: RespondToAuthChallengeRequest = members.into_input()?;
         let is_admin = operation.starts_with("Admin");
         let pool = pool.as_deref().filter(|_| is_admin);
-        let place = (pool, input.client_id.as_str());
-        let attempt = SignInAttempt::for_client(cx, place, input.client_metadata).await?;
+        let attempt =
+            SignInAttempt::for_client(cx, pool, input.client_id.as_str(), input.client_metadata)
+                .await?;
         let challenge = input.challenge_name;
-        let given = input.challenge_responses.unwrap_or_default();
+        let params = input.challenge_responses.unwrap_or_default();
         let session = input.session.unwrap_or_default();
-        let hash = given.get("SECRET_HASH").map(String::as_str);
+        let hash = params.get("SECRET_HASH").map(String::as_str);
         attempt
             .app
-            .check_hash(hash, &[required_param(&given, "USERNAME")?])?;
-        SerializedOutput::from_output(&attempt.respond(&challenge, &session, &given).await?)
+            .check_hash(hash, &[required_param(&params, "USERNAME")?])?;
+        SerializedOutput::from_output(&attempt.respond(&challenge, &session, &params).await?)
     })
 }

@@ -11,7 +11,6 @@ use serde_json::json;
 use crate::MODEL;
 use crate::admin::{after, limit};
 use crate::documents::{Domain, Pool, ResourceServer, read_setting};
-use crate::home::{PoolContext, invalid, text};
 use crate::model::{
     CreateResourceServerRequest, CreateResourceServerResponse, CreateUserPoolDomainRequest,
     CreateUserPoolDomainResponse, DeleteResourceServerRequest, DeleteUserPoolDomainRequest,
@@ -21,6 +20,7 @@ use crate::model::{
     ResourceServerType, UpdateResourceServerRequest, UpdateResourceServerResponse,
     UpdateUserPoolDomainRequest, UpdateUserPoolDomainResponse, codes,
 };
+use crate::pool_context::{PoolContext, invalid, text};
 
 /// <https://docs.aws.amazon.com/cognito/latest/developerguide/limits.html>
 const SERVERS_MAX: u32 = 25;

@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::documents::{User, UserSecrets, UserState, read_setting, text_of};
-use crate::home::{AppClient, PoolContext, invalid, unauthorized};
 use crate::model::{AuthenticationResultType, InitiateAuthRequest, InitiateAuthResponse, codes};
-use crate::tokens::{self, OWN_SCOPE, TokenGrant};
+use crate::pool_context::{AppClient, PoolContext, invalid, unauthorized};
+use crate::tokens::{self, SELF_SERVICE_SCOPE, TokenGrant};
 use crate::triggers::{self, TriggerEvent};
 use crate::users::{AliasClaimMode, no_user};
-use crate::{attributes, custom, passwords, sealing};
+use crate::{attributes, custom, encryption, passwords};
 
 /// Parameters and responses by name.
 pub(crate) type AuthParams = BTreeMap<String, String>;
@@ -82,7 +82,8 @@ impl SignInAttempt {
     /// Finds the client of a request. Administrators name the pool too, and sign the request.
     pub(crate) async fn for_client(
         cx: &Context,
-        (pool, client): (Option<&str>, &str),
+        pool: Option<&str>,
+        client: &str,
         metadata: Option<AuthParams>,
     ) -> Result<Self, Error> {
         let (home, app) = match pool {
@@ -121,7 +122,7 @@ impl SignInAttempt {
             until_ms: self.home.now_ms() + minutes.unwrap_or(3) * 60_000,
             state,
         };
-        sealing::seal(&self.home, SESSION, &session)
+        encryption::encrypt(&self.home, SESSION, &session)
     }
 
     /// Returns a challenge with a session.
@@ -129,11 +130,12 @@ impl SignInAttempt {
         &self,
         name: &str,
         user: &StoredDocument<User>,
-        (parameters, state): (Value, Value),
+        parameters: Value,
+        state: Value,
     ) -> Result<InitiateAuthResponse, Error> {
-        let sealed = URL_SAFE_NO_PAD.encode(self.session(name, Some(user), state)?);
+        let encrypted = URL_SAFE_NO_PAD.encode(self.session(name, Some(user), state)?);
         // Some operations have no other member that names the pool.
-        let session = format!("{}.{sealed}", self.home.id());
+        let session = format!("{}.{encrypted}", self.home.id());
         if session.len() > SESSION_MAX {
             let text = "The parameters of the challenge are too long.";
             return Err(Error::new(codes::INVALID_LAMBDA_RESPONSE, text));
@@ -278,8 +280,7 @@ impl SignInAttempt {
                 "requiredAttributes": json!(missing.collect::<Vec<_>>()).to_string(),
                 "userAttributes": json!(values).to_string(),
             });
-            let parts = (parameters, Value::Null);
-            return self.issue_challenge("NEW_PASSWORD_REQUIRED", user, parts);
+            return self.issue_challenge("NEW_PASSWORD_REQUIRED", user, parameters, Value::Null);
         }
         self.require_second_factor(user, "TokenGeneration_Authentication")
             .await
@@ -320,12 +321,12 @@ impl SignInAttempt {
         let id = user.value.username.as_str();
         if setting != "OFF" && user.value.has_mfa {
             let parameters = json!({ "USER_ID_FOR_SRP": id, "FRIENDLY_DEVICE_NAME": "" });
-            return self.issue_challenge("SOFTWARE_TOKEN_MFA", user, (parameters, Value::Null));
+            return self.issue_challenge("SOFTWARE_TOKEN_MFA", user, parameters, Value::Null);
         }
         if setting == "ON" {
             let kinds = json!(["SOFTWARE_TOKEN_MFA"]).to_string();
             let parameters = json!({ "USER_ID_FOR_SRP": id, "MFAS_CAN_SETUP": kinds });
-            return self.issue_challenge("MFA_SETUP", user, (parameters, Value::Null));
+            return self.issue_challenge("MFA_SETUP", user, parameters, Value::Null);
         }
         self.finish(user, source).await
     }
@@ -337,9 +338,15 @@ impl SignInAttempt {
         source: &'static str,
     ) -> Result<InitiateAuthResponse, Error> {
         passwords::clear_failures(&self.home, user).await?;
-        let reason = ("PostAuthentication", "PostAuthentication_Authentication");
-        let about = (self.app.id(), &user.value);
-        triggers::notify_trigger(&self.home, reason, about, &self.metadata).await?;
+        triggers::notify_trigger(
+            &self.home,
+            "PostAuthentication",
+            "PostAuthentication_Authentication",
+            self.app.id(),
+            &user.value,
+            &self.metadata,
+        )
+        .await?;
         let grant = TokenGrant {
             home: &self.home,
             app: &self.app,
@@ -348,7 +355,7 @@ impl SignInAttempt {
             metadata: &self.metadata,
             session: tokens::session_id(&self.home.cx, &user.value.ended),
             signed_in_s: self.home.now_ms() / 1_000,
-            scopes: vec![OWN_SCOPE.to_owned()],
+            scopes: vec![SELF_SERVICE_SCOPE.to_owned()],
             nonce: None,
         };
         let result = if self.is_at_page {
@@ -368,14 +375,14 @@ impl SignInAttempt {
 
     /// Starts a custom flow, whose steps the pool's functions choose. It may start with the
     /// password.
-    async fn by_functions(&self, given: &AuthParams) -> Result<InitiateAuthResponse, Error> {
-        if given
+    async fn by_functions(&self, params: &AuthParams) -> Result<InitiateAuthResponse, Error> {
+        if params
             .get("CHALLENGE_NAME")
             .is_some_and(|name| name == "SRP_A")
         {
-            return self.by_srp(given, true).await;
+            return self.by_srp(params, true).await;
         }
-        let login = required_param(given, "USERNAME")?;
+        let login = required_param(params, "USERNAME")?;
         let user = self.user(login, None).await?;
         let user = user.ok_or_else(|| self.missing())?;
         self.check_failures(&user)?;
@@ -383,7 +390,7 @@ impl SignInAttempt {
         custom::next(self, &user, Vec::new()).await
     }
 
-    async fn begin(&self, flow: &str, given: &AuthParams) -> Result<InitiateAuthResponse, Error> {
+    async fn begin(&self, flow: &str, params: &AuthParams) -> Result<InitiateAuthResponse, Error> {
         let flow = match flow {
             "REFRESH_TOKEN" => "REFRESH_TOKEN_AUTH",
             "ADMIN_NO_SRP_AUTH" => "ADMIN_USER_PASSWORD_AUTH",
@@ -391,15 +398,15 @@ impl SignInAttempt {
         };
         self.app.check_flow(flow)?;
         if flow == "REFRESH_TOKEN_AUTH" {
-            return self.by_refresh(given).await;
+            return self.by_refresh(params).await;
         }
-        let hash = given.get("SECRET_HASH").map(String::as_str);
+        let hash = params.get("SECRET_HASH").map(String::as_str);
         self.app
-            .check_hash(hash, &[required_param(given, "USERNAME")?])?;
+            .check_hash(hash, &[required_param(params, "USERNAME")?])?;
         match flow {
-            "USER_SRP_AUTH" => self.by_srp(given, false).await,
-            "CUSTOM_AUTH" => self.by_functions(given).await,
-            "USER_PASSWORD_AUTH" | "ADMIN_USER_PASSWORD_AUTH" => self.by_password(given).await,
+            "USER_SRP_AUTH" => self.by_srp(params, false).await,
+            "CUSTOM_AUTH" => self.by_functions(params).await,
+            "USER_PASSWORD_AUTH" | "ADMIN_USER_PASSWORD_AUTH" => self.by_password(params).await,
             other => Err(invalid(format!("Hearth does not have the flow {other}."))),
         }
     }
@@ -426,10 +433,11 @@ pub(crate) fn initiate<'a>(
             return Err(invalid("Initiate Auth method not supported."));
         }
         let pool = pool.as_deref().filter(|_| is_admin);
-        let place = (pool, input.client_id.as_str());
-        let attempt = SignInAttempt::for_client(cx, place, input.client_metadata).await?;
-        let given = input.auth_parameters.unwrap_or_default();
-        SerializedOutput::from_output(&attempt.begin(&flow, &given).await?)
+        let attempt =
+            SignInAttempt::for_client(cx, pool, input.client_id.as_str(), input.client_metadata)
+                .await?;
+        let params = input.auth_parameters.unwrap_or_default();
+        SerializedOutput::from_output(&attempt.begin(&flow, &params).await?)
     })
 }
 
@@ -437,9 +445,9 @@ pub(crate) fn initiate<'a>(
 pub(crate) fn session_of(
     attempt: &SignInAttempt,
     challenge: &str,
-    sealed: &[u8],
+    encrypted: &[u8],
 ) -> Result<ChallengeSession, Error> {
-    let session: Option<ChallengeSession> = sealing::open(&attempt.home, SESSION, sealed)?;
+    let session: Option<ChallengeSession> = encryption::open(&attempt.home, SESSION, encrypted)?;
     let is_own =
         |one: &ChallengeSession| one.client == attempt.app.id() && one.challenge == challenge;
     let session = session.filter(is_own);
@@ -455,6 +463,6 @@ pub(crate) fn session_of(
 
 /// Returns the pool of a session, and the session as the pool issued it.
 pub(crate) fn split_session(session: &str) -> (&str, Vec<u8>) {
-    let (pool, sealed) = session.split_once('.').unwrap_or_default();
-    (pool, URL_SAFE_NO_PAD.decode(sealed).unwrap_or_default())
+    let (pool, encrypted) = session.split_once('.').unwrap_or_default();
+    (pool, URL_SAFE_NO_PAD.decode(encrypted).unwrap_or_default())
 }

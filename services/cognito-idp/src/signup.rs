@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 
 use crate::attributes::{self, to_attribute_map};
 use crate::documents::{User, UserSecrets, UserState};
-use crate::home::{AppClient, PoolContext, invalid, unauthorized};
 use crate::messages::{UserMessage, details, wrong_code};
 use crate::model::{
     AccountRecoverySettingType, AdminCreateUserConfigType, CodeDeliveryDetailsType,
@@ -16,6 +15,7 @@ use crate::model::{
     ResendConfirmationCodeRequest, ResendConfirmationCodeResponse, SignUpRequest, SignUpResponse,
     codes,
 };
+use crate::pool_context::{AppClient, PoolContext, invalid, unauthorized};
 use crate::triggers::{self, TriggerEvent};
 use crate::users::{AliasClaimMode, no_user};
 use crate::{documents, passwords};
@@ -34,7 +34,8 @@ struct PreSignUpResult {
 /// Asks the pool's trigger whether a user may register.
 pub(crate) async fn pre_sign_up(
     home: &PoolContext,
-    (source, client): (&str, &str),
+    source: &str,
+    client: &str,
     login: &str,
     user: &User,
     validation: &BTreeMap<String, String>,
@@ -76,8 +77,8 @@ pub(crate) fn check_login(home: &PoolContext, login: &str) -> Result<(), Error> 
     let names: Vec<String> = documents::read_setting(home.settings(), "UsernameAttributes");
     let is_email = login.contains('@');
     if !names.is_empty() {
-        let wanted = if is_email { "email" } else { "phone_number" };
-        if !names.iter().any(|name| name == wanted) || (!is_email && !login.starts_with('+')) {
+        let requested = if is_email { "email" } else { "phone_number" };
+        if !names.iter().any(|name| name == requested) || (!is_email && !login.starts_with('+')) {
             let names = names.join(" or ").replace("phone_number", "a phone number");
             let text = format!("Username should be {}.", names.replace("email", "an email"));
             return Err(invalid(text));
@@ -109,8 +110,16 @@ pub(crate) async fn sign_up(cx: &Context, input: SignUpRequest) -> Result<SignUp
     attributes::check_required(home.settings(), &user.attributes)?;
     let metadata = input.client_metadata.unwrap_or_default();
     let validation = to_attribute_map(input.validation_data.into_iter().flatten());
-    let reason = ("PreSignUp_SignUp", app.id());
-    let response = pre_sign_up(&home, reason, &login, &user, &validation, &metadata).await?;
+    let response = pre_sign_up(
+        &home,
+        "PreSignUp_SignUp",
+        app.id(),
+        &login,
+        &user,
+        &validation,
+        &metadata,
+    )
+    .await?;
     let wished = PreSignUpResult::of(&response);
     for name in &wished.verified {
         if !user.attribute(name).is_empty() {
@@ -128,8 +137,15 @@ pub(crate) async fn sign_up(cx: &Context, input: SignUpRequest) -> Result<SignUp
     home.insert(&user, &secrets, AliasClaimMode::Free).await?;
     let mut sent = None;
     if wished.is_confirmed {
-        let reason = ("PostConfirmation", "PostConfirmation_ConfirmSignUp");
-        triggers::notify_trigger(&home, reason, (app.id(), &user), &metadata).await?;
+        triggers::notify_trigger(
+            &home,
+            "PostConfirmation",
+            "PostConfirmation_ConfirmSignUp",
+            app.id(),
+            &user,
+            &metadata,
+        )
+        .await?;
     } else if let Some(attribute) = attributes::unverified(&home, &user) {
         let notice = UserMessage {
             source: "SignUp",
@@ -156,8 +172,7 @@ async fn confirm_user(
     claiming: AliasClaimMode,
 ) -> Result<User, Error> {
     let attribute = attributes::unverified(home, &user.value);
-    let code = (SIGN_UP, code, claiming);
-    let changed = home.with_code(&user.name, code, |user, _, _| {
+    let changed = home.with_code(&user.name, SIGN_UP, code, claiming, |user, _, _| {
         user.status = UserState::Confirmed;
         if let Some(attribute) = attribute {
             let flag = format!("{attribute}_verified");
@@ -187,9 +202,16 @@ pub(crate) async fn confirm_sign_up(
     }
     let claiming = AliasClaimMode::from_force_flag(input.force_alias_creation);
     let user = confirm_user(&home, &user, &code, claiming).await?;
-    let reason = ("PostConfirmation", "PostConfirmation_ConfirmSignUp");
     let metadata = input.client_metadata.unwrap_or_default();
-    triggers::notify_trigger(&home, reason, (app.id(), &user), &metadata).await?;
+    triggers::notify_trigger(
+        &home,
+        "PostConfirmation",
+        "PostConfirmation_ConfirmSignUp",
+        app.id(),
+        &user,
+        &metadata,
+    )
+    .await?;
     Ok(ConfirmSignUpResponse::default())
 }
 
@@ -330,19 +352,31 @@ pub(crate) async fn confirm_forgot_password(
     let found = home.find(&login).await?;
     // The response for a missing user takes as long as for a wrong code.
     let username = found.as_ref().map_or(&login, |user| &user.value.username);
-    let sealed = passwords::hash_password(&home, username, &password).await?;
+    let encrypted = passwords::hash_password(&home, username, &password).await?;
     let user = found.ok_or_else(|| missing(&app))?;
     let code = input.confirmation_code;
-    let code = (PASSWORD, code.as_str(), AliasClaimMode::Free);
-    let changed = home.with_code(&user.name, code, |user, secrets, _| {
-        user.status = UserState::Confirmed;
-        passwords::set(secrets, sealed.clone(), None);
-    });
+    let changed = home.with_code(
+        &user.name,
+        PASSWORD,
+        code.as_str(),
+        AliasClaimMode::Free,
+        |user, secrets, _| {
+            user.status = UserState::Confirmed;
+            passwords::set(secrets, encrypted.clone(), None);
+        },
+    );
     changed.await?;
     let found = home.cx.get::<User>(&user.name).await?;
     let user = found.ok_or_else(no_user)?.value;
-    let reason = ("PostConfirmation", "PostConfirmation_ConfirmForgotPassword");
     let metadata = input.client_metadata.unwrap_or_default();
-    triggers::notify_trigger(&home, reason, (app.id(), &user), &metadata).await?;
+    triggers::notify_trigger(
+        &home,
+        "PostConfirmation",
+        "PostConfirmation_ConfirmForgotPassword",
+        app.id(),
+        &user,
+        &metadata,
+    )
+    .await?;
     Ok(ConfirmForgotPasswordResponse::default())
 }

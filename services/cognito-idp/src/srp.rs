@@ -130,7 +130,7 @@ mod tests {
         let verifier = verifier(identity, password, &salt);
         let server = public(&verifier, &secret);
         let client = bytes(&power(&number(&[GENERATOR]), &own));
-        let ours = key(&client, &server, &secret, &verifier).unwrap();
+        let server_key = key(&client, &server, &secret, &verifier).unwrap();
 
         let inner = hash(&[format!("{identity}:{password}").as_bytes()]);
         let exponent = hash(&[&positive(&salt), &inner]);
@@ -143,10 +143,10 @@ mod tests {
         let salt = hmac::Key::new(hmac::HMAC_SHA256, &positive(&scrambling));
         let extracted = hmac::sign(&salt, &positive(&bytes(&shared)));
         let expanding = hmac::Key::new(hmac::HMAC_SHA256, extracted.as_ref());
-        let theirs = hmac::sign(&expanding, KEY_INFO);
-        let theirs = hmac::Key::new(hmac::HMAC_SHA256, &theirs.as_ref()[..KEY_LEN]);
-        let signed = hmac::sign(&theirs, b"claim");
-        assert!(hmac::verify(&ours, b"claim", signed.as_ref()).is_ok());
+        let client_key = hmac::sign(&expanding, KEY_INFO);
+        let client_key = hmac::Key::new(hmac::HMAC_SHA256, &client_key.as_ref()[..KEY_LEN]);
+        let signed = hmac::sign(&client_key, b"claim");
+        assert!(hmac::verify(&server_key, b"claim", signed.as_ref()).is_ok());
     }
 
     #[test]

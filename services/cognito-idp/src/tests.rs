@@ -74,16 +74,16 @@ impl TestPool {
             input.as_object_mut().unwrap().extend(more);
             input
         };
-        let made = world.ok("CreateUserPool", with(json!({ "PoolName": "p" }), pool));
-        world.pool = text(&made["UserPool"]["Id"]);
+        let created = world.ok("CreateUserPool", with(json!({ "PoolName": "p" }), pool));
+        world.pool = text(&created["UserPool"]["Id"]);
         let flows = [
             "ALLOW_USER_PASSWORD_AUTH",
             "ALLOW_REFRESH_TOKEN_AUTH",
             "ALLOW_CUSTOM_AUTH",
         ];
         let input = json!({ "ClientName": "c", "ExplicitAuthFlows": flows });
-        let made = world.ok("CreateUserPoolClient", with(input, client));
-        world.client = text(&made["UserPoolClient"]["ClientId"]);
+        let created = world.ok("CreateUserPoolClient", with(input, client));
+        world.client = text(&created["UserPoolClient"]["ClientId"]);
         world
     }
 
@@ -109,7 +109,7 @@ impl TestPool {
         response.unwrap_or_else(|error| panic!("{operation}: {error}"))
     }
 
-    fn refused(&self, operation: &str, input: Value) -> String {
+    fn rejected(&self, operation: &str, input: Value) -> String {
         self.call(operation, input).unwrap_err()
     }
 
@@ -149,8 +149,8 @@ impl TestPool {
         let request = Request::builder().method(method).uri(uri);
         let request = request.header("host", "shop.auth.us-east-1.localhost:9000");
         let request = request.body(Bytes::from(body.to_owned())).unwrap();
-        let front = self.service.front().unwrap();
-        run((front.serve)(&self.cx, request))
+        let frontend = self.service.frontend().unwrap();
+        run((frontend.serve)(&self.cx, request))
     }
 }
 
@@ -171,15 +171,15 @@ fn a_user_registers_and_signs_in() {
     let weak = json!({ "Username": login, "Password": "password" });
     assert!(
         world
-            .refused("SignUp", weak)
+            .rejected("SignUp", weak)
             .starts_with("InvalidPasswordException")
     );
     let input = json!({ "Username": login, "Password": PASSWORD });
-    let made = world.ok("SignUp", input.clone());
-    assert_eq!(made["CodeDeliveryDetails"]["Destination"], "a***@e***");
+    let created = world.ok("SignUp", input.clone());
+    assert_eq!(created["CodeDeliveryDetails"]["Destination"], "a***@e***");
     assert!(
         world
-            .refused("SignUp", input)
+            .rejected("SignUp", input)
             .starts_with("UsernameExistsException")
     );
     let rejected = world.sign_in(login, PASSWORD).unwrap_err();
@@ -188,7 +188,7 @@ fn a_user_registers_and_signs_in() {
         "UserNotConfirmedException: User is not confirmed."
     );
     let confirm = |code: &str| json!({ "Username": login, "ConfirmationCode": code });
-    let rejected = world.refused("ConfirmSignUp", confirm("x"));
+    let rejected = world.rejected("ConfirmSignUp", confirm("x"));
     assert!(rejected.starts_with("CodeMismatchException"), "{rejected}");
     world.ok("ConfirmSignUp", confirm(&world.code()));
 
@@ -197,14 +197,14 @@ fn a_user_registers_and_signs_in() {
     assert_eq!(id["email"], login);
     assert_eq!(id["email_verified"], true);
     assert_eq!(id["aud"], world.client.as_str());
-    assert_eq!(id["sub"], made["UserSub"]);
+    assert_eq!(id["sub"], created["UserSub"]);
     assert_eq!(access["scope"], "aws.cognito.signin.user.admin");
     let issuer = format!("https://cognito-idp.us-east-1.amazonaws.com/{}", world.pool);
     assert_eq!(access["iss"], issuer);
     let bearer = json!({ "AccessToken": tokens["AccessToken"] });
     assert_eq!(
         world.ok("GetUser", bearer.clone())["Username"],
-        made["UserSub"]
+        created["UserSub"]
     );
 
     let refresh = json!({ "AuthFlow": "REFRESH_TOKEN_AUTH",
@@ -215,8 +215,8 @@ fn a_user_registers_and_signs_in() {
     world.memory.advance(1);
     world.ok("GlobalSignOut", bearer.clone());
     for rejected in [
-        world.refused("GetUser", bearer),
-        world.refused("InitiateAuth", refresh),
+        world.rejected("GetUser", bearer),
+        world.rejected("InitiateAuth", refresh),
     ] {
         assert!(rejected.contains("has been revoked"), "{rejected}");
     }
@@ -268,7 +268,7 @@ fn a_temporary_password_must_be_replaced() {
     let done = world.ok("RespondToAuthChallenge", respond.clone());
     assert!(done["AuthenticationResult"]["AccessToken"].is_string());
     // The session cannot change the password a second time.
-    let rejected = world.refused("RespondToAuthChallenge", respond);
+    let rejected = world.rejected("RespondToAuthChallenge", respond);
     assert!(rejected.starts_with("NotAuthorizedException"), "{rejected}");
     assert!(world.sign_in("anna", PASSWORD).is_err());
     assert!(world.sign_in("anna", "N3w-Password").is_ok());
@@ -328,10 +328,10 @@ fn functions_choose_the_challenges_and_change_the_claims() {
     });
     world.user("anna");
     let begin = json!({ "AuthFlow": "CUSTOM_AUTH", "AuthParameters": { "USERNAME": "anna" } });
-    let asked = world.ok("InitiateAuth", begin);
-    assert_eq!(asked["ChallengeParameters"]["question"], "1+1");
-    assert!(!asked.to_string().contains("\"2\""), "{asked}");
-    let respond = json!({ "ChallengeName": "CUSTOM_CHALLENGE", "Session": asked["Session"],
+    let challenge = world.ok("InitiateAuth", begin);
+    assert_eq!(challenge["ChallengeParameters"]["question"], "1+1");
+    assert!(!challenge.to_string().contains("\"2\""), "{challenge}");
+    let respond = json!({ "ChallengeName": "CUSTOM_CHALLENGE", "Session": challenge["Session"],
         "ChallengeResponses": { "USERNAME": "anna", "ANSWER": "2" } });
     let done = world.ok("RespondToAuthChallenge", respond);
     let id = claims(&done["AuthenticationResult"]["IdToken"]);
@@ -389,24 +389,27 @@ fn a_page_gives_an_application_a_code_for_tokens() {
 fn the_keys_of_a_pool_check_its_tokens_without_the_network() {
     let world = TestPool::new(json!({}), json!({}));
     let issuer = format!("https://cognito-idp.us-east-1.amazonaws.com/{}", world.pool);
-    let ask = |uri: &str| {
+    let send_request = |uri: &str| {
         let (parts, ()) = Request::get(uri).body(()).unwrap().into_parts();
         let response = crate::issuer_response(world.cx.platform.mirror(), &parts);
         response.map(|response| serde_json::from_slice::<Value>(response.body()).unwrap())
     };
-    let configuration = ask(&format!("{issuer}/.well-known/openid-configuration")).unwrap();
+    let configuration =
+        send_request(&format!("{issuer}/.well-known/openid-configuration")).unwrap();
     assert_eq!(configuration["issuer"], issuer);
-    let keys = ask(configuration["jwks_uri"].as_str().unwrap()).unwrap();
+    let keys = send_request(configuration["jwks_uri"].as_str().unwrap()).unwrap();
     let modulus = URL_SAFE_NO_PAD
         .decode(keys["keys"][0]["n"].as_str().unwrap())
         .unwrap();
     assert!(modulus.len() == 256 && modulus[0] >= 0x80);
     assert!(
-        ask("https://cognito-idp.us-east-1.amazonaws.com/us-east-1_other/.well-known/jwks.json")
-            .is_none()
+        send_request(
+            "https://cognito-idp.us-east-1.amazonaws.com/us-east-1_other/.well-known/jwks.json"
+        )
+        .is_none()
     );
     assert!(
-        ask(&format!(
+        send_request(&format!(
             "https://a.example/{}/.well-known/jwks.json",
             world.pool
         ))
@@ -436,7 +439,7 @@ fn a_right_password_gives_no_new_guesses_at_the_second_factor() {
         let guess = json!({ "USERNAME": "anna", "SOFTWARE_TOKEN_MFA_CODE": "000000" });
         let respond = json!({ "ChallengeName": request["ChallengeName"], "Session": request["Session"],
             "ChallengeResponses": guess });
-        let rejected = world.refused("RespondToAuthChallenge", respond);
+        let rejected = world.rejected("RespondToAuthChallenge", respond);
         assert!(rejected.starts_with("CodeMismatchException"), "{rejected}");
     }
     let rejected = world.sign_in("anna", PASSWORD).unwrap_err();
@@ -457,7 +460,7 @@ fn a_code_proves_no_later_address() {
     let input = json!({ "AccessToken": token, "UserAttributes": [email] });
     world.ok("UpdateUserAttributes", input);
     let input = json!({ "AccessToken": token, "AttributeName": "email", "Code": world.code() });
-    let rejected = world.refused("VerifyUserAttribute", input);
+    let rejected = world.rejected("VerifyUserAttribute", input);
     assert!(rejected.starts_with("ExpiredCodeException"), "{rejected}");
 }
 
@@ -476,8 +479,8 @@ fn domains_get_the_requests_to_their_own_hosts_alone() {
     ] {
         let request = Request::get("/login").header("host", host);
         let (parts, ()) = request.body(()).unwrap().into_parts();
-        let front = world.service.front().unwrap();
-        let owner = (front.owner)(world.cx.platform.mirror(), &parts);
+        let frontend = world.service.frontend().unwrap();
+        let owner = (frontend.owner)(world.cx.platform.mirror(), &parts);
         assert_eq!(owner.is_some(), is_own, "{host}");
     }
 }

@@ -14,16 +14,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::documents::{JsonObject, Pool, RevokedSessions, User, internal_error, read_setting};
-use crate::home::{AppClient, PoolContext, text, unauthorized};
 use crate::model::{AuthenticationResultType, codes};
-use crate::{groups, sealing, triggers};
+use crate::pool_context::{AppClient, PoolContext, text, unauthorized};
+use crate::{encryption, groups, triggers};
 
 /// The scope of access tokens that the pool's own operations accept.
-pub(crate) const OWN_SCOPE: &str = "aws.cognito.signin.user.admin";
+pub(crate) const SELF_SERVICE_SCOPE: &str = "aws.cognito.signin.user.admin";
 const REFRESH: &str = "refresh token";
 /// The maximum number of individually revoked sessions recorded per user. The limit is Hearth's
 /// own.
-const ENDED_MAX: usize = 100;
+const REVOKED_MAX: usize = 100;
 /// The position of the modulus in a public key of 2,048 bits, in DER (PKCS #1).
 const MODULUS: std::ops::Range<usize> = 9..265;
 
@@ -82,8 +82,8 @@ fn unchecked(token: &str) -> Option<JsonObject> {
 
 /// Returns a new session id: a version 7 UUID, which starts with the time. The clock of the gateway
 /// that revoked the older sessions may be ahead.
-pub(crate) fn session_id(cx: &Context, ended: &RevokedSessions) -> String {
-    let time_ms = cx.platform.unix_ms().max(ended.until_ms + 1);
+pub(crate) fn session_id(cx: &Context, revoked: &RevokedSessions) -> String {
+    let time_ms = cx.platform.unix_ms().max(revoked.until_ms + 1);
     let time = format!("{time_ms:012x}");
     let random = cx.uuid();
     format!("{}-{}-7{}", &time[..8], &time[8..12], &random[15..])
@@ -105,7 +105,7 @@ impl RevokedSessions {
     /// are revoked.
     pub(crate) fn revoke(&mut self, session: &str) {
         self.sessions.insert(session.to_owned());
-        while self.sessions.len() > ENDED_MAX
+        while self.sessions.len() > REVOKED_MAX
             && let Some(oldest) = self.sessions.pop_first()
         {
             self.until_ms = self.until_ms.max(began_ms(&oldest));
@@ -130,8 +130,8 @@ pub(crate) struct RefreshClaims {
 impl RefreshClaims {
     /// Reads a refresh token.
     pub(crate) fn read(home: &PoolContext, token: &str) -> Result<Option<Self>, Error> {
-        let sealed = URL_SAFE_NO_PAD.decode(token).unwrap_or_default();
-        sealing::open(home, REFRESH, &sealed)
+        let encrypted = URL_SAFE_NO_PAD.decode(token).unwrap_or_default();
+        encryption::open(home, REFRESH, &encrypted)
     }
 }
 
@@ -253,7 +253,7 @@ impl TokenGrant<'_> {
         triggers::change_claims(self, &mut claims).await?;
         let scopes = claims.scopes.join(" ");
         claims.access.insert("scope".to_owned(), scopes.into());
-        let is_from_page = !self.scopes.iter().any(|scope| scope == OWN_SCOPE);
+        let is_from_page = !self.scopes.iter().any(|scope| scope == SELF_SERVICE_SCOPE);
         let has_id = !is_from_page || self.scopes.iter().any(|scope| scope == "openid");
         let refresh = with_refresh.then(|| self.refresh()).transpose()?;
         let expires_in = i32::try_from(self.app.validity_s("AccessToken"));
@@ -284,8 +284,8 @@ impl TokenGrant<'_> {
             until_s: now_s.saturating_add(self.app.validity_s("RefreshToken")),
             scopes: self.scopes.clone(),
         };
-        let sealed = sealing::seal(self.home, REFRESH, &token)?;
-        Ok(URL_SAFE_NO_PAD.encode(sealed))
+        let encrypted = encryption::encrypt(self.home, REFRESH, &token)?;
+        Ok(URL_SAFE_NO_PAD.encode(encrypted))
     }
 }
 
@@ -349,7 +349,7 @@ impl TokenBearer {
 
     /// Finds the user who calls one of the pool's own operations.
     pub(crate) async fn for_self_service(cx: &Context, token: &str) -> Result<Self, Error> {
-        Self::from_access_token(cx, token, OWN_SCOPE).await
+        Self::from_access_token(cx, token, SELF_SERVICE_SCOPE).await
     }
 }
 
@@ -363,7 +363,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ended_sessions_are_noted_within_a_limit() {
+    fn revoked_sessions_are_recorded_within_a_limit() {
         let id = |ms: u64| {
             format!(
                 "{:08x}-{:04x}-7000-8000-000000000000",
@@ -371,19 +371,23 @@ mod tests {
                 ms & 0xffff
             )
         };
-        let mut ended = RevokedSessions::default();
-        for ms in 1_000..1_000 + ENDED_MAX as u64 {
-            ended.revoke(&id(ms));
+        let mut revoked = RevokedSessions::default();
+        for ms in 1_000..1_000 + REVOKED_MAX as u64 {
+            revoked.revoke(&id(ms));
         }
-        assert!(ended.is_revoked(&id(1_000)) && !ended.is_revoked(&id(999)) && ended.until_ms == 0);
-        ended.revoke(&id(5_000));
+        assert!(
+            revoked.is_revoked(&id(1_000))
+                && !revoked.is_revoked(&id(999))
+                && revoked.until_ms == 0
+        );
+        revoked.revoke(&id(5_000));
         // The oldest one was evicted, so all before it are revoked.
         assert!(
-            ended.is_revoked(&id(999))
-                && ended.is_revoked(&id(1_000))
-                && ended.is_revoked(&id(5_000))
+            revoked.is_revoked(&id(999))
+                && revoked.is_revoked(&id(1_000))
+                && revoked.is_revoked(&id(5_000))
         );
-        assert!(!ended.is_revoked(&id(4_999)));
-        assert_eq!(ended.sessions.len(), ENDED_MAX);
+        assert!(!revoked.is_revoked(&id(4_999)));
+        assert_eq!(revoked.sessions.len(), REVOKED_MAX);
     }
 }

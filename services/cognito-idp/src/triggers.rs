@@ -9,8 +9,8 @@ use hearth_kit::{Error, Invocation};
 use serde_json::{Value, json};
 
 use crate::documents::{JsonObject, User};
-use crate::home::PoolContext;
 use crate::model::codes;
+use crate::pool_context::PoolContext;
 use crate::tokens::{TokenClaims, TokenGrant};
 
 const SERVICE: &str = "cognito-idp.amazonaws.com";
@@ -242,8 +242,10 @@ pub(crate) async fn change_claims(
 /// Notifies a function about a user who has just signed in or is confirmed: `PostAuthentication`.
 pub(crate) async fn notify_trigger(
     home: &PoolContext,
-    (trigger, source): (&str, &str),
-    (client, user): (&str, &User),
+    trigger: &str,
+    source: &str,
+    client: &str,
+    user: &User,
     metadata: &BTreeMap<String, String>,
 ) -> Result<(), Error> {
     let mut request = json!({ "userAttributes": attributes(user), "clientMetadata": metadata });

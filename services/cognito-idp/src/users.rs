@@ -11,8 +11,8 @@ use crate::documents::{
     FailedAttempts, RevokedSessions, SignInAlias, User, UserSecrets, UserState, list_contains,
     read_setting,
 };
-use crate::home::{PoolContext, invalid};
 use crate::model::{UserType, UsernameConfigurationType, codes};
+use crate::pool_context::{PoolContext, invalid};
 
 /// The maximum number of users per pool. The limit is Hearth's own.
 const USERS_MAX: u32 = 50_000;
@@ -131,20 +131,20 @@ impl PoolContext {
         user: &User,
         claiming: AliasClaimMode,
     ) -> Result<(), Error> {
-        let mut wanted = self.aliases(user);
-        if *before == wanted {
+        let mut requested = self.aliases(user);
+        if *before == requested {
             return Ok(());
         }
         let own = self.document(&user.username);
-        let names: Vec<&str> = before.union(&wanted).map(String::as_str).collect();
+        let names: Vec<&str> = before.union(&requested).map(String::as_str).collect();
         let found = self.cx.get_all::<SignInAlias>(&names).await?;
         for mut alias in found {
             // An alias that another user has taken over is not claimed back by later changes.
-            let is_wanted = wanted.remove(&alias.name);
+            let is_selected = requested.remove(&alias.name);
             let is_own = alias.value.user == own;
-            if is_own && !is_wanted {
+            if is_own && !is_selected {
                 plan.delete(&alias);
-            } else if !is_own && is_wanted && !before.contains(&alias.name) {
+            } else if !is_own && is_selected && !before.contains(&alias.name) {
                 let attribute = alias.name.split('/').nth(1).unwrap_or_default();
                 let text = format!("An account with the given {attribute} already exists.");
                 if list_contains(self.settings(), "UsernameAttributes", attribute) {
@@ -157,7 +157,7 @@ impl PoolContext {
                 plan.replace(&alias)?;
             }
         }
-        for name in &wanted {
+        for name in &requested {
             plan.create(NewDocument {
                 name,
                 value: &SignInAlias { user: own.clone() },

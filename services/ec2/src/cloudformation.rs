@@ -74,7 +74,8 @@ fn input(group: &str, rule: &Value) -> Value {
 /// Adds a rule. An existing rule is not an error: an earlier attempt may have added it.
 async fn authorize(
     job: &ResourceJob<'_>,
-    (group, direction): (&str, &str),
+    group: &str,
+    direction: &str,
     rule: &Value,
 ) -> Result<Option<Map<String, Value>>, CallError> {
     let operation = format!("AuthorizeSecurityGroup{direction}");
@@ -86,7 +87,8 @@ async fn authorize(
 
 async fn revoke(
     job: &ResourceJob<'_>,
-    (group, direction): (&str, &str),
+    group: &str,
+    direction: &str,
     rule: &Value,
 ) -> Result<(), CallError> {
     let operation = format!("RevokeSecurityGroup{direction}");
@@ -111,19 +113,19 @@ async fn set_rules(
 ) -> Result<PhysicalResource, CallError> {
     let mut steps = Vec::new();
     for direction in DIRECTIONS {
-        let wanted = inline_rules(job, direction);
+        let desired = inline_rules(job, direction);
         let had = group.handle.get(direction).and_then(Value::as_array);
         let had = had.cloned().unwrap_or_default();
-        for (is_added, these, others) in [(false, &had, &wanted), (true, &wanted, &had)] {
+        for (is_added, these, others) in [(false, &had, &desired), (true, &desired, &had)] {
             let rules = these.iter().filter(|rule| !others.contains(rule));
             steps.extend(rules.map(|rule| (is_added, direction, rule.clone())));
         }
-        group.handle.insert(direction.to_owned(), wanted.into());
+        group.handle.insert(direction.to_owned(), desired.into());
     }
     for (index, (is_added, direction, rule)) in steps.iter().enumerate() {
-        if let Err(failure) = set_rule(job, (&group.id, direction), rule, *is_added).await {
+        if let Err(failure) = set_rule(job, &group.id, direction, rule, *is_added).await {
             for (is_added, direction, rule) in steps[..index].iter().rev() {
-                set_rule(job, (&group.id, direction), rule, !is_added).await?;
+                set_rule(job, &group.id, direction, rule, !is_added).await?;
             }
             return Err(failure);
         }
@@ -133,14 +135,15 @@ async fn set_rules(
 
 async fn set_rule(
     job: &ResourceJob<'_>,
-    of: (&str, &str),
+    group: &str,
+    direction: &str,
     rule: &Value,
     is_added: bool,
 ) -> Result<(), CallError> {
     if is_added {
-        authorize(job, of, rule).await.map(drop)
+        authorize(job, group, direction, rule).await.map(drop)
     } else {
-        revoke(job, of, rule).await
+        revoke(job, group, direction, rule).await
     }
 }
 
@@ -162,9 +165,9 @@ async fn create_group(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallErr
         response => member(&response?, "GroupId"),
     };
     let attributes = json!({ "GroupId": id, "Id": id, "VpcId": vpc });
-    let made = physical(id, attributes, json!({ "Egress": [everywhere()] }));
-    job.record_partial(&made);
-    set_rules(job, made).await
+    let created = physical(id, attributes, json!({ "Egress": [everywhere()] }));
+    job.record_partial(&created);
+    set_rules(job, created).await
 }
 
 /// Returns the id of the first group that a request selects.
@@ -200,17 +203,17 @@ async fn create_rule(
     let (group, rule) = (group_of(job).await?, Value::Object(job.properties.clone()));
     // "The default rule is removed only when you specify one or more egress rules."
     if direction == "Egress" {
-        revoke(job, (&group, direction), &everywhere()).await?;
+        revoke(job, &group, direction, &everywhere()).await?;
     }
-    let mut added = authorize(job, (&group, direction), &rule).await?;
+    let mut added = authorize(job, &group, direction, &rule).await?;
     if added.is_none() {
         if !job.may_exist {
             let text = format!("The specified rule already exists in the security group {group}.");
             return Err(CallError::new("InvalidPermission.Duplicate", text, 400));
         }
         // The response for an existing rule does not include its id.
-        revoke(job, (&group, direction), &rule).await?;
-        added = authorize(job, (&group, direction), &rule).await?;
+        revoke(job, &group, direction, &rule).await?;
+        added = authorize(job, &group, direction, &rule).await?;
     }
     let added = Value::Object(added.unwrap_or_default());
     let id = text(&added["SecurityGroupRules"][0]["SecurityGroupRuleId"]);

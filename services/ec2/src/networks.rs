@@ -134,8 +134,8 @@ pub(crate) async fn vpcs(
     };
     let show = |found: StoredDocument<vpc::Vpc>| {
         let (id, range) = (&found.name, found.value.range);
-        let own = subnets.iter().filter(|subnet| subnet.value.vpc == *id);
-        let further = own.map(|subnet| (&subnet.name, subnet.value.range));
+        let matching = subnets.iter().filter(|subnet| subnet.value.vpc == *id);
+        let further = matching.map(|subnet| (&subnet.name, subnet.value.range));
         let further = further.filter(|(_, further)| !range.contains(*further));
         let ranges = std::iter::once((id, range)).chain(further);
         Vpc {
@@ -165,8 +165,8 @@ pub(crate) async fn vpc_attribute(
     let found = cx.get::<vpc::Vpc>(&id).await?;
     found.ok_or_else(|| errors::VPC.missing(&id))?;
     let of = |name: &str, value| {
-        let is_asked = input.attribute == name;
-        is_asked.then_some(AttributeBooleanValue { value: Some(value) })
+        let is_requested = input.attribute == name;
+        is_requested.then_some(AttributeBooleanValue { value: Some(value) })
     };
     Ok(DescribeVpcAttributeResult {
         enable_dns_hostnames: of("enableDnsHostnames", false),
@@ -183,8 +183,8 @@ pub(crate) async fn subnets(
     let interfaces = store::all::<Interface>(cx).await?;
     let show = |found: StoredDocument<vpc::Subnet>| {
         let (id, subnet) = (&found.name, &found.value);
-        let own = interfaces.iter().filter(|one| one.value.subnet == *id);
-        let taken = own.flat_map(|one| one.value.addresses()).count();
+        let matching = interfaces.iter().filter(|one| one.value.subnet == *id);
+        let taken = matching.flat_map(|one| one.value.addresses()).count();
         let all = usize::try_from(subnet.addresses.count()).unwrap_or(usize::MAX);
         let (availability_zone, availability_zone_id) = zone(cx, subnet.zone);
         Subnet {
@@ -310,7 +310,7 @@ pub(crate) async fn zones(
         }
     };
     let ids = input.zone_ids.unwrap_or_default();
-    let is_asked = |zone: &AvailabilityZone| {
+    let is_requested = |zone: &AvailabilityZone| {
         ids.is_empty() || zone.zone_id.as_ref().is_some_and(|id| ids.contains(id))
     };
     let selection = Selection {
@@ -318,7 +318,7 @@ pub(crate) async fn zones(
         filters: input.filters,
         ..Selection::default()
     };
-    let all = ZONES.map(show).into_iter().filter(is_asked);
+    let all = ZONES.map(show).into_iter().filter(is_requested);
     let (availability_zones, _) = AVAILABILITY_ZONES.select(all, selection)?;
     Ok(DescribeAvailabilityZonesResult { availability_zones })
 }
@@ -332,7 +332,7 @@ pub(crate) async fn interfaces(
     let show = |found: StoredDocument<Interface>| {
         let interface = found.value;
         let subnet = subnets.iter().find(|one| one.name == interface.subnet)?;
-        let own = groups
+        let matching = groups
             .iter()
             .filter(|one| interface.groups.contains(&one.name));
         let group = |found: &StoredDocument<SecurityGroup>| GroupIdentifier {
@@ -366,7 +366,7 @@ pub(crate) async fn interfaces(
             vpc_id: Some(subnet.value.vpc.clone()),
             availability_zone,
             availability_zone_id,
-            groups: Some(own.map(group).collect()),
+            groups: Some(matching.map(group).collect()),
             private_ip_address: Some(interface.primary.to_string()),
             private_ip_addresses: Some(interface.addresses().map(address).collect()),
             ..NetworkInterface::default()

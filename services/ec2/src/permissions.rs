@@ -61,7 +61,8 @@ pub(crate) fn protocol_and_ports(traffic: Traffic) -> (String, Option<(i32, i32)
 pub(crate) fn rules(
     permission: &IpPermission,
     is_egress: bool,
-    (group, groups): (&SecurityGroup, &AccountGroups),
+    group: &SecurityGroup,
+    groups: &AccountGroups,
 ) -> Result<Vec<Rule>, Error> {
     let protocol = permission.ip_protocol.as_deref().unwrap_or("null");
     let traffic = traffic(protocol, permission.from_port, permission.to_port)?;
@@ -106,7 +107,9 @@ pub(crate) fn rules(
 
 /// Returns the permission that older clients send as top-level members.
 pub(crate) fn single(
-    (ip_protocol, from_port, to_port): (Option<String>, Option<i32>, Option<i32>),
+    ip_protocol: Option<String>,
+    from_port: Option<i32>,
+    to_port: Option<i32>,
     cidr_ip: Option<String>,
     group_name: Option<String>,
 ) -> Option<IpPermission> {

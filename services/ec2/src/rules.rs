@@ -35,9 +35,13 @@ const RULES: ListSpec = ListSpec {
 /// Returns the permissions of a request, with the one that older clients send as top-level members.
 macro_rules! permissions_of {
     ($input:ident) => {{
-        let traffic = ($input.ip_protocol, $input.from_port, $input.to_port);
-        let single =
-            permissions::single(traffic, $input.cidr_ip, $input.source_security_group_name);
+        let single = permissions::single(
+            $input.ip_protocol,
+            $input.from_port,
+            $input.to_port,
+            $input.cidr_ip,
+            $input.source_security_group_name,
+        );
         let listed = $input.ip_permissions.into_iter().flatten();
         listed.chain(single).collect::<Vec<_>>()
     }};
@@ -129,7 +133,7 @@ async fn authorize(
     change(cx, named, |group, groups| {
         let mut added = Vec::new();
         for permission in request {
-            added.extend(permissions::rules(permission, is_egress, (group, groups))?);
+            added.extend(permissions::rules(permission, is_egress, group, groups)?);
         }
         if added.is_empty() {
             let text = "Source group ID missing.";
@@ -182,8 +186,8 @@ async fn revoke(
     let revoked = change(cx, named, |group, groups| {
         let mut revoked = Vec::new();
         for id in ids {
-            let is_meant = |rule: &Rule| rule.id == *id && rule.is_egress == is_egress;
-            let index = group.rules.iter().position(is_meant);
+            let is_match = |rule: &Rule| rule.id == *id && rule.is_egress == is_egress;
+            let index = group.rules.iter().position(is_match);
             revoked.push(
                 group
                     .rules
@@ -191,11 +195,11 @@ async fn revoke(
             );
         }
         for permission in request {
-            for meant in permissions::rules(permission, is_egress, (group, groups))? {
+            for requested in permissions::rules(permission, is_egress, group, groups)? {
                 let index = group
                     .rules
                     .iter()
-                    .position(|rule| rule.is_equivalent(&meant));
+                    .position(|rule| rule.is_equivalent(&requested));
                 revoked.push(group.rules.remove(index.ok_or_else(no_such_permission)?));
             }
         }
@@ -261,12 +265,12 @@ async fn set_descriptions(
 ) -> Result<Option<bool>, Error> {
     let changed = change(cx, named, |group, groups| {
         for permission in request.iter().flatten() {
-            for meant in permissions::rules(permission, is_egress, (group, groups))? {
+            for requested in permissions::rules(permission, is_egress, group, groups)? {
                 let rule = group
                     .rules
                     .iter_mut()
-                    .find(|rule| rule.is_equivalent(&meant));
-                rule.ok_or_else(no_such_permission)?.description = meant.description;
+                    .find(|rule| rule.is_equivalent(&requested));
+                rule.ok_or_else(no_such_permission)?.description = requested.description;
             }
         }
         for one in by_id.iter().flatten() {
@@ -353,7 +357,7 @@ pub(crate) async fn modify(
             let index = index.ok_or_else(|| errors::RULE.missing(id))?;
             let request = permission(update.security_group_rule.clone().unwrap_or_default());
             let old = &group.rules[index];
-            let new = permissions::rules(&request, old.is_egress, (group, groups))?;
+            let new = permissions::rules(&request, old.is_egress, group, groups)?;
             let text = "Exactly one of cidrIpv4, cidrIpv6, prefixListId or referencedGroupId must be provided.";
             let [new] = <[Rule; 1]>::try_from(new).map_err(|_| errors::invalid(text))?;
             let (id, tags) = (old.id.clone(), old.tags.clone());

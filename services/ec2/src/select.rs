@@ -66,7 +66,7 @@ impl ListSpec {
         for item in all {
             let shown = serde_json::to_value(&item).unwrap_or_default();
             let id = text(&shown[self.id]);
-            missing.retain(|wanted| *wanted != id);
+            missing.retain(|requested| *requested != id);
             let passes = |filter| self.matches_filter(&shown, filter).unwrap_or_default();
             if (ids.is_empty() || ids.contains(&id)) && filters.iter().all(passes) {
                 page.push(id, item);
@@ -82,7 +82,7 @@ impl ListSpec {
     /// Whether a resource matches any value of a filter.
     fn matches_filter(&self, shown: &Value, filter: &Filter) -> Result<bool, Error> {
         let name = filter.name.as_deref().unwrap_or_default();
-        let own = if let Some(key) = name.strip_prefix("tag:") {
+        let actual = if let Some(key) = name.strip_prefix("tag:") {
             let tags = at(shown, "Tags").into_iter();
             let tags = tags.filter(|tag| tag["Key"] == key);
             tags.map(|tag| &tag["Value"]).collect()
@@ -94,11 +94,11 @@ impl ListSpec {
             let unknown = || invalid(format!("The filter '{name}' is invalid"));
             at(shown, known.ok_or_else(unknown)?.1)
         };
-        let is_wanted = |own: &Value| {
-            let mut wanted = filter.values.iter().flatten();
-            wanted.any(|pattern| hearth_core::policy::is_like(pattern, &text(own)))
+        let is_selected = |actual: &Value| {
+            let mut requested = filter.values.iter().flatten();
+            requested.any(|pattern| hearth_core::policy::is_like(pattern, &text(actual)))
         };
-        Ok(own.into_iter().any(is_wanted))
+        Ok(actual.into_iter().any(is_selected))
     }
 }
 

@@ -7,8 +7,8 @@ use hearth_kit::{Context, DocumentType, Error, StoredDocument};
 pub(crate) async fn ensure_default_vpc(cx: &Context) -> Result<(), Error> {
     if cx.get::<Vpc>(DEFAULT_VPC).await?.is_none() {
         // A conflict means that another request created the VPC.
-        let made = cx.platform.transact(vpc::default_vpc(cx.account())).await;
-        made.map(drop).map_err(hearth_kit::unavailable)?;
+        let created = cx.platform.transact(vpc::default_vpc(cx.account())).await;
+        created.map(drop).map_err(hearth_kit::unavailable)?;
     }
     Ok(())
 }

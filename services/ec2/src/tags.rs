@@ -90,7 +90,7 @@ pub(crate) async fn create(cx: &Context, input: CreateTagsRequest) -> Result<(),
 
 /// Deletes the named tags, or else all. A tag that is named with a value must have that value.
 pub(crate) async fn delete(cx: &Context, input: DeleteTagsRequest) -> Result<(), Error> {
-    let is_meant = |key: &String, value: &String| {
+    let is_match = |key: &String, value: &String| {
         let is_named = |tag: &Tag| {
             tag.key.as_ref() == Some(key) && tag.value.as_ref().is_none_or(|named| named == value)
         };
@@ -100,7 +100,7 @@ pub(crate) async fn delete(cx: &Context, input: DeleteTagsRequest) -> Result<(),
             .is_none_or(|named| named.iter().any(is_named))
     };
     let remove = |tags: &mut Tags| {
-        tags.retain(|key, value| !is_meant(key, value));
+        tags.retain(|key, value| !is_match(key, value));
         Ok(())
     };
     change_all(cx, &input.resources, &remove).await

@@ -70,8 +70,8 @@ fn a_group_stays_while_another_group_names_it() {
     let from_client = json!({"GroupId": database, "IpPermissions": [
         {"IpProtocol": "6", "FromPort": 5432, "ToPort": 5432, "UserIdGroupPairs": [{"GroupId": client}]},
     ]});
-    let made = call(&cx, "AuthorizeSecurityGroupIngress", from_client.clone());
-    assert_eq!(made["SecurityGroupRules"][0]["IpProtocol"], "tcp");
+    let created = call(&cx, "AuthorizeSecurityGroupIngress", from_client.clone());
+    assert_eq!(created["SecurityGroupRules"][0]["IpProtocol"], "tcp");
     let mut described = from_client.clone();
     described["IpPermissions"][0]["UserIdGroupPairs"][0]["Description"] = "orders".into();
     call(&cx, "UpdateSecurityGroupRuleDescriptionsIngress", described);

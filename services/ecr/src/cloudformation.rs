@@ -44,14 +44,14 @@ async fn create(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
         let encryption = json!({ "encryptionType": kind, "kmsKey": kms("KmsKey") });
         input.insert("encryptionConfiguration".to_owned(), encryption);
     }
-    let made = job.call(SERVICE, "CreateRepository", input.into()).await?;
-    let made = made.get("repository").and_then(Value::as_object);
-    let made = made.cloned().unwrap_or_default();
-    let attributes = json!({ "Arn": member(&made, "repositoryArn"), "RepositoryUri": member(&made, "repositoryUri") });
-    let made = physical(name, attributes, Value::Null);
-    job.record_partial(&made);
-    documents(job, &made.id).await?;
-    Ok(made)
+    let created = job.call(SERVICE, "CreateRepository", input.into()).await?;
+    let created = created.get("repository").and_then(Value::as_object);
+    let created = created.cloned().unwrap_or_default();
+    let attributes = json!({ "Arn": member(&created, "repositoryArn"), "RepositoryUri": member(&created, "repositoryUri") });
+    let created = physical(name, attributes, Value::Null);
+    job.record_partial(&created);
+    documents(job, &created.id).await?;
+    Ok(created)
 }
 
 /// Returns the settings that are set when a repository is created and may change later.

@@ -66,26 +66,39 @@ async fn document(
     cx: &Context,
     name: &str,
     of: fn(StoredRepository) -> Option<String>,
-    (kind, missing): (&str, ErrorCode),
+    kind: PolicyKind,
 ) -> Result<Option<String>, Error> {
     let found = cx.get::<StoredRepository>(name).await?;
     let found = found.ok_or_else(|| not_found(cx, name))?;
     match of(found.value) {
-        None => Err(no_document(cx, name, (kind, missing))),
+        None => Err(no_document(cx, name, kind)),
         text => Ok(text),
     }
 }
 
-fn no_document(cx: &Context, name: &str, (kind, missing): (&str, ErrorCode)) -> Error {
+fn no_document(cx: &Context, name: &str, kind: PolicyKind) -> Error {
+    let PolicyKind { label, not_found } = kind;
     let account = cx.account();
     let text = format!(
-        "{kind} does not exist for the repository with name '{name}' in the registry with id '{account}'"
+        "{label} does not exist for the repository with name '{name}' in the registry with id '{account}'"
     );
-    Error::new(missing, text)
+    Error::new(not_found, text)
 }
 
-const POLICY: (&str, ErrorCode) = ("Repository policy", codes::REPOSITORY_POLICY_NOT_FOUND);
-const LIFECYCLE: (&str, ErrorCode) = ("Lifecycle policy", codes::LIFECYCLE_POLICY_NOT_FOUND);
+/// How to report that a repository has no policy of one kind.
+struct PolicyKind {
+    label: &'static str,
+    not_found: ErrorCode,
+}
+
+const POLICY: PolicyKind = PolicyKind {
+    label: "Repository policy",
+    not_found: codes::REPOSITORY_POLICY_NOT_FOUND,
+};
+const LIFECYCLE: PolicyKind = PolicyKind {
+    label: "Lifecycle policy",
+    not_found: codes::LIFECYCLE_POLICY_NOT_FOUND,
+};
 
 pub(crate) async fn set_policy(
     cx: &Context,
@@ -112,7 +125,7 @@ pub(crate) async fn get_policy(
 ) -> Result<GetRepositoryPolicyResponse, Error> {
     let name = input.repository_name;
     Ok(GetRepositoryPolicyResponse {
-        policy_text: document(cx, &name, |kept| kept.policy, POLICY).await?,
+        policy_text: document(cx, &name, |stored| stored.policy, POLICY).await?,
         registry_id: Some(cx.account().to_string()),
         repository_name: Some(name),
     })
@@ -155,7 +168,7 @@ pub(crate) async fn get_lifecycle(
 ) -> Result<GetLifecyclePolicyResponse, Error> {
     let name = input.repository_name;
     Ok(GetLifecyclePolicyResponse {
-        lifecycle_policy_text: document(cx, &name, |kept| kept.lifecycle, LIFECYCLE).await?,
+        lifecycle_policy_text: document(cx, &name, |stored| stored.lifecycle, LIFECYCLE).await?,
         registry_id: Some(cx.account().to_string()),
         repository_name: Some(name),
         last_evaluated_at: None,

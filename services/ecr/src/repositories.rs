@@ -47,21 +47,21 @@ pub(crate) fn not_found(cx: &Context, name: &str) -> Error {
 }
 
 fn show(cx: &Context, found: &StoredDocument<StoredRepository>) -> Repository {
-    let (kept, account) = (&found.value, cx.account());
+    let (stored, account) = (&found.value, cx.account());
     let registry = images::registry(cx);
     Repository {
         repository_arn: Some(arn(cx.scope(), &found.name)),
         registry_id: Some(account.to_string()),
         repository_name: Some(found.name.clone()),
         repository_uri: Some(format!("{registry}/{}", found.name)),
-        created_at: Some(timestamp(kept.created_ms)),
-        image_tag_mutability: Some(kept.mutability.clone()),
+        created_at: Some(timestamp(stored.created_ms)),
+        image_tag_mutability: Some(stored.mutability.clone()),
         image_scanning_configuration: Some(ImageScanningConfiguration {
-            scan_on_push: Some(kept.scan_on_push),
+            scan_on_push: Some(stored.scan_on_push),
         }),
         encryption_configuration: Some(EncryptionConfiguration {
-            encryption_type: kept.encryption.clone(),
-            kms_key: kept.kms_key.clone(),
+            encryption_type: stored.encryption.clone(),
+            kms_key: stored.kms_key.clone(),
         }),
         ..Repository::default()
     }
@@ -73,10 +73,10 @@ pub(crate) async fn create(
 ) -> Result<CreateRepositoryResponse, Error> {
     let name = input.repository_name;
     let (encryption, kms_key) = match input.encryption_configuration {
-        Some(given) => (given.encryption_type, given.kms_key),
+        Some(provided) => (provided.encryption_type, provided.kms_key),
         None => ("AES256".to_owned(), None),
     };
-    let kept = StoredRepository {
+    let stored = StoredRepository {
         created_ms: cx.platform.unix_ms(),
         mutability: input
             .image_tag_mutability
@@ -97,7 +97,7 @@ pub(crate) async fn create(
     plan.require_fewer_than::<StoredRepository>("", REPOSITORIES_MAX, too_many);
     plan.create(NewDocument {
         name: &name,
-        value: &kept,
+        value: &stored,
         tags: &tags,
         secret: None,
     })?;
@@ -111,7 +111,7 @@ pub(crate) async fn create(
     let found = StoredDocument {
         name,
         revision: 0,
-        value: kept,
+        value: stored,
         tags,
         secret: None,
     };

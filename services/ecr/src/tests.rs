@@ -22,11 +22,11 @@ fn a_repository_has_policies_and_tags_until_it_is_deleted() {
         input[member] = value;
         input
     };
-    let made = call(&cx, "CreateRepository", named.clone());
+    let created = call(&cx, "CreateRepository", named.clone());
     let arn = "arn:aws:ecr:us-east-1:123456789012:repository/a/b";
-    assert_eq!(made["repository"]["repositoryArn"], arn);
+    assert_eq!(created["repository"]["repositoryArn"], arn);
     let uri = "123456789012.dkr.ecr.us-east-1.amazonaws.com/a/b";
-    assert_eq!(made["repository"]["repositoryUri"], uri);
+    assert_eq!(created["repository"]["repositoryUri"], uri);
     // "Length Constraints: Minimum length of 100."
     let rules = format!("{:<100}", r#"{"rules":[]}"#);
     let broken = "{".repeat(100);

@@ -66,8 +66,8 @@ pub(crate) async fn archive_event(
             group: None,
             unique: None,
         };
-        let kept = home.platform.messages().send(message, terms).await;
-        kept.map_err(log_failure)?;
+        let stored = home.platform.messages().send(message, terms).await;
+        stored.map_err(log_failure)?;
     }
     Ok(())
 }

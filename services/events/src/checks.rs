@@ -23,18 +23,19 @@ pub(crate) fn check(operation: &'static Operation, members: &InputMembers) -> Re
     }
     // AWS also accepts the method in lowercase.
     let method = "/AuthParameters/OAuthParameters/HttpMethod";
-    let mut given = Value::Null;
+    let mut provided = Value::Null;
     if let Some(parameters) = members.named.get("AuthParameters") {
-        given = serde_json::json!({ "AuthParameters": parameters });
+        provided = serde_json::json!({ "AuthParameters": parameters });
     }
-    let Some(Value::String(text)) = given.pointer_mut(method) else {
+    let Some(Value::String(text)) = provided.pointer_mut(method) else {
         return check_constraints(operation, members);
     };
     text.make_ascii_uppercase();
     let mut members = members.clone();
-    members
-        .named
-        .insert("AuthParameters".to_owned(), given["AuthParameters"].take());
+    members.named.insert(
+        "AuthParameters".to_owned(),
+        provided["AuthParameters"].take(),
+    );
     check_constraints(operation, &members)
 }
 

@@ -101,8 +101,8 @@ fn without_nulls(members: Value) -> Value {
     let Value::Object(members) = members else {
         return members;
     };
-    let given = members.into_iter().filter(|(_, value)| !value.is_null());
-    Value::Object(given.collect())
+    let provided = members.into_iter().filter(|(_, value)| !value.is_null());
+    Value::Object(provided.collect())
 }
 
 /// Creates or updates a rule with its targets. The name in a template's reference is `BUS|RULE` for
@@ -143,12 +143,15 @@ async fn rule(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     }));
     let reply = job.call("events", "PutRule", input).await?;
     let arn = json!({ "Arn": member(&reply, "RuleArn") });
-    let made = physical(id, arn, place.clone());
-    job.record_partial(&made);
+    let created = physical(id, arn, place.clone());
+    job.record_partial(&created);
     let targets = job.items("Targets");
     if job.changed.contains("Targets") {
-        let is_wanted = |id: &str| targets.iter().any(|target| text(&target["Id"]) == id);
-        remove_targets(job, &place, |id| !is_wanted(id) && job.owns("Targets", id)).await?;
+        let is_selected = |id: &str| targets.iter().any(|target| text(&target["Id"]) == id);
+        remove_targets(job, &place, |id| {
+            !is_selected(id) && job.owns("Targets", id)
+        })
+        .await?;
     }
     if !targets.is_empty() {
         let input = json!({ "Rule": name, "EventBusName": bus, "Targets": targets });
@@ -161,7 +164,7 @@ async fn rule(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
             ));
         }
     }
-    Ok(made)
+    Ok(created)
 }
 
 /// Removes the targets of a rule whose ids `is_stale` selects.
@@ -217,8 +220,8 @@ async fn bus(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     };
     let policy = json_text(job, "Policy");
     let attributes = json!({ "Arn": arn, "Name": name, "Policy": policy });
-    let made = physical(name.clone(), attributes, Value::Null);
-    job.record_partial(&made);
+    let created = physical(name.clone(), attributes, Value::Null);
+    job.record_partial(&created);
     if job.is_removed("Policy") {
         let input = json!({ "EventBusName": name, "RemoveAllPermissions": true });
         job.remove("events", "RemovePermission", input).await?;
@@ -226,7 +229,7 @@ async fn bus(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
         let input = json!({ "EventBusName": name, "Policy": policy });
         job.call("events", "PutPermission", input).await?;
     }
-    Ok(made)
+    Ok(created)
 }
 
 /// Adds a statement to the policy of a bus. It may be a whole statement, or its parts.
@@ -368,7 +371,7 @@ async fn read_permission(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     // The statement's own `Sid` is overwritten.
     statement["Sid"] = job
         .property("Statement")
-        .map(|own| own["Sid"].clone())
+        .map(|entry| entry["Sid"].clone())
         .unwrap_or_default();
     Ok(json!({ "Statement": statement }))
 }

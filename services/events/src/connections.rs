@@ -69,8 +69,8 @@ pub(crate) struct HttpParam {
 
 /// Returns the context in which EventBridge manages the secrets of connections.
 fn secrets(cx: &Context) -> Context {
-    let own = cx.arn("secretsmanager", "secret:events!connection/*");
-    cx.service_linked(crate::PRINCIPAL, &["secretsmanager:*"], &own)
+    let secret_pattern = cx.arn("secretsmanager", "secret:events!connection/*");
+    cx.service_linked(crate::PRINCIPAL, &["secretsmanager:*"], &secret_pattern)
 }
 
 /// Reads the credentials of a connection.
@@ -247,7 +247,7 @@ pub(crate) async fn create(
 fn passed_on(failure: CallError) -> Error {
     Error::new(
         codes::INTERNAL,
-        format!("The connection's secret cannot be kept. {failure}"),
+        format!("The connection's secret cannot be stored. {failure}"),
     )
 }
 
@@ -369,7 +369,7 @@ pub(crate) async fn describe_connection(
         authorization_type: Some(connection.kind),
         secret_arn: Some(connection.secret_arn),
         kms_key_identifier: connection.key_id,
-        auth_parameters: Some(answer(&connection.shown)),
+        auth_parameters: Some(auth_response(&connection.shown)),
         creation_time: Some(timestamp(connection.created_ms)),
         last_modified_time: Some(timestamp(connection.modified_ms)),
         last_authorized_time: connection.authorized_ms.map(timestamp),
@@ -377,7 +377,7 @@ pub(crate) async fn describe_connection(
     })
 }
 
-fn answer(shown: &Value) -> ConnectionAuthResponseParameters {
+fn auth_response(shown: &Value) -> ConnectionAuthResponseParameters {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let http =
         |value: &Value| serde_json::from_value::<ConnectionHttpParameters>(value.clone()).ok();
@@ -419,10 +419,10 @@ pub(crate) async fn list_connections(
     let take = |found: StoredDocument<Connection>| {
         let connection_arn = Some(arn(cx, &found));
         let connection = found.value;
-        let is_wanted = state
+        let is_selected = state
             .as_ref()
             .is_none_or(|state| *state == connection.state);
-        is_wanted.then_some(Listed {
+        is_selected.then_some(Listed {
             connection_arn,
             name: Some(found.name),
             connection_state: Some(connection.state),

@@ -172,9 +172,9 @@ impl TargetDelivery<'_> {
             return DeliveryOutcome::Done;
         };
         let policy = self.target.retry_policy.clone().unwrap_or_default();
-        let given = |number: Option<i32>| number.and_then(|number| u32::try_from(number).ok());
-        let retries = given(policy.maximum_retry_attempts).unwrap_or(ATTEMPTS_DEFAULT);
-        let age = given(policy.maximum_event_age_in_seconds);
+        let provided = |number: Option<i32>| number.and_then(|number| u32::try_from(number).ok());
+        let retries = provided(policy.maximum_retry_attempts).unwrap_or(ATTEMPTS_DEFAULT);
+        let age = provided(policy.maximum_event_age_in_seconds);
         let age = age.map_or(AGE_DEFAULT, |seconds| Duration::from_secs(seconds.into()));
         let pause = pause(attempt.number);
         let exhausted = if !failure.is_retryable() {

@@ -158,12 +158,12 @@ pub(crate) async fn list_api_destinations(
     cx: &Context,
     input: ListApiDestinationsRequest,
 ) -> Result<ListApiDestinationsResponse, Error> {
-    let wanted = input.connection_arn;
+    let requested = input.connection_arn;
     let take = |found: StoredDocument<Destination>| {
-        let is_wanted = wanted
+        let is_selected = requested
             .as_ref()
             .is_none_or(|arn| *arn == found.value.connection_arn);
-        is_wanted.then_some(found)
+        is_selected.then_some(found)
     };
     let prefix = input.name_prefix.unwrap_or_default();
     let (after, limit) = (after(input.next_token.as_deref())?, limit(input.limit));

@@ -39,7 +39,8 @@ impl Event {
     /// Creates an event without resources.
     pub(crate) fn new(
         id: String,
-        (source, detail_type): (&str, &str),
+        source: &str,
+        detail_type: &str,
         detail: Box<RawValue>,
         origin: EventOrigin<'_>,
     ) -> Self {

@@ -275,7 +275,7 @@ fn check(response: &Response<Bytes>) -> Result<(), CallError> {
     };
     Err(CallError::new(
         "SDK_CLIENT_ERROR",
-        format!("The server answered {status}."),
+        format!("The server responded with {status}."),
         code,
     ))
 }

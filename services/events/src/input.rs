@@ -27,7 +27,7 @@ pub(crate) fn input(
     target: &Target,
     event: &Value,
     text: &str,
-    met: MatchedRule<'_>,
+    matched_rule: MatchedRule<'_>,
 ) -> Option<String> {
     if let Some(constant) = &target.input {
         return Some(constant.clone());
@@ -37,7 +37,7 @@ pub(crate) fn input(
         return Some(part.to_string());
     }
     match &target.input_transformer {
-        Some(transformer) => transform(transformer, event, text, met),
+        Some(transformer) => transform(transformer, event, text, matched_rule),
         None => Some(text.to_owned()),
     }
 }
@@ -46,16 +46,16 @@ fn transform(
     transformer: &InputTransformer,
     event: &Value,
     text: &str,
-    met: MatchedRule<'_>,
+    matched_rule: MatchedRule<'_>,
 ) -> Option<String> {
     let empty = BTreeMap::new();
     let paths = transformer.input_paths_map.as_ref().unwrap_or(&empty);
     let find = |name: &str| match name {
-        "aws.events.rule-arn" => Some(met.rule_arn.into()),
-        "aws.events.rule-name" => Some(met.rule_name.into()),
-        "aws.events.event.ingestion-time" => Some(met.at.into()),
+        "aws.events.rule-arn" => Some(matched_rule.rule_arn.into()),
+        "aws.events.rule-name" => Some(matched_rule.rule_name.into()),
+        "aws.events.event.ingestion-time" => Some(matched_rule.at.into()),
         "aws.events.event.json" => hearth_core::json::from_str(text).ok(),
-        "aws.events.event" => Some(without_detail(event, met.at)),
+        "aws.events.event" => Some(without_detail(event, matched_rule.at)),
         // A variable for a missing field is an empty string.
         name => Some(paths::find(event, paths.get(name)?).unwrap_or_else(|| "".into())),
     };
@@ -121,7 +121,7 @@ fn format_value(value: &Value, is_text: bool, is_object: bool) -> String {
 mod tests {
     use super::*;
 
-    const MET: MatchedRule<'_> = MatchedRule {
+    const MATCHED_RULE: MatchedRule<'_> = MatchedRule {
         rule_arn: "arn:rule",
         rule_name: "r",
         at: "2026-12-24T18:00:00Z",
@@ -166,7 +166,7 @@ mod tests {
                 }),
                 ..Target::default()
             };
-            let filled = input(&target, &event, &text, MET);
+            let filled = input(&target, &event, &text, MATCHED_RULE);
             assert_eq!(filled.as_deref(), expected, "{template}");
         }
     }
@@ -200,7 +200,7 @@ mod tests {
             (constant, "{}"),
             (Target::default(), &*text),
         ] {
-            let found = input(&target, &event, &text, MET);
+            let found = input(&target, &event, &text, MATCHED_RULE);
             assert_eq!(found.as_deref(), Some(expected), "{target:?}");
         }
     }

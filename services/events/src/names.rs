@@ -26,11 +26,11 @@ impl BusName {
 
     /// Returns the bus with a name or an ARN.
     pub(crate) fn from_name_or_arn(cx: &Context, text: &str) -> Self {
-        let own = || Self {
+        let own_account = || Self {
             account: cx.account().clone(),
             name: text.to_owned(),
         };
-        Self::from_arn(text).unwrap_or_else(own)
+        Self::from_arn(text).unwrap_or_else(own_account)
     }
 
     /// Parses the ARN of a bus.
@@ -169,11 +169,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn permissions_are_asked_for_the_resource_that_a_request_changes() {
-        let own: AccountId = "123456789012".parse().unwrap();
+    fn permissions_are_checked_for_the_resource_that_a_request_changes() {
+        let own_account: AccountId = "123456789012".parse().unwrap();
         let request: Arc<Mutex<Vec<(String, String, bool)>>> = Arc::default();
         let seen = Arc::clone(&request);
-        let judge = move |question: &hearth_kit::AccessQuery<'_>| {
+        let evaluator = move |question: &hearth_kit::AccessQuery<'_>| {
             let (action, resource) = (question.action.to_owned(), question.resource.to_owned());
             seen.lock()
                 .unwrap()
@@ -181,9 +181,9 @@ mod tests {
             Ok(())
         };
         let cx = Context {
-            caller: Caller::service(&own, "test.amazonaws.com", "arn:aws:test"),
-            permissions: Permissions::from_evaluator(judge),
-            ..InMemoryPlatform::new(0).context(&own)
+            caller: Caller::service(&own_account, "test.amazonaws.com", "arn:aws:test"),
+            permissions: Permissions::from_evaluator(evaluator),
+            ..InMemoryPlatform::new(0).context(&own_account)
         };
         let arn = |account: &str, name: &str| format!("arn:aws:events:us-east-1:{account}:{name}");
         let (of_own, of_other) = (

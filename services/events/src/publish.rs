@@ -49,16 +49,16 @@ pub(crate) async fn publish(
         archives::archive_event(home, bus, &form, &text).await?;
     }
     let mut rules = home.part::<RuleCache>().matching(home, bus, &form);
-    let is_wanted = |arn: &String| way.rules.is_empty() || way.rules.contains(arn);
-    rules.retain(|rule| is_wanted(&rule_arn(home, &rule.name)));
+    let is_selected = |arn: &String| way.rules.is_empty() || way.rules.contains(arn);
+    rules.retain(|rule| is_selected(&rule_arn(home, &rule.name)));
     let found = PublishedEvent {
         event: &value,
         text: &text,
         way,
     };
     for some in rules.chunks(AT_ONCE) {
-        let met = join_all(some.iter().map(|rule| found.deliver_to_targets(home, rule))).await;
-        met.into_iter().collect::<Result<(), Error>>()?;
+        let matched = join_all(some.iter().map(|rule| found.deliver_to_targets(home, rule))).await;
+        matched.into_iter().collect::<Result<(), Error>>()?;
     }
     Ok(())
 }
@@ -85,13 +85,13 @@ impl PublishedEvent<'_> {
         let arn = rule_arn(home, &rule.name);
         let name = rule.name.rsplit('/').next().unwrap_or_default();
         let at = event::time(home.platform.unix_ms());
-        let met = MatchedRule {
+        let matched = MatchedRule {
             rule_arn: &arn,
             rule_name: name,
             at: &at,
         };
         let sending = rule.rule.targets.iter().map(|target| async {
-            let Some(input) = input(target, self.event, self.text, met) else {
+            let Some(input) = input(target, self.event, self.text, matched) else {
                 return Ok(());
             };
             let target = Target {

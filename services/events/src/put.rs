@@ -69,12 +69,12 @@ fn size(entry: &PutEventsRequestEntry) -> usize {
 async fn put(cx: &Context, entry: PutEventsRequestEntry) -> Result<String, EntryRejection> {
     let bus = BusName::from_request(cx, entry.event_bus_name.as_deref());
     let home = Context {
-        asked: RequestInfo {
+        request: RequestInfo {
             trace_id: entry
                 .trace_header
                 .clone()
-                .unwrap_or_else(|| cx.asked.trace_id.clone()),
-            ..cx.asked.clone()
+                .unwrap_or_else(|| cx.request.trace_id.clone()),
+            ..cx.request.clone()
         },
         ..bus.owner_context(cx)
     };
@@ -93,16 +93,16 @@ async fn put(cx: &Context, entry: PutEventsRequestEntry) -> Result<String, Entry
 
 /// Builds the event for an entry.
 fn read(cx: &Context, entry: PutEventsRequestEntry) -> Result<Event, EntryRejection> {
-    let given = |value: Option<String>, name: &str| {
+    let provided = |value: Option<String>, name: &str| {
         value.filter(|value| !value.is_empty()).ok_or_else(|| {
             let text =
                 format!("Parameter {name} is not valid. Reason: {name} is a required argument.");
             ("InvalidArgument", text)
         })
     };
-    let source = given(entry.source, "Source")?;
-    let detail_type = given(entry.detail_type, "DetailType")?;
-    let detail = given(entry.detail, "Detail")?;
+    let source = provided(entry.source, "Source")?;
+    let detail_type = provided(entry.detail_type, "DetailType")?;
+    let detail = provided(entry.detail, "Detail")?;
     let is_service = matches!(cx.caller.identity, Identity::Service { .. });
     if source.starts_with("aws.") && !is_service {
         let text = "Not authorized for the source.";
@@ -117,7 +117,7 @@ fn read(cx: &Context, entry: PutEventsRequestEntry) -> Result<Event, EntryReject
         region: &cx.region,
         unix_ms: sent.unwrap_or_else(|| cx.platform.unix_ms()),
     };
-    let mut event = Event::new(cx.uuid(), (&source, &detail_type), detail, origin);
+    let mut event = Event::new(cx.uuid(), &source, &detail_type, detail, origin);
     event.resources = entry.resources.unwrap_or_default();
     Ok(event)
 }

@@ -172,9 +172,9 @@ async fn continue_replay(cx: &Context, name: &str) -> Result<bool, Error> {
             u64::try_from(counts.visible + counts.leased).unwrap_or(u64::MAX)
         }
     };
-    let begun = cx.platform.unix_ms();
+    let started_ms = cx.platform.unix_ms();
     while left > 0 {
-        if cx.platform.unix_ms() >= begun + ATTEMPT_MS {
+        if cx.platform.unix_ms() >= started_ms + ATTEMPT_MS {
             return Ok(false);
         }
         let (seen, last_ms) = play_some(cx, name, &replay, &queue, left).await?;
@@ -204,14 +204,14 @@ async fn play_some(
     queue: &Target,
     left: u64,
 ) -> Result<(u64, Option<u64>), Error> {
-    let wanted = LeaseRequest {
+    let requested = LeaseRequest {
         from: LeaseSource::Target(queue.clone()),
         count: BATCH.min(u32::try_from(left).unwrap_or(BATCH)),
         lease: LEASE,
         wait: Duration::ZERO,
     };
     let messages = cx.platform.messages();
-    let batch = messages.lease(wanted).await.map_err(log_failure)?;
+    let batch = messages.lease(requested).await.map_err(log_failure)?;
     if batch.is_empty() {
         // A lost gateway may still hold some of them, or their retention has expired.
         let counts = messages.count(queue).await.map_err(log_failure)?;
@@ -272,7 +272,7 @@ async fn release_events(cx: &Context, batch: &[QueueLease]) -> Result<(), Error>
 
 /// Completes a replay, and frees the archive for the next one.
 async fn complete_replay(cx: &Context, name: &str, state: &str) -> Result<bool, Error> {
-    let ended = cx.update(name, |found: &mut StoredDocument<Replay>| {
+    let completed = cx.update(name, |found: &mut StoredDocument<Replay>| {
         let replay = &mut found.value;
         let state = match &*replay.state {
             "CANCELLING" => "CANCELLED",
@@ -284,7 +284,7 @@ async fn complete_replay(cx: &Context, name: &str, state: &str) -> Result<bool, 
         replay.ended_ms = Some(cx.platform.unix_ms());
         Ok(replay.archive.clone())
     });
-    if let Some(archive) = ended.await? {
+    if let Some(archive) = completed.await? {
         let freed = cx.update(&archive, |found: &mut StoredDocument<Archive>| {
             found.value.replay.take_if(|holder| holder == name);
             Ok(())

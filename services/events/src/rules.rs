@@ -48,10 +48,10 @@ pub(crate) fn check_manager(cx: &Context, rule: &Rule, forces: Option<bool>) -> 
 
 /// Checks the pattern and the schedule of a request.
 fn check(input: &PutRuleRequest, bus: &str) -> Result<(), Error> {
-    let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
+    let provided = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
     let (pattern, schedule) = (
-        given(&input.event_pattern),
-        given(&input.schedule_expression),
+        provided(&input.event_pattern),
+        provided(&input.schedule_expression),
     );
     if pattern.is_none() && schedule.is_none() {
         return Err(validation(
@@ -84,7 +84,7 @@ pub(crate) async fn put_rule(
     check(&input, &bus.name)?;
     let home = &bus.owner_context(cx);
     let name = document(&bus.name, &input.name);
-    let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
+    let provided = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
     for mut plan in home.attempts() {
         buses::find(home, &bus).await?;
         let found = home.get::<Rule>(&name).await?;
@@ -94,9 +94,9 @@ pub(crate) async fn put_rule(
         }
         let is_service = matches!(cx.caller.identity, Identity::Service { .. });
         let mut rule = Rule {
-            pattern: given(&input.event_pattern),
-            schedule: given(&input.schedule_expression),
-            state: given(&input.state).unwrap_or_else(|| "ENABLED".to_owned()),
+            pattern: provided(&input.event_pattern),
+            schedule: provided(&input.schedule_expression),
+            state: provided(&input.state).unwrap_or_else(|| "ENABLED".to_owned()),
             description: input.description.clone(),
             role: input.role_arn.clone(),
             managed_by: is_service.then(|| cx.caller.arn()),

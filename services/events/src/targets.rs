@@ -82,7 +82,8 @@ async fn check(cx: &Context, bus: &BusName, target: &Target) -> Result<(), Error
 /// Changes the targets of a rule.
 async fn change<R>(
     cx: &Context,
-    (bus, rule): (Option<&str>, &str),
+    bus: Option<&str>,
+    rule: &str,
     forces: Option<bool>,
     change: impl Fn(&mut Vec<Target>) -> Result<R, Error>,
 ) -> Result<R, Error> {
@@ -111,20 +112,25 @@ pub(crate) async fn put_targets(
     for target in &added {
         check(cx, &bus, target).await?;
     }
-    let place = (input.event_bus_name.as_deref(), input.rule.as_str());
-    change(cx, place, None, |targets| {
-        for target in &added {
-            match targets.iter_mut().find(|old| old.id == target.id) {
-                Some(old) => old.clone_from(target),
-                None => targets.push(target.clone()),
+    change(
+        cx,
+        input.event_bus_name.as_deref(),
+        input.rule.as_str(),
+        None,
+        |targets| {
+            for target in &added {
+                match targets.iter_mut().find(|old| old.id == target.id) {
+                    Some(old) => old.clone_from(target),
+                    None => targets.push(target.clone()),
+                }
             }
-        }
-        if targets.len() > TARGETS_MAX {
-            let text = "The requested resource exceeds the maximum number allowed.";
-            return Err(Error::new(codes::LIMIT_EXCEEDED, text));
-        }
-        Ok(())
-    })
+            if targets.len() > TARGETS_MAX {
+                let text = "The requested resource exceeds the maximum number allowed.";
+                return Err(Error::new(codes::LIMIT_EXCEEDED, text));
+            }
+            Ok(())
+        },
+    )
     .await?;
     Ok(PutTargetsResponse {
         failed_entry_count: Some(0),
@@ -137,16 +143,21 @@ pub(crate) async fn remove_targets(
     input: RemoveTargetsRequest,
 ) -> Result<RemoveTargetsResponse, Error> {
     let ids = input.ids;
-    let place = (input.event_bus_name.as_deref(), input.rule.as_str());
-    let missing = change(cx, place, input.force, |targets| {
-        let is = |target: &Target, id: &String| target.id == *id;
-        let missing = ids
-            .iter()
-            .filter(|id| !targets.iter().any(|target| is(target, id)));
-        let missing: Vec<String> = missing.cloned().collect();
-        targets.retain(|target| !ids.iter().any(|id| is(target, id)));
-        Ok(missing)
-    });
+    let missing = change(
+        cx,
+        input.event_bus_name.as_deref(),
+        input.rule.as_str(),
+        input.force,
+        |targets| {
+            let is = |target: &Target, id: &String| target.id == *id;
+            let missing = ids
+                .iter()
+                .filter(|id| !targets.iter().any(|target| is(target, id)));
+            let missing: Vec<String> = missing.cloned().collect();
+            targets.retain(|target| !ids.iter().any(|id| is(target, id)));
+            Ok(missing)
+        },
+    );
     let failed = missing
         .await?
         .into_iter()

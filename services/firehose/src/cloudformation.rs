@@ -44,7 +44,7 @@ async fn create(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     {
         // A gateway created it and then died.
         Err(failure) if failure.is_already_exists() && job.is_own("DeliveryStreamName") => {}
-        made => drop(made?),
+        created => drop(created?),
     }
     let arn = job.cx.arn(SERVICE, &format!("deliverystream/{name}"));
     Ok(physical(name, json!({ "Arn": arn }), Value::Null))

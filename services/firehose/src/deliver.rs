@@ -137,13 +137,13 @@ async fn lease(
     let (mut leased, mut others) = (Vec::<QueueLease>::new(), Vec::new());
     let (mut bytes, mut is_full) = (0, false);
     while !is_full {
-        let wanted = LeaseRequest {
+        let requested = LeaseRequest {
             from: LeaseSource::Target(from.clone()),
             count: LEASED_AT_ONCE,
             lease: LEASE,
             wait: Duration::ZERO,
         };
-        let more = match cx.platform.messages().lease(wanted).await {
+        let more = match cx.platform.messages().lease(requested).await {
             Ok(more) if more.is_empty() => break,
             Ok(more) => more,
             Err(error) => {
@@ -210,7 +210,7 @@ async fn invoke(
     records: Vec<Bytes>,
     number: u32,
 ) -> Result<TransformOutput, DeliveryFailure> {
-    match transform(cx, (function, stream), &records).await {
+    match transform(cx, function, stream, &records).await {
         Ok(changed) => Ok(changed),
         Err(reason) if number < INVOCATIONS => Err(DeliveryFailure {
             reason,
@@ -326,7 +326,7 @@ async fn write(
         Ok(())
     } else {
         Err(format!(
-            "S3 answered with {}: {}",
+            "S3 responded with {}: {}",
             response.status(),
             String::from_utf8_lossy(response.body())
                 .chars()

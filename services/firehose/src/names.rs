@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn expressions_of_prefixes_are_replaced() {
         let at = OffsetDateTime::from_unix_timestamp(1_700_000_000).unwrap();
-        for (own, of_errors, error, wanted) in [
+        for (own, of_errors, error, requested) in [
             ("", "", None, "2023/11/14/22/"),
             ("logs/", "", None, "logs/2023/11/14/22/"),
             (
@@ -135,7 +135,11 @@ mod tests {
                 error,
                 random: "abcdefghijklmno",
             };
-            assert_eq!(prefix(own, of_errors, facts), wanted, "{own} {of_errors}");
+            assert_eq!(
+                prefix(own, of_errors, facts),
+                requested,
+                "{own} {of_errors}"
+            );
         }
         assert_eq!(file("s", 1, at, "id"), "s-1-2023-11-14-22-13-20-id");
     }

@@ -26,7 +26,7 @@ const WAIT_MIN: Duration = Duration::from_secs(4);
 /// The tolerated clock skew between two gateways. For short waits it is half of the wait.
 const CLOCKS: Duration = Duration::from_secs(5);
 /// "Firehose stores data records for a maximum of 24 hours".
-const KEPT: Duration = Duration::from_hours(24);
+const RETENTION: Duration = Duration::from_hours(24);
 
 pub(crate) async fn put(cx: &Context, input: PutRecordInput) -> Result<PutRecordOutput, Error> {
     let record = input.record;
@@ -117,7 +117,7 @@ async fn buffer_records(
             delay: Duration::ZERO,
         };
         let terms = MessageOptions {
-            keep: KEPT,
+            keep: RETENTION,
             group: None,
             unique: None,
         };

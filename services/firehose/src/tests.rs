@@ -199,7 +199,7 @@ fn a_function_changes_drops_and_rejects_records() {
 }
 
 #[test]
-fn streams_are_made_changed_and_deleted() {
+fn streams_are_created_changed_and_deleted() {
     let world = TestEnv::new();
     for rejected in [
         json!({"CompressionFormat": "Snappy"}),

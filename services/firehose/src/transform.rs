@@ -42,7 +42,8 @@ pub(crate) struct TransformOutput {
 /// The function failed, does not exist or did not respond in time.
 pub(crate) async fn transform(
     cx: &Context,
-    (function, stream): (&str, &str),
+    function: &str,
+    stream: &str,
     records: &[Bytes],
 ) -> Result<TransformOutput, String> {
     let changing = pin!(change(cx, function, stream, records));
@@ -50,7 +51,7 @@ pub(crate) async fn transform(
         Either::Left((changed, _)) => changed,
         Either::Right(_) => {
             let seconds = FUNCTION_MAX.as_secs();
-            Err(format!("The function did not answer within {seconds} s."))
+            Err(format!("The function did not respond within {seconds} s."))
         }
     };
     changed.map_err(|reason| reason.chars().take(REASON_MAX_CHARS).collect())

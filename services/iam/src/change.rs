@@ -13,7 +13,7 @@ use hearth_core::limits::{
     IAM_POLICY_MAX_CHARS, IAM_POLICY_VERSIONS_MAX, IAM_TRUST_MAX_CHARS, TAGS_MAX,
 };
 
-use crate::linked;
+use crate::linked_roles;
 
 /// A change of an entity.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -224,7 +224,7 @@ impl IamChange {
                 trust: document,
                 max_session_s: *max_session_s,
                 rights: IdentityPermissions {
-                    attached: linked::policy(path).into_iter().collect(),
+                    attached: linked_roles::policy(path).into_iter().collect(),
                     ..rights
                 },
             },
@@ -263,8 +263,8 @@ fn limit(text: String) -> Error {
     Error::new(ErrorCode::LimitExceeded, text)
 }
 
-fn quota(name: &str, most: usize) -> Error {
-    limit(format!("Cannot exceed quota for {name}: {most}"))
+fn quota(name: &str, max: usize) -> Error {
+    limit(format!("Cannot exceed quota for {name}: {max}"))
 }
 
 fn not_found(text: String) -> Error {
@@ -380,9 +380,13 @@ fn change_user(entity: &mut IamEntity, change: &IamChange, stamp: &ChangeStamp<'
             let removed = groups.take(group);
             removed.ok_or_else(|| not_found(format!("User {name} is not in group {group}.")))?;
         }
-        IamChange::CreateKey { id, sealed, .. } => {
+        IamChange::CreateKey {
+            id,
+            sealed: encrypted,
+            ..
+        } => {
             let key = AccessKey {
-                sealed: sealed.clone(),
+                sealed: encrypted.clone(),
                 created: stamp.at,
                 is_active: true,
             };
@@ -504,12 +508,12 @@ fn check_rights(
     kind: &str,
     quoted: &str,
     name: &str,
-    most: usize,
+    max: usize,
 ) -> Result<()> {
     let size: usize = rights.inline.values().map(|document| chars(document)).sum();
-    if size > most {
+    if size > max {
         return Err(limit(format!(
-            "Maximum policy size of {most} bytes exceeded for {kind} {name}"
+            "Maximum policy size of {max} bytes exceeded for {kind} {name}"
         )));
     }
     if rights.attached.len() > IAM_ATTACHED_MAX {
@@ -547,7 +551,7 @@ mod tests {
         }
     }
 
-    fn made(key: IamKey) -> IamEntity {
+    fn new_entity(key: IamKey) -> IamEntity {
         create(key, Some("{}"))
             .created_entity(&stamp())
             .unwrap()
@@ -557,7 +561,7 @@ mod tests {
     #[test]
     fn ids_say_what_they_are_of_and_differ() {
         let account: AccountId = "123456789012".parse().unwrap();
-        let role = made(IamKey::Role("R".into()));
+        let role = new_entity(IamKey::Role("R".into()));
         assert!(
             role.id.starts_with("AROA") && role.id.len() == 21,
             "{}",
@@ -572,7 +576,7 @@ mod tests {
         assert_eq!(role.key().document(), "role/r");
         let other = unique_id("AROA", "1f1e2d3c-4b5a-4978-8695-a4b3c2d1e0fe");
         assert_ne!(role.id, other);
-        let policy = made(IamKey::Policy("P".into()));
+        let policy = new_entity(IamKey::Policy("P".into()));
         let arn = policy.arn(&account);
         assert_eq!(policy_key_from_arn(&account, &arn), Some(policy.key()));
         for other in [
@@ -601,7 +605,7 @@ mod tests {
             policy: policy.into(),
             document,
         };
-        let mut role = made(key.clone());
+        let mut role = new_entity(key.clone());
         all(
             &mut role,
             [put("p", "{ }".repeat(5_000)), put("p", "{}".into())],
@@ -644,7 +648,7 @@ mod tests {
 
     #[test]
     fn a_user_has_keys_and_groups() {
-        let mut user = made(IamKey::User("u".into()));
+        let mut user = new_entity(IamKey::User("u".into()));
         let key = |n: usize| IamChange::CreateKey {
             user: "u".into(),
             id: format!("AKIA{n}"),
@@ -695,7 +699,7 @@ mod tests {
 
     #[test]
     fn a_policy_has_up_to_five_versions_of_which_one_counts() {
-        let mut policy = made(IamKey::Policy("p".into()));
+        let mut policy = new_entity(IamKey::Policy("p".into()));
         let version = |document: &str, is_default| IamChange::CreateVersion {
             name: "p".into(),
             document: document.into(),

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::change::{self, ChangeStamp, IamChange};
 use crate::errors::query_error;
 use crate::page::{PageParams, marker};
-use crate::{codes, linked, no_such_entity};
+use crate::{codes, linked_roles, no_such_entity};
 
 /// The number of entities read at once.
 const READ: usize = 100;
@@ -103,13 +103,13 @@ pub(super) async fn change(cx: &Context, change: IamChange) -> Result<IamEntity,
             id: &id,
             at: UnixMs(cx.platform.unix_ms()),
         };
-        let (before, after) = if let Some(made) = change.created_entity(&stamp) {
+        let (before, after) = if let Some(created) = change.created_entity(&stamp) {
             if let Some(known) = cx.get::<IamEntity>(&key.document()).await? {
                 return Err(exists(&known.value));
             }
-            let made = made.map_err(query_error)?;
-            create(&mut plan, &key, &made)?;
-            (BTreeSet::new(), made)
+            let created = created.map_err(query_error)?;
+            create(&mut plan, &key, &created)?;
+            (BTreeSet::new(), created)
         } else {
             let mut found = find(cx, &key).await?;
             if !change.is_allowed_on_linked_role() {
@@ -129,15 +129,19 @@ pub(super) async fn change(cx: &Context, change: IamChange) -> Result<IamEntity,
     Err(too_many_writers())
 }
 
-fn create(plan: &mut TransactionBuilder, key: &IamKey, made: &IamEntity) -> Result<(), ApiError> {
-    let (most, name) = quota(key);
-    let text = format!("Cannot exceed quota for {name}: {most}");
+fn create(
+    plan: &mut TransactionBuilder,
+    key: &IamKey,
+    created: &IamEntity,
+) -> Result<(), ApiError> {
+    let (max, name) = quota(key);
+    let text = format!("Cannot exceed quota for {name}: {max}");
     let full = ApiError::new(codes::LIMIT_EXCEEDED, text);
-    let most = u32::try_from(most).unwrap_or(u32::MAX);
-    plan.require_fewer_than::<IamEntity>(&format!("{}/", key.kind()), most, full);
+    let max = u32::try_from(max).unwrap_or(u32::MAX);
+    plan.require_fewer_than::<IamEntity>(&format!("{}/", key.kind()), max, full);
     plan.create(NewDocument {
         name: &key.document(),
-        value: made,
+        value: created,
         tags: &BTreeMap::new(),
         secret: None,
     })
@@ -196,7 +200,7 @@ fn note_uses(
 
 /// Rejects a service-linked role: only AWS may change it.
 fn check_not_service_linked(entity: &IamEntity) -> Result<(), ApiError> {
-    if !linked::is_linked(entity) {
+    if !linked_roles::is_linked(entity) {
         return Ok(());
     }
     let text = format!(
@@ -341,13 +345,13 @@ mod tests {
         }
     }
 
-    fn made(cx: &Context, keys: &[IamKey]) {
+    fn created(cx: &Context, keys: &[IamKey]) {
         for key in keys {
             run(change(cx, create(key.clone()))).unwrap();
         }
     }
 
-    fn refused<T: std::fmt::Debug>(result: Result<T, ApiError>) -> String {
+    fn rejected<T: std::fmt::Debug>(result: Result<T, ApiError>) -> String {
         let error = result.unwrap_err();
         format!("{}: {}", error.code().name, error.message())
     }
@@ -357,14 +361,14 @@ mod tests {
     #[test]
     fn names_that_differ_in_case_alone_are_one_name() {
         let cx = context();
-        made(&cx, &[IamKey::Role("R".into())]);
-        let again = refused(run(change(&cx, create(IamKey::Role("r".into())))));
+        created(&cx, &[IamKey::Role("R".into())]);
+        let again = rejected(run(change(&cx, create(IamKey::Role("r".into())))));
         assert!(
             again.ends_with("Role with name R already exists."),
             "{again}"
         );
         assert!(run(read(&cx, IamKey::Role("r".into()))).is_err());
-        made(&cx, &[IamKey::User("r".into())]);
+        created(&cx, &[IamKey::User("r".into())]);
     }
 
     #[test]
@@ -372,7 +376,7 @@ mod tests {
         let cx = context();
         let (role, policy) = (IamKey::Role("r".into()), IamKey::Policy("P".into()));
         let (user, group) = (IamKey::User("u".into()), IamKey::Group("G".into()));
-        made(
+        created(
             &cx,
             &[role.clone(), policy.clone(), user.clone(), group.clone()],
         );
@@ -388,7 +392,7 @@ mod tests {
         };
         run(change(&cx, join)).unwrap();
         for key in [&role, &policy, &user, &group] {
-            let text = refused(run(delete(&cx, key.clone())));
+            let text = rejected(run(delete(&cx, key.clone())));
             assert!(text.starts_with("DeleteConflict"), "{text}");
         }
         let names = |used: &str| -> Vec<String> {
@@ -417,26 +421,26 @@ mod tests {
     #[test]
     fn only_what_exists_can_be_used() {
         let cx = context();
-        made(&cx, &[IamKey::Role("r".into()), IamKey::User("u".into())]);
+        created(&cx, &[IamKey::Role("r".into()), IamKey::User("u".into())]);
         let attach = |arn: &str| {
             let (key, arn) = (IamKey::Role("r".into()), arn.to_owned());
             run(change(&cx, IamChange::Attach { key, arn }))
         };
-        assert!(refused(attach(POLICY)).contains("is not attachable"));
-        made(&cx, &[IamKey::Policy("P".into())]);
+        assert!(rejected(attach(POLICY)).contains("is not attachable"));
+        created(&cx, &[IamKey::Policy("P".into())]);
         let elsewhere = POLICY.replace("policy/P", "policy/path/P");
-        assert!(refused(attach(&elsewhere)).contains("is not attachable"));
+        assert!(rejected(attach(&elsewhere)).contains("is not attachable"));
         attach(POLICY).unwrap();
         attach("arn:aws:iam::aws:policy/AWSLambda_FullAccess").unwrap();
         let (user, group) = ("u".to_owned(), "g".to_owned());
         let joined = run(change(&cx, IamChange::Join { user, group }));
-        assert!(refused(joined).contains("The group with name g cannot be found."));
+        assert!(rejected(joined).contains("The group with name g cannot be found."));
     }
 
     #[test]
-    fn lists_go_on_where_they_ended() {
+    fn lists_resume_where_they_stopped() {
         let cx = context();
-        made(&cx, &["c", "A", "b"].map(|name| IamKey::Role(name.into())));
+        created(&cx, &["c", "A", "b"].map(|name| IamKey::Role(name.into())));
         let page = |after: &str| {
             let request = PageParams {
                 after: after.into(),

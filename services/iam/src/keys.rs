@@ -22,7 +22,7 @@ const INACTIVE: &str = "Inactive";
 
 /// Returns the given user name, or the caller's. "If you do not specify a user name, IAM determines
 /// the user name implicitly based on the access key ID signing the request."
-pub(super) fn user_name(cx: &Context, given: Option<String>) -> Result<String, ApiError> {
+pub(super) fn user_name(cx: &Context, provided: Option<String>) -> Result<String, ApiError> {
     let own = match &cx.caller.identity {
         Identity::User { name, .. } => Some(name.clone()),
         Identity::Anonymous
@@ -31,7 +31,7 @@ pub(super) fn user_name(cx: &Context, given: Option<String>) -> Result<String, A
         | Identity::Federated { .. }
         | Identity::Service { .. } => None,
     };
-    given.or(own).ok_or_else(|| {
+    provided.or(own).ok_or_else(|| {
         let text = "Must specify userName when calling with non-User credentials";
         ApiError::new(codes::VALIDATION, text)
     })
@@ -47,14 +47,14 @@ pub(super) async fn create(
     input: CreateAccessKeyRequest,
 ) -> Result<CreateAccessKeyResponse, ApiError> {
     let user = user_name(cx, input.user_name)?;
-    let random = &vaults(cx).seams.random;
+    let random = &vaults(cx).node_env.random;
     let (id, secret) = (new_key_id("AKIA", random), new_secret(random));
     let purpose = access_key_purpose(cx.account(), &id);
-    let sealed = vaults(cx).keys.encrypt(&purpose, secret.as_bytes(), random);
+    let encrypted = vaults(cx).keys.encrypt(&purpose, secret.as_bytes(), random);
     let create = IamChange::CreateKey {
         user: user.clone(),
         id: id.clone(),
-        sealed: sealed.ok_or_else(unexpected)?,
+        sealed: encrypted.ok_or_else(unexpected)?,
     };
     let entity = change(cx, create).await?;
     let created = keys(&entity).find(|(known, _)| **known == id);

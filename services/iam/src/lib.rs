@@ -2,26 +2,26 @@
 //!
 //! - `entities`: the documents, and the rules that involve several of them. `change` has the
 //!   changes of one entity.
-//! - `roles`, `users`, `groups`, `policies`, `keys`, `rights`, `tags`: the handlers, by topic.
+//! - `roles`, `users`, `groups`, `policies`, `keys`, `permissions`, `tags`: the handlers, by topic.
 //! - `simulate`: the policy simulator.
 //! - `resource`: the permission for an operation. `hearth_kit::authority` evaluates policies.
 
-mod absent;
 mod change;
 mod cloudformation;
 mod entities;
 mod errors;
 mod groups;
 mod keys;
-mod linked;
+mod linked_roles;
 pub mod model;
 mod page;
+mod permissions;
 mod policies;
 mod resource;
-mod rights;
 mod roles;
 mod show;
 mod simulate;
+mod stubs;
 mod tags;
 mod users;
 
@@ -60,7 +60,7 @@ pub struct Vaults {
     pub keys: Vault,
     /// The vault for session tokens.
     pub sessions: Vault,
-    pub seams: NodeEnv,
+    pub node_env: NodeEnv,
 }
 
 /// Returns the service with its operations and their handlers. The node must have the components
@@ -105,11 +105,11 @@ pub fn service() -> Service {
         .on(roles::update_trust)
         .on(roles::update)
         .on(roles::update_description)
-        .on(linked::create)
-        .on(linked::delete)
-        .on(linked::deletion_status)
+        .on(linked_roles::create)
+        .on(linked_roles::delete)
+        .on(linked_roles::deletion_status)
         .on_each(&["CreateServiceSpecificCredential"], |cx, _, members| {
-            respond_with(absent::new_credential(cx, Members(members.named)))
+            respond_with(stubs::new_credential(cx, Members(members.named)))
         })
         .on_each(
             &[
@@ -117,16 +117,16 @@ pub fn service() -> Service {
                 "ResetServiceSpecificCredential",
                 "UpdateServiceSpecificCredential",
             ],
-            |_, _, members| respond_with(absent::credential(Members(members.named))),
+            |_, _, members| respond_with(stubs::credential(Members(members.named))),
         )
         .on_each(
             &["DeleteLoginProfile", "GetLoginProfile"],
-            |cx, _, members| respond_with(absent::login_profile(cx, Members(members.named))),
+            |cx, _, members| respond_with(stubs::login_profile(cx, Members(members.named))),
         );
     let service = of_several_kinds(service);
     ABSENT.iter().fold(service, |service, (operation, member)| {
         service.on_each(&[operation], |cx, _, members| {
-            respond_with(absent::list(cx, Members(members.named), member))
+            respond_with(stubs::list(cx, Members(members.named), member))
         })
     })
 }
@@ -138,26 +138,26 @@ fn of_several_kinds(service: Service) -> Service {
         .on(simulate::custom_policy)
         .on_each(
             &["AttachGroupPolicy", "AttachRolePolicy", "AttachUserPolicy"],
-            |cx, _, members| respond_with(rights::attach(cx, Members(members.named))),
+            |cx, _, members| respond_with(permissions::attach(cx, Members(members.named))),
         )
         .on_each(
             &["DeleteGroupPolicy", "DeleteRolePolicy", "DeleteUserPolicy"],
-            |cx, _, members| respond_with(rights::delete(cx, Members(members.named))),
+            |cx, _, members| respond_with(permissions::delete(cx, Members(members.named))),
         )
         .on_each(
             &[
                 "DeleteRolePermissionsBoundary",
                 "DeleteUserPermissionsBoundary",
             ],
-            |cx, _, members| respond_with(rights::delete_boundary(cx, Members(members.named))),
+            |cx, _, members| respond_with(permissions::delete_boundary(cx, Members(members.named))),
         )
         .on_each(
             &["DetachGroupPolicy", "DetachRolePolicy", "DetachUserPolicy"],
-            |cx, _, members| respond_with(rights::detach(cx, Members(members.named))),
+            |cx, _, members| respond_with(permissions::detach(cx, Members(members.named))),
         )
         .on_each(
             &["GetGroupPolicy", "GetRolePolicy", "GetUserPolicy"],
-            |cx, _, members| respond_with(rights::get(cx, Members(members.named))),
+            |cx, _, members| respond_with(permissions::get(cx, Members(members.named))),
         )
         .on_each(
             &[
@@ -165,11 +165,11 @@ fn of_several_kinds(service: Service) -> Service {
                 "ListAttachedRolePolicies",
                 "ListAttachedUserPolicies",
             ],
-            |cx, _, members| respond_with(rights::list_attached(cx, Members(members.named))),
+            |cx, _, members| respond_with(permissions::list_attached(cx, Members(members.named))),
         )
         .on_each(
             &["ListGroupPolicies", "ListRolePolicies", "ListUserPolicies"],
-            |cx, _, members| respond_with(rights::list(cx, Members(members.named))),
+            |cx, _, members| respond_with(permissions::list(cx, Members(members.named))),
         )
         .on_each(
             &["ListPolicyTags", "ListRoleTags", "ListUserTags"],
@@ -177,11 +177,11 @@ fn of_several_kinds(service: Service) -> Service {
         )
         .on_each(
             &["PutGroupPolicy", "PutRolePolicy", "PutUserPolicy"],
-            |cx, _, members| respond_with(rights::put(cx, Members(members.named))),
+            |cx, _, members| respond_with(permissions::put(cx, Members(members.named))),
         )
         .on_each(
             &["PutRolePermissionsBoundary", "PutUserPermissionsBoundary"],
-            |cx, _, members| respond_with(rights::put_boundary(cx, Members(members.named))),
+            |cx, _, members| respond_with(permissions::put_boundary(cx, Members(members.named))),
         )
         .on_each(&["TagPolicy", "TagRole", "TagUser"], |cx, _, members| {
             respond_with(tags::tag(cx, Members(members.named)))

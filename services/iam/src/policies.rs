@@ -30,7 +30,7 @@ use crate::{
 const ARN: &str = "arn:";
 
 /// Returns the key of the account's policy with this ARN. AWS's policies cannot be changed.
-pub(super) fn own_key(cx: &Context, arn: &str) -> Result<IamKey, ApiError> {
+pub(super) fn customer_policy_key(cx: &Context, arn: &str) -> Result<IamKey, ApiError> {
     check_policy_arn(arn).map_err(query_error)?;
     policy_key_from_arn(cx.account(), arn).ok_or_else(|| match aws_policy(arn) {
         Some(_) => {
@@ -63,7 +63,7 @@ pub(super) async fn find(cx: &Context, arn: &str) -> Result<(IamEntity, (u32, u3
             usage_counts(cx)?.get(arn).copied().unwrap_or_default(),
         ));
     }
-    let key = own_key(cx, arn)?;
+    let key = customer_policy_key(cx, arn)?;
     let policy = read(cx, key).await.map_err(|error| match error.code() {
         codes::NO_SUCH_ENTITY => not_found(arn),
         _ => error,
@@ -94,7 +94,7 @@ pub(super) async fn create(
     let policy = change(cx, create).await?;
     let arn = policy.arn(cx.account());
     Ok(CreatePolicyResponse {
-        policy: Some(show::policy(arn, &policy, (0, 0))),
+        policy: Some(show::policy(arn, &policy, 0, 0)),
     })
 }
 
@@ -103,12 +103,12 @@ pub(super) async fn get(
     input: GetPolicyRequest,
 ) -> Result<GetPolicyResponse, ApiError> {
     let arn = input.policy_arn;
-    let (policy, used) = find(cx, &arn).await?;
+    let (policy, (attached, boundary)) = find(cx, &arn).await?;
     Ok(GetPolicyResponse {
         policy: Some(Policy {
             // This response has an empty list if there are no tags, unlike other responses.
             tags: Some(show::tags(&policy.tags).unwrap_or_default()),
-            ..show::policy(arn, &policy, used)
+            ..show::policy(arn, &policy, attached, boundary)
         }),
     })
 }
@@ -126,7 +126,8 @@ fn aws_managed_page(
         .filter(|(_, policy)| policy.path.starts_with(path_prefix))
         .filter(|(arn, _)| !is_attached_only || used(arn) != (0, 0))
         .map(|(arn, policy)| {
-            let shown = show::policy(arn.clone(), &policy, used(&arn));
+            let (attached, boundary) = used(&arn);
+            let shown = show::policy(arn.clone(), &policy, attached, boundary);
             (arn, shown)
         });
     if rest.size == 0 {
@@ -147,24 +148,26 @@ pub(super) async fn list(
     let mut policies: Vec<Policy> = Vec::new();
     let mut marker = None;
     let uses = usage_counts(cx)?;
-    let is_at_own = !request.after.starts_with(ARN);
-    if scope != "AWS" && is_at_own {
-        let own = PageParams {
+    let is_in_customer_policies = !request.after.starts_with(ARN);
+    if scope != "AWS" && is_in_customer_policies {
+        let customer_page = PageParams {
             after: request.after.clone(),
             size: request.size,
         };
-        let (found, next) = list_entities(cx, IamKey::Policy, Some(prefix.clone()), own).await?;
+        let (found, next) =
+            list_entities(cx, IamKey::Policy, Some(prefix.clone()), customer_page).await?;
         marker = next;
         for policy in &found {
             let arn = policy.arn(cx.account());
             let used = uses.get(&arn).copied().unwrap_or_default();
             if used != (0, 0) || !is_attached_only {
-                policies.push(show::policy(arn, policy, used));
+                let (attached, boundary) = used;
+                policies.push(show::policy(arn, policy, attached, boundary));
             }
         }
     }
     if scope != "Local" && marker.is_none() {
-        let after = if is_at_own {
+        let after = if is_in_customer_policies {
             ""
         } else {
             request.after.as_str()
@@ -190,7 +193,7 @@ pub(super) async fn list(
 
 pub(super) async fn delete(cx: &Context, input: DeletePolicyRequest) -> Result<(), ApiError> {
     let arn = input.policy_arn;
-    let key = own_key(cx, &arn)?;
+    let key = customer_policy_key(cx, &arn)?;
     find(cx, &arn).await?;
     delete_entity(cx, key).await?;
     Ok(())
@@ -217,7 +220,7 @@ pub(super) async fn create_version(
     let arn = input.policy_arn;
     find(cx, &arn).await?;
     let create = IamChange::CreateVersion {
-        name: own_key(cx, &arn)?.name().to_owned(),
+        name: customer_policy_key(cx, &arn)?.name().to_owned(),
         document,
         is_default: input.set_as_default == Some(true),
     };
@@ -225,9 +228,9 @@ pub(super) async fn create_version(
     let IamKind::Policy { next, .. } = policy.kind else {
         return Err(unexpected());
     };
-    let made = show::version(&policy, next.saturating_sub(1), false);
+    let created = show::version(&policy, next.saturating_sub(1), false);
     Ok(CreatePolicyVersionResponse {
-        policy_version: made,
+        policy_version: created,
     })
 }
 
@@ -274,7 +277,7 @@ pub(super) async fn set_default(
     let arn = input.policy_arn;
     let version = number(input.version_id, &arn)?;
     find(cx, &arn).await?;
-    let name = own_key(cx, &arn)?.name().to_owned();
+    let name = customer_policy_key(cx, &arn)?.name().to_owned();
     change(cx, IamChange::SetDefault { name, version }).await?;
     Ok(())
 }
@@ -286,7 +289,7 @@ pub(super) async fn delete_version(
     let arn = input.policy_arn;
     let version = number(input.version_id, &arn)?;
     find(cx, &arn).await?;
-    let name = own_key(cx, &arn)?.name().to_owned();
+    let name = customer_policy_key(cx, &arn)?.name().to_owned();
     change(cx, IamChange::DeleteVersion { name, version }).await?;
     Ok(())
 }
@@ -298,13 +301,13 @@ pub(super) async fn entities(
     let arn = input.policy_arn;
     find(cx, &arn).await?;
     let request = page(input.marker, input.max_items)?;
-    let wanted = input.entity_filter.unwrap_or_default();
+    let requested = input.entity_filter.unwrap_or_default();
     let usage = input.policy_usage_filter.unwrap_or_default();
     let prefix = input.path_prefix.unwrap_or_else(|| "/".to_owned());
     let using = users(cx, &arn).await?;
     let using = using.into_iter().filter(|entity| {
         let kind = entity.key().kind();
-        let is_kind = wanted.is_empty() || wanted.eq_ignore_ascii_case(kind);
+        let is_kind = requested.is_empty() || requested.eq_ignore_ascii_case(kind);
         let is_attached = entity.rights().is_some_and(|r| r.attached.contains(&arn));
         let is_boundary = entity.rights().and_then(|r| r.boundary.as_ref()) == Some(&arn);
         let is_usage = match usage.as_str() {

@@ -14,7 +14,7 @@ use hearth_kit::{
 };
 
 use super::errors::not_known_yet;
-use super::{Members, codes, directory, linked};
+use super::{Members, codes, directory, linked_roles};
 
 /// The keys that [`condition_values`] evaluates.
 pub(super) const KEYS: ConditionKeys = &[
@@ -170,7 +170,7 @@ fn resource(cx: &Context, operation: &Operation, members: &Members) -> String {
     if let Some(arn) = members
         .optional("PolicyArn")
         .or_else(|| members.optional("PolicySourceArn"))
-        .or_else(|| linked::arn(cx, members))
+        .or_else(|| linked_roles::arn(cx, members))
     {
         return arn;
     }
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_boundary_is_the_one_that_is_asked_for_or_the_one_that_is_there() {
+    fn a_boundary_is_the_one_that_is_requested_or_the_one_that_is_there() {
         let role = IamEntity {
             name: "r".into(),
             path: "/".into(),

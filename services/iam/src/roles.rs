@@ -12,7 +12,7 @@ use super::entities::{change, delete as delete_entity, list as list_entities, re
 use super::errors::query_error;
 use super::page::page;
 use super::tags::from_model;
-use super::{linked, show, unsigned};
+use super::{linked_roles, show, unsigned};
 use crate::change::IamChange;
 use crate::{
     CreateRoleRequest, CreateRoleResponse, DeleteRoleRequest, GetRoleRequest, GetRoleResponse,
@@ -29,7 +29,7 @@ pub(super) async fn create(
     let trust = input.assume_role_policy_document;
     Policy::parse_new_trust(&trust).map_err(query_error)?;
     let path = input.path.unwrap_or_else(|| "/".to_owned());
-    linked::check_path(&path)?;
+    linked_roles::check_path(&path)?;
     let create = IamChange::Create {
         key: IamKey::Role(input.role_name),
         path,

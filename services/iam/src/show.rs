@@ -94,7 +94,7 @@ pub(super) fn group(account: &AccountId, entity: &IamEntity) -> Group {
 }
 
 /// Returns a policy, with its usage counts as an attached policy and as a boundary.
-pub(super) fn policy(arn: String, entity: &IamEntity, (attached, boundary): (u32, u32)) -> Policy {
+pub(super) fn policy(arn: String, entity: &IamEntity, attached: u32, boundary: u32) -> Policy {
     let (default, updated) = match &entity.kind {
         IamKind::Policy {
             versions, default, ..

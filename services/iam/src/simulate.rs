@@ -166,18 +166,21 @@ impl Simulation {
         entries: &[ContextEntry],
         page: &page::PageParams,
     ) -> Result<SimulatePolicyResponse, ApiError> {
-        let mut given = ConditionContext::default();
+        let mut provided = ConditionContext::default();
         for entry in entries {
             let key = entry.context_key_name.as_deref();
             let key = key.ok_or_else(|| invalid("A context entry has no ContextKeyName."))?;
             for value in entry.context_key_values.iter().flatten() {
-                given.add(key.to_ascii_lowercase(), value.as_str());
+                provided.add(key.to_ascii_lowercase(), value.as_str());
             }
         }
         // The request's entries replace the principal's keys. All other keys are absent.
-        let is_given = |key: &str| given.iter().any(|(name, _)| name == key);
-        let own = self.facts.iter().filter(|(key, _)| !is_given(key));
-        let context: Vec<_> = own.chain(given.iter()).chain([(KNOWN, "*")]).collect();
+        let is_provided = |key: &str| provided.iter().any(|(name, _)| name == key);
+        let defaults = self.facts.iter().filter(|(key, _)| !is_provided(key));
+        let context: Vec<_> = defaults
+            .chain(provided.iter())
+            .chain([(KNOWN, "*")])
+            .collect();
         if resources.is_empty() {
             resources.push("*".to_owned());
         }
@@ -251,7 +254,7 @@ fn for_principal(cx: &Context, arn: &str) -> Result<Simulation, ApiError> {
     }
     if let Some((caller, _)) = cx.platform.identity(account, arn) {
         simulation.facts =
-            ConditionContext::for_caller(directory, &caller, (&cx.region, cx.platform.unix_ms()));
+            ConditionContext::for_caller(directory, &caller, &cx.region, cx.platform.unix_ms());
     }
     Ok(simulation)
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::Members;
 use super::entities::{change, read};
-use super::policies::{find, own_key};
+use super::policies::{customer_policy_key, find};
 use crate::change::IamChange;
 use crate::{Tag, codes};
 
@@ -40,12 +40,12 @@ fn distinct(
 /// keys apart. Here they are one key too, as they are in conditions. Source:
 /// <https://docs.aws.amazon.com/IAM/latest/UserGuide/id_tags.html>
 fn matching_keys(there: &BTreeMap<String, String>, request: &[&str]) -> Vec<String> {
-    let is_asked = |key: &&String| {
+    let is_requested = |key: &&String| {
         request
             .iter()
             .any(|request| request.eq_ignore_ascii_case(key))
     };
-    there.keys().filter(is_asked).cloned().collect()
+    there.keys().filter(is_requested).cloned().collect()
 }
 
 /// Returns the role, user or policy that an input names. A policy is looked up by its whole ARN,
@@ -59,7 +59,7 @@ async fn named_entity(cx: &Context, members: &Members) -> Result<IamEntity, ApiE
     }
     let arn = members.text("PolicyArn");
     // AWS's policies have no tags.
-    own_key(cx, &arn)?;
+    customer_policy_key(cx, &arn)?;
     let (policy, _) = find(cx, &arn).await?;
     Ok(policy)
 }

@@ -14,12 +14,12 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::address::{ALIAS, KeyRef, MULTI_REGION};
+use crate::ciphertext::{BlobHeader, EncryptionContext};
 use crate::documents::{Alias, Key, KeyView};
 use crate::model::{GrantConstraints, codes};
-use crate::sealed::{BlobHeader, EncryptionContext};
 use crate::specs::SYMMETRIC;
-use crate::usable::ignores_ciphertext;
-use crate::{grants, usable};
+use crate::usable_key::ignores_ciphertext;
+use crate::{grants, usable_key};
 
 /// The keys whose values are in the request, and those that [`condition_values`] evaluates.
 pub(crate) const KEYS: ConditionKeys = &[
@@ -126,9 +126,9 @@ async fn source(
         return named_key(cx, key_id).await;
     }
     let algorithm = member("EncryptionAlgorithm");
-    let address = usable::source(cx, key_id, algorithm, &blob).await?;
+    let address = usable_key::source(cx, key_id, algorithm, &blob).await?;
     if key_id.is_none() {
-        view(&address).await.map_err(usable::hide_missing_key)?;
+        view(&address).await.map_err(usable_key::hide_missing_key)?;
     }
     Ok(Some(address))
 }

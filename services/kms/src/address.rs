@@ -40,9 +40,13 @@ fn is_id(text: &str) -> bool {
 }
 
 /// Returns the account of a named key, and its id or alias.
-fn parse<'a>(region: &str, own: &AccountId, text: &'a str) -> Result<(AccountId, &'a str), Error> {
+fn parse<'a>(
+    region: &str,
+    own_account: &AccountId,
+    text: &'a str,
+) -> Result<(AccountId, &'a str), Error> {
     if !text.starts_with("arn:") {
-        return Ok((own.clone(), text));
+        return Ok((own_account.clone(), text));
     }
     let invalid = || not_found(format!("Invalid arn {text}"));
     let arn = Arn::parse(text).filter(|arn| arn.service == "kms");
@@ -90,7 +94,7 @@ impl KeyRef {
 
     /// Finds a key of the caller's own account. The operation does not support keys of other
     /// accounts.
-    pub(crate) async fn resolve_own(cx: &Context, text: &str) -> Result<Self, Error> {
+    pub(crate) async fn resolve_in_account(cx: &Context, text: &str) -> Result<Self, Error> {
         let address = Self::resolve(cx, text).await?;
         if address.home.account() == cx.account() {
             Ok(address)
@@ -182,7 +186,7 @@ mod tests {
 
     #[test]
     fn ids_aliases_and_arns_name_keys() {
-        let own: AccountId = "111111111111".parse().unwrap();
+        let own_account: AccountId = "111111111111".parse().unwrap();
         let uuid = "1234abcd-12ab-34cd-56ef-1234567890ab";
         let arn = |rest: &str| format!("arn:aws:kms:{rest}");
         for (text, found) in [
@@ -205,7 +209,7 @@ mod tests {
                 Err("Invalid arn arn:aws:kms:us-east-1:2:key/a"),
             ),
         ] {
-            let parsed = parse("us-east-1", &own, &text);
+            let parsed = parse("us-east-1", &own_account, &text);
             let parsed = parsed
                 .as_ref()
                 .map(|(account, name)| (account.as_str(), *name));

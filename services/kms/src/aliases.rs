@@ -62,7 +62,7 @@ fn check_name(name: &str) -> Result<(), Error> {
 
 /// Finds the key that an alias should point to.
 async fn new_target(cx: &Context, key_id: &str) -> Result<(KeyRef, StoredDocument<Key>), Error> {
-    let address = KeyRef::resolve_own(cx, key_id).await?;
+    let address = KeyRef::resolve_in_account(cx, key_id).await?;
     if address.alias.is_some() {
         return Err(invalid("Aliases must refer to keys. Not aliases"));
     }
@@ -162,7 +162,7 @@ pub(crate) async fn list_aliases(
 ) -> Result<ListAliasesResponse, Error> {
     let of = match &input.key_id {
         Some(id) => {
-            let address = KeyRef::resolve_own(cx, id).await?;
+            let address = KeyRef::resolve_in_account(cx, id).await?;
             address.key().await?;
             Some(address.id)
         }
@@ -170,8 +170,8 @@ pub(crate) async fn list_aliases(
     };
     let take = |found: StoredDocument<Alias>| {
         let alias = found.value;
-        let is_wanted = of.as_ref().is_none_or(|id| *id == alias.key_id);
-        is_wanted.then(|| AliasListEntry {
+        let is_selected = of.as_ref().is_none_or(|id| *id == alias.key_id);
+        is_selected.then(|| AliasListEntry {
             alias_arn: Some(cx.arn("kms", &found.name)),
             alias_name: Some(found.name),
             target_key_id: Some(alias.key_id),

@@ -77,14 +77,14 @@ async fn create_key(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError
         "Tags": tags(job),
     });
     let response = job.call(SERVICE, "CreateKey", input).await?;
-    let made = response.get("KeyMetadata").and_then(Value::as_object);
-    let made = made.cloned().unwrap_or_default();
-    let id = member(&made, "KeyId");
-    let attributes = json!({ "Arn": member(&made, "Arn"), "KeyId": id });
-    let made = physical(id, attributes, Value::Null);
-    job.record_partial(&made);
-    set_states(job, &made.id).await?;
-    Ok(made)
+    let created = response.get("KeyMetadata").and_then(Value::as_object);
+    let created = created.cloned().unwrap_or_default();
+    let id = member(&created, "KeyId");
+    let attributes = json!({ "Arn": member(&created, "Arn"), "KeyId": id });
+    let created = physical(id, attributes, Value::Null);
+    job.record_partial(&created);
+    set_states(job, &created.id).await?;
+    Ok(created)
 }
 
 /// Sets a key's rotation and whether it is enabled. Rotation can be set only on an enabled key, so

@@ -3,6 +3,7 @@
 use hearth_aws_protocol::types::Blob;
 use hearth_kit::{Context, Error};
 
+use crate::ciphertext::EncryptionContext;
 use crate::model::{
     DecryptRequest, DecryptResponse, EncryptRequest, EncryptResponse, GenerateDataKeyPairRequest,
     GenerateDataKeyPairResponse, GenerateDataKeyPairWithoutPlaintextRequest,
@@ -10,9 +11,10 @@ use crate::model::{
     GenerateDataKeyWithoutPlaintextRequest, GenerateDataKeyWithoutPlaintextResponse,
     GenerateRandomRequest, GenerateRandomResponse, ReEncryptRequest, ReEncryptResponse, codes,
 };
-use crate::sealed::EncryptionContext;
 use crate::specs::{ENCRYPT, MaterialKind, SYMMETRIC, Spec};
-use crate::usable::{DecryptInput, UsableKey, check_dry_run, check_recipient, ignores_ciphertext};
+use crate::usable_key::{
+    DecryptInput, UsableKey, check_dry_run, check_recipient, ignores_ciphertext,
+};
 use crate::{invalid, material, unsupported};
 
 pub(crate) async fn encrypt(cx: &Context, input: EncryptRequest) -> Result<EncryptResponse, Error> {
@@ -157,7 +159,8 @@ async fn data_key_pair(
     cx: &Context,
     key: UsableKey,
     spec: &str,
-    (context, dry_run): (Option<EncryptionContext>, Option<bool>),
+    context: Option<EncryptionContext>,
+    dry_run: Option<bool>,
 ) -> Result<DataKeyPair, Error> {
     key.check_algorithm(SYMMETRIC)?;
     let kind = Spec::from_name(spec).map(Spec::kind);
@@ -182,8 +185,7 @@ pub(crate) async fn generate_data_key_pair(
     check_recipient(input.recipient.as_ref())?;
     let key = UsableKey::resolve(cx, &input.key_id, ENCRYPT, "GenerateDataKeyPair").await?;
     let spec = input.key_pair_spec;
-    let how = (input.encryption_context, input.dry_run);
-    let pair = data_key_pair(cx, key, &spec, how).await?;
+    let pair = data_key_pair(cx, key, &spec, input.encryption_context, input.dry_run).await?;
     Ok(GenerateDataKeyPairResponse {
         private_key_ciphertext_blob: Some(pair.ciphertext),
         private_key_plaintext: Some(pair.private),
@@ -201,8 +203,7 @@ pub(crate) async fn generate_data_key_pair_without_plaintext(
     let operation = "GenerateDataKeyPairWithoutPlaintext";
     let key = UsableKey::resolve(cx, &input.key_id, ENCRYPT, operation).await?;
     let spec = input.key_pair_spec;
-    let how = (input.encryption_context, input.dry_run);
-    let pair = data_key_pair(cx, key, &spec, how).await?;
+    let pair = data_key_pair(cx, key, &spec, input.encryption_context, input.dry_run).await?;
     Ok(GenerateDataKeyPairWithoutPlaintextResponse {
         private_key_ciphertext_blob: Some(pair.ciphertext),
         public_key: Some(pair.public),

@@ -11,6 +11,7 @@ use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_man
 
 use crate::access::RequiredPermission;
 use crate::address::KeyRef;
+use crate::ciphertext::EncryptionContext;
 use crate::documents::{Grant, GrantTerms, internal_error};
 use crate::invalid;
 use crate::model::{
@@ -18,8 +19,7 @@ use crate::model::{
     ListGrantsResponse, ListRetirableGrantsRequest, RetireGrantRequest, RevokeGrantRequest, codes,
 };
 use crate::pages::{self, SHORT_LIST};
-use crate::sealed::EncryptionContext;
-use crate::usable::check_dry_run;
+use crate::usable_key::check_dry_run;
 
 /// "Grants per KMS key: 50,000". Hearth allows fewer, since each one is in the replicated state.
 const GRANTS_MAX: u32 = 1_000;
@@ -95,7 +95,7 @@ pub(crate) async fn create_grant(
     let terms = terms(input)?;
     let grant_id = new_id(cx, &address.id, &terms)?;
     let name = document(&address.id, &grant_id);
-    let made = CreateGrantResponse {
+    let created = CreateGrantResponse {
         grant_token: Some(token(&address, &grant_id)),
         grant_id: Some(grant_id),
     };
@@ -105,7 +105,7 @@ pub(crate) async fn create_grant(
         key.value.check_state(&address.arn(), now_ms, &[])?;
         check_dry_run(dry_run)?;
         if home.get::<Grant>(&name).await?.is_some() {
-            return Ok(made);
+            return Ok(created);
         }
         let grant = Grant {
             created_ms: now_ms,
@@ -123,7 +123,7 @@ pub(crate) async fn create_grant(
             secret: None,
         })?;
         if home.commit(plan).await? {
-            return Ok(made);
+            return Ok(created);
         }
     }
     Err(too_many_writers())
@@ -154,10 +154,11 @@ fn entry(home: &Context, found: StoredDocument<Grant>) -> GrantListEntry {
 async fn list(
     home: &Context,
     prefix: &str,
-    (marker, limit): (Option<String>, Option<i32>),
-    is_wanted: impl Fn(&StoredDocument<Grant>) -> bool + Send + Sync,
+    marker: Option<String>,
+    limit: Option<i32>,
+    is_selected: impl Fn(&StoredDocument<Grant>) -> bool + Send + Sync,
 ) -> Result<ListGrantsResponse, Error> {
-    let take = |found: StoredDocument<Grant>| is_wanted(&found).then(|| entry(home, found));
+    let take = |found: StoredDocument<Grant>| is_selected(&found).then(|| entry(home, found));
     let after = pages::after(marker.as_deref())?;
     let limit = pages::limit(limit, SHORT_LIST);
     let (grants, next_marker) = home.list(prefix, after, limit, take).await?;
@@ -179,13 +180,21 @@ pub(crate) async fn list_grants(
         find(&address, grant_id).await?;
     }
     let grantee = input.grantee_principal.or(input.grantee_service_principal);
-    let is_wanted = |found: &StoredDocument<Grant>| {
-        let own = &found.value.terms.grantee;
-        grantee.as_ref().is_none_or(|wanted| wanted == own)
+    let is_selected = |found: &StoredDocument<Grant>| {
+        let grant_grantee = &found.value.terms.grantee;
+        grantee
+            .as_ref()
+            .is_none_or(|requested| requested == grant_grantee)
     };
     let prefix = document(&address.id, grant_id);
-    let place = (input.marker, input.limit);
-    list(&address.home, &prefix, place, is_wanted).await
+    list(
+        &address.home,
+        &prefix,
+        input.marker,
+        input.limit,
+        is_selected,
+    )
+    .await
 }
 
 pub(crate) async fn list_retirable_grants(
@@ -196,9 +205,9 @@ pub(crate) async fn list_retirable_grants(
         .retiring_principal
         .or(input.retiring_service_principal);
     let retiree = retiree.ok_or_else(|| invalid("RetiringPrincipal is required."))?;
-    let is_wanted =
+    let is_selected =
         |found: &StoredDocument<Grant>| found.value.terms.retiree.as_ref() == Some(&retiree);
-    list(cx, "", (input.marker, input.limit), is_wanted).await
+    list(cx, "", input.marker, input.limit, is_selected).await
 }
 
 /// Finds a grant of a key.
@@ -330,10 +339,10 @@ fn statement(principal: String, operation: &str, source: Option<String>) -> Stat
     statement.action = Some(PolicyValues::One(format!("kms:{operation}")));
     statement.resource = Some(PolicyValues::One("*".to_owned()));
     if let Some(arn) = source {
-        let wanted = BTreeMap::from([("aws:SourceArn".to_owned(), PolicyValues::One(arn))]);
+        let requested = BTreeMap::from([("aws:SourceArn".to_owned(), PolicyValues::One(arn))]);
         statement
             .condition
-            .insert("StringEquals".to_owned(), wanted);
+            .insert("StringEquals".to_owned(), requested);
     }
     statement
 }
@@ -371,8 +380,8 @@ mod tests {
                 operations: vec!["CreateGrant".to_owned(), "Decrypt".to_owned()],
                 constraints: Some(constraints(parent)),
             };
-            let made = (vec![operation.to_owned()], constraints(limits));
-            assert_eq!(is_within(&parent, &made), is_allowed, "{text}");
+            let created = (vec![operation.to_owned()], constraints(limits));
+            assert_eq!(is_within(&parent, &created), is_allowed, "{text}");
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::model::{
 };
 use crate::rotation::{YEAR_DAYS, after_days};
 use crate::specs::{MaterialKind, Spec};
-use crate::{invalid, material, pairs, sealed, states, unsupported};
+use crate::{ciphertext, invalid, material, pairs, states, unsupported};
 
 /// The name of the secret that encrypts import tokens, stored alongside those of the key material.
 pub(crate) const IMPORT_SECRET: &str = "import";
@@ -53,7 +53,7 @@ pub(crate) async fn get_parameters_for_import(
     cx: &Context,
     input: GetParametersForImportRequest,
 ) -> Result<GetParametersForImportResponse, Error> {
-    let address = KeyRef::resolve_own(cx, &input.key_id).await?;
+    let address = KeyRef::resolve_in_account(cx, &input.key_id).await?;
     let found = address.key().await?;
     let (arn, now_ms) = (address.arn(), cx.platform.unix_ms());
     check_external(&address, &found.value)?;
@@ -76,9 +76,10 @@ pub(crate) async fn get_parameters_for_import(
     };
     let secrets = KeySecrets::from_document(&found)?;
     let secret = secrets.get(IMPORT_SECRET).unwrap_or_default();
-    let failed = || internal_error("The import token cannot be made.");
+    let failed = || internal_error("The import token cannot be created.");
     let token = serde_json::to_vec(&token).map_err(|_| failed())?;
-    let token = sealed::seal(cx, secret, address.id.as_bytes(), &token).map_err(|_| failed())?;
+    let token =
+        ciphertext::encrypt(cx, secret, address.id.as_bytes(), &token).map_err(|_| failed())?;
     Ok(GetParametersForImportResponse {
         key_id: Some(arn),
         import_token: Some(token.into()),
@@ -95,7 +96,7 @@ fn unwrap(
 ) -> Result<Vec<u8>, Error> {
     let secrets = KeySecrets::from_document(found)?;
     let secret = secrets.get(IMPORT_SECRET).unwrap_or_default();
-    let token = sealed::open(secret, found.name.as_bytes(), input.token).ok();
+    let token = ciphertext::open(secret, found.name.as_bytes(), input.token).ok();
     let token =
         token.and_then(|token| hearth_core::json::from_slice::<ImportTokenContent>(&token).ok());
     let token = token.ok_or_else(|| {
@@ -208,7 +209,7 @@ fn import(
     if input
         .material_id
         .as_ref()
-        .is_some_and(|wanted| *wanted != id)
+        .is_some_and(|requested| *requested != id)
     {
         return Err(wrong());
     }
@@ -259,17 +260,17 @@ pub(crate) async fn delete_imported_key_material(
     cx: &Context,
     input: DeleteImportedKeyMaterialRequest,
 ) -> Result<DeleteImportedKeyMaterialResponse, Error> {
-    let wanted = input.key_material_id;
+    let requested = input.key_material_id;
     let set = |address: &KeyRef, found: &mut StoredDocument<Key>| {
         check_external(address, &found.value)?;
         let mut secrets = KeySecrets::from_document(found)?;
-        let is_wanted = |one: &&KeyMaterial| match &wanted {
+        let is_selected = |one: &&KeyMaterial| match &requested {
             Some(id) => one.id == *id,
             None => one.role == MaterialRole::Current,
         };
-        let one = found.value.materials.iter().find(is_wanted);
+        let one = found.value.materials.iter().find(is_selected);
         let id = one.map(|one| one.id.clone());
-        if id.is_none() && wanted.is_some() {
+        if id.is_none() && requested.is_some() {
             return Err(Error::new(codes::INCORRECT_KEY_MATERIAL, ""));
         }
         if let Some(id) = &id {

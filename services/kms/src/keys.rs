@@ -76,15 +76,18 @@ impl NewKeyParams<'_> {
 }
 
 /// Adds a new key to a transaction.
-pub(crate) fn add(plan: &mut TransactionBuilder, made: &StoredDocument<Key>) -> Result<(), Error> {
+pub(crate) fn add(
+    plan: &mut TransactionBuilder,
+    created: &StoredDocument<Key>,
+) -> Result<(), Error> {
     let text = format!("You have reached the maximum number of keys ({KEYS_MAX}).");
     let rejection = Error::new(codes::LIMIT_EXCEEDED, text);
     plan.require_fewer_than::<Key>("", KEYS_MAX, rejection);
     plan.create(NewDocument {
-        name: &made.name,
-        value: &made.value,
-        tags: &made.tags,
-        secret: made.secret.as_deref(),
+        name: &created.name,
+        value: &created.value,
+        tags: &created.tags,
+        secret: created.secret.as_deref(),
     })
 }
 
@@ -161,14 +164,14 @@ pub(crate) async fn create_key(
         is_external,
         policy,
     };
-    let mut made = design.build_document(cx, &address.id).await?;
-    made.value.description = input.description.clone().unwrap_or_default();
-    made.tags = tags;
+    let mut created = design.build_document(cx, &address.id).await?;
+    created.value.description = input.description.clone().unwrap_or_default();
+    created.tags = tags;
     let mut plan = cx.plan();
-    add(&mut plan, &made)?;
+    add(&mut plan, &created)?;
     if cx.commit(plan).await? {
         Ok(CreateKeyResponse {
-            key_metadata: Some(metadata(&address, &made.value)),
+            key_metadata: Some(metadata(&address, &created.value)),
         })
     } else {
         Err(too_many_writers())

@@ -1,14 +1,15 @@
 //! AWS Key Management Service: keys whose material never leaves the cluster unencrypted.
 //!
-//! - `specs` is the table of key specs. `pairs` and `sealed` have the cryptography, and `documents`
+//! - `specs` is the table of key specs. `pairs` and `ciphertext` have the cryptography, and `documents`
 //!   the stored types.
-//! - `address` finds the key that a request names, and `access` checks its permissions. `usable` is
+//! - `address` finds the key that a request names, and `access` checks its permissions. `usable_key` is
 //!   a key that is ready for a cryptographic operation.
 //! - The other files have the handlers, by topic.
 
 mod access;
 mod address;
 mod aliases;
+mod ciphertext;
 mod cloudformation;
 mod documents;
 mod encrypt;
@@ -22,13 +23,12 @@ mod pages;
 mod pairs;
 mod policies;
 mod rotation;
-mod sealed;
 mod sign;
 mod specs;
 mod states;
 #[cfg(test)]
 mod tests;
-mod usable;
+mod usable_key;
 
 use std::sync::LazyLock;
 

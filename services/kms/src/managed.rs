@@ -94,8 +94,8 @@ pub(crate) async fn create(home: &Context, service: &str) -> Result<String, Erro
             is_external: false,
             policy: policy(home, service),
         };
-        let mut made = design.build_document(home, &id).await?;
-        let key = &mut made.value;
+        let mut created = design.build_document(home, &id).await?;
+        let key = &mut created.value;
         key.is_managed = true;
         key.description =
             format!("Default key that protects my {service} data when no other key is defined");
@@ -105,7 +105,7 @@ pub(crate) async fn create(home: &Context, service: &str) -> Result<String, Erro
             next_ms: Some(rotation::after_days(now_ms, YEAR_DAYS)),
             on_demand: 0,
         };
-        keys::add(&mut plan, &made)?;
+        keys::add(&mut plan, &created)?;
         let alias = Alias {
             key_id: id.clone(),
             created_ms: now_ms,

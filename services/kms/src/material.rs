@@ -49,8 +49,8 @@ pub(crate) async fn pair(kind: MaterialKind) -> Result<DerKeyPair, Error> {
         let _place = place;
         pairs::generate(kind)
     };
-    let made = on_thread(work).await;
-    made.map_err(|_| internal_error("The key pair cannot be made."))
+    let generated = on_thread(work).await;
+    generated.map_err(|_| internal_error("The key pair cannot be generated."))
 }
 
 /// Generates the secret bytes of a key, and the public key of a pair.

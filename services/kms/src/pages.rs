@@ -30,7 +30,8 @@ pub(crate) fn limit(limit: Option<i32>, default: usize) -> usize {
 pub(crate) fn cut<T>(
     mut items: Vec<T>,
     name: impl Fn(&T) -> Option<&str>,
-    (marker, limit): (Option<&str>, usize),
+    marker: Option<&str>,
+    limit: usize,
 ) -> Result<(Vec<T>, Option<String>), Error> {
     if let Some(after) = after(marker)? {
         let place = items
@@ -53,9 +54,8 @@ mod tests {
     fn pages_of_a_list_follow_each_other() {
         let (mut marker, mut seen) = (None, Vec::new());
         for _ in 0..3 {
-            let place = (marker.as_deref(), 2);
             let all = vec!["a", "b", "c", "d", "e"];
-            let (page, next) = cut(all, |item| Some(*item), place).unwrap();
+            let (page, next) = cut(all, |item| Some(*item), marker.as_deref(), 2).unwrap();
             seen.extend(page);
             marker = next;
         }

@@ -187,7 +187,8 @@ pub(crate) fn is_valid_signature(
     kind: MaterialKind,
     algorithm: &str,
     public: &[u8],
-    (message, signature): (&SigningInput, &[u8]),
+    message: &SigningInput,
+    signature: &[u8],
 ) -> bool {
     let with: &'static dyn VerificationAlgorithm = match kind {
         MaterialKind::Rsa(_) => match rsa_ways(algorithm) {
@@ -251,8 +252,8 @@ pub(crate) fn encrypt(
 ) -> Result<Vec<u8>, Unspecified> {
     let key = OaepPublicEncryptingKey::new(PublicEncryptingKey::from_der(public)?)?;
     let mut ciphertext = vec![0; key.ciphertext_size()];
-    let made = key.encrypt(oaep(algorithm)?, plaintext, &mut ciphertext, None)?;
-    let length = made.len();
+    let encrypted = key.encrypt(oaep(algorithm)?, plaintext, &mut ciphertext, None)?;
+    let length = encrypted.len();
     ciphertext.truncate(length);
     Ok(ciphertext)
 }

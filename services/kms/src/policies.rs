@@ -75,7 +75,7 @@ fn check_name(name: Option<&str>) -> Result<(), Error> {
 
 pub(crate) async fn put_key_policy(cx: &Context, input: PutKeyPolicyRequest) -> Result<(), Error> {
     check_name(input.policy_name.as_deref())?;
-    let mut address = KeyRef::resolve_own(cx, &input.key_id).await?;
+    let mut address = KeyRef::resolve_in_account(cx, &input.key_id).await?;
     // The policy must allow the caller itself, not just the account, to change it.
     address.home = cx.clone();
     let policy = input.policy;
@@ -93,7 +93,7 @@ pub(crate) async fn get_key_policy(
     cx: &Context,
     input: GetKeyPolicyRequest,
 ) -> Result<GetKeyPolicyResponse, Error> {
-    let address = KeyRef::resolve_own(cx, &input.key_id).await?;
+    let address = KeyRef::resolve_in_account(cx, &input.key_id).await?;
     let key = address.key().await?;
     check_name(input.policy_name.as_deref())?;
     Ok(GetKeyPolicyResponse {
@@ -106,7 +106,7 @@ pub(crate) async fn list_key_policies(
     cx: &Context,
     input: ListKeyPoliciesRequest,
 ) -> Result<ListKeyPoliciesResponse, Error> {
-    let address = KeyRef::resolve_own(cx, &input.key_id).await?;
+    let address = KeyRef::resolve_in_account(cx, &input.key_id).await?;
     address.key().await?;
     Ok(ListKeyPoliciesResponse {
         policy_names: Some(vec![DEFAULT.to_owned()]),

@@ -220,7 +220,7 @@ pub(crate) async fn list_key_rotations(
     cx: &Context,
     input: ListKeyRotationsRequest,
 ) -> Result<ListKeyRotationsResponse, Error> {
-    let address = KeyRef::resolve_own(cx, &input.key_id).await?;
+    let address = KeyRef::resolve_in_account(cx, &input.key_id).await?;
     let key = address.key().await?.value;
     check_symmetric(&key)?;
     let is_whole = input.include_key_material.as_deref() == Some("ALL_KEY_MATERIAL");
@@ -229,8 +229,12 @@ pub(crate) async fn list_key_rotations(
     let listed = listed.filter(|one| is_whole || one.rotated_ms.is_some());
     let listed = listed.map(|one| entry(&arn, &key, one, now_ms));
     let listed: Vec<RotationsListEntry> = listed.collect();
-    let place = (input.marker.as_deref(), pages::limit(input.limit, LIST));
-    let (rotations, next_marker) = pages::cut(listed, |one| one.key_material_id.as_deref(), place)?;
+    let (rotations, next_marker) = pages::cut(
+        listed,
+        |one| one.key_material_id.as_deref(),
+        input.marker.as_deref(),
+        pages::limit(input.limit, LIST),
+    )?;
     Ok(ListKeyRotationsResponse {
         rotations: Some(rotations),
         truncated: Some(next_marker.is_some()),

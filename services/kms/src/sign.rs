@@ -13,7 +13,7 @@ use crate::model::{
 };
 use crate::pairs::{self, SigningInput};
 use crate::specs::{AGREE, ENCRYPT, MAC, MaterialKind, SIGN};
-use crate::usable::{UsableKey, check_dry_run, check_recipient};
+use crate::usable_key::{UsableKey, check_dry_run, check_recipient};
 use crate::{invalid, material, unsupported};
 
 /// Returns the part of a message that a key signs.
@@ -65,8 +65,13 @@ pub(crate) async fn verify(cx: &Context, input: VerifyRequest) -> Result<VerifyR
     let signed = signing_input(&key, &algorithm, &message, input.message_type.as_deref())?;
     check_dry_run(input.dry_run)?;
     let signature = input.signature;
-    let pair = (&signed, &signature[..]);
-    if !pairs::is_valid_signature(key.kind(), &algorithm, key.public()?, pair) {
+    if !pairs::is_valid_signature(
+        key.kind(),
+        &algorithm,
+        key.public()?,
+        &signed,
+        &signature[..],
+    ) {
         return Err(Error::new(codes::KMS_INVALID_SIGNATURE, ""));
     }
     Ok(VerifyResponse {

@@ -38,7 +38,7 @@ pub(crate) async fn change<R: Send>(
     states: &[KeyLifecycleState],
     mut change: impl FnMut(&KeyRef, &mut StoredDocument<Key>) -> Result<R, Error> + Send,
 ) -> Result<(KeyRef, R), Error> {
-    let address = KeyRef::resolve_own(cx, key_id).await?;
+    let address = KeyRef::resolve_in_account(cx, key_id).await?;
     let change = |found: &mut StoredDocument<Key>| {
         check_customer(&address, found)?;
         change(&address, found)
@@ -145,7 +145,7 @@ fn is_due(key: &Key, now_ms: u64) -> bool {
 /// Performs the scheduled maintenance of an account's keys.
 pub(crate) async fn keep_up(cx: &Context) -> Result<(), Error> {
     let now_ms = cx.platform.unix_ms();
-    let mut ended = Ok(());
+    let mut completed = Ok(());
     for (id, view) in cx.platform.mirror().all::<Key>(cx.account(), "") {
         if !is_due(&view.key, now_ms) {
             continue;
@@ -157,9 +157,9 @@ pub(crate) async fn keep_up(cx: &Context) -> Result<(), Error> {
             cx.update(&id, work).await.map(drop)
         };
         // A key that fails does not delay the others.
-        ended = ended.and(done);
+        completed = completed.and(done);
     }
-    ended
+    completed
 }
 
 /// Deletes a key "and all KMS data associated with it, including all aliases that refer to it". If
@@ -203,17 +203,18 @@ pub(crate) async fn list_resource_tags(
     cx: &Context,
     input: ListResourceTagsRequest,
 ) -> Result<ListResourceTagsResponse, Error> {
-    let address = KeyRef::resolve_own(cx, &input.key_id).await?;
+    let address = KeyRef::resolve_in_account(cx, &input.key_id).await?;
     let tags = address.key().await?.tags.into_iter();
     let tags = tags.map(|(key, value)| Tag {
         tag_key: key,
         tag_value: value,
     });
-    let place = (
+    let (tags, next_marker) = pages::cut(
+        tags.collect(),
+        |tag| Some(&tag.tag_key),
         input.marker.as_deref(),
         pages::limit(input.limit, SHORT_LIST),
-    );
-    let (tags, next_marker) = pages::cut(tags.collect(), |tag| Some(&tag.tag_key), place)?;
+    )?;
     Ok(ListResourceTagsResponse {
         tags: Some(tags),
         truncated: Some(next_marker.is_some()),

@@ -67,7 +67,7 @@ impl Client {
             .unwrap_or_else(|error| panic!("{operation}: {error}"))
     }
 
-    fn refused(&self, operation: &str, input: Value) -> String {
+    fn rejected(&self, operation: &str, input: Value) -> String {
         self.try_call(operation, &input).unwrap_err()
     }
 
@@ -160,7 +160,7 @@ fn a_symmetric_key_encrypts_by_all_its_names_and_after_rotations() {
     for blob in &blobs {
         let input = json!({"CiphertextBlob": blob, "EncryptionContext": context});
         assert_eq!(client.ok("Decrypt", input)["Plaintext"], text);
-        let rejected = client.refused("Decrypt", json!({"CiphertextBlob": blob}));
+        let rejected = client.rejected("Decrypt", json!({"CiphertextBlob": blob}));
         assert_eq!(rejected, "InvalidCiphertextException: ");
     }
     let listed = client.ok("ListKeyRotations", json!({"KeyId": id, "Limit": 3}));
@@ -175,7 +175,7 @@ fn a_symmetric_key_encrypts_by_all_its_names_and_after_rotations() {
     let blob = &client.ok("ReEncrypt", moved)["CiphertextBlob"];
     let read = client.ok("Decrypt", json!({"CiphertextBlob": blob, "KeyId": other}));
     assert_eq!(read["Plaintext"], text);
-    let wrong = client.refused("Decrypt", json!({"CiphertextBlob": blob, "KeyId": id}));
+    let wrong = client.rejected("Decrypt", json!({"CiphertextBlob": blob, "KeyId": id}));
     assert!(wrong.starts_with("IncorrectKeyException: "), "{wrong}");
 }
 
@@ -207,7 +207,7 @@ fn key_pairs_sign_raw_messages_and_digests() {
             "{spec}"
         );
         input["MessageType"] = "RAW".into();
-        let rejected = client.refused("Verify", input);
+        let rejected = client.rejected("Verify", input);
         assert_eq!(rejected, "KMSInvalidSignatureException: ", "{spec}");
         let shown = client.ok("GetPublicKey", json!({"KeyId": id}));
         assert_eq!(shown["KeySpec"], spec);
@@ -230,7 +230,7 @@ fn other_usages_have_their_operations() {
         "KeyId": rsa, "CiphertextBlob": blob, "EncryptionAlgorithm": "RSAES_OAEP_SHA_1",
     });
     assert_eq!(client.ok("Decrypt", input)["Plaintext"], encoded(&[7; 214]));
-    let rejected = client.refused("Encrypt", with(215));
+    let rejected = client.rejected("Encrypt", with(215));
     assert!(
         rejected.ends_with("cannot encrypt data larger than 214 bytes."),
         "{rejected}"
@@ -244,7 +244,7 @@ fn other_usages_have_their_operations() {
     assert_eq!(client.ok("VerifyMac", input.clone())["MacValid"], true);
     input["Message"] = encoded(b"other");
     assert_eq!(
-        client.refused("VerifyMac", input),
+        client.rejected("VerifyMac", input),
         "KMSInvalidMacException: "
     );
 
@@ -258,7 +258,7 @@ fn other_usages_have_their_operations() {
     assert_eq!(shared(&ids[0], &ids[1]), shared(&ids[1], &ids[0]));
     let arn = format!("arn:aws:kms:us-east-1:111111111111:key/{mac}");
     assert_eq!(
-        client.refused("Encrypt", json!({"KeyId": mac, "Plaintext": encoded(b"a")})),
+        client.rejected("Encrypt", json!({"KeyId": mac, "Plaintext": encoded(b"a")})),
         format!(
             "InvalidKeyUsageException: {arn} key usage is GENERATE_VERIFY_MAC which is not valid for Encrypt."
         )
@@ -276,10 +276,13 @@ fn data_keys_come_in_clear_and_encrypted() {
     ] {
         let mut input = choice;
         input["KeyId"] = id.as_str().into();
-        let made = client.ok("GenerateDataKey", input);
-        assert_eq!(decoded(&made["Plaintext"]).len(), length);
-        let blob = json!({"CiphertextBlob": made["CiphertextBlob"]});
-        assert_eq!(client.ok("Decrypt", blob)["Plaintext"], made["Plaintext"]);
+        let created = client.ok("GenerateDataKey", input);
+        assert_eq!(decoded(&created["Plaintext"]).len(), length);
+        let blob = json!({"CiphertextBlob": created["CiphertextBlob"]});
+        assert_eq!(
+            client.ok("Decrypt", blob)["Plaintext"],
+            created["Plaintext"]
+        );
     }
     let mut input = json!({"KeyId": id, "KeyPairSpec": "ECC_NIST_P256"});
     let pair = client.ok("GenerateDataKeyPair", input.clone());
@@ -290,10 +293,10 @@ fn data_keys_come_in_clear_and_encrypted() {
     );
     input["DryRun"] = true.into();
     assert_eq!(
-        client.refused("GenerateDataKeyPair", input),
+        client.rejected("GenerateDataKeyPair", input),
         "DryRunOperationException: The request would have succeeded, but the DryRun option is set."
     );
-    let neither = client.refused("GenerateDataKey", json!({"KeyId": id}));
+    let neither = client.rejected("GenerateDataKey", json!({"KeyId": id}));
     assert!(neither.starts_with("ValidationException: "), "{neither}");
 }
 
@@ -302,11 +305,11 @@ fn import(client: &Client, id: &str, byte: u8, kind: &str) -> Result<Value, Stri
     let wrapping = json!({
         "KeyId": id, "WrappingAlgorithm": "RSAES_OAEP_SHA_256", "WrappingKeySpec": "RSA_2048",
     });
-    let made = client.ok("GetParametersForImport", wrapping);
-    let public = decoded(&made["PublicKey"]);
+    let created = client.ok("GetParametersForImport", wrapping);
+    let public = decoded(&created["PublicKey"]);
     let wrapped = pairs::encrypt("RSAES_OAEP_SHA_256", &public, &[byte; 32]).unwrap();
     let input = json!({
-        "KeyId": id, "ImportToken": made["ImportToken"], "EncryptedKeyMaterial": encoded(&wrapped),
+        "KeyId": id, "ImportToken": created["ImportToken"], "EncryptedKeyMaterial": encoded(&wrapped),
         "ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE", "ImportType": kind,
     });
     client.try_call("ImportKeyMaterial", &input)
@@ -319,7 +322,7 @@ fn imported_material_can_be_deleted_imported_again_and_replaced() {
     assert_eq!(client.state(&id), "PendingImport");
     let text = encoded(b"text");
     let encrypt = json!({"KeyId": id, "Plaintext": text});
-    let rejected = client.refused("Encrypt", encrypt.clone());
+    let rejected = client.rejected("Encrypt", encrypt.clone());
     assert!(rejected.ends_with("is pending import."), "{rejected}");
     let first = import(&client, &id, 1, "NEW_KEY_MATERIAL").unwrap();
     let blob = client.ok("Encrypt", encrypt)["CiphertextBlob"].clone();
@@ -331,7 +334,7 @@ fn imported_material_can_be_deleted_imported_again_and_replaced() {
     let again = import(&client, &id, 1, "EXISTING_KEY_MATERIAL").unwrap();
     assert_eq!(again, first);
 
-    let rotated = client.refused("RotateKeyOnDemand", json!({"KeyId": id}));
+    let rotated = client.rejected("RotateKeyOnDemand", json!({"KeyId": id}));
     assert!(
         rotated.contains("No available key material pending rotation"),
         "{rotated}"
@@ -342,7 +345,7 @@ fn imported_material_can_be_deleted_imported_again_and_replaced() {
     // Nothing is left of material that no rotation used, so other material can be imported.
     let unused = json!({"KeyId": id, "KeyMaterialId": second["KeyMaterialId"]});
     client.ok("DeleteImportedKeyMaterial", unused);
-    client.refused("RotateKeyOnDemand", json!({"KeyId": id}));
+    client.rejected("RotateKeyOnDemand", json!({"KeyId": id}));
     let third = import(&client, &id, 3, "NEW_KEY_MATERIAL").unwrap();
     client.ok("RotateKeyOnDemand", json!({"KeyId": id}));
     let shown = client.ok("DescribeKey", json!({"KeyId": id}));
@@ -372,7 +375,7 @@ fn a_key_is_deleted_after_its_waiting_period() {
     let encrypt = json!({"KeyId": id, "Plaintext": encoded(b"a")});
     assert!(
         client
-            .refused("Encrypt", encrypt.clone())
+            .rejected("Encrypt", encrypt.clone())
             .starts_with("DisabledException: ")
     );
     client.ok("ScheduleKeyDeletion", of.clone());
@@ -389,11 +392,11 @@ fn a_key_is_deleted_after_its_waiting_period() {
     );
     assert!(
         client
-            .refused("Encrypt", encrypt)
+            .rejected("Encrypt", encrypt)
             .starts_with("KMSInvalidStateException: ")
     );
     client.memory.advance(7 * DAY_MS);
-    let gone = client.refused("DescribeKey", of);
+    let gone = client.rejected("DescribeKey", of);
     assert!(gone.starts_with("NotFoundException: Key 'arn:"), "{gone}");
     run(client.service.run_periodic_task(&client.cx)).unwrap();
     assert_eq!(client.ok("ListAliases", json!({}))["Aliases"], json!([]));
@@ -408,13 +411,13 @@ fn the_keys_of_services_exist_from_their_first_use() {
     let again = client.ok("DescribeKey", json!({"KeyId": "alias/aws/ssm"}));
     assert_eq!(again, shown);
     let id = &shown["KeyMetadata"]["KeyId"];
-    let rejected = client.refused("ScheduleKeyDeletion", json!({"KeyId": id}));
+    let rejected = client.rejected("ScheduleKeyDeletion", json!({"KeyId": id}));
     assert!(
         rejected.starts_with("AccessDeniedException: "),
         "{rejected}"
     );
     assert_eq!(
-        client.refused("DescribeKey", json!({"KeyId": "alias/aws/none"})),
+        client.rejected("DescribeKey", json!({"KeyId": "alias/aws/none"})),
         "NotFoundException: Alias arn:aws:kms:us-east-1:111111111111:alias/aws/none is not found."
     );
 }

@@ -97,13 +97,13 @@ pub(super) async fn list(
     let after = input.marker.as_deref().map(page::from_marker).transpose()?;
     let found = read(cx, &function).await?;
     let of = input.function_version;
-    let wanted = page::after(found.aliases.iter(), after).filter(|(_, alias)| {
+    let remaining = page::after(found.aliases.iter(), after).filter(|(_, alias)| {
         of.as_ref()
             .is_none_or(|of| alias.version.to_string() == *of)
     });
     let region = &cx.region;
     let documents =
-        wanted.map(|(name, alias)| (name.clone(), document(&found, name, alias, region)));
+        remaining.map(|(name, alias)| (name.clone(), document(&found, name, alias, region)));
     let (aliases, next_marker) = page::paginate(documents, page::size(input.max_items));
     Ok(ListAliasesResponse {
         next_marker,
@@ -204,7 +204,7 @@ mod tests {
             weights: BTreeMap::new(),
             revision_id: "r".into(),
         };
-        let shown = |alias: &Alias| {
+        let output = |alias: &Alias| {
             let document = document(&function("f", 1), "live", alias, "us-east-1");
             serde_json::to_value(document).unwrap()
         };
@@ -215,9 +215,9 @@ mod tests {
             "Description": "",
             "RevisionId": "r",
         });
-        assert_eq!(shown(&alias), expected);
+        assert_eq!(output(&alias), expected);
         alias.weights.insert(2, Weight::new(0.1).unwrap());
         expected["RoutingConfig"] = json!({ "AdditionalVersionWeights": { "2": 0.1 } });
-        assert_eq!(shown(&alias), expected);
+        assert_eq!(output(&alias), expected);
     }
 }

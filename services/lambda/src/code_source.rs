@@ -205,10 +205,10 @@ fn denied(object: ObjectName<'_>, code: &str, message: &str) -> ApiError {
 /// Returns AWS's messages where S3 itself reported the error.
 fn translate_s3_error(error: ServiceError, object: ObjectName<'_>) -> ApiError {
     match &error {
-        ServiceError::Refused { code, message, .. } if code == "AccessDenied" => {
+        ServiceError::Rejected { code, message, .. } if code == "AccessDenied" => {
             denied(object, code, message)
         }
-        ServiceError::Refused { code, message, .. }
+        ServiceError::Rejected { code, message, .. }
             if !code.is_empty() && !error.is_retryable() =>
         {
             s3_error(code, message)
@@ -222,7 +222,7 @@ fn translate_s3_error(error: ServiceError, object: ObjectName<'_>) -> ApiError {
             codes::INVALID_PARAMETER_VALUE,
             format!("Unzipped size must be smaller than {UNZIPPED_MAX_BYTES} bytes"),
         ),
-        ServiceError::Refused { .. }
+        ServiceError::Rejected { .. }
         | ServiceError::BadArn { .. }
         | ServiceError::Foreign { .. }
         | ServiceError::ForeignFunction { .. }
@@ -285,7 +285,7 @@ mod tests {
             version: None,
         };
         let rejected = |status, code: &str, message: &str| {
-            let rejected = ServiceError::Refused {
+            let rejected = ServiceError::Rejected {
                 service: hearth_aws_client::Service::S3,
                 status,
                 code: code.to_owned(),

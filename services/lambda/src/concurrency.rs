@@ -23,7 +23,7 @@ pub(super) async fn put(
     let reserved = Some(unsigned(input.reserved_concurrent_executions));
     let changed = set(cx, &function, reserved).await?;
     Ok(Concurrency {
-        reserved_concurrent_executions: shown(&changed),
+        reserved_concurrent_executions: to_output(&changed),
     })
 }
 
@@ -43,7 +43,7 @@ pub(super) async fn get(
     let function = unqualified(cx, &input.function_name)?;
     let found = read(cx, &function).await?;
     Ok(GetFunctionConcurrencyResponse {
-        reserved_concurrent_executions: shown(&found),
+        reserved_concurrent_executions: to_output(&found),
     })
 }
 
@@ -75,7 +75,7 @@ async fn set(
     control_function(cx, &request, function).await
 }
 
-fn shown(function: &Function) -> Option<i32> {
+fn to_output(function: &Function) -> Option<i32> {
     function
         .reserved_concurrency
         .and_then(|n| i32::try_from(n).ok())
@@ -85,7 +85,7 @@ fn shown(function: &Function) -> Option<i32> {
 mod tests {
     use super::*;
 
-    fn asked(qualifier: Option<&str>) -> Result<String, String> {
+    fn parse_qualifier(qualifier: Option<&str>) -> Result<String, String> {
         let function = FunctionRef {
             account: "000000000000".parse().unwrap(),
             name: "f".parse().unwrap(),
@@ -98,13 +98,13 @@ mod tests {
     #[test]
     fn a_change_reports_a_missing_function_with_latest() {
         let arn = "arn:aws:lambda:r:000000000000:function:f:$LATEST";
-        assert_eq!(asked(None).as_deref(), Ok(arn));
+        assert_eq!(parse_qualifier(None).as_deref(), Ok(arn));
     }
 
     #[test]
     fn a_change_takes_no_qualifier() {
         for qualifier in ["$LATEST", "1", "live"] {
-            let rejected = asked(Some(qualifier)).unwrap_err();
+            let rejected = parse_qualifier(Some(qualifier)).unwrap_err();
             assert!(rejected.starts_with("This operation is permitted on Lambda functions only."));
         }
     }

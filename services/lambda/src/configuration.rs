@@ -12,8 +12,8 @@ use hearth_core::tenant::{self, TENANCY_CONFIG};
 use hearth_routing::durable::DURABLE_CONFIG;
 use serde_json::{Value, json};
 
+use super::dependent_members::{self, VPC};
 use super::errors::{api_error, unsupported};
-use super::together::{self, VPC};
 use crate::names::unsigned;
 use crate::{
     CapacityProviderConfig, CreateFunctionRequest, DeadLetterConfig, Environment, EphemeralStorage,
@@ -122,7 +122,7 @@ pub(super) fn from_create_request(
     ];
     check_managed(&managed)?;
     let is_isolated = input.tenancy_config.is_some();
-    let wants_snapshots = together::wants_snapshots(input.snap_start.as_ref());
+    let wants_snapshots = dependent_members::wants_snapshots(input.snap_start.as_ref());
     tenant::check_shared(is_isolated && wants_snapshots, "SnapStart").map_err(api_error)?;
     let package_type = package_type(&input);
     let mut config = FunctionConfig::with_defaults(input.role);
@@ -152,9 +152,9 @@ pub(super) fn from_create_request(
         let format = &mut logging.get_or_insert_default().log_format;
         format.get_or_insert_with(|| "JSON".to_owned());
     }
-    let mut kept = PassthroughMembers::default();
-    kept.put(VPC, input.vpc_config.map(together::network));
-    kept.put_shared(
+    let mut retained = PassthroughMembers::default();
+    retained.put(VPC, input.vpc_config.map(dependent_members::network));
+    retained.put_shared(
         input.dead_letter_config,
         input.kms_key_arn,
         input.tracing_config,
@@ -163,14 +163,14 @@ pub(super) fn from_create_request(
         input.snap_start,
         logging,
     );
-    kept.put(TENANCY_CONFIG, input.tenancy_config.map(|v| json!(v)));
-    kept.put(DURABLE_CONFIG, input.durable_config.map(|v| json!(v)));
-    kept.put(
+    retained.put(TENANCY_CONFIG, input.tenancy_config.map(|v| json!(v)));
+    retained.put(DURABLE_CONFIG, input.durable_config.map(|v| json!(v)));
+    retained.put(
         "CapacityProviderConfig",
         input.capacity_provider_config.map(provider),
     );
-    config.kept = kept.0;
-    together::check(&config)?;
+    config.kept = retained.0;
+    dependent_members::check(&config)?;
     Ok(config)
 }
 
@@ -187,9 +187,15 @@ pub(super) fn from_update_request(
         ("RuntimeConfig", input.runtime_config.is_some()),
     ];
     check_managed(&managed)?;
-    let mut kept = PassthroughMembers::default();
-    kept.put(VPC, input.vpc_config.as_ref().map(together::sent_network));
-    kept.put_shared(
+    let mut retained = PassthroughMembers::default();
+    retained.put(
+        VPC,
+        input
+            .vpc_config
+            .as_ref()
+            .map(dependent_members::sent_network),
+    );
+    retained.put_shared(
         input.dead_letter_config,
         input.kms_key_arn,
         input.tracing_config,
@@ -198,16 +204,16 @@ pub(super) fn from_update_request(
         input.snap_start,
         input.logging_config,
     );
-    kept.put(
+    retained.put(
         "CapacityProviderConfig",
         input.capacity_provider_config.map(provider),
     );
-    kept.put(DURABLE_CONFIG, input.durable_config.map(|v| json!(v)));
+    retained.put(DURABLE_CONFIG, input.durable_config.map(|v| json!(v)));
     // AWS changes nothing if the environment has no `Variables`, and removes all variables if the
     // map is empty.
     let environment = environment(input.environment.filter(|e| e.variables.is_some()))?;
     if environment.as_ref().is_some_and(BTreeMap::is_empty) {
-        kept.put(EMPTIED_ENVIRONMENT, Some(json!({ "Variables": {} })));
+        retained.put(EMPTIED_ENVIRONMENT, Some(json!({ "Variables": {} })));
     }
     Ok(ConfigPatch {
         runtime: input.runtime,
@@ -224,7 +230,7 @@ pub(super) fn from_update_request(
             contents: Vec::new(),
         }),
         place: None,
-        kept: kept.0,
+        kept: retained.0,
     })
 }
 
@@ -337,16 +343,16 @@ pub(super) fn check_timeout(seconds: Option<i32>, max_s: u32) -> Result<(), ApiE
 
 fn memory_mib(mib: i32) -> Result<u32, ApiError> {
     let value = unsigned(mib);
-    let most = hearth_core::limits::MEMORY_MAX_MIB;
-    if value <= most {
+    let max = hearth_core::limits::MEMORY_MAX_MIB;
+    if value <= max {
         return Ok(value);
     }
-    Err(at_most(mib, "memorySize", most))
+    Err(at_most(mib, "memorySize", max))
 }
 
-fn at_most(value: i32, path: &str, most: u32) -> ApiError {
+fn at_most(value: i32, path: &str, max: u32) -> ApiError {
     ApiError::validation(format!(
-        "1 validation error detected: Value '{value}' at '{path}' failed to satisfy constraint: Member must have value less than or equal to {most}"
+        "1 validation error detected: Value '{value}' at '{path}' failed to satisfy constraint: Member must have value less than or equal to {max}"
     ))
 }
 
@@ -425,7 +431,7 @@ mod tests {
         }
     }
 
-    fn refusal(change: impl FnOnce(&mut CreateFunctionRequest)) -> String {
+    fn rejection_of(change: impl FnOnce(&mut CreateFunctionRequest)) -> String {
         let mut input = create();
         change(&mut input);
         from_create_request(input).unwrap_err().message().to_owned()
@@ -460,8 +466,8 @@ mod tests {
             }),
             ..Default::default()
         };
-        let kept = from_update_request(input).unwrap().kept;
-        let sent: VpcConfig = serde_json::from_str(&kept[VPC]).unwrap();
+        let retained = from_update_request(input).unwrap().kept;
+        let sent: VpcConfig = serde_json::from_str(&retained[VPC]).unwrap();
         assert_eq!(
             (sent.subnet_ids, sent.security_group_ids),
             (None, Some(vec![]))
@@ -470,32 +476,34 @@ mod tests {
 
     #[test]
     fn checks_beyond_the_model_speak_as_aws() {
-        assert!(refusal(|i| i.handler = None).starts_with("Runtime and Handler are mandatory"));
-        assert!(refusal(|i| i.handler = Some("a\0.b".into())).contains("NUL"));
+        assert!(
+            rejection_of(|i| i.handler = None).starts_with("Runtime and Handler are mandatory")
+        );
+        assert!(rejection_of(|i| i.handler = Some("a\0.b".into())).contains("NUL"));
         let nul = BTreeMap::from([("A".to_owned(), "\0".to_owned())]);
         let nul = Environment {
             variables: Some(nul),
         };
-        assert!(refusal(|i| i.environment = Some(nul)).contains("value of A"));
+        assert!(rejection_of(|i| i.environment = Some(nul)).contains("value of A"));
         assert!(
-            refusal(|i| i.runtime = Some("java8".into()))
+            rejection_of(|i| i.runtime = Some("java8".into()))
                 .starts_with("The runtime parameter of java8 is no")
         );
         assert_eq!(
-            refusal(|i| i.package_type = Some("Image".into())),
+            rejection_of(|i| i.package_type = Some("Image".into())),
             NOT_FOR_IMAGES
         );
         assert!(
-            refusal(|i| i.image_config = Some(ImageConfig::default()))
+            rejection_of(|i| i.image_config = Some(ImageConfig::default()))
                 .ends_with("PackageType is Zip.")
         );
         let layers = |count| Some(vec!["arn:l:1".to_owned(); count]);
         assert_eq!(
-            refusal(|i| i.layers = layers(6)),
+            rejection_of(|i| i.layers = layers(6)),
             "Cannot reference more than 5 layers."
         );
         assert!(
-            refusal(|i| i.ephemeral_storage = Some(EphemeralStorage { size: 10_241 }))
+            rejection_of(|i| i.ephemeral_storage = Some(EphemeralStorage { size: 10_241 }))
                 .contains("'ephemeralStorage.size'")
         );
         let snap_start = |apply_on: &str| {
@@ -504,7 +512,7 @@ mod tests {
             })
         };
         assert_eq!(
-            refusal(|i| i.snap_start = snap_start("PublishedVersions")),
+            rejection_of(|i| i.snap_start = snap_start("PublishedVersions")),
             "python3.11 is not supported for SnapStart enabled functions."
         );
         let timeout = check_timeout(Some(901), 900).unwrap_err();
@@ -515,17 +523,17 @@ mod tests {
             })
         };
         assert!(
-            refusal(|i| i.environment = variables("A", "x".repeat(5_000)))
+            rejection_of(|i| i.environment = variables("A", "x".repeat(5_000)))
                 .contains("exceeded the 4KB limit")
         );
         for reserved in ["AWS_REGION", "AWS_ACCESS_KEY", "LAMBDA_RUNTIME_DIR"] {
             assert!(
-                refusal(|i| i.environment = variables(reserved, "x".into()))
+                rejection_of(|i| i.environment = variables(reserved, "x".into()))
                     .ends_with(&format!("request: {reserved}"))
             );
         }
         assert!(
-            refusal(|i| i.runtime_config = Some(FunctionRuntimeConfig::default()))
+            rejection_of(|i| i.runtime_config = Some(FunctionRuntimeConfig::default()))
                 .contains("RuntimeConfig")
         );
     }
@@ -544,14 +552,14 @@ mod tests {
             let dead_letter_config = Some(DeadLetterConfig {
                 target_arn: Some(arn.into()),
             });
-            let mut made = create();
-            made.dead_letter_config = dead_letter_config.clone();
+            let mut created = create();
+            created.dead_letter_config = dead_letter_config.clone();
             let updated = UpdateFunctionConfigurationRequest {
                 dead_letter_config,
                 ..Default::default()
             };
             let taken = (
-                from_create_request(made).is_ok(),
+                from_create_request(created).is_ok(),
                 from_update_request(updated).is_ok(),
             );
             assert_eq!(taken, (is_taken, is_taken), "{arn}");

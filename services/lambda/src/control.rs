@@ -97,8 +97,8 @@ pub(crate) async fn change_versions(
 
 pub(crate) fn unexpected(reply: &ControlReply) -> ApiError {
     let reply = reply.variant();
-    tracing::error!(reply, "a controller gave an unexpected answer");
-    ApiError::new(codes::SERVICE, "The cluster gave an unexpected answer.")
+    tracing::error!(reply, "a controller gave an unexpected response");
+    ApiError::new(codes::SERVICE, "The cluster gave an unexpected response.")
 }
 
 /// Returns the function as the controllers have it, with its environment.

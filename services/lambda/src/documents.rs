@@ -2,8 +2,8 @@
 //! present were recorded from AWS.
 
 use hearth_core::function::{
-    CodeRef, ENVIRONMENT_IS_SEALED, Function, FunctionConfig, FunctionVersion, PackageType, State,
-    UpdateStatus,
+    CodeRef, ENVIRONMENT_IS_ENCRYPTED, Function, FunctionConfig, FunctionVersion, PackageType,
+    State, UpdateStatus,
 };
 use hearth_core::ids::{Digest, UnixMs, Version};
 use hearth_core::image::process::IMAGE_CONFIG;
@@ -39,10 +39,10 @@ pub(super) fn configuration(
         Some(qualifier) => format!("{arn}:{qualifier}"),
         None => arn,
     };
-    let states = (&function.state, &function.update);
     snapshot(
         &function.latest,
-        states,
+        &function.state,
+        &function.update,
         function.name.as_str(),
         arn,
         region,
@@ -84,10 +84,10 @@ pub(super) fn qualified_document(
         State::Active => UpdateStatus::Successful,
         State::Failed(why) => UpdateStatus::Failed(why.clone()),
     };
-    let states = (&published.state, &update);
     let mut document = snapshot(
         &published.snapshot,
-        states,
+        &published.state,
+        &update,
         function.name.as_str(),
         arn,
         region,
@@ -120,14 +120,15 @@ pub(super) fn to_list_item(document: FunctionConfiguration) -> FunctionConfigura
 
 fn snapshot(
     latest: &FunctionVersion,
-    states: (&State, &UpdateStatus),
+    function_state: &State,
+    update_status: &UpdateStatus,
     name: &str,
     arn: String,
     region: &str,
 ) -> FunctionConfiguration {
     let config = &latest.config;
-    let (state, state_reason, state_reason_code) = state(states.0);
-    let (update, update_reason, update_code) = update(states.1);
+    let (state, state_reason, state_reason_code) = state(function_state);
+    let (update, update_reason, update_code) = update(update_status);
     FunctionConfiguration {
         function_name: Some(name.to_owned()),
         function_arn: Some(arn),
@@ -165,17 +166,17 @@ fn snapshot(
 }
 
 fn environment(config: &FunctionConfig) -> Option<EnvironmentResponse> {
-    let (variables, is_sealed) = (
+    let (variables, is_encrypted) = (
         config.environment.clone(),
         config.sealed_environment.is_some(),
     );
-    let error = is_sealed.then(|| EnvironmentError {
+    let error = is_encrypted.then(|| EnvironmentError {
         error_code: Some("AccessDeniedException".to_owned()),
-        message: Some(ENVIRONMENT_IS_SEALED.to_owned()),
+        message: Some(ENVIRONMENT_IS_ENCRYPTED.to_owned()),
     });
     let is_emptied = config.kept.contains_key(EMPTIED_ENVIRONMENT);
     let variables = variables.filter(|variables| !(is_emptied && variables.is_empty()));
-    (variables.is_some() || is_sealed).then_some(EnvironmentResponse { variables, error })
+    (variables.is_some() || is_encrypted).then_some(EnvironmentResponse { variables, error })
 }
 
 /// Returns the location of a version's image, with the name from the request and the digest found
@@ -359,7 +360,7 @@ mod tests {
     use super::*;
     use crate::testing::function;
 
-    fn shown(function: &Function) -> Value {
+    fn to_output(function: &Function) -> Value {
         serde_json::to_value(configuration(function, "us-east-1", None)).unwrap()
     }
 
@@ -368,7 +369,7 @@ mod tests {
     fn active_function_is_shown_as_aws_shows_it() {
         let digest = hex::encode(sha2::Sha256::digest("python3.11"));
         assert_eq!(
-            shown(&function("f", 1)),
+            to_output(&function("f", 1)),
             json!({
                 "FunctionName": "f",
                 "FunctionArn": "arn:aws:lambda:us-east-1:000000000000:function:f",
@@ -411,7 +412,7 @@ mod tests {
             .config
             .kept
             .insert(IMAGE_CONFIG.into(), empty.into());
-        let document = shown(&f);
+        let document = to_output(&f);
         assert_eq!(document["CodeSha256"], "07".repeat(32));
         assert_eq!(
             (&document["PackageType"], &document["CodeSize"]),
@@ -431,7 +432,7 @@ mod tests {
             .kept
             .insert(IMAGE_CONFIG.into(), text.into());
         assert_eq!(
-            shown(&f)["ImageConfigResponse"],
+            to_output(&f)["ImageConfigResponse"],
             json!({ "ImageConfig": { "Command": ["b.h"] } })
         );
         let location = image_location("r.example.com:5000/fn/a:1", f.latest.code.digest);
@@ -447,14 +448,14 @@ mod tests {
         let mut f = function("f", 1);
         f.state = State::Pending;
         f.update = UpdateStatus::None;
-        let pending = shown(&f);
+        let pending = to_output(&f);
         assert_eq!(pending["State"], "Pending");
         assert_eq!(pending["StateReason"], "The function is being created.");
         assert_eq!(pending["StateReasonCode"], "Creating");
         assert_eq!(pending.get("LastUpdateStatus"), None);
         f.state = State::Active;
         f.update = UpdateStatus::InProgress;
-        let updating = shown(&f);
+        let updating = to_output(&f);
         assert_eq!(updating.get("StateReason"), None);
         assert_eq!(updating["LastUpdateStatus"], "InProgress");
         assert_eq!(
@@ -466,7 +467,7 @@ mod tests {
             code: "InvalidRuntime".into(),
             message: "none".into(),
         });
-        let failed = shown(&f);
+        let failed = to_output(&f);
         assert_eq!(
             (&failed["State"], &failed["StateReasonCode"]),
             (&json!("Failed"), &json!("InvalidRuntime"))
@@ -476,17 +477,17 @@ mod tests {
     #[test]
     fn an_empty_environment_is_shown_an_absent_one_is_not_and_a_sealed_one_is_an_error() {
         let mut f = function("f", 1);
-        assert_eq!(shown(&f).get("Environment"), None);
+        assert_eq!(to_output(&f).get("Environment"), None);
         f.latest.config.environment = Some(Default::default());
-        assert_eq!(shown(&f)["Environment"], json!({ "Variables": {} }));
+        assert_eq!(to_output(&f)["Environment"], json!({ "Variables": {} }));
         let emptied = (EMPTIED_ENVIRONMENT.to_owned(), String::new());
         f.latest.config.kept.extend([emptied]);
-        assert_eq!(shown(&f).get("Environment"), None);
+        assert_eq!(to_output(&f).get("Environment"), None);
         f.latest.config.environment = None;
         f.latest.config.sealed_environment = Some("x".into());
         let error =
-            json!({ "ErrorCode": "AccessDeniedException", "Message": ENVIRONMENT_IS_SEALED });
-        assert_eq!(shown(&f)["Environment"], json!({ "Error": error }));
+            json!({ "ErrorCode": "AccessDeniedException", "Message": ENVIRONMENT_IS_ENCRYPTED });
+        assert_eq!(to_output(&f)["Environment"], json!({ "Error": error }));
     }
 
     #[test]
@@ -503,7 +504,7 @@ mod tests {
         ] {
             f.latest.config.kept.insert(name.into(), text.into());
         }
-        let document = shown(&f);
+        let document = to_output(&f);
         assert_eq!(document["VpcConfig"]["SubnetIds"], json!(["s"]));
         assert_eq!(document["LoggingConfig"]["SystemLogLevel"], "INFO");
         assert_eq!(document["TracingConfig"]["Mode"], "Active");

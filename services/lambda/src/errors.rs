@@ -3,7 +3,7 @@
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::control::{ControlRequest, VersionChange};
 use hearth_core::error::{Error, ErrorCode};
-use hearth_core::function::ENVIRONMENT_IS_SEALED;
+use hearth_core::function::ENVIRONMENT_IS_ENCRYPTED;
 use hearth_core::vpc::NO_ADDRESS;
 use hearth_routing::InvokeError;
 
@@ -76,7 +76,7 @@ pub fn api_error(error: Error) -> ApiError {
 /// Converts a service kit error to one with Lambda's code.
 pub(super) fn from_kit_error(error: ApiError) -> ApiError {
     let message = error.message().to_owned();
-    let own = match error.code() {
+    let error_code = match error.code() {
         code if code == shared::LIMIT_EXCEEDED => {
             ApiError::new(codes::INVALID_PARAMETER_VALUE, message)
         }
@@ -86,7 +86,7 @@ pub(super) fn from_kit_error(error: ApiError) -> ApiError {
         code if code == shared::THROTTLING => ApiError::new(codes::TOO_MANY_REQUESTS, message),
         _ => ApiError::new(codes::SERVICE, message),
     };
-    own.with_source(error)
+    error_code.with_source(error)
 }
 
 /// Returns the error for an update or publication while the function is being created, with AWS's
@@ -142,7 +142,7 @@ pub fn invoke_error(error: InvokeError, arn: &str) -> ApiError {
             "No execution environment could be provided in time. Try again.",
         )
         .with_retry_after(RETRY_AFTER_S),
-        InvokeError::NotRunnable(detail) if detail == ENVIRONMENT_IS_SEALED => {
+        InvokeError::NotRunnable(detail) if detail == ENVIRONMENT_IS_ENCRYPTED => {
             ApiError::new(codes::KMS_ACCESS_DENIED, detail)
         }
         InvokeError::NotRunnable(detail) if detail == NO_ADDRESS => {
@@ -162,7 +162,7 @@ pub fn invoke_error(error: InvokeError, arn: &str) -> ApiError {
         ),
         InvokeError::NoResponse => ApiError::new(
             codes::SERVICE,
-            "The execution environment did not answer in time. The function may have run.",
+            "The execution environment did not respond in time. The function may have run.",
         ),
     }
 }

@@ -33,8 +33,7 @@ pub(super) async fn put(
         input.maximum_event_age_in_seconds,
         input.destination_config,
     )?;
-    let named = (input.function_name, input.qualifier);
-    set(cx, named, members, false).await
+    set(cx, input.function_name, input.qualifier, members, false).await
 }
 
 pub(super) async fn update(
@@ -46,13 +45,13 @@ pub(super) async fn update(
         input.maximum_event_age_in_seconds,
         input.destination_config,
     )?;
-    let named = (input.function_name, input.qualifier);
-    set(cx, named, members, true).await
+    set(cx, input.function_name, input.qualifier, members, true).await
 }
 
 async fn set(
     cx: &Context,
-    (name, qualifier): (String, Option<String>),
+    name: String,
+    qualifier: Option<String>,
     members: EventInvokeFields,
     is_update: bool,
 ) -> Result<FunctionEventInvokeConfig, ApiError> {
@@ -145,9 +144,9 @@ pub(super) async fn list(
     let after = input.marker.as_deref().map(page::from_marker).transpose()?;
     let found = read_or(cx, &function, NO_FUNCTION).await?;
     let all = found.attached.event_invoke.iter();
-    let wanted = page::after(all, after);
+    let remaining = page::after(all, after);
     let region = &cx.region;
-    let documents = wanted.map(|(qualifier, config)| {
+    let documents = remaining.map(|(qualifier, config)| {
         let document = document(&found, qualifier, config, region);
         (qualifier.to_string(), document)
     });
@@ -170,10 +169,10 @@ fn members(
         ));
     }
     // An empty ARN removes the destination.
-    let given = |arn: Option<String>| arn.filter(|arn| !arn.is_empty());
+    let provided = |arn: Option<String>| arn.filter(|arn| !arn.is_empty());
     let destinations = destinations.map(|sent| Destinations {
-        on_success: given(sent.on_success.and_then(|to| to.destination)),
-        on_failure: given(sent.on_failure.and_then(|to| to.destination)),
+        on_success: provided(sent.on_success.and_then(|to| to.destination)),
+        on_failure: provided(sent.on_failure.and_then(|to| to.destination)),
     });
     if let Some(arn) = destinations
         .as_ref()
@@ -227,13 +226,13 @@ fn document(
     region: &str,
 ) -> FunctionEventInvokeConfig {
     let members = &config.members;
-    let shown = |n: Option<u32>| n.and_then(|n| i32::try_from(n).ok());
+    let output = |n: Option<u32>| n.and_then(|n| i32::try_from(n).ok());
     let to = members.destinations.clone().unwrap_or_default();
     FunctionEventInvokeConfig {
         last_modified: Timestamp::from_unix_ms(config.last_modified.0),
         function_arn: Some(function.arn_named(Some(qualifier), region)),
-        maximum_retry_attempts: shown(members.retries),
-        maximum_event_age_in_seconds: shown(members.max_age_s),
+        maximum_retry_attempts: output(members.retries),
+        maximum_event_age_in_seconds: output(members.max_age_s),
         destination_config: Some(DestinationConfig {
             on_success: Some(OnSuccess {
                 destination: to.on_success,

@@ -52,7 +52,7 @@ pub(super) async fn resolve(
 
 /// Returns the error with AWS's message. The part in brackets has details that AWS does not report.
 fn translate_registry_error(uri: &str, error: RegistryError) -> ApiError {
-    tracing::info!(%uri, %error, "an image was refused");
+    tracing::info!(%uri, %error, "an image was rejected");
     match &error {
         RegistryError::NotFound { .. } => ApiError::new(codes::INVALID_PARAMETER_VALUE, format!(
             "Source image {uri} does not exist. Provide a valid source image."
@@ -76,7 +76,7 @@ fn translate_registry_error(uri: &str, error: RegistryError) -> ApiError {
             "Source image {uri} is not valid. Provide a valid source image. ({error})"
         )),
         RegistryError::Credentials { .. } | RegistryError::Disk { .. } => {
-            ApiError::new(codes::SERVICE, "The image cannot be asked for at this gateway. Its operator finds the reason in its log.")
+            ApiError::new(codes::SERVICE, "The image cannot be requested at this gateway. Its operator finds the reason in its log.")
                 .with_source(error)
         }
     }
@@ -86,7 +86,7 @@ fn translate_registry_error(uri: &str, error: RegistryError) -> ApiError {
 mod tests {
     use super::*;
 
-    fn refused(error: RegistryError) -> (u16, String) {
+    fn rejection_of(error: RegistryError) -> (u16, String) {
         let error = translate_registry_error("r.example.com/a:1", error);
         (error.status().as_u16(), error.message().to_owned())
     }
@@ -96,7 +96,7 @@ mod tests {
         let host = || "r.example.com".to_owned();
         let what = || "a:1".to_owned();
         assert_eq!(
-            refused(RegistryError::NotFound {
+            rejection_of(RegistryError::NotFound {
                 host: host(),
                 what: what()
             }),
@@ -106,7 +106,7 @@ mod tests {
                     .to_owned()
             )
         );
-        let (status, text) = refused(RegistryError::Denied {
+        let (status, text) = rejection_of(RegistryError::Denied {
             host: host(),
             what: what(),
         });
@@ -116,11 +116,11 @@ mod tests {
         ));
         assert!(text.contains("registries.credentials"));
         let zstd = ManifestError::MediaType("application/vnd.oci.image.layer.v1.tar+zstd".into());
-        let (status, text) = refused(RegistryError::Manifest(zstd));
+        let (status, text) = rejection_of(RegistryError::Manifest(zstd));
         assert_eq!(status, 400);
         assert!(text.starts_with("The image manifest, config or layer media type for the source image r.example.com/a:1 is not supported."));
         let reason = "Connection refused (os error 111)".to_owned();
-        let (status, text) = refused(RegistryError::Unreachable {
+        let (status, text) = rejection_of(RegistryError::Unreachable {
             host: host(),
             reason,
         });
@@ -130,7 +130,7 @@ mod tests {
                 && text.contains("registries.plain_http")
         );
         let reason = "secret path".to_owned();
-        let (status, text) = refused(RegistryError::Credentials { reason });
+        let (status, text) = rejection_of(RegistryError::Credentials { reason });
         assert!(
             status == 500 && !text.contains("secret"),
             "the operator's matter"

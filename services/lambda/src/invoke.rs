@@ -95,9 +95,9 @@ pub struct Invocation<'a> {
 
 impl fmt::Debug for Invocation<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("Invocation");
-        shown.field("request_id", &self.request_id);
-        shown.finish_non_exhaustive()
+        let mut output = f.debug_struct("Invocation");
+        output.field("request_id", &self.request_id);
+        output.finish_non_exhaustive()
     }
 }
 
@@ -151,7 +151,7 @@ pub(crate) async fn handle(
 
 fn trace(cx: &Context) -> Trace<'_> {
     Trace {
-        id: &cx.asked.trace_id,
+        id: &cx.request.trace_id,
         parent: "",
     }
 }
@@ -164,7 +164,7 @@ pub(crate) async fn handle_async(
 ) -> Result<InvokeAsyncResponse, ApiError> {
     let invocation = Invocation {
         caller: cx,
-        request_id: &cx.asked.id,
+        request_id: &cx.request.id,
         function_name: input.function_name.as_str(),
         qualifier: None,
         payload: input.invoke_args,
@@ -270,7 +270,7 @@ pub async fn prepare(
     }
     let record = record.map_err(api_error)?;
     let entry = record
-        .find(function.qualifier.as_ref(), lambda.seams.random.u64())
+        .find(function.qualifier.as_ref(), lambda.node_env.random.u64())
         .ok_or_else(|| api_error(not_found(&function, region)))?;
     entry.check_invocable().map_err(api_error)?;
     let tenant = tenant(&entry, invocation.tenant_id)?;

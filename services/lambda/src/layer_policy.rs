@@ -38,7 +38,7 @@ pub(super) async fn add(
     let statement = changed.policy.statements.get(&id);
     Ok(AddLayerVersionPermissionResponse {
         statement: statement
-            .and_then(|said| serde_json::to_string(&document(&id, said, &arn)).ok()),
+            .and_then(|statements| serde_json::to_string(&document(&id, statements, &arn)).ok()),
         revision_id: Some(changed.policy.revision_id),
     })
 }
@@ -71,7 +71,7 @@ pub(super) async fn get(
     }
     let arn = found.arn(&cx.region).to_string();
     let all = found.policy.statements.iter();
-    let statements = all.map(|(id, said)| document(id, said, &arn));
+    let statements = all.map(|(id, fields)| document(id, fields, &arn));
     let policy = Policy::from_statements(statements.collect());
     Ok(GetLayerVersionPolicyResponse {
         policy: Some(policy.text()),
@@ -121,18 +121,18 @@ async fn change(
 }
 
 /// Returns a statement in IAM's form.
-fn document(id: &str, said: &LayerStatement, arn: &str) -> Statement {
+fn document(id: &str, statements: &LayerStatement, arn: &str) -> Statement {
     let aws = |arn: String| {
         Principal::Named(BTreeMap::from([("AWS".to_owned(), PolicyValues::One(arn))]))
     };
-    let principal = match said.principal.as_str() {
+    let principal = match statements.principal.as_str() {
         "*" => Principal::Everybody("*".to_owned()),
         account if account.bytes().all(|b| b.is_ascii_digit()) => {
             aws(format!("arn:aws:iam::{account}:root"))
         }
         arn => aws(arn.to_owned()),
     };
-    let organization = said.organization.iter().map(|organization| {
+    let organization = statements.organization.iter().map(|organization| {
         let key = "aws:PrincipalOrgID".to_owned();
         let demanded = BTreeMap::from([(key, PolicyValues::One(organization.clone()))]);
         ("StringEquals".to_owned(), demanded)

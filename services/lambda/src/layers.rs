@@ -50,8 +50,8 @@ pub(super) async fn publish(
         created: UnixMs(cx.platform.unix_ms()),
         policy: LayerPolicy::default(),
     };
-    let made = store(&cx.in_account(&new.account), new).await?;
-    Ok(document(cx, &made))
+    let created = store(&cx.in_account(&new.account), new).await?;
+    Ok(document(cx, &created))
 }
 
 /// Stores a version under the layer's next version number.
@@ -94,7 +94,7 @@ pub(super) async fn get(
 ) -> Result<GetLayerVersionResponse, ApiError> {
     let layer = parse_layer_name(cx, &input.layer_name)?;
     let version = version_number(input.version_number)?;
-    shown(cx, layer, version).await
+    to_output(cx, layer, version).await
 }
 
 pub(super) async fn get_by_arn(
@@ -114,10 +114,10 @@ pub(super) async fn get_by_arn(
             .and_then(|n| i64::try_from(n).ok())
             .unwrap_or(0),
     )?;
-    shown(cx, layer, version).await
+    to_output(cx, layer, version).await
 }
 
-async fn shown(
+async fn to_output(
     cx: &Context,
     layer: LayerArn,
     version: u64,
@@ -423,7 +423,7 @@ fn content_of(cx: &Context, version: &LayerVersion) -> LayerVersionContentOutput
     let code = &version.content;
     LayerVersionContentOutput {
         location: Some(lambda(cx).code.links.sign_url(
-            &cx.asked.origin,
+            &cx.request.origin,
             &code.digest,
             cx.platform.unix_ms(),
         )),
@@ -435,15 +435,15 @@ fn content_of(cx: &Context, version: &LayerVersion) -> LayerVersionContentOutput
 }
 
 fn listed(cx: &Context, version: &LayerVersion) -> LayerVersionsListItem {
-    let said = &version.description;
+    let description = &version.description;
     LayerVersionsListItem {
         layer_version_arn: Some(version.arn(&cx.region).to_string()),
         version: i64::try_from(version.version).ok(),
-        description: Some(said.text.clone()),
+        description: Some(description.text.clone()),
         created_date: Some(documents::last_modified(version.created)),
-        compatible_architectures: said.architectures.clone(),
-        compatible_runtimes: said.runtimes.clone(),
-        license_info: said.license.clone(),
+        compatible_architectures: description.architectures.clone(),
+        compatible_runtimes: description.runtimes.clone(),
+        license_info: description.license.clone(),
     }
 }
 

@@ -21,6 +21,7 @@ mod concurrency;
 mod conditions;
 mod configuration;
 mod control;
+mod dependent_members;
 mod documents;
 pub mod durable;
 pub mod errors;
@@ -66,7 +67,6 @@ mod testing;
 #[cfg(test)]
 mod tests;
 mod throttled;
-mod together;
 mod uploads;
 mod urls;
 mod versions;

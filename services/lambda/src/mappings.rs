@@ -37,7 +37,7 @@ use crate::{
 const PAGE_MAX: usize = 100;
 
 /// The members of requests that a mapping stores unchanged.
-const KEPT: [&str; 19] = [
+const PASSTHROUGH_MEMBERS: [&str; 19] = [
     "AmazonManagedKafkaEventSourceConfig",
     "BatchSize",
     "BisectBatchOnFunctionError",
@@ -92,7 +92,10 @@ pub(super) async fn create(
         function: function(cx, function_name)?,
         source_arn: input.event_source_arn,
         enabled: input.enabled,
-        members: resources::passthrough_members(&sent, &[&KEPT[..], &KEPT_OF_NEW[..]].concat()),
+        members: resources::passthrough_members(
+            &sent,
+            &[&PASSTHROUGH_MEMBERS[..], &KEPT_OF_NEW[..]].concat(),
+        ),
     };
     // AWS reports errors in this order: invalid members, a missing function, problems with the
     // queue.
@@ -173,7 +176,7 @@ pub(super) async fn update(
         function: function(cx, function_name)?,
         source_arn: None,
         enabled: input.enabled,
-        members: resources::passthrough_members(&sent, &KEPT),
+        members: resources::passthrough_members(&sent, &PASSTHROUGH_MEMBERS),
     };
     members.check_common().map_err(api_error)?;
     let id = input.uuid;
@@ -273,10 +276,10 @@ pub(super) async fn get(
     // A problem with the source takes precedence over problems with the function.
     let worst = results.min_by_key(|one| (one.problem.is_none(), one.is_ok));
     let result = worst.and_then(ShardProgress::last_result);
-    let shown = document(cx, &mapping);
+    let output = document(cx, &mapping);
     Ok(EventSourceMappingConfiguration {
-        last_processing_result: result.or(shown.last_processing_result),
-        ..shown
+        last_processing_result: result.or(output.last_processing_result),
+        ..output
     })
 }
 
@@ -295,17 +298,17 @@ pub(super) async fn list(
             let is_any = qualifier.is_none() || *qualifier == mapping.qualifier;
             *name == mapping.function && is_any
         });
-        let is_wanted = is_of && (source.is_none() || source == mapping.source_arn);
-        is_wanted.then_some(mapping)
+        let is_requested = is_of && (source.is_none() || source == mapping.source_arn);
+        is_requested.then_some(mapping)
     };
     let (mappings, next_marker) = cx
         .list("", after, limit, take)
         .await
         .map_err(from_kit_error)?;
-    let shown = mappings.iter().map(|one| document(cx, one));
+    let output = mappings.iter().map(|one| document(cx, one));
     Ok(ListEventSourceMappingsResponse {
         next_marker,
-        event_source_mappings: Some(shown.collect()),
+        event_source_mappings: Some(output.collect()),
     })
 }
 
@@ -324,9 +327,9 @@ fn no_function() -> ApiError {
 /// Checks that the named function, version or alias exists, and returns the function's name.
 async fn check_target(
     cx: &Context,
-    said: &MappingRequestFields,
+    fields: &MappingRequestFields,
 ) -> Result<Option<FunctionName>, ApiError> {
-    let Some((name, qualifier)) = &said.function else {
+    let Some((name, qualifier)) = &fields.function else {
         return Ok(None);
     };
     let function = FunctionRef {
@@ -363,9 +366,9 @@ async fn check_function(cx: &Context, name: Option<&str>) -> Result<(), ApiError
 
 /// Whether an update names another function than the mapping's, or another version of it. Another
 /// version may have another role and another timeout.
-fn names_other_function(said: &MappingRequestFields, before: &Mapping) -> bool {
+fn names_other_function(fields: &MappingRequestFields, before: &Mapping) -> bool {
     let had = (&before.function, &before.qualifier);
-    let named = said.function.as_ref();
+    let named = fields.function.as_ref();
     named.is_some_and(|(name, qualifier)| (name, qualifier) != had)
 }
 
@@ -473,7 +476,7 @@ mod tests {
 
     #[test]
     fn a_queue_is_asked_again_for_another_function() {
-        let said = |name: &str, qualifier: Option<&str>| {
+        let fields = |name: &str, qualifier: Option<&str>| {
             let qualifier = qualifier.map(|text| text.parse().unwrap());
             MappingRequestFields {
                 function: Some((name.parse().unwrap(), qualifier)),
@@ -482,11 +485,11 @@ mod tests {
             }
         };
         let name = "f".parse().unwrap();
-        let before = Mapping::new("m", &name, &said("f", Some("live")), UnixMs(0)).unwrap();
-        let is_asked = |said| names_other_function(&said, &before);
-        assert!(is_asked(said("g", Some("live"))));
-        assert!(is_asked(said("f", None)));
-        assert!(!is_asked(said("f", Some("live"))));
-        assert!(!is_asked(MappingRequestFields::default()));
+        let before = Mapping::new("m", &name, &fields("f", Some("live")), UnixMs(0)).unwrap();
+        let is_requested = |fields| names_other_function(&fields, &before);
+        assert!(is_requested(fields("g", Some("live"))));
+        assert!(is_requested(fields("f", None)));
+        assert!(!is_requested(fields("f", Some("live"))));
+        assert!(!is_requested(MappingRequestFields::default()));
     }
 }

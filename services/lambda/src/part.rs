@@ -29,7 +29,7 @@ pub struct LambdaComponents {
     pub controllers: Arc<ControllerClient>,
     pub events: Arc<EventRunner>,
     pub code: CodeTransfers,
-    pub seams: NodeEnv,
+    pub node_env: NodeEnv,
     /// The domain suffix of function URLs. If empty, the URLs are paths on the gateway.
     pub url_domain: String,
     /// Whether a function's role must exist and have the permissions that the function needs.
@@ -41,7 +41,7 @@ pub struct LambdaComponents {
 impl LambdaComponents {
     /// Returns the monotonic time.
     pub fn now(&self) -> MonotonicMs {
-        MonotonicMs(self.seams.clock.monotonic_ms())
+        MonotonicMs(self.node_env.clock.monotonic_ms())
     }
 }
 

@@ -63,14 +63,16 @@ pub(super) async fn add(
             return Err(error);
         }
     };
-    let shown = serde_json::to_string(&statement).ok();
+    let statement_json = serde_json::to_string(&statement).ok();
     let added = FunctionSettingsChange::Permit {
         qualifier: function.qualifier.clone(),
         statement: Box::new(statement),
         revision_id: input.revision_id,
     };
     change(cx, &function, added).await?;
-    Ok(AddPermissionResponse { statement: shown })
+    Ok(AddPermissionResponse {
+        statement: statement_json,
+    })
 }
 
 pub(super) async fn remove(cx: &Context, input: RemovePermissionRequest) -> Result<(), ApiError> {
@@ -110,7 +112,7 @@ pub(super) async fn get(
     let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
     let found = read_or(cx, &function, NOT_FOUND).await?;
-    let (policy, revision_id) = shown(&found, &function)?;
+    let (policy, revision_id) = to_output(&found, &function)?;
     Ok(GetPolicyResponse {
         policy: Some(policy.text()),
         revision_id,
@@ -123,7 +125,7 @@ pub(super) async fn get_document(
 ) -> Result<GetResourcePolicyResponse, ApiError> {
     let function = resource(cx, &input.resource_arn)?;
     let found = read_or(cx, &function, NOT_FOUND).await?;
-    let (policy, revision_id) = shown(&found, &function)?;
+    let (policy, revision_id) = to_output(&found, &function)?;
     Ok(GetResourcePolicyResponse {
         policy: Some(policy.text()),
         revision_id,
@@ -144,7 +146,7 @@ pub(super) async fn put_document(
     };
     let changed = change(cx, &function, replaced).await;
     let changed = changed.map_err(|error| if_missing(cx, &function, error, NOT_FOUND))?;
-    let (policy, revision_id) = shown(&changed, &function)?;
+    let (policy, revision_id) = to_output(&changed, &function)?;
     Ok(PutResourcePolicyResponse {
         policy: Some(policy.text()),
         revision_id,
@@ -185,7 +187,7 @@ fn policy_key(function: &FunctionRef) -> Option<Qualifier> {
 }
 
 /// Returns the policy, and the revision of its function, version or alias.
-fn shown<'f>(
+fn to_output<'f>(
     found: &'f Function,
     function: &FunctionRef,
 ) -> Result<(&'f Policy, Option<String>), ApiError> {

@@ -9,7 +9,7 @@ use hearth_core::function::State;
 use hearth_core::ids::{AccountId, UnixMs, Version};
 use hearth_core::name::{FunctionName, function_arn};
 use hearth_core::provider::{
-    CapacityProvider, KEPT, WorkerPlacement, check_selector, own_provider, provider_arn,
+    CapacityProvider, STORED_FIELDS, WorkerPlacement, check_selector, own_provider, provider_arn,
     provider_not_found,
 };
 use hearth_kit::{
@@ -45,7 +45,7 @@ pub(super) async fn create(
         members: sent,
     } = sent;
     let tags = TAGS.create(input.tags)?;
-    let members = resources::passthrough_members(&sent, &KEPT);
+    let members = resources::passthrough_members(&sent, &STORED_FIELDS);
     check_selector(&members).map_err(api_error)?;
     let name = name(cx, &input.capacity_provider_name)?;
     let now = UnixMs(cx.platform.unix_ms());
@@ -67,14 +67,14 @@ pub(super) async fn create(
         };
         plan.create(new).map_err(from_kit_error)?;
         // All other operations use this error for a cluster that has no room for more metadata.
-        let is_made = cx.commit(plan).await.map_err(|error| {
+        let is_created = cx.commit(plan).await.map_err(|error| {
             if error.code() == shared::LIMIT_EXCEEDED {
                 ApiError::new(codes::CAPACITY_PROVIDER_LIMIT_EXCEEDED, error.message())
             } else {
                 from_kit_error(error)
             }
         })?;
-        if is_made {
+        if is_created {
             return Ok(CreateCapacityProviderResponse {
                 capacity_provider: Some(document(cx, &provider, "Pending")),
             });
@@ -308,10 +308,10 @@ fn with_requested_name(error: ApiError, request: &str) -> ApiError {
 
 fn document(cx: &Context, provider: &CapacityProvider, state: &str) -> Document {
     let arn = provider_arn(&cx.region, cx.account(), &provider.name);
-    shown(provider, arn, state)
+    to_output(provider, arn, state)
 }
 
-fn shown(provider: &CapacityProvider, arn: String, state: &str) -> Document {
+fn to_output(provider: &CapacityProvider, arn: String, state: &str) -> Document {
     let members = &provider.members;
     Document {
         capacity_provider_arn: Some(arn),

@@ -26,8 +26,7 @@ pub(super) async fn put(
     cx: &Context,
     input: PutProvisionedConcurrencyConfigRequest,
 ) -> Result<PutProvisionedConcurrencyConfigResponse, ApiError> {
-    let names = (input.function_name.as_str(), input.qualifier.as_str());
-    let (function, qualifier) = qualified(cx, names)?;
+    let (function, qualifier) = qualified(cx, &input.function_name, &input.qualifier)?;
     check_shared(cx, &function, "Provisioned concurrency").await?;
     let requested = unsigned(input.provisioned_concurrent_executions);
     let change = VersionChange::PutProvisioned {
@@ -38,9 +37,9 @@ pub(super) async fn put(
     let last_modified = changed
         .provisioned
         .get(&qualifier)
-        .map(|wanted| last_modified(wanted.last_modified));
+        .map(|desired| last_modified(desired.last_modified));
     Ok(PutProvisionedConcurrencyConfigResponse {
-        requested_provisioned_concurrent_executions: shown(requested),
+        requested_provisioned_concurrent_executions: to_output(requested),
         available_provisioned_concurrent_executions: Some(0),
         allocated_provisioned_concurrent_executions: Some(0),
         status: Some("IN_PROGRESS".to_owned()),
@@ -53,8 +52,7 @@ pub(super) async fn delete(
     cx: &Context,
     input: DeleteProvisionedConcurrencyConfigRequest,
 ) -> Result<(), ApiError> {
-    let names = (input.function_name.as_str(), input.qualifier.as_str());
-    let (function, qualifier) = qualified(cx, names)?;
+    let (function, qualifier) = qualified(cx, &input.function_name, &input.qualifier)?;
     check_published(&qualifier)?;
     let change = VersionChange::DeleteProvisioned { qualifier };
     self::change(cx, &function, change).await?;
@@ -65,20 +63,19 @@ pub(super) async fn get(
     cx: &Context,
     input: GetProvisionedConcurrencyConfigRequest,
 ) -> Result<GetProvisionedConcurrencyConfigResponse, ApiError> {
-    let names = (input.function_name.as_str(), input.qualifier.as_str());
-    let (function, qualifier) = qualified(cx, names)?;
+    let (function, qualifier) = qualified(cx, &input.function_name, &input.qualifier)?;
     check_published(&qualifier)?;
     let (found, status) = provisioned(cx, &function).await?;
     if found.version_named(Some(&qualifier)).is_none() {
         return Err(not_found(cx, &function, &qualifier));
     }
-    let Some(wanted) = found.provisioned.get(&qualifier) else {
+    let Some(desired) = found.provisioned.get(&qualifier) else {
         return Err(ApiError::new(
             codes::PROVISIONED_CONCURRENCY_CONFIG_NOT_FOUND,
             "No Provisioned Concurrency Config found for this function",
         ));
     };
-    let item = item(&found, &qualifier, wanted, &status, &cx.region);
+    let item = item(&found, &qualifier, desired, &status, &cx.region);
     Ok(GetProvisionedConcurrencyConfigResponse {
         requested_provisioned_concurrent_executions: item
             .requested_provisioned_concurrent_executions,
@@ -99,9 +96,9 @@ pub(super) async fn list(
     let function = unqualified(cx, &input.function_name)?;
     let after = input.marker.as_deref().map(page::from_marker).transpose()?;
     let (found, status) = provisioned(cx, &function).await?;
-    let wanted = page::after(found.provisioned.iter(), after);
-    let items = wanted.map(|(qualifier, wanted)| {
-        let item = item(&found, qualifier, wanted, &status, &cx.region);
+    let desired = page::after(found.provisioned.iter(), after);
+    let items = desired.map(|(qualifier, desired)| {
+        let item = item(&found, qualifier, desired, &status, &cx.region);
         (qualifier.to_string(), item)
     });
     let (configs, next_marker) = page::paginate(items, page::size(input.max_items));
@@ -114,7 +111,8 @@ pub(super) async fn list(
 /// Returns the function with the version or alias that the request names.
 fn qualified(
     cx: &Context,
-    (name, qualifier): (&str, &str),
+    name: &str,
+    qualifier: &str,
 ) -> Result<(FunctionRef, Qualifier), ApiError> {
     let named = function_named(cx, name, Some(qualifier))?;
     let latest = Qualifier::Version(Version::Latest);
@@ -181,7 +179,7 @@ pub(super) async fn provisioned(
 fn item(
     function: &Function,
     qualifier: &Qualifier,
-    wanted: &ProvisionedConcurrency,
+    desired: &ProvisionedConcurrency,
     status: &BTreeMap<u64, ProvisionedStatus>,
     region: &str,
 ) -> ProvisionedConcurrencyConfigListItem {
@@ -191,7 +189,7 @@ fn item(
         Some(Version::Latest) | None => None,
     };
     let allocation = status.map_or(AllocationStatus::InProgress, |s| {
-        s.status_for(wanted.requested)
+        s.status_for(desired.requested)
     });
     let (text, reason) = match allocation {
         AllocationStatus::InProgress => ("IN_PROGRESS", None),
@@ -200,16 +198,16 @@ fn item(
     };
     ProvisionedConcurrencyConfigListItem {
         function_arn: Some(format!("{arn}:{qualifier}")),
-        requested_provisioned_concurrent_executions: shown(wanted.requested),
-        available_provisioned_concurrent_executions: shown(status.map_or(0, |s| s.available)),
-        allocated_provisioned_concurrent_executions: shown(status.map_or(0, |s| s.allocated)),
+        requested_provisioned_concurrent_executions: to_output(desired.requested),
+        available_provisioned_concurrent_executions: to_output(status.map_or(0, |s| s.available)),
+        allocated_provisioned_concurrent_executions: to_output(status.map_or(0, |s| s.allocated)),
         status: Some(text.to_owned()),
         status_reason: reason,
-        last_modified: Some(last_modified(wanted.last_modified)),
+        last_modified: Some(last_modified(desired.last_modified)),
     }
 }
 
-fn shown(number: u32) -> Option<i32> {
+fn to_output(number: u32) -> Option<i32> {
     i32::try_from(number).ok()
 }
 

@@ -159,13 +159,13 @@ mod tests {
 
     #[test]
     fn only_what_will_not_pass_is_rejected() {
-        let rejected = |status, code: &str| ServiceError::Refused {
+        let rejected = |status, code: &str| ServiceError::Rejected {
             service: hearth_aws_client::Service::Sqs,
             status,
             code: code.to_owned(),
             message: String::new(),
         };
-        for (error, is_refused) in [
+        for (error, is_rejected) in [
             (rejected(400, "QueueDoesNotExist"), true),
             (rejected(403, "AccessDenied"), true),
             (rejected(403, "RequestThrottled"), false),
@@ -173,12 +173,12 @@ mod tests {
             (
                 ServiceError::BadArn {
                     arn: "arn:aws:sqs:eu-west-1:123456789012:a:b".to_owned(),
-                    wanted: "a queue",
+                    expected: "a queue",
                 },
                 true,
             ),
         ] {
-            assert_eq!(reject_if_permanent(&error).is_err(), is_refused, "{error}");
+            assert_eq!(reject_if_permanent(&error).is_err(), is_rejected, "{error}");
         }
     }
 }

@@ -108,12 +108,12 @@ fn runtime(members: &Map<String, Value>) -> Result<(), ApiError> {
 /// Checks the length of the function's name. The model allows 140 characters including everything
 /// around the name, but the name itself has a lower limit.
 fn function_name(members: &Map<String, Value>) -> Result<(), ApiError> {
-    let Some(given) = text(members, "FunctionName") else {
+    let Some(provided) = text(members, "FunctionName") else {
         return Ok(());
     };
-    let name = given
+    let name = provided
         .rsplit_once("function:")
-        .map_or(given, |(_, rest)| rest);
+        .map_or(provided, |(_, rest)| rest);
     let name = name.split_once(':').map_or(name, |(name, _)| name);
     if name.chars().count() <= MAX_FUNCTION_NAME_CHARS {
         return Ok(());

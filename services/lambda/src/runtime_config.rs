@@ -52,12 +52,12 @@ pub(super) async fn get_recursion(
 }
 
 fn recursion(function: &Function) -> String {
-    let shown = if function.attached.allows_recursion {
+    let output = if function.attached.allows_recursion {
         "Allow"
     } else {
         "Terminate"
     };
-    shown.to_owned()
+    output.to_owned()
 }
 
 pub(super) async fn put_management(

@@ -25,8 +25,7 @@ pub(super) async fn put(
     cx: &Context,
     input: PutFunctionScalingConfigRequest,
 ) -> Result<PutFunctionScalingConfigResponse, ApiError> {
-    let names = (input.function_name.as_str(), input.qualifier.as_str());
-    let (function, version) = named(cx, names)?;
+    let (function, version) = named(cx, &input.function_name, &input.qualifier)?;
     let scaling = input.function_scaling_config.map(|config| Scaling {
         min: config.min_execution_environments.map(unsigned),
         max: config.max_execution_environments.map(unsigned),
@@ -47,8 +46,7 @@ pub(super) async fn get(
     cx: &Context,
     input: GetFunctionScalingConfigRequest,
 ) -> Result<GetFunctionScalingConfigResponse, ApiError> {
-    let names = (input.function_name.as_str(), input.qualifier.as_str());
-    let (function, version) = named(cx, names)?;
+    let (function, version) = named(cx, &input.function_name, &input.qualifier)?;
     let (found, status) = provisioned(cx, &function).await?;
     check_provider(&found)?;
     let Some(published) = found.versions.get(&version) else {
@@ -61,13 +59,13 @@ pub(super) async fn get(
     });
     Ok(GetFunctionScalingConfigResponse {
         function_arn: Some(function.arn(&cx.region) + &format!(":{version}")),
-        applied_function_scaling_config: applied.map(shown),
-        requested_function_scaling_config: published.scaling.map(shown),
+        applied_function_scaling_config: applied.map(to_output),
+        requested_function_scaling_config: published.scaling.map(to_output),
     })
 }
 
 /// Returns the function, and the number of the version that the request names.
-fn named(cx: &Context, (name, qualifier): (&str, &str)) -> Result<(FunctionRef, u64), ApiError> {
+fn named(cx: &Context, name: &str, qualifier: &str) -> Result<(FunctionRef, u64), ApiError> {
     let function = unqualified(cx, name)?;
     match qualifier.parse() {
         Ok(Qualifier::Version(Version::Number(version))) => Ok((function, version)),
@@ -93,7 +91,7 @@ fn check_provider(function: &Function) -> Result<(), ApiError> {
     }
 }
 
-fn shown(scaling: Scaling) -> FunctionScalingConfig {
+fn to_output(scaling: Scaling) -> FunctionScalingConfig {
     let number = |n: Option<u32>| n.and_then(|n| i32::try_from(n).ok());
     FunctionScalingConfig {
         min_execution_environments: number(scaling.min),

@@ -276,10 +276,10 @@ fn members(
 fn document(cx: &Context, config: SigningConfig) -> CodeSigningConfig {
     let account = cx.account();
     let arn = signing_arn(&cx.region, account, &config.id);
-    shown(config, arn)
+    to_output(config, arn)
 }
 
-fn shown(config: SigningConfig, arn: String) -> CodeSigningConfig {
+fn to_output(config: SigningConfig, arn: String) -> CodeSigningConfig {
     let policy = if config.enforces { "Enforce" } else { "Warn" };
     CodeSigningConfig {
         code_signing_config_id: Some(config.id),

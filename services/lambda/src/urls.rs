@@ -34,21 +34,21 @@ pub(super) async fn create(
     let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
     check_shared(cx, &function, "Function URL").await?;
-    let said = input.invoke_mode.clone();
+    let invoke_mode = input.invoke_mode.clone();
     let create = FunctionSettingsChange::CreateUrl {
         qualifier: function.qualifier.clone(),
         members: members(Some(input.auth_type), input.cors, input.invoke_mode)?,
     };
-    let made = change(cx, &function, create).await;
-    let made = made.map_err(|error| if_missing(cx, &function, error, NO_FUNCTION))?;
-    let shown = shown(cx, &made, &function)?;
+    let created = change(cx, &function, create).await;
+    let created = created.map_err(|error| if_missing(cx, &function, error, NO_FUNCTION))?;
+    let output = to_output(cx, &created, &function)?;
     Ok(CreateFunctionUrlConfigResponse {
-        function_url: shown.function_url,
-        function_arn: shown.function_arn,
-        auth_type: shown.auth_type,
-        cors: shown.cors,
-        creation_time: shown.creation_time,
-        invoke_mode: mode_of_change(said, shown.invoke_mode),
+        function_url: output.function_url,
+        function_arn: output.function_arn,
+        auth_type: output.auth_type,
+        cors: output.cors,
+        creation_time: output.creation_time,
+        invoke_mode: mode_of_change(invoke_mode, output.invoke_mode),
     })
 }
 
@@ -56,8 +56,8 @@ pub(super) async fn create(
 ///
 /// The stored state does not distinguish the default from a `BUFFERED` that an earlier request has
 /// set.
-fn mode_of_change(said: Option<String>, holds: Option<String>) -> Option<String> {
-    said.or_else(|| holds.filter(|mode| mode != BUFFERED))
+fn mode_of_change(invoke_mode: Option<String>, holds: Option<String>) -> Option<String> {
+    invoke_mode.or_else(|| holds.filter(|mode| mode != BUFFERED))
 }
 
 pub(super) async fn update(
@@ -66,22 +66,22 @@ pub(super) async fn update(
 ) -> Result<UpdateFunctionUrlConfigResponse, ApiError> {
     let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
-    let said = input.invoke_mode.clone();
+    let invoke_mode = input.invoke_mode.clone();
     let update = FunctionSettingsChange::UpdateUrl {
         qualifier: function.qualifier.clone(),
         members: members(input.auth_type, input.cors, input.invoke_mode)?,
     };
     let changed = change(cx, &function, update).await;
     let changed = changed.map_err(|error| if_missing(cx, &function, error, NO_FUNCTION))?;
-    let shown = shown(cx, &changed, &function)?;
+    let output = to_output(cx, &changed, &function)?;
     Ok(UpdateFunctionUrlConfigResponse {
-        function_url: shown.function_url,
-        function_arn: shown.function_arn,
-        auth_type: shown.auth_type,
-        cors: shown.cors,
-        creation_time: shown.creation_time,
-        last_modified_time: shown.last_modified_time,
-        invoke_mode: mode_of_change(said, shown.invoke_mode),
+        function_url: output.function_url,
+        function_arn: output.function_arn,
+        auth_type: output.auth_type,
+        cors: output.cors,
+        creation_time: output.creation_time,
+        last_modified_time: output.last_modified_time,
+        invoke_mode: mode_of_change(invoke_mode, output.invoke_mode),
     })
 }
 
@@ -92,15 +92,15 @@ pub(super) async fn get(
     let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
     let found = read_or(cx, &function, NO_URL).await?;
-    let shown = shown(cx, &found, &function)?;
+    let output = to_output(cx, &found, &function)?;
     Ok(GetFunctionUrlConfigResponse {
-        function_url: shown.function_url,
-        function_arn: shown.function_arn,
-        auth_type: shown.auth_type,
-        cors: shown.cors,
-        creation_time: shown.creation_time,
-        last_modified_time: shown.last_modified_time,
-        invoke_mode: shown.invoke_mode,
+        function_url: output.function_url,
+        function_arn: output.function_arn,
+        auth_type: output.auth_type,
+        cors: output.cors,
+        creation_time: output.creation_time,
+        last_modified_time: output.last_modified_time,
+        invoke_mode: output.invoke_mode,
     })
 }
 
@@ -125,8 +125,8 @@ pub(super) async fn list(
     let function = function_named(cx, &input.function_name, None)?;
     let after = input.marker.as_deref().map(page::from_marker).transpose()?;
     let found = read_or(cx, &function, NO_FUNCTION).await?;
-    let wanted = page::after(found.attached.urls.iter(), after);
-    let documents = wanted.map(|(qualifier, url)| {
+    let remaining = page::after(found.attached.urls.iter(), after);
+    let documents = remaining.map(|(qualifier, url)| {
         let document = document(cx, &found, qualifier, url);
         (qualifier.to_string(), document)
     });
@@ -169,7 +169,7 @@ fn members(
     })
 }
 
-fn shown(
+fn to_output(
     cx: &Context,
     found: &Function,
     function: &FunctionRef,
@@ -225,7 +225,7 @@ fn url_of_function(cx: &Context, id: &str) -> String {
         let region = &cx.region;
         return format!("https://{id}.lambda-url.{region}.{domain}/");
     }
-    format!("{}{PREFIX}{id}/", cx.asked.origin)
+    format!("{}{PREFIX}{id}/", cx.request.origin)
 }
 
 /// Returns a time in the form `2020-01-01T00:00:00.000000Z`.

@@ -14,9 +14,9 @@ use crate::codes;
 /// id of that VPC to the configuration.
 pub(crate) async fn resolve(
     cx: &Context,
-    kept: &mut BTreeMap<String, String>,
+    retained: &mut BTreeMap<String, String>,
 ) -> Result<(), ApiError> {
-    let Some(config) = VpcConfig::from_stored_fields(kept) else {
+    let Some(config) = VpcConfig::from_stored_fields(retained) else {
         return Ok(());
     };
     let of_subnets = vpcs(
@@ -37,7 +37,7 @@ pub(crate) async fn resolve(
     if !fault.is_empty() {
         return Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, fault));
     }
-    if let Some(text) = kept.get_mut(VpcConfig::MEMBER)
+    if let Some(text) = retained.get_mut(VpcConfig::MEMBER)
         && let Ok(Value::Object(mut member)) = hearth_core::json::from_str(text)
     {
         member.insert("VpcId".to_owned(), json!(of_subnets.first()));

@@ -123,15 +123,15 @@ async fn stream(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
         // An existing stream that the template names belongs to someone else. The stack must not
         // delete it later.
         Err(failure) if failure.is_already_exists() && job.text("LogStreamName").is_none() => {}
-        made => drop(made?),
+        created => drop(created?),
     }
     Ok(group_resource(job, name))
 }
 
 /// Returns metric transformations with their dimensions as a map. Templates have a list.
-fn transformations(given: &Value) -> Value {
-    let mut given = given.clone();
-    for one in given.as_array_mut().into_iter().flatten() {
+fn transformations(provided: &Value) -> Value {
+    let mut provided = provided.clone();
+    for one in provided.as_array_mut().into_iter().flatten() {
         let Some(Value::Array(dimensions)) = one.get("Dimensions") else {
             continue;
         };
@@ -142,7 +142,7 @@ fn transformations(given: &Value) -> Value {
         let dimensions: Map<String, Value> = dimensions.iter().filter_map(pair).collect();
         one["Dimensions"] = Value::Object(dimensions);
     }
-    given
+    provided
 }
 
 /// Creates or updates a metric filter or a subscription.
@@ -150,8 +150,11 @@ async fn filter(job: &ResourceJob<'_>, operation: &str) -> Result<PhysicalResour
     let name = job.id_or_name("FilterName", NAME_MAX);
     let mut input = job.properties.clone();
     input.insert("FilterName".to_owned(), name.as_str().into());
-    if let Some(given) = job.property("MetricTransformations") {
-        input.insert("MetricTransformations".to_owned(), transformations(given));
+    if let Some(provided) = job.property("MetricTransformations") {
+        input.insert(
+            "MetricTransformations".to_owned(),
+            transformations(provided),
+        );
     }
     job.call(SERVICE, operation, Value::Object(input)).await?;
     Ok(group_resource(job, name))
@@ -163,8 +166,8 @@ async fn query(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
         input.insert("QueryDefinitionId".to_owned(), job.id().into());
     }
     let input = Value::Object(input);
-    let made = job.call(SERVICE, "PutQueryDefinition", input).await?;
-    let id = member(&made, "queryDefinitionId");
+    let created = job.call(SERVICE, "PutQueryDefinition", input).await?;
+    let id = member(&created, "queryDefinitionId");
     let attributes = json!({ "QueryDefinitionId": id });
     Ok(physical(id, attributes, Value::Null))
 }
@@ -196,7 +199,7 @@ async fn log_group(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError>
         let input = json!({ "logGroupName": name, "kmsKeyId": job.text("KmsKeyId"), "logGroupClass": job.text("LogGroupClass"), "tags": job.tag_map() });
         match job.call("logs", "CreateLogGroup", input).await {
             Err(failure) if failure.is_already_exists() && job.is_own("LogGroupName") => {}
-            made => drop(made?),
+            created => drop(created?),
         }
     }
     job.record_partial(&physical(name.as_str(), Value::Null, Value::Null));

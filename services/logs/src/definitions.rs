@@ -76,14 +76,14 @@ pub(super) async fn put(
             query_definition_id: Some(id),
         });
     }
-    let mut made = None;
+    let mut created = None;
     cx.each::<SavedQuery>("", |found| {
         if definition.token.is_some() && found.value.token == definition.token {
-            made = Some(found.name);
+            created = Some(found.name);
         }
     })
     .await?;
-    let id = match made {
+    let id = match created {
         Some(id) => id,
         None => create(cx, &definition).await?,
     };
@@ -124,7 +124,7 @@ pub(super) async fn describe(
     cx.each::<SavedQuery>("", |found| {
         if !is_other && found.value.name.starts_with(&prefix) {
             let key = format!("{}\n{}", found.value.name, found.name);
-            page.push(key, shown(found));
+            page.push(key, to_output(found));
         }
     })
     .await?;
@@ -135,7 +135,7 @@ pub(super) async fn describe(
     })
 }
 
-fn shown(found: StoredDocument<SavedQuery>) -> QueryDefinition {
+fn to_output(found: StoredDocument<SavedQuery>) -> QueryDefinition {
     let definition = found.value;
     QueryDefinition {
         query_language: Some("CWLI".to_owned()),

@@ -117,14 +117,14 @@ impl LogDelivery {
 /// Attempts a delivery.
 pub(super) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     Box::pin(async move {
-        let owed = match attempt.details.read::<LogDelivery>() {
-            Ok(owed) => owed,
+        let log_delivery = match attempt.details.read::<LogDelivery>() {
+            Ok(log_delivery) => log_delivery,
             Err(error) => {
                 let reason = error.to_string();
                 return DeliveryOutcome::Failed { reason };
             }
         };
-        match send(cx, &owed, &attempt.payload).await {
+        match send(cx, &log_delivery, &attempt.payload).await {
             Ok(()) => DeliveryOutcome::Done,
             // A deleted function or stream gets nothing, and must not fill the message log.
             Err(failure) if failure.is_not_found() => DeliveryOutcome::Done,
@@ -149,9 +149,9 @@ fn as_role(cx: &Context, role: Option<&str>, source: &str) -> Result<Context, Ca
         .or_else(|_| regional())
 }
 
-async fn send(cx: &Context, owed: &LogDelivery, content: &[u8]) -> Result<(), CallError> {
-    let source = owed.source(cx);
-    let (cx, target) = destinations::resolve(cx, &owed.target).await?;
+async fn send(cx: &Context, log_delivery: &LogDelivery, content: &[u8]) -> Result<(), CallError> {
+    let source = log_delivery.source(cx);
+    let (cx, target) = destinations::resolve(cx, &log_delivery.target).await?;
     let receiver = hearth_kit::Target::new(&target.arn);
     if target.service() == "lambda" {
         let event = json!({ "awslogs": { "data": STANDARD.encode(content) } }).to_string();
@@ -160,7 +160,7 @@ async fn send(cx: &Context, owed: &LogDelivery, content: &[u8]) -> Result<(), Ca
             .await;
     }
     let mut message = TargetMessage::new(content);
-    message.key = Some(&owed.key);
+    message.key = Some(&log_delivery.key);
     receiver
         .send(&as_role(&cx, target.role.as_deref(), &source)?, message)
         .await
@@ -168,10 +168,10 @@ async fn send(cx: &Context, owed: &LogDelivery, content: &[u8]) -> Result<(), Ca
 
 /// Checks that a target accepts log events. For a function, only the permission is checked. A
 /// stream gets a control message, as on AWS.
-pub(super) async fn test(cx: &Context, owed: &LogDelivery) -> Result<(), ApiError> {
-    let target = &owed.target;
+pub(super) async fn test(cx: &Context, log_delivery: &LogDelivery) -> Result<(), ApiError> {
+    let target = &log_delivery.target;
     if target.service() == "lambda" {
-        let service = cx.as_service_principal(PRINCIPAL, &owed.source(cx));
+        let service = cx.as_service_principal(PRINCIPAL, &log_delivery.source(cx));
         return match service.send(&Invoke::dry_run(&target.arn)).await {
             Err(failure) if failure.status == 403 || failure.is_not_found() => Err(invalid(
                 "Could not execute the lambda function. Make sure you have given CloudWatch Logs permission to execute your function.",
@@ -198,7 +198,7 @@ pub(super) async fn test(cx: &Context, owed: &LogDelivery) -> Result<(), ApiErro
         subscription_filters: Vec::new(),
         log_events: vec![event],
     };
-    let sent = send(cx, owed, &message.pack()).await;
+    let sent = send(cx, log_delivery, &message.pack()).await;
     sent.map_err(|_| {
         invalid(format!(
             "Could not deliver test message to specified {kind} stream. Check if the given {} stream is in ACTIVE state.",

@@ -17,7 +17,7 @@ use super::metric_filters::PAGE;
 use crate::resources::TAGS;
 use crate::{
     DeleteDestinationRequest, DescribeDestinationsRequest, DescribeDestinationsResponse,
-    Destination as Shown, PutDestinationPolicyRequest, PutDestinationRequest,
+    Destination as ApiDestination, PutDestinationPolicyRequest, PutDestinationRequest,
     PutDestinationResponse, codes,
 };
 
@@ -40,8 +40,8 @@ fn missing() -> ApiError {
     ApiError::new(codes::RESOURCE_NOT_FOUND, text)
 }
 
-fn shown(cx: &Context, name: &str, destination: Destination) -> Shown {
-    Shown {
+fn to_output(cx: &Context, name: &str, destination: Destination) -> ApiDestination {
+    ApiDestination {
         arn: Some(cx.arn("logs", &format!("destination:{name}"))),
         destination_name: Some(name.to_owned()),
         target_arn: Some(destination.target.arn),
@@ -66,12 +66,12 @@ pub(super) async fn put(
             "Destination target must be a Kinesis data stream or a Firehose delivery stream of this account.",
         ));
     }
-    let owed = LogDelivery {
+    let log_delivery = LogDelivery {
         group: String::new(),
         target: target.clone(),
         key: name.clone(),
     };
-    deliver::test(cx, &owed).await?;
+    deliver::test(cx, &log_delivery).await?;
     let tags = TAGS.create(input.tags)?;
     for mut plan in cx.attempts() {
         let destination = match cx.get::<Destination>(&name).await? {
@@ -97,7 +97,7 @@ pub(super) async fn put(
         };
         if cx.commit(plan).await? {
             return Ok(PutDestinationResponse {
-                destination: Some(shown(cx, &name, destination)),
+                destination: Some(to_output(cx, &name, destination)),
             });
         }
     }
@@ -128,7 +128,7 @@ pub(super) async fn describe(
     let prefix = input.destination_name_prefix.unwrap_or_default();
     let after = input.next_token.as_deref().and_then(page::after);
     let limit = usize::try_from(input.limit.unwrap_or(PAGE)).unwrap_or(1);
-    let take = |found: StoredDocument<Destination>| Some(shown(cx, &found.name, found.value));
+    let take = |found: StoredDocument<Destination>| Some(to_output(cx, &found.name, found.value));
     let (destinations, next_token) = cx.list(&prefix, after, limit, take).await?;
     Ok(DescribeDestinationsResponse {
         destinations: Some(destinations),

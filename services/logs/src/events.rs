@@ -54,7 +54,7 @@ pub(super) async fn get(
     bounds.start = bounds.start.max(group.expired(cx));
     let streams = StreamSelection::Named([stream.clone()].into());
     let deleted = group.deleted_streams().get(stream.as_str()).copied();
-    let wanted = EventSelection {
+    let selection = EventSelection {
         account: cx.account(),
         group: &group.name,
         streams: &streams,
@@ -63,7 +63,7 @@ pub(super) async fn get(
         count: query.limit(),
         ingested_from_ms: group.deleted_ms().max(deleted.unwrap_or_default()),
     };
-    let mut found = workers(cx).read(&wanted).await?;
+    let mut found = workers(cx).read(&selection).await?;
     if found.events.is_empty() {
         check_stream(cx, &group, &stream).await?;
     }
@@ -192,7 +192,7 @@ pub(super) async fn filter(
     let query = until_now(cx, &group, query).await?;
     let mut bounds = query.bounds();
     bounds.start = bounds.start.max(group.expired(cx));
-    let wanted = EventSelection {
+    let selection = EventSelection {
         account: cx.account(),
         group: &group.name,
         streams: &streams,
@@ -202,7 +202,7 @@ pub(super) async fn filter(
         count: PAGE_MAX_EVENTS + 1,
         ingested_from_ms: group.deleted_ms(),
     };
-    let found = workers(cx).read(&wanted).await?;
+    let found = workers(cx).read(&selection).await?;
     if found.events.is_empty() {
         group.check(cx).await?;
     }
@@ -210,7 +210,7 @@ pub(super) async fn filter(
     if input.next_token.is_none() {
         check_named(cx, &group, &streams, &found.events).await?;
     }
-    let looked_at = found.events.len() - usize::from(found.is_cut);
+    let scanned = found.events.len() - usize::from(found.is_cut);
     let deleted = group.deleted_streams();
     // Matching a pattern against megabytes may be slow.
     let page = blocking::run(move || {
@@ -219,7 +219,7 @@ pub(super) async fn filter(
             before.is_some_and(|before| event.ingested_ms < *before)
         };
         let is_match = |event: &LogEvent| !is_deleted(event) && pattern.matches(&event.message);
-        query.page(found.events, looked_at, is_match)
+        query.page(found.events, scanned, is_match)
     });
     let page = page.await.map_err(|error| {
         let text = "The events could not be filtered.";

@@ -28,9 +28,9 @@ use tonic::Status;
 use tracing::{debug, warn};
 
 use super::deliver;
+use super::filtering::{AccountFilters, FilterMinute, FilterOutput, SubscriberBatch};
 use super::merge::LogEvent;
 use super::metric_filters::MetricFilter;
-use super::sift::{AccountFilters, FilterMinute, FilterOutput, SubscriberBatch};
 use super::subscriptions::Subscription;
 use super::workers::{DEADLINE, LogReaders, WorkerReader, timed_out};
 use crate::codes;
@@ -38,11 +38,11 @@ use crate::codes;
 /// The name of the document with the reader of an account.
 const DOCUMENT: &str = "reader";
 /// The interval between checks of all accounts, and between queries to the workers.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The heartbeat interval.
 const BEAT_EVERY: Duration = Duration::from_secs(3);
 /// The number of checks after which a silent gateway counts as lost.
-const SILENT_LOOKS: u32 = 10;
+const SILENT_POLLS: u32 = 10;
 /// The age at which events are no longer forwarded.
 const DAY_MS: u64 = 86_400_000;
 /// The number of events in a round after which the next round starts immediately.
@@ -123,14 +123,14 @@ pub(super) fn work(cx: Context) -> BackgroundTaskFuture {
                 let owner = cx.in_account(&account);
                 let known = owner.watched::<ReaderState>(DOCUMENT);
                 let beat = known.as_ref().map_or(0, |known| known.beat);
-                let looks = silent.entry(account.clone()).or_insert((beat, 0));
-                *looks = if looks.0 == beat {
-                    (beat, looks.1 + 1)
+                let polls = silent.entry(account.clone()).or_insert((beat, 0));
+                *polls = if polls.0 == beat {
+                    (beat, polls.1 + 1)
                 } else {
                     (beat, 0)
                 };
                 let is_free = known.is_none_or(|known| known.owner.is_empty());
-                if !is_free && looks.1 < SILENT_LOOKS {
+                if !is_free && polls.1 < SILENT_POLLS {
                     continue;
                 }
                 if take_over(&owner, beat, &me).await.unwrap_or(false) {
@@ -138,7 +138,7 @@ pub(super) fn work(cx: Context) -> BackgroundTaskFuture {
                     running.push(Box::pin(follow(owner, me.clone())));
                 }
             }
-            let wait = pin!(cx.platform.wait(LOOK_EVERY));
+            let wait = pin!(cx.platform.wait(POLL_INTERVAL));
             if running.is_empty() {
                 wait.await;
             } else if let Either::Left((Some(account), _)) = select(running.next(), wait).await {
@@ -229,7 +229,7 @@ async fn read_on(cx: &Context, me: &str) {
             return;
         }
         if count < MANY {
-            cx.platform.wait(LOOK_EVERY).await;
+            cx.platform.wait(POLL_INTERVAL).await;
         }
     }
 }
@@ -239,8 +239,8 @@ async fn save_positions(cx: &Context, me: &str, workers: &BTreeMap<u64, ReadPosi
     loop {
         let store = |reading: &mut ReaderState| reading.workers.clone_from(workers);
         match change(cx, me, store).await {
-            Ok(is_kept) => return is_kept,
-            Err(_) => cx.platform.wait(LOOK_EVERY).await,
+            Ok(is_retained) => return is_retained,
+            Err(_) => cx.platform.wait(POLL_INTERVAL).await,
         }
     }
 }
@@ -420,7 +420,7 @@ async fn send(cx: &Context, parcel: &SubscriberBatch, is_slow: &AtomicBool) -> u
                 lost += 1;
                 break;
             }
-            cx.platform.wait(LOOK_EVERY).await;
+            cx.platform.wait(POLL_INTERVAL).await;
         }
     }
     lost
@@ -433,7 +433,7 @@ async fn deliver_or_enqueue(
     document: &Bytes,
     is_slow: &AtomicBool,
 ) -> Result<(), ApiError> {
-    let delivery = parcel.owed.delivery(document.clone())?;
+    let delivery = parcel.log_delivery.delivery(document.clone())?;
     if !is_slow.load(Ordering::Relaxed) {
         let sending = pin!(cx.deliver(delivery.clone(), deliver::attempt));
         match select(sending, pin!(cx.platform.wait(SEND_TIMEOUT))).await {

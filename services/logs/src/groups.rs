@@ -127,12 +127,12 @@ pub(super) async fn describe(
         ..DescribeRequest::default()
     };
     let query = DescribeQuery::new(scope, &request).map_err(from_core)?;
-    let wanted = identified(cx, input.log_group_identifiers.as_deref())?;
+    let requested = identified(cx, input.log_group_identifiers.as_deref())?;
     let is_other_class = input.log_group_class.is_some_and(|class| class != STANDARD);
     let mut rows = rows(cx).await?;
     rows.retain(|name, _| {
-        let is_wanted = wanted.as_ref().is_none_or(|names| names.contains(name));
-        is_wanted && !is_other_class
+        let is_requested = requested.as_ref().is_none_or(|names| names.contains(name));
+        is_requested && !is_other_class
     });
     let page = query.page(rows.values());
     let document = |row: &&GroupRow| Document {

@@ -7,7 +7,7 @@
 //! - `groups`, `streams`, `events`, `put`, `live_tail`, `policies`: the handlers, by topic.
 //! - `settings`: the group documents. The rules are in `hearth_core::logs`.
 //! - `metric_filters` and `subscriptions` manage the filters of groups. `follow` reads new events
-//!   for them, `sift` and `measure` evaluate them, and `deliver` sends events to subscribers.
+//!   for them, `filtering` and `measure` evaluate them, and `deliver` sends events to subscribers.
 //! - `queries` and `definitions` handle the Insights requests, `searches` runs its queries, and
 //!   `insights` implements its language.
 //! - `destinations` and `vended`: receivers of logs from other accounts and services.
@@ -19,6 +19,7 @@ mod deliver;
 mod destinations;
 mod errors;
 mod events;
+mod filtering;
 mod follow;
 mod groups;
 mod insights;
@@ -35,7 +36,6 @@ mod resources;
 mod searches;
 mod sessions;
 mod settings;
-mod sift;
 mod streams;
 mod subscriptions;
 mod tail;

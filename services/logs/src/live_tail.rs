@@ -60,7 +60,7 @@ struct TailSession {
     ticks: Interval,
     updates: u64,
     /// The workers with an open stream, or with one that is being opened.
-    heard: BTreeSet<NodeId>,
+    responders: BTreeSet<NodeId>,
     opening: FuturesUnordered<OpenTailFuture>,
     tails: SelectAll<TailStream>,
     second: PendingUpdate,
@@ -109,7 +109,7 @@ pub(super) async fn start(
         pattern,
         ticks,
         updates: 0,
-        heard: BTreeSet::new(),
+        responders: BTreeSet::new(),
         opening: FuturesUnordered::new(),
         tails: SelectAll::new(),
         second: PendingUpdate::default(),
@@ -118,7 +118,7 @@ pub(super) async fn start(
     session.listen_to_new();
     session.open_first().await;
     let started = session_start(&LiveTailSessionStart {
-        request_id: Some(cx.asked.id.clone()),
+        request_id: Some(cx.request.id.clone()),
         session_id: Some(cx.uuid()),
         log_group_identifiers: Some(groups),
         log_stream_names: Some(names),
@@ -150,7 +150,7 @@ impl TailSession {
                 Some((id, part)) = self.tails.next() => match part {
                     Some(part) => self.take(part),
                     // The stream is reopened in the next second.
-                    None => drop(self.heard.remove(&id)),
+                    None => drop(self.responders.remove(&id)),
                 },
             }
         }
@@ -173,9 +173,9 @@ impl TailSession {
         } = std::mem::take(&mut self.second);
         let is_short = matched > events.len().min(TAIL_UPDATE_MAX_EVENTS);
         let mut events: Vec<Option<_>> = events.into_iter().map(Some).collect();
-        let shown = sample(events.len()).filter_map(|n| events[n].take());
+        let output = sample(events.len()).filter_map(|n| events[n].take());
         let update = LiveTailSessionUpdate {
-            session_results: Some(shown.collect()),
+            session_results: Some(output.collect()),
             session_metadata: Some(LiveTailSessionMetadata {
                 sampled: Some(is_short),
             }),
@@ -213,7 +213,7 @@ impl TailSession {
     /// Opens streams to workers that are new or have reconnected.
     fn listen_to_new(&mut self) {
         for reader in workers(&self.cx).readers() {
-            if self.heard.insert(reader.id) {
+            if self.responders.insert(reader.id) {
                 let request = pb::TailLogEventsRequest {
                     account: self.cx.account().to_string(),
                     groups: self.scope.groups.iter().map(ToString::to_string).collect(),
@@ -235,7 +235,7 @@ impl TailSession {
     fn opened(&mut self, id: NodeId, tail: Option<TailStream>) {
         match tail {
             Some(tail) => self.tails.push(tail),
-            None => drop(self.heard.remove(&id)),
+            None => drop(self.responders.remove(&id)),
         }
     }
 }
@@ -256,8 +256,8 @@ async fn open(
         Ok(Some(parts)) => {
             let whole = parts.take_while(|part| std::future::ready(part.is_ok()));
             let received = whole.map(move |part| (id, part.ok()));
-            let ended = stream::iter([(id, None)]);
-            (id, Some(Box::pin(received.chain(ended))))
+            let completed = stream::iter([(id, None)]);
+            (id, Some(Box::pin(received.chain(completed))))
         }
         Ok(None) => (id, None),
         Err(status) => {

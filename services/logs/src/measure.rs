@@ -49,9 +49,12 @@ impl CompiledMetricFilter {
     ///
     /// # Errors
     /// The message says why the filter is not valid.
-    pub(super) fn new(pattern: &str, given: &MetricTransformation) -> Result<Self, String> {
+    pub(super) fn new(
+        pattern: &str,
+        transformation_with: &MetricTransformation,
+    ) -> Result<Self, String> {
         let pattern = Pattern::parse(pattern).map_err(|error| error.to_string())?;
-        let value = given.metric_value.as_str();
+        let value = transformation_with.metric_value.as_str();
         let source = match number(value) {
             Some(value) => ValueSource::Fixed(value),
             None if pattern.can_extract(value) => ValueSource::Field(value.to_owned()),
@@ -61,13 +64,13 @@ impl CompiledMetricFilter {
                 ));
             }
         };
-        let dimensions = given.dimensions.clone().unwrap_or_default();
+        let dimensions = transformation_with.dimensions.clone().unwrap_or_default();
         if dimensions.len() > DIMENSIONS_MAX {
             return Err(format!(
                 "Invalid metric transformation: a metric has at most {DIMENSIONS_MAX} dimensions."
             ));
         }
-        if !dimensions.is_empty() && given.default_value.is_some() {
+        if !dimensions.is_empty() && transformation_with.default_value.is_some() {
             return Err(
                 "Invalid metric transformation: dimensions and default value are mutually exclusive properties."
                     .to_owned(),
@@ -79,8 +82,8 @@ impl CompiledMetricFilter {
             ));
         }
         let metric = Metric {
-            namespace: given.metric_namespace.clone(),
-            name: given.metric_name.clone(),
+            namespace: transformation_with.metric_namespace.clone(),
+            name: transformation_with.metric_name.clone(),
             dimensions: BTreeMap::new(),
         };
         Ok(Self {
@@ -88,8 +91,11 @@ impl CompiledMetricFilter {
             source,
             dimensions,
             metric,
-            unit: given.unit.clone().unwrap_or_else(|| NO_UNIT.to_owned()),
-            default: given.default_value,
+            unit: transformation_with
+                .unit
+                .clone()
+                .unwrap_or_else(|| NO_UNIT.to_owned()),
+            default: transformation_with.default_value,
         })
     }
 
@@ -165,7 +171,7 @@ fn number(text: &str) -> Option<f64> {
 mod tests {
     use super::*;
 
-    fn given(value: &str, dimensions: &[(&str, &str)]) -> MetricTransformation {
+    fn transformation_with(value: &str, dimensions: &[(&str, &str)]) -> MetricTransformation {
         let dimensions = dimensions.iter();
         let dimensions = dimensions.map(|(name, value)| ((*name).into(), (*value).into()));
         MetricTransformation {
@@ -207,7 +213,9 @@ mod tests {
                 Some((1_534.0, "10.0.0.1")),
             ),
         ] {
-            let counter = CompiledMetricFilter::new(pattern, &given(value, &dimensions)).unwrap();
+            let counter =
+                CompiledMetricFilter::new(pattern, &transformation_with(value, &dimensions))
+                    .unwrap();
             let found = match counter.count(61_999, line) {
                 FilterOutcome::Value(point) => {
                     assert_eq!(point.at_s, 60);
@@ -225,16 +233,24 @@ mod tests {
     fn filters_that_can_never_count_are_rejected() {
         let with_default = MetricTransformation {
             default_value: Some(0.0),
-            ..given("1", &[("a", "$.a")])
+            ..transformation_with("1", &[("a", "$.a")])
         };
-        for (pattern, given, text) in [
-            ("ERROR", given("$.a", &[]), "neither a number"),
-            ("{ $.a = 1 }", given("$a", &[]), "neither a number"),
-            ("{ $.a = 1 }", given("1", &[("a", "x")]), "is not a field"),
+        for (pattern, transformation_with, text) in [
+            ("ERROR", transformation_with("$.a", &[]), "neither a number"),
+            (
+                "{ $.a = 1 }",
+                transformation_with("$a", &[]),
+                "neither a number",
+            ),
+            (
+                "{ $.a = 1 }",
+                transformation_with("1", &[("a", "x")]),
+                "is not a field",
+            ),
             ("{ $.a = 1 }", with_default, "mutually exclusive"),
-            ("{ $.a", given("1", &[]), "must end with"),
+            ("{ $.a", transformation_with("1", &[]), "must end with"),
         ] {
-            let error = CompiledMetricFilter::new(pattern, &given).unwrap_err();
+            let error = CompiledMetricFilter::new(pattern, &transformation_with).unwrap_err();
             assert!(error.contains(text), "{error}");
         }
     }

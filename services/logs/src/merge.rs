@@ -19,7 +19,7 @@ use super::workers::{DEADLINE, WorkerReader, missing, streams_to_proto, timed_ou
 use crate::codes;
 
 /// The maximum bytes of events that are read for one page, counted as for limits.
-const LOOKED_AT_BYTES: usize = 8 << 20;
+const SCANNED_MAX_BYTES: usize = 8 << 20;
 
 /// Selects the events to read.
 #[derive(Debug)]
@@ -160,20 +160,20 @@ fn next(heads: impl Iterator<Item = Option<EventPosition>>, is_ascending: bool) 
 /// would skip its events.
 pub(super) async fn read(
     readers: Vec<WorkerReader>,
-    wanted: &EventSelection<'_>,
+    selection: &EventSelection<'_>,
 ) -> Result<EventBatch, ApiError> {
     let request = pb::ReadLogEventsRequest {
-        account: wanted.account.to_string(),
-        group: wanted.group.to_string(),
-        streams: Some(streams_to_proto(wanted.streams)),
-        from: wanted.bounds.start.to_bytes().to_vec().into(),
-        to: wanted.bounds.end.to_bytes().to_vec().into(),
-        descending: !wanted.is_ascending,
-        max_events: u32::try_from(wanted.count).unwrap_or(u32::MAX),
-        ingested_from_ms: wanted.ingested_from_ms,
+        account: selection.account.to_string(),
+        group: selection.group.to_string(),
+        streams: Some(streams_to_proto(selection.streams)),
+        from: selection.bounds.start.to_bytes().to_vec().into(),
+        to: selection.bounds.end.to_bytes().to_vec().into(),
+        descending: !selection.is_ascending,
+        max_events: u32::try_from(selection.count).unwrap_or(u32::MAX),
+        ingested_from_ms: selection.ingested_from_ms,
     };
     let mut found = EventBatch::default();
-    if wanted.bounds.start >= wanted.bounds.end {
+    if selection.bounds.start >= selection.bounds.end {
         return Ok(found);
     }
     let opening = readers
@@ -185,7 +185,7 @@ pub(super) async fn read(
         if sources.iter().any(|source| source.buffer.is_empty()) {
             join_all(sources.iter_mut().map(WorkerEvents::fill)).await;
             if sources.iter().any(|source| source.is_broken) {
-                let text = "A worker did not answer in full. Try again.";
+                let text = "A worker did not respond in full. Try again.";
                 let code = codes::SERVICE_UNAVAILABLE;
                 return Err(ApiError::new(code, text));
             }
@@ -194,13 +194,13 @@ pub(super) async fn read(
         let heads = sources
             .iter()
             .map(|source| source.buffer.front().map(|event| event.at));
-        let next = next(heads, wanted.is_ascending);
+        let next = next(heads, selection.is_ascending);
         let Some(event) = next.and_then(|source| sources[source].buffer.pop_front()) else {
             return Ok(found);
         };
         bytes += counted_bytes(event.message.len());
         found.events.push(event);
-        if found.events.len() >= wanted.count || bytes > LOOKED_AT_BYTES {
+        if found.events.len() >= selection.count || bytes > SCANNED_MAX_BYTES {
             found.is_cut = true;
             return Ok(found);
         }

@@ -16,8 +16,8 @@ use super::{group_name, settings};
 use crate::pattern::Pattern;
 use crate::{
     DeleteMetricFilterRequest, DescribeMetricFiltersRequest, DescribeMetricFiltersResponse,
-    MetricFilter as Shown, MetricFilterMatchRecord, MetricTransformation, PutMetricFilterRequest,
-    TestMetricFilterRequest, TestMetricFilterResponse, codes,
+    MetricFilter as ApiMetricFilter, MetricFilterMatchRecord, MetricTransformation,
+    PutMetricFilterRequest, TestMetricFilterRequest, TestMetricFilterResponse, codes,
 };
 
 /// "The maximum number of metric filters that can be associated with a log group is 100."
@@ -128,17 +128,18 @@ pub(super) async fn describe(
     let limit = usize::try_from(input.limit.unwrap_or(PAGE)).unwrap_or(1);
     let page = page::SortedPage::new(input.next_token.as_deref(), false, limit);
     let mut page = page.ok_or_else(|| invalid("The specified nextToken is invalid."))?;
-    let is_meant =
-        |given: &Option<String>, own: &String| given.as_ref().is_none_or(|given| given == own);
+    let is_meant = |provided: &Option<String>, own: &String| {
+        provided.as_ref().is_none_or(|provided| provided == own)
+    };
     cx.each::<MetricFilter>(&documents, |found| {
         let (group, name) = split(&found.name);
-        let made = &found.value.transformation;
+        let created = &found.value.transformation;
         if name.starts_with(&prefix)
-            && is_meant(&input.metric_name, &made.metric_name)
-            && is_meant(&input.metric_namespace, &made.metric_namespace)
+            && is_meant(&input.metric_name, &created.metric_name)
+            && is_meant(&input.metric_namespace, &created.metric_namespace)
         {
             // "The results are ASCII-sorted by filter name."
-            page.push(format!("{name}:{group}"), shown(&found));
+            page.push(format!("{name}:{group}"), to_output(&found));
         }
     })
     .await?;
@@ -149,17 +150,17 @@ pub(super) async fn describe(
     })
 }
 
-fn shown(found: &StoredDocument<MetricFilter>) -> Shown {
+fn to_output(found: &StoredDocument<MetricFilter>) -> ApiMetricFilter {
     let (group, name) = split(&found.name);
     let filter = &found.value;
-    Shown {
+    ApiMetricFilter {
         filter_name: Some(name.to_owned()),
         filter_pattern: Some(filter.pattern.clone()),
         metric_transformations: Some(vec![filter.transformation.clone()]),
         creation_time: Some(signed(filter.created_ms)),
         log_group_name: Some(group.to_owned()),
         apply_on_transformed_logs: Some(false),
-        ..Shown::default()
+        ..ApiMetricFilter::default()
     }
 }
 

@@ -33,7 +33,7 @@ impl DocumentType for Policy {
     const KIND: &'static str = "logs/resource-policy";
 }
 
-fn shown(name: String, policy: Policy) -> ResourcePolicy {
+fn to_output(name: String, policy: Policy) -> ResourcePolicy {
     ResourcePolicy {
         policy_name: Some(name),
         policy_document: Some(policy.text),
@@ -90,7 +90,7 @@ pub(super) async fn put(
         }
         if cx.commit(plan).await? {
             return Ok(PutResourcePolicyResponse {
-                resource_policy: Some(shown(name, policy)),
+                resource_policy: Some(to_output(name, policy)),
                 revision_id: None,
             });
         }
@@ -104,7 +104,7 @@ pub(super) async fn describe(
 ) -> Result<DescribeResourcePoliciesResponse, ApiError> {
     let after = input.next_token.as_deref().and_then(page::after);
     let limit = usize::try_from(input.limit.unwrap_or(PAGE)).unwrap_or(1);
-    let take = |found: StoredDocument<Policy>| Some(shown(found.name, found.value));
+    let take = |found: StoredDocument<Policy>| Some(to_output(found.name, found.value));
     let (policies, next_token) = cx.list("", after, limit, take).await?;
     Ok(DescribeResourcePoliciesResponse {
         resource_policies: Some(policies),

@@ -324,7 +324,7 @@ mod tests {
     fn all_old_streams_are_forgotten_at_once() {
         let memory = InMemoryPlatform::new(0);
         let cx = memory.context(&"123456789012".parse().unwrap());
-        let make = |names: std::ops::Range<usize>| {
+        let build = |names: std::ops::Range<usize>| {
             for name in names {
                 let mut plan = cx.plan();
                 let stream = NewDocument {
@@ -339,9 +339,9 @@ mod tests {
                 assert!(run(cx.commit(plan)).unwrap());
             }
         };
-        make(0..2 * TRANSACTION_MAX + 1);
+        build(0..2 * TRANSACTION_MAX + 1);
         memory.advance(DAY_MS + 1);
-        make(900..901);
+        build(900..901);
         run(remove_old_stream_documents(&cx)).unwrap();
         let mut left = Vec::new();
         run(cx.each::<CreatedStream>("", |found| left.push(found.name))).unwrap();

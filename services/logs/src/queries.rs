@@ -30,8 +30,8 @@ use crate::{
 const GROUPS_MAX: usize = 50;
 /// How long a query is retained, and how many queries are retained for that long. The limits are
 /// Hearth's own.
-const KEPT_MS: u64 = 86_400_000;
-const KEPT_MAX: usize = 2_000;
+const RETENTION_MS: u64 = 86_400_000;
+const RETAINED_MAX: usize = 2_000;
 /// The hard limit on stored queries. Every few minutes, those above the lower limit are deleted.
 const QUERIES_MAX: u32 = 5_000;
 /// The time range in which GetLogGroupFields searches for events, and how many it reads.
@@ -51,7 +51,7 @@ pub(super) enum QueryState {
 }
 
 impl QueryState {
-    pub(super) fn is_ended(self) -> bool {
+    pub(super) fn is_finished(self) -> bool {
         !matches!(self, Self::Scheduled | Self::Running)
     }
 
@@ -198,7 +198,7 @@ pub(super) async fn is_stopped(cx: &Context, id: &str) -> bool {
 /// Records the completion of a query that this gateway ran.
 pub(super) async fn record_completion(cx: &Context, id: &str, status: QueryState) {
     let noted = cx.update::<StoredQuery, _>(id, |found| {
-        if !found.value.status.is_ended() {
+        if !found.value.status.is_finished() {
             found.value.status = status;
         }
         Ok(())
@@ -237,9 +237,9 @@ pub(super) async fn results(
         QueryState::Cancelled => QueryState::Cancelled,
         _ => progress.status,
     };
-    let most = input.max_items.and_then(|most| usize::try_from(most).ok());
-    let most = most.unwrap_or(RESULTS_MAX).max(1);
-    let rows = progress.results.iter().skip(from).take(most).map(|row| {
+    let max = input.max_items.and_then(|max| usize::try_from(max).ok());
+    let max = max.unwrap_or(RESULTS_MAX).max(1);
+    let rows = progress.results.iter().skip(from).take(max).map(|row| {
         let field = |(field, value): &(String, String)| ResultField {
             field: Some(field.clone()),
             value: Some(value.clone()),
@@ -248,7 +248,7 @@ pub(super) async fn results(
     });
     let rows: Vec<Vec<ResultField>> = rows.collect();
     let next = from.saturating_add(rows.len());
-    let has_more = status.is_ended() && next < progress.results.len();
+    let has_more = status.is_finished() && next < progress.results.len();
     Ok(GetQueryResultsResponse {
         query_language: Some("CWLI".to_owned()),
         results: Some(rows),
@@ -273,7 +273,7 @@ pub(super) async fn stop(
 ) -> Result<StopQueryResponse, ApiError> {
     let id = input.query_id;
     let stopped = cx.update::<StoredQuery, _>(&id, |found| {
-        if found.value.status.is_ended() {
+        if found.value.status.is_finished() {
             return Err(invalid("The specified query is not running."));
         }
         found.value.status = QueryState::Cancelled;
@@ -299,12 +299,20 @@ pub(super) async fn describe(
         .is_some_and(|language| language != "CWLI");
     cx.each::<StoredQuery>("", |found| {
         let (id, known) = (found.name, found.value);
-        let is_of_group =
-            |wanted: &str| known.asked.groups.iter().any(|one| one.as_str() == wanted);
-        let is_status = |wanted: &String| *wanted == known.status.name();
+        let is_of_group = |selection: &str| {
+            known
+                .asked
+                .groups
+                .iter()
+                .any(|one| one.as_str() == selection)
+        };
+        let is_status = |selection: &String| *selection == known.status.name();
         if !is_other && group.is_none_or(is_of_group) && input.status.as_ref().is_none_or(is_status)
         {
-            page.push(format!("{:020}{id}", known.created_ms), shown(id, &known));
+            page.push(
+                format!("{:020}{id}", known.created_ms),
+                to_output(id, &known),
+            );
         }
     })
     .await?;
@@ -315,7 +323,7 @@ pub(super) async fn describe(
     })
 }
 
-fn shown(id: String, known: &StoredQuery) -> QueryInfo {
+fn to_output(id: String, known: &StoredQuery) -> QueryInfo {
     let request = &known.asked;
     let sources = request.groups.iter().map(|group| format!("\"{group}\""));
     let sources: Vec<String> = sources.collect();
@@ -338,13 +346,13 @@ fn shown(id: String, known: &StoredQuery) -> QueryInfo {
 
 /// Deletes old queries.
 pub(super) async fn delete_old_queries(cx: &Context) -> Result<(), ApiError> {
-    let end_ms = cx.platform.unix_ms().saturating_sub(KEPT_MS);
+    let end_ms = cx.platform.unix_ms().saturating_sub(RETENTION_MS);
     let mut all = Vec::new();
     cx.each::<StoredQuery>("", |found| all.push((found.value.created_ms, found.name)))
         .await?;
     all.sort_unstable();
     let old = all.partition_point(|(created_ms, _)| *created_ms < end_ms);
-    all.truncate(old.max(all.len().saturating_sub(KEPT_MAX)));
+    all.truncate(old.max(all.len().saturating_sub(RETAINED_MAX)));
     for old in all.chunks(TRANSACTION_MAX) {
         let mut plan = cx.plan();
         old.iter()
@@ -362,7 +370,7 @@ pub(super) async fn record(
     let pointed = searches::parse_pointer(&pointer);
     let (name, at) = pointed.ok_or_else(|| invalid("Invalid log record pointer"))?;
     let group = settings::group(cx, name).await?;
-    let wanted = EventSelection {
+    let selection = EventSelection {
         account: cx.account(),
         group: &group.name,
         streams: &StreamSelection::All,
@@ -372,7 +380,7 @@ pub(super) async fn record(
         ingested_from_ms: group.deleted_ms(),
     };
     let deleted = group.deleted_streams();
-    let mut found = workers(cx).read(&wanted).await?.events.into_iter();
+    let mut found = workers(cx).read(&selection).await?.events.into_iter();
     let found = found.find(|event| {
         let before = deleted.get(&event.stream);
         before.is_none_or(|before| event.ingested_ms >= *before)
@@ -403,7 +411,7 @@ pub(super) async fn group_fields(
     let now_ms = cx.platform.unix_ms();
     let end_ms = center_ms.map_or(now_ms, |at_ms| at_ms.saturating_add(FIELDS_MS / 2));
     let begin = EventPosition::start_of(end_ms.saturating_sub(FIELDS_MS)).max(group.expired(cx));
-    let wanted = EventSelection {
+    let selection = EventSelection {
         account: cx.account(),
         group: &group.name,
         streams: &StreamSelection::All,
@@ -412,7 +420,7 @@ pub(super) async fn group_fields(
         count: FIELDS_EVENTS,
         ingested_from_ms: group.deleted_ms(),
     };
-    let found = workers(cx).read(&wanted).await?.events.into_iter();
+    let found = workers(cx).read(&selection).await?.events.into_iter();
     let events = found.map(|event| searches::to_query_event(&group.name, "", event));
     let events = events.collect();
     // Parsing megabytes of JSON is slow.

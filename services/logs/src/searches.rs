@@ -31,8 +31,8 @@ use super::workers;
 const RUNNING_MAX: usize = 4;
 /// The number of queries whose results are retained, and the estimated total size of these results
 /// in bytes.
-const KEPT_MAX: usize = 100;
-const KEPT_MAX_BYTES: usize = 256 << 20;
+const RETAINED_MAX: usize = 100;
+const RETAINED_MAX_BYTES: usize = 256 << 20;
 /// The number of events per page.
 const PAGE: usize = 10_000;
 /// The maximum run time of a query. The limit is Hearth's own.
@@ -58,7 +58,7 @@ pub(super) struct QueryProgress {
 struct LocalQuery {
     account: AccountId,
     id: String,
-    asked: QueryParams,
+    params: QueryParams,
     progress: Mutex<QueryProgress>,
 }
 
@@ -86,7 +86,7 @@ impl LocalQueries {
         &self,
         account: &AccountId,
         id: &str,
-        asked: &QueryParams,
+        params: &QueryParams,
         status: QueryState,
     ) -> QueryProgress {
         let mut all = locked(&self.all);
@@ -100,14 +100,14 @@ impl LocalQueries {
                 QueryState::Scheduled | QueryState::Running | QueryState::Complete => {
                     QueryState::Scheduled
                 }
-                ended => ended,
+                completed => completed,
             },
             ..QueryProgress::default()
         };
         all.push(Arc::new(LocalQuery {
             account: account.clone(),
             id: id.to_owned(),
-            asked: asked.clone(),
+            params: params.clone(),
             progress: Mutex::new(progress.clone()),
         }));
         evict_oldest(&mut all);
@@ -142,8 +142,8 @@ impl LocalQueries {
 fn evict_oldest(all: &mut Vec<Arc<LocalQuery>>) {
     let size = |one: &Arc<LocalQuery>| locked(&one.progress).size;
     let mut sum: usize = all.iter().map(size).sum();
-    while all.len() > KEPT_MAX || sum > KEPT_MAX_BYTES {
-        let Some(oldest) = all.iter().position(|one| one.status().is_ended()) else {
+    while all.len() > RETAINED_MAX || sum > RETAINED_MAX_BYTES {
+        let Some(oldest) = all.iter().position(|one| one.status().is_finished()) else {
             return;
         };
         sum -= size(&all.remove(oldest));
@@ -190,7 +190,7 @@ async fn search(cx: Context, search: Arc<LocalQuery>) {
 
 /// Reads the events of a query, group by group.
 async fn run(cx: &Context, search: &Arc<LocalQuery>) -> Result<QueryState, ApiError> {
-    let request = &search.asked;
+    let request = &search.params;
     let query = Query::parse(&request.text, request.groups.len() == 1);
     let query = query.map_err(|fault| queries::malformed(&request.text, &fault))?;
     let (is_ascending, began_ms) = (query.is_ascending, cx.platform.unix_ms());
@@ -215,11 +215,11 @@ async fn run(cx: &Context, search: &Arc<LocalQuery>) -> Result<QueryState, ApiEr
             let (scanned, bytes) = (found.len(), found.iter().map(|one| one.message.len()).sum());
             let (search_here, platform) = (Arc::clone(search), Arc::clone(&cx.platform));
             let pushing = blocking::run(move || {
-                let is_shown = |event: &LogEvent| {
+                let is_visible = |event: &LogEvent| {
                     let before = deleted.get(&event.stream);
                     before.is_none_or(|before| event.ingested_ms >= *before)
                 };
-                for event in found.into_iter().filter(is_shown) {
+                for event in found.into_iter().filter(is_visible) {
                     // A regular expression can take seconds for one event.
                     let is_late = platform.unix_ms().saturating_sub(began_ms) > RUN_MS;
                     if is_late || run.is_too_large() || search_here.status() != QueryState::Running
@@ -267,7 +267,7 @@ async fn read(
     bounds: &std::ops::Range<EventPosition>,
     is_ascending: bool,
 ) -> Result<Vec<LogEvent>, ApiError> {
-    let wanted = EventSelection {
+    let selection = EventSelection {
         account: cx.account(),
         group: &group.name,
         streams: &StreamSelection::All,
@@ -278,7 +278,7 @@ async fn read(
     };
     let mut attempt = 1;
     loop {
-        match workers(cx).read(&wanted).await {
+        match workers(cx).read(&selection).await {
             Ok(found) => return Ok(found.events),
             Err(error) if attempt == ATTEMPTS => return Err(error),
             Err(_) => cx.platform.wait(PAUSE).await,

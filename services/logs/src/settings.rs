@@ -147,7 +147,7 @@ pub(super) async fn change(
             .ok_or_else(missing_workers)?
     };
     let now = UnixMs(cx.platform.unix_ms());
-    let mut has_room = true;
+    let mut has_capacity = true;
     for mut plan in cx.attempts() {
         let found = cx.get::<LogGroup>(known.name.as_str()).await?;
         let before = found.as_ref().map(|found| &found.value);
@@ -161,7 +161,7 @@ pub(super) async fn change(
                 ..found
             })?,
             None => {
-                if !has_room {
+                if !has_capacity {
                     evict_oldest_deletion(cx).await?;
                 }
                 plan.require_fewer_than::<LogGroup>("", GROUPS_MAX, full());
@@ -177,8 +177,8 @@ pub(super) async fn change(
             Ok(true) => return Ok(changed),
             Ok(false) => {}
             // A full cluster returns the same code. No deletion record is evicted in that case.
-            Err(error) if has_room && error.message() == full().message() => {
-                has_room = false;
+            Err(error) if has_capacity && error.message() == full().message() => {
+                has_capacity = false;
             }
             Err(error) => return Err(error),
         }
@@ -202,14 +202,14 @@ fn check_tags(group: &LogGroup) -> Result<(), ApiError> {
 /// worker missed that deletion, its events for that group reappear.
 async fn evict_oldest_deletion(cx: &Context) -> Result<(), ApiError> {
     let mut oldest: Option<StoredDocument<LogGroup>> = None;
-    let look = |found: StoredDocument<LogGroup>| {
+    let inspect = |found: StoredDocument<LogGroup>| {
         let is_older =
             |oldest: &StoredDocument<LogGroup>| found.value.deleted < oldest.value.deleted;
         if found.value.created.is_none() && oldest.as_ref().is_none_or(is_older) {
             oldest = Some(found);
         }
     };
-    cx.each("", look).await?;
+    cx.each("", inspect).await?;
     let oldest = oldest.ok_or_else(full)?;
     let mut plan = cx.plan();
     plan.delete(&oldest);
@@ -234,7 +234,7 @@ fn assumes_events(change: &LogGroupChange) -> Option<bool> {
 
 /// Returns the error if only unresponsive workers know whether a group or stream exists.
 pub(super) fn missing_workers() -> ApiError {
-    let text = "Workers that may have events of this log group do not answer. Try again.";
+    let text = "Workers that may have events of this log group do not respond. Try again.";
     ApiError::new(codes::SERVICE_UNAVAILABLE, text)
 }
 

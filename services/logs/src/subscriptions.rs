@@ -148,7 +148,7 @@ pub(super) async fn put(cx: &Context, input: PutSubscriptionFilterRequest) -> Re
         destinations::check_subscriber(cx, &target).await?;
     }
     check_loop(cx, &group.name, &target).await?;
-    let owed = LogDelivery {
+    let log_delivery = LogDelivery {
         group: group.name.to_string(),
         target,
         key: filter,
@@ -156,13 +156,13 @@ pub(super) async fn put(cx: &Context, input: PutSubscriptionFilterRequest) -> Re
     let subscription = Subscription {
         created_ms: cx.platform.unix_ms(),
         pattern,
-        target: owed.target.clone(),
+        target: log_delivery.target.clone(),
         distribution: input.distribution.unwrap_or_else(|| BY_STREAM.to_owned()),
     };
     if cx.get::<Subscription>(&document).await?.is_none() {
         check_quota(cx, &group.name).await?;
     }
-    deliver::test(cx, &owed).await?;
+    deliver::test(cx, &log_delivery).await?;
     write(cx, &group.name, &document, subscription).await
 }
 
@@ -172,11 +172,11 @@ fn full() -> ApiError {
 
 /// Rejects a third subscription before its target gets a test message.
 async fn check_quota(cx: &Context, group: &GroupName) -> Result<(), ApiError> {
-    let most = usize::try_from(SUBSCRIPTIONS_MAX).unwrap_or(usize::MAX);
+    let max = usize::try_from(SUBSCRIPTIONS_MAX).unwrap_or(usize::MAX);
     let (found, _) = cx
-        .scan::<Subscription>(&format!("{group}:"), None, most)
+        .scan::<Subscription>(&format!("{group}:"), None, max)
         .await?;
-    if found.len() < most {
+    if found.len() < max {
         Ok(())
     } else {
         Err(full())
@@ -225,7 +225,7 @@ pub(super) async fn describe(
     let prefix = format!("{}:{prefix}", group.name);
     let after = input.next_token.as_deref().and_then(page::after);
     let limit = usize::try_from(input.limit.unwrap_or(PAGE)).unwrap_or(1);
-    let take = |found: StoredDocument<Subscription>| Some(shown(&found));
+    let take = |found: StoredDocument<Subscription>| Some(to_output(&found));
     let (filters, next_token) = cx.list(&prefix, after, limit, take).await?;
     Ok(DescribeSubscriptionFiltersResponse {
         subscription_filters: Some(filters),
@@ -233,7 +233,7 @@ pub(super) async fn describe(
     })
 }
 
-fn shown(found: &StoredDocument<Subscription>) -> SubscriptionFilter {
+fn to_output(found: &StoredDocument<Subscription>) -> SubscriptionFilter {
     let (group, name) = split(&found.name);
     let subscription = found.value.clone();
     SubscriptionFilter {

@@ -83,10 +83,10 @@ impl TailScope {
 /// are sampled down to 500 log events". The events were sampled if `matched >
 /// TAIL_UPDATE_MAX_EVENTS`.
 pub(crate) fn sample(matched: usize) -> impl Iterator<Item = usize> {
-    let shown = matched.min(TAIL_UPDATE_MAX_EVENTS);
+    let output = matched.min(TAIL_UPDATE_MAX_EVENTS);
     // The remainder is computed first, so that nothing overflows.
-    let (each, rest) = (matched / shown.max(1), matched % shown.max(1));
-    (0..shown).map(move |n| n * each + n * rest / shown)
+    let (each, rest) = (matched / output.max(1), matched % output.max(1));
+    (0..output).map(move |n| n * each + n * rest / output)
 }
 
 #[cfg(test)]
@@ -132,9 +132,9 @@ mod tests {
             (0..500).collect::<Vec<_>>()
         );
         for matched in [501, 999, 1_000, 123_457, usize::MAX] {
-            let shown: Vec<_> = sample(matched).collect();
-            assert_eq!(shown.len(), 500);
-            assert!(shown.is_sorted_by(|a, b| a < b) && shown[499] < matched);
+            let output: Vec<_> = sample(matched).collect();
+            assert_eq!(output.len(), 500);
+            assert!(output.is_sorted_by(|a, b| a < b) && output[499] < matched);
         }
     }
 }

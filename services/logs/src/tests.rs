@@ -17,8 +17,8 @@ use http::{Request, Response};
 use serde_json::{Map, Value, json};
 
 use super::deliver::{LogDelivery, SubscriptionTarget};
+use super::filtering::AccountFilters;
 use super::merge::LogEvent;
-use super::sift::AccountFilters;
 use super::*;
 
 /// Returns the error with which a request is rejected.
@@ -209,7 +209,7 @@ fn subscriptions_that_cannot_work_are_rejected() {
 #[test]
 fn nothing_waits_for_a_deleted_subscriber() {
     let cx = with_group();
-    let owed = LogDelivery {
+    let log_delivery = LogDelivery {
         group: "g".to_owned(),
         target: SubscriptionTarget {
             arn: "arn:aws:logs:us-east-1:123456789012:destination:d".to_owned(),
@@ -217,7 +217,7 @@ fn nothing_waits_for_a_deleted_subscriber() {
         },
         key: String::new(),
     };
-    let delivery = owed.delivery(Bytes::new()).unwrap();
+    let delivery = log_delivery.delivery(Bytes::new()).unwrap();
     let attempt = DeliveryAttempt {
         id: String::new(),
         to: delivery.to,

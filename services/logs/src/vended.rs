@@ -14,8 +14,8 @@ use crate::resources::TAGS;
 use crate::{
     CreateDeliveryRequest, CreateDeliveryResponse, DeleteDeliveryDestinationPolicyRequest,
     DeleteDeliveryDestinationRequest, DeleteDeliveryRequest, DeleteDeliverySourceRequest,
-    DeliveryDestination as Shown, DeliveryDestinationConfiguration, DescribeDeliveriesRequest,
-    DescribeDeliveriesResponse, DescribeDeliveryDestinationsRequest,
+    DeliveryDestination as ApiDeliveryDestination, DeliveryDestinationConfiguration,
+    DescribeDeliveriesRequest, DescribeDeliveriesResponse, DescribeDeliveryDestinationsRequest,
     DescribeDeliveryDestinationsResponse, DescribeDeliverySourcesRequest,
     DescribeDeliverySourcesResponse, GetDeliveryDestinationPolicyRequest,
     GetDeliveryDestinationPolicyResponse, GetDeliveryDestinationRequest,
@@ -68,12 +68,12 @@ fn kind(target: &str) -> Option<&'static str> {
     }
 }
 
-fn shown(cx: &Context, name: &str, destination: DeliveryDestination) -> Shown {
+fn to_output(cx: &Context, name: &str, destination: DeliveryDestination) -> ApiDeliveryDestination {
     let target = destination.target;
     let configuration = target.map(|target| DeliveryDestinationConfiguration {
         destination_resource_arn: target,
     });
-    Shown {
+    ApiDeliveryDestination {
         name: Some(name.to_owned()),
         arn: Some(cx.arn("logs", &format!("delivery-destination:{name}"))),
         delivery_destination_type: Some(destination.kind),
@@ -93,7 +93,7 @@ pub(super) async fn put(
     let target = configuration.map(|one| one.destination_resource_arn);
     let by_target = target.as_deref().and_then(kind).map(str::to_owned);
     let kind = by_target.or(input.delivery_destination_type);
-    let wanted = DeliveryDestination {
+    let desired = DeliveryDestination {
         kind: kind.ok_or_else(|| {
             ApiError::validation("The destination's resource is not a supported one.")
         })?,
@@ -109,20 +109,20 @@ pub(super) async fn put(
                 let policy = found.value.policy.take();
                 found.value = DeliveryDestination {
                     policy,
-                    ..wanted.clone()
+                    ..desired.clone()
                 };
                 plan.replace(&found)?;
             }
             None => plan.create(NewDocument {
                 name: &name,
-                value: &wanted,
+                value: &desired,
                 tags: &tags,
                 secret: None,
             })?,
         }
         if cx.commit(plan).await? {
             return Ok(PutDeliveryDestinationResponse {
-                delivery_destination: Some(shown(cx, &name, wanted)),
+                delivery_destination: Some(to_output(cx, &name, desired)),
             });
         }
     }
@@ -140,7 +140,7 @@ pub(super) async fn get(
 ) -> Result<GetDeliveryDestinationResponse, ApiError> {
     let found = find(cx, input.name).await?;
     Ok(GetDeliveryDestinationResponse {
-        delivery_destination: Some(shown(cx, &found.name, found.value)),
+        delivery_destination: Some(to_output(cx, &found.name, found.value)),
     })
 }
 
@@ -155,7 +155,7 @@ pub(super) async fn describe(
         let is_meant = names
             .as_ref()
             .is_none_or(|names| names.contains(&found.name));
-        is_meant.then(|| shown(cx, &found.name, found.value))
+        is_meant.then(|| to_output(cx, &found.name, found.value))
     };
     let (destinations, next_token) = cx.list("", after, limit, take).await?;
     Ok(DescribeDeliveryDestinationsResponse {

@@ -134,8 +134,8 @@ impl LogReaders {
             .into_iter()
             .filter_map(|(id, addr)| Some((id, addr?)));
         for (id, addr) in connected {
-            let kept = channels.get(&id).filter(|(known, _)| *known == addr);
-            let channel = match kept {
+            let retained = channels.get(&id).filter(|(known, _)| *known == addr);
+            let channel = match retained {
                 Some((_, channel)) => channel.clone(),
                 None => match self.dialer.logs(&addr) {
                     Ok(channel) => channel,
@@ -168,7 +168,7 @@ impl LogReaders {
             name: name.map(GroupName::to_string).unwrap_or_default(),
             deleted: deleted.iter().map(deletion).collect(),
         };
-        let ask = |mut client: Client| {
+        let query = |mut client: Client| {
             let request = request.clone();
             async move { client.list_groups(request).await }.boxed()
         };
@@ -181,7 +181,7 @@ impl LogReaders {
                 now_ms,
             })
         };
-        Ok(self.list(ask, with_clock).await?.map(group))
+        Ok(self.list(query, with_clock).await?.map(group))
     }
 
     /// Returns a group's streams with events, if their names start with `prefix`.
@@ -198,7 +198,7 @@ impl LogReaders {
             prefix: prefix.to_owned(),
             deleted_ms,
         };
-        let ask = |mut client: Client| {
+        let query = |mut client: Client| {
             let request = request.clone();
             async move { client.list_streams(request).await }.boxed()
         };
@@ -212,7 +212,7 @@ impl LogReaders {
             })
         };
         let listed = self
-            .list(ask, |part: pb::LogStreamsPart| part.streams)
+            .list(query, |part: pb::LogStreamsPart| part.streams)
             .await?;
         Ok(listed.map(stream))
     }
@@ -220,7 +220,7 @@ impl LogReaders {
     /// Returns the entries of all workers' responses.
     async fn list<P, T>(
         &self,
-        ask: impl Fn(Client) -> PendingResponse<P>,
+        query: impl Fn(Client) -> PendingResponse<P>,
         entries: fn(P) -> Vec<T>,
     ) -> Result<WorkerListing<T>, ApiError> {
         let _permit = self.permit().await?;
@@ -228,7 +228,7 @@ impl LogReaders {
         let is_missed = !self.covers_all_workers(readers.len());
         let lists = readers
             .into_iter()
-            .map(|reader| list_of(reader.id, ask(reader.client), entries));
+            .map(|reader| list_of(reader.id, query(reader.client), entries));
         let lists = join_all(lists).await;
         let is_complete = !is_missed && lists.iter().all(|list| list.is_complete);
         let found = lists.into_iter().flat_map(|list| list.found).collect();
@@ -236,9 +236,12 @@ impl LogReaders {
     }
 
     /// Returns events in the requested order.
-    pub(super) async fn read(&self, wanted: &EventSelection<'_>) -> Result<EventBatch, ApiError> {
+    pub(super) async fn read(
+        &self,
+        requested: &EventSelection<'_>,
+    ) -> Result<EventBatch, ApiError> {
         let _permit = self.permit().await?;
-        merge::read(self.readers(), wanted).await
+        merge::read(self.readers(), requested).await
     }
 
     async fn permit(&self) -> Result<SemaphorePermit<'_>, ApiError> {
@@ -305,12 +308,12 @@ async fn delete_at(mut reader: WorkerReader, request: pb::DeleteLogGroupRequest)
 
 /// Returns the error for a response that timed out.
 pub(super) fn timed_out() -> Status {
-    Status::deadline_exceeded("no answer in time")
+    Status::deadline_exceeded("no response in time")
 }
 
 /// Logs that a worker's data is missing from a response.
 pub(super) fn missing(worker: NodeId, status: &Status) {
-    warn!(%worker, %status, "an answer lacks the log events of one worker");
+    warn!(%worker, %status, "a response lacks the log events of one worker");
 }
 
 /// Converts the selection of streams to its message.
@@ -344,9 +347,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_gateway_that_knows_no_workers_yet_does_not_say_that_there_are_no_logs() {
-        let seams = NodeEnv::system();
-        let dialer = Dialer::new(seams.net.clone(), ClusterIdentity::unknown());
-        let health = Health::new(seams.clock.clone());
+        let node_env = NodeEnv::system();
+        let dialer = Dialer::new(node_env.net.clone(), ClusterIdentity::unknown());
+        let health = Health::new(node_env.clock.clone());
         let routing = Routing::new(RoutingConfig {
             node_id: NodeId(9),
             region: "us-east-1".into(),
@@ -356,7 +359,7 @@ mod tests {
             mirror: Arc::new(Mirror::new([])),
             to_controllers: dialer.clone(),
             to_workers: dialer.clone(),
-            seams: &seams,
+            node_env: &node_env,
             health: &health,
             shutdown: &Shutdown::new(health.clone()),
             metrics: &Metrics::new("gateway"),

@@ -86,10 +86,10 @@ fn complete_properties(properties: &Map<String, Value>, changed: &BTreeSet<Strin
     if changed.contains("DesiredState") {
         all["DesiredState"] = "RUNNING".into();
     }
-    for (name, given) in properties {
-        match (&mut all[name], given) {
-            (Value::Object(empty), Value::Object(given)) => empty.extend(given.clone()),
-            (empty, given) => empty.clone_from(given),
+    for (name, provided) in properties {
+        match (&mut all[name], provided) {
+            (Value::Object(empty), Value::Object(provided)) => empty.extend(provided.clone()),
+            (empty, provided) => empty.clone_from(provided),
         }
     }
     all
@@ -112,14 +112,14 @@ mod tests {
 
     #[test]
     fn properties_that_the_template_does_not_have_are_emptied() {
-        let given = json!({
+        let provided = json!({
             "Source": "arn:aws:sqs:us-east-1:123456789012:q",
             "SourceParameters": {"SqsQueueParameters": {"BatchSize": 5}},
             "TargetParameters": {"InputTemplate": "a"},
         });
-        let given = given.as_object().unwrap();
-        let all = complete_properties(given, &BTreeSet::from(["DesiredState".to_owned()]));
-        let wanted = json!({
+        let provided = provided.as_object().unwrap();
+        let all = complete_properties(provided, &BTreeSet::from(["DesiredState".to_owned()]));
+        let expected = json!({
             "Description": "",
             "DesiredState": "RUNNING",
             "Enrichment": "",
@@ -133,6 +133,6 @@ mod tests {
             },
             "TargetParameters": {"InputTemplate": "a"},
         });
-        assert_eq!(all, wanted);
+        assert_eq!(all, expected);
     }
 }

@@ -40,15 +40,15 @@ fn partition_events(batch: &Map<String, Value>, partition: &str, records: Value)
         Value::Array(records) => records.into_iter(),
         _ => Vec::new().into_iter(),
     };
-    let own = records.filter_map(|record| match record {
-        Value::Object(own) => Some(own),
+    let item = records.filter_map(|record| match record {
+        Value::Object(item) => Some(item),
         _ => None,
     });
-    own.map(|own| {
-        let offset = own.get("offset").map(Value::to_string).unwrap_or_default();
+    item.map(|item| {
+        let offset = item.get("offset").map(Value::to_string).unwrap_or_default();
         let mut value = batch.clone();
         value.insert("eventSourceKey".to_owned(), partition.into());
-        value.extend(own);
+        value.extend(item);
         PipeEvent {
             id: offset.clone(),
             key: offset,

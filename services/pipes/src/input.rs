@@ -77,7 +77,7 @@ pub(crate) fn input(
             .then(|| find_path(&readable, path).unwrap_or_else(|| "".into())),
     };
     fill_template(template, find).ok_or_else(|| {
-        let text = "The input template makes no valid JSON of this event.";
+        let text = "The input template does not produce valid JSON for this event.";
         CallError::new("InvalidInputTemplate", text, 400)
     })
 }

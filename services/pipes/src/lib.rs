@@ -6,16 +6,16 @@
 //! - `pipes` has the handlers. `source` derives the settings of an event source mapping from those
 //!   of a pipe's source.
 //! - The readers of event sources read a pipe's source as they read that of a mapping
-//!   (`services/lambda/src/sources/`). They forward each batch to [`pass`].
+//!   (`services/lambda/src/sources/`). They forward each batch to [`batch`].
 //! - `events` splits a batch into events, `input` has the templates, and `target` calls enrichments
 //!   and targets.
 
+mod batch;
 mod cloudformation;
 mod documents;
 mod events;
 mod input;
 pub mod model;
-mod pass;
 mod pipes;
 mod source;
 mod target;
@@ -28,8 +28,8 @@ use hearth_aws_protocol::model::Model;
 use hearth_kit::{ArnScope, Error, Service};
 use serde_json::{Map, Value};
 
+pub use crate::batch::pass;
 use crate::model::codes;
-pub use crate::pass::pass;
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));

@@ -96,7 +96,7 @@ fn build_pipe(
     }
     target::check(settings)?;
     Ok(Pipe {
-        source: source::mapping((id, name), settings, is_running)?,
+        source: source::mapping(id, name, settings, is_running)?,
         arn: cx.arn("pipes", &format!("pipe/{name}")),
         role: role.to_owned(),
         settings: settings.body()?,
@@ -335,12 +335,12 @@ pub(crate) async fn list_pipes(
         let pipe = found.value;
         let settings = PipeSettings::from_pipe(&pipe).ok()?;
         let now = state(pipe.source.enabled);
-        let is_wanted = states
+        let is_requested = states
             .iter()
             .all(|state| state.as_ref().is_none_or(|one| *one == now))
             && begins(&settings.source, &input.source_prefix)
             && begins(&settings.target, &input.target_prefix);
-        is_wanted.then(|| model::Pipe {
+        is_requested.then(|| model::Pipe {
             name: Some(pipe.name().to_owned()),
             arn: Some(pipe.arn),
             desired_state: Some(now.clone()),

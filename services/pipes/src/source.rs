@@ -45,7 +45,8 @@ fn object(value: Option<impl serde::Serialize>) -> Map<String, Value> {
 /// # Errors
 /// The source cannot have these settings.
 pub(crate) fn mapping(
-    (id, name): (&str, &str),
+    id: &str,
+    name: &str,
     settings: &PipeSettings,
     enabled: bool,
 ) -> Result<Mapping, Error> {
@@ -55,25 +56,25 @@ pub(crate) fn mapping(
         .replace('.', "-")
         .parse()
         .map_err(|_| invalid("The name of the pipe is invalid."))?;
-    let mut said = members(settings);
-    said.enabled = Some(enabled);
-    said.check_common().map_err(rejected)?;
-    Mapping::new(id, &function, &said, UnixMs(settings.created_ms)).map_err(rejected)
+    let mut fields = members(settings);
+    fields.enabled = Some(enabled);
+    fields.check_common().map_err(rejected)?;
+    Mapping::new(id, &function, &fields, UnixMs(settings.created_ms)).map_err(rejected)
 }
 
 fn members(settings: &PipeSettings) -> MappingRequestFields {
-    let mut said = MappingRequestFields::default();
+    let mut fields = MappingRequestFields::default();
     let source = &settings.source;
     let mut all = object(settings.source_parameters.as_ref());
-    let mut put = |name: &str, value: Value| said.members.put(name, Some(value));
+    let mut put = |name: &str, value: Value| fields.members.put(name, Some(value));
     if let Some(filters) = all.remove("FilterCriteria") {
         put("FilterCriteria", filters);
     }
     // One kind of source is left.
-    let own = all.into_iter().next().map(|(_, own)| own);
-    let own = object(own);
+    let parameters = all.into_iter().next().map(|(_, parameters)| parameters);
+    let parameters = object(parameters);
     let mut access = Vec::new();
-    for (name, value) in &own {
+    for (name, value) in &parameters {
         let value = value.clone();
         match name.as_str() {
             "DeadLetterConfig" => {
@@ -107,7 +108,7 @@ fn members(settings: &PipeSettings) -> MappingRequestFields {
     }
     if let Some(server) = source.strip_prefix(SELF_MANAGED) {
         let mut servers = vec![json!(server)];
-        let more = own.get("AdditionalBootstrapServers");
+        let more = parameters.get("AdditionalBootstrapServers");
         servers.extend(
             more.and_then(Value::as_array)
                 .into_iter()
@@ -126,9 +127,9 @@ fn members(settings: &PipeSettings) -> MappingRequestFields {
         if ["sqs", "kinesis", "dynamodb", "kafka"].contains(&service) {
             put("FunctionResponseTypes", json!(["ReportBatchItemFailures"]));
         }
-        said.source_arn = Some(source.clone());
+        fields.source_arn = Some(source.clone());
     }
-    said
+    fields
 }
 
 /// Returns the settings of a source after an update. The settings of its kind are replaced as a

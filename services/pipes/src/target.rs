@@ -188,8 +188,8 @@ async fn to_function(
     let arn = settings.target.as_str();
     let payload = array(events.iter().map(|event| event.input.as_str()));
     let all = settings.target_parameters.as_ref();
-    let own = all.and_then(|all| all.lambda_function_parameters.as_ref());
-    let kind = own.and_then(|own| own.invocation_type.as_deref());
+    let parameters = all.and_then(|all| all.lambda_function_parameters.as_ref());
+    let kind = parameters.and_then(|parameters| parameters.invocation_type.as_deref());
     if kind == Some("FIRE_AND_FORGET") {
         Target::new(arn)
             .send(cx, TargetMessage::new(&payload))
@@ -222,30 +222,34 @@ fn options(kind: TargetKind, facts: &PipeVariables<'_>, sent: &OutgoingEvent) ->
     let mut options = MessageOptions::default();
     match kind {
         TargetKind::Queue => {
-            let own = all.sqs_queue_parameters.unwrap_or_default();
-            options.key = value(own.message_group_id);
-            options.deduplication_id = value(own.message_deduplication_id);
+            let parameters = all.sqs_queue_parameters.unwrap_or_default();
+            options.key = value(parameters.message_group_id);
+            options.deduplication_id = value(parameters.message_deduplication_id);
         }
         TargetKind::KinesisStream => {
-            options.key = value(all.kinesis_stream_parameters.map(|own| own.partition_key));
+            options.key = value(
+                all.kinesis_stream_parameters
+                    .map(|parameters| parameters.partition_key),
+            );
         }
         TargetKind::LogGroup => {
-            let own = all.cloud_watch_logs_parameters.unwrap_or_default();
-            options.key = own
+            let parameters = all.cloud_watch_logs_parameters.unwrap_or_default();
+            options.key = parameters
                 .log_stream_name
                 .or_else(|| Some(facts.pipe.name().to_owned()));
-            options.unix_ms = value(own.timestamp).and_then(|at| at.parse().ok());
+            options.unix_ms = value(parameters.timestamp).and_then(|at| at.parse().ok());
         }
         TargetKind::Bus => {
-            let own = all.event_bridge_event_bus_parameters.unwrap_or_default();
+            let parameters = all.event_bridge_event_bus_parameters.unwrap_or_default();
             let service = Arn::parts(&facts.settings.source).service;
-            let resources = own.resources.into_iter().flatten();
+            let resources = parameters.resources.into_iter().flatten();
             options.envelope = BusEvent {
-                source: value(own.source).unwrap_or_else(|| format!("Pipe {}", facts.pipe.name())),
-                detail_type: value(own.detail_type)
+                source: value(parameters.source)
+                    .unwrap_or_else(|| format!("Pipe {}", facts.pipe.name())),
+                detail_type: value(parameters.detail_type)
                     .unwrap_or_else(|| format!("Event from aws:{service}")),
                 resources: resources.filter_map(|one| value(Some(one))).collect(),
-                time: value(own.time).map(EventTime::Text),
+                time: value(parameters.time).map(EventTime::Text),
                 ..BusEvent::default()
             };
         }

@@ -138,9 +138,9 @@ fn a_pipe_is_made_changed_and_deleted() {
         "SourceParameters": {"KinesisStreamParameters": {"StartingPosition": "LATEST", "BatchSize": 5,
             "DeadLetterConfig": {"Arn": QUEUE}}},
     });
-    let made = world.call("CreatePipe", pipe.clone()).unwrap();
+    let created = world.call("CreatePipe", pipe.clone()).unwrap();
     assert_eq!(
-        (&made["CurrentState"], &made["DesiredState"]),
+        (&created["CurrentState"], &created["DesiredState"]),
         (&json!("CREATING"), &json!("RUNNING"))
     );
     let again = world.call("CreatePipe", pipe.clone()).unwrap_err();
@@ -162,10 +162,11 @@ fn a_pipe_is_made_changed_and_deleted() {
         "SourceParameters": {"KinesisStreamParameters": {"BatchSize": 7}}});
     world.call("UpdatePipe", update).unwrap();
     let found = world.call("DescribePipe", json!({"Name": "p"})).unwrap();
-    let kept = json!({"KinesisStreamParameters": {"StartingPosition": "LATEST", "BatchSize": 7}});
+    let retained =
+        json!({"KinesisStreamParameters": {"StartingPosition": "LATEST", "BatchSize": 7}});
     assert_eq!(
         (&found["SourceParameters"], &found["CurrentState"]),
-        (&kept, &json!("STOPPED"))
+        (&retained, &json!("STOPPED"))
     );
     assert_eq!(found["Target"], FUNCTION);
     let source = run(world.cx.get::<Pipe>("p"))

@@ -8,8 +8,8 @@ use hearth_core::Arn;
 use hearth_kit::{Context, DocumentType, Error, StoredDocument, WatchedDocument};
 use serde::{Deserialize, Serialize};
 
+use crate::error_document::S3ErrorDocument;
 use crate::record::encoded;
-use crate::refusal::S3ErrorDocument;
 
 /// The maximum number of configurations per bucket: "Event notifications per bucket: 100".
 const RULES_MAX: usize = 100;
@@ -158,7 +158,8 @@ impl NotificationRule {
     pub(crate) fn matches_event(&self, event: &str, key: &str) -> bool {
         let (prefix, suffix) = (self.part("Prefix"), self.part("Suffix"));
         let has = |key: &str| key.starts_with(prefix) && key.ends_with(suffix);
-        self.events.iter().any(|wanted| covers(wanted, event)) && (has(key) || has(&encoded(key)))
+        self.events.iter().any(|requested| covers(requested, event))
+            && (has(key) || has(&encoded(key)))
     }
 
     /// Fills in a rule's defaults, and validates its format.
@@ -248,9 +249,9 @@ impl NotificationRule {
 }
 
 /// Whether an event or a group such as `s3:ObjectCreated:*` includes an event.
-fn covers(wanted: &str, event: &str) -> bool {
-    let group = wanted.strip_suffix('*');
-    wanted == event || group.is_some_and(|group| event.starts_with(group))
+fn covers(requested: &str, event: &str) -> bool {
+    let group = requested.strip_suffix('*');
+    requested == event || group.is_some_and(|group| event.starts_with(group))
 }
 
 /// Whether S3 defines an event, or a group of events.
@@ -376,10 +377,10 @@ mod tests {
             serde_json::from_str::<Vec<NotificationEntry>>(&stored).unwrap(),
             entries
         );
-        let shown = write(entries.clone()).unwrap();
-        assert!(shown.contains("<Name>Suffix</Name>") && shown.contains(NAMESPACE));
-        assert!(shown.contains("EventBridgeConfiguration"));
-        assert_eq!(read(shown.as_bytes(), String::new).unwrap(), entries);
+        let output = write(entries.clone()).unwrap();
+        assert!(output.contains("<Name>Suffix</Name>") && output.contains(NAMESPACE));
+        assert!(output.contains("EventBridgeConfiguration"));
+        assert_eq!(read(output.as_bytes(), String::new).unwrap(), entries);
         assert_eq!(sent("").unwrap(), []);
     }
 

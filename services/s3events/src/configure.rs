@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use crate::configuration::{self, BucketNotifications, NotificationEntry, rules};
 use crate::deliver;
-use crate::refusal::{S3ErrorDocument, document};
+use crate::error_document::{S3ErrorDocument, document};
 
 /// The header that stores a configuration even if its targets do not accept events.
 const SKIPS_TARGETS: &str = "x-amz-skip-destination-validation";
@@ -36,7 +36,7 @@ pub async fn configure(cx: &Context, head: &Parts, bucket: &str, body: &[u8]) ->
         Method::PUT => put(cx, head, bucket, region, body).await,
         _ => get(cx, bucket).await,
     };
-    done.unwrap_or_else(|rejection| rejection.answer(&cx.asked.id))
+    done.unwrap_or_else(|rejection| rejection.to_response(&cx.request.id))
 }
 
 /// The S3 response with the region of a bucket. A text alone would be the line break after the XML
@@ -53,7 +53,7 @@ async fn region(cx: &Context, head: &Parts, bucket: &str) -> Result<String, Box<
     if let Some(owner) = head.headers.get(EXPECTED_OWNER) {
         request = request.header(EXPECTED_OWNER, owner);
     }
-    let rejected = |rejection: S3ErrorDocument| Box::new(rejection.answer(&cx.asked.id));
+    let rejected = |rejection: S3ErrorDocument| Box::new(rejection.to_response(&cx.request.id));
     let request = request.body(Bytes::new());
     let request = request.map_err(|_| rejected(S3ErrorDocument::malformed()))?;
     let owner = deliver::reader(cx, bucket);

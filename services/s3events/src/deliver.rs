@@ -61,7 +61,8 @@ pub(crate) fn targets<'a>(
 /// they are queued in the log.
 pub(crate) async fn deliver_events(
     cx: &Context,
-    (name, bucket): (&str, &BucketNotifications),
+    name: &str,
+    bucket: &BucketNotifications,
     events: &[ObjectEvent],
 ) -> Result<(), Error> {
     let mut deliveries = Vec::new();
@@ -160,7 +161,7 @@ async fn restoration(cx: &Context, name: &str, attempt: &DeliveryAttempt) -> Del
             at_ms: cx.platform.unix_ms(),
             ..event
         };
-        if deliver_events(cx, (name, &bucket), &[event]).await.is_ok() {
+        if deliver_events(cx, name, &bucket, &[event]).await.is_ok() {
             return DeliveryOutcome::Done;
         }
     }
@@ -178,7 +179,7 @@ async fn send(
     payload: &Bytes,
 ) -> Result<(), CallError> {
     let mut cx = cx.clone();
-    cx.asked.trace_id.clone_from(&details.trace);
+    cx.request.trace_id.clone_from(&details.trace);
     cx.journal = None;
     let bucket = crate::arn(&details.bucket);
     if let Some(arn) = Arn::parse(target) {
@@ -240,7 +241,7 @@ pub(crate) async fn test(cx: &Context, bucket: &str, target: &str) -> Result<(),
         "Event": "s3:TestEvent",
         "Time": crate::record::time(cx.platform.unix_ms()),
         "Bucket": bucket,
-        "RequestId": cx.asked.id,
+        "RequestId": cx.request.id,
         "HostId": cx.uuid(),
     })
     .to_string();

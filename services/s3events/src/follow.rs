@@ -225,7 +225,7 @@ impl TrackedRequest {
             S3Change::Policy => policy::store_policy(cx, &self.name, self.policy.as_ref()).await?,
             S3Change::Object(event) => {
                 if let Some((event, object)) = self.changed(cx, event, &head.headers).await {
-                    let event = self.event(cx, &head.headers, (event, &self.key, object));
+                    let event = self.event(cx, &head.headers, event, &self.key, object);
                     self.hand_over(cx, event).await?;
                 }
             }
@@ -233,16 +233,17 @@ impl TrackedRequest {
                 let reply = String::from_utf8_lossy(&body);
                 let reply: Result<DeleteResultBody, _> = quick_xml::de::from_str(&reply);
                 let reply = reply.map_err(|error| {
-                    Error::internal_failure(format!("The answer of S3 cannot be read: {error}"))
+                    Error::internal_failure(format!("The response of S3 cannot be read: {error}"))
                 })?;
                 let deleted = reply.all.iter().filter_map(|one| match one {
                     DeleteResultEntry::Deleted(one) => {
-                        Some(self.event(cx, &head.headers, one.event()))
+                        let (name, key, object) = one.event();
+                        Some(self.event(cx, &head.headers, name, key, object))
                     }
                     DeleteResultEntry::Error(_) => None,
                 });
                 let events: Vec<ObjectEvent> = deleted.collect();
-                deliver_events(cx, (&self.name, &self.bucket), &events).await?;
+                deliver_events(cx, &self.name, &self.bucket, &events).await?;
                 if self.is_quiet {
                     body = quiet(reply)?;
                 }
@@ -287,16 +288,21 @@ impl TrackedRequest {
     }
 
     async fn hand_over(&self, cx: &Context, event: ObjectEvent) -> Result<(), Error> {
-        let bucket = (&*self.name, &*self.bucket);
         let is_restore = event.name == RESTORE;
         let is_restored = event.object.restored_until_ms.is_some();
-        deliver_events(cx, bucket, std::slice::from_ref(&event)).await?;
+        deliver_events(cx, &self.name, &self.bucket, std::slice::from_ref(&event)).await?;
         match (is_restore, is_restored) {
             (false, _) => Ok(()),
             (true, false) => await_restoration(cx, &self.name, &event).await,
             (true, true) => {
                 let name = RESTORED.to_owned();
-                deliver_events(cx, bucket, &[ObjectEvent { name, ..event }]).await
+                deliver_events(
+                    cx,
+                    &self.name,
+                    &self.bucket,
+                    &[ObjectEvent { name, ..event }],
+                )
+                .await
             }
         }
     }
@@ -305,9 +311,11 @@ impl TrackedRequest {
         &self,
         cx: &Context,
         response: &HeaderMap,
-        (name, key, object): (&str, &str, ObjectState),
+        name: &str,
+        key: &str,
+        object: ObjectState,
     ) -> ObjectEvent {
-        let id = |name: &str| text(response, name).unwrap_or_else(|| cx.asked.id.clone());
+        let id = |name: &str| text(response, name).unwrap_or_else(|| cx.request.id.clone());
         let source = cx.caller.source;
         ObjectEvent {
             name: name.to_owned(),

@@ -15,10 +15,10 @@ mod change;
 mod configuration;
 mod configure;
 mod deliver;
+mod error_document;
 mod follow;
 mod policy;
 mod record;
-mod refusal;
 mod report;
 #[cfg(test)]
 mod tests;

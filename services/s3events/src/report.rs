@@ -133,7 +133,7 @@ pub async fn report(cx: &Context, body: &[u8], own_key: &str) -> Result<(), Erro
             continue;
         };
         if let Some(bucket) = BucketNotifications::load(cx, &name).await? {
-            deliver_events(cx, (&name, &bucket), &[event]).await?;
+            deliver_events(cx, &name, &bucket, &[event]).await?;
         }
     }
     Ok(())

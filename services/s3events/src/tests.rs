@@ -194,8 +194,8 @@ fn each_change_of_an_object_has_its_event() {
             );
         }
     }
-    let shown = bench.send("GET", "/b?notification", "");
-    assert!(!String::from_utf8_lossy(shown.body()).contains("Queue"));
+    let output = bench.send("GET", "/b?notification", "");
+    assert!(!String::from_utf8_lossy(output.body()).contains("Queue"));
 }
 
 #[test]

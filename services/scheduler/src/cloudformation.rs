@@ -73,7 +73,7 @@ async fn group(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let input = json!({ "Name": name, "Tags": job.tag_list() });
     match job.call(SERVICE, "CreateScheduleGroup", input).await {
         Err(failure) if failure.code == "ConflictException" && job.is_own("Name") => {}
-        made => drop(made?),
+        created => drop(created?),
     }
     let found = job
         .call(SERVICE, "GetScheduleGroup", json!({ "Name": name }))

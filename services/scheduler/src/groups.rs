@@ -31,7 +31,7 @@ pub(crate) async fn find(cx: &Context, name: &str) -> Result<StoredDocument<Grou
         match cx.get::<Group>(name).await? {
             Some(found) => return Ok(found),
             None if name == DEFAULT_GROUP => {
-                make(cx, plan, name, None, &BTreeMap::new()).await?;
+                insert_group(cx, plan, name, None, &BTreeMap::new()).await?;
             }
             None => {
                 let text = format!("Schedule group {name} does not exist.");
@@ -42,7 +42,7 @@ pub(crate) async fn find(cx: &Context, name: &str) -> Result<StoredDocument<Grou
     Err(too_many_writers())
 }
 
-async fn make(
+async fn insert_group(
     cx: &Context,
     mut plan: hearth_kit::TransactionBuilder,
     name: &str,
@@ -78,7 +78,7 @@ pub(crate) async fn create_schedule_group(
                 let text = format!("Schedule group {name} already exists.");
                 return Err(Error::new(codes::CONFLICT, text));
             }
-        } else if !make(cx, plan, &name, token.as_ref(), &tags).await? {
+        } else if !insert_group(cx, plan, &name, token.as_ref(), &tags).await? {
             continue;
         }
         return Ok(CreateScheduleGroupOutput {

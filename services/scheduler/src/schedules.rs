@@ -103,14 +103,14 @@ pub(crate) async fn create_schedule(
     let (group, short) = name.split_once('/').unwrap_or_default();
     // The first tick is discarded if the schedule is not stored.
     ticks::enqueue_first_tick(cx, &name, &schedule).await?;
-    let made = CreateScheduleOutput {
+    let created = CreateScheduleOutput {
         schedule_arn: Some(arn(cx, &name)),
     };
     for mut plan in cx.attempts() {
         if let Some(found) = cx.get::<Schedule>(&name).await? {
             let token = &schedule.origin.token;
             if token.is_some() && found.value.origin.token == *token {
-                return Ok(made);
+                return Ok(created);
             }
             let text = format!("Schedule {short} already exists.");
             return Err(Error::new(codes::CONFLICT, text));
@@ -127,7 +127,7 @@ pub(crate) async fn create_schedule(
             secret: None,
         })?;
         if cx.commit(plan).await? {
-            return Ok(made);
+            return Ok(created);
         }
     }
     Err(too_many_writers())
@@ -248,11 +248,11 @@ pub(crate) async fn list_schedules(
     let show = |found: StoredDocument<Schedule>| {
         let (group, name) = found.name.split_once('/')?;
         let schedule = &found.value;
-        let is_wanted = input
+        let is_selected = input
             .state
             .as_ref()
-            .is_none_or(|wanted| *wanted == state(schedule));
-        (is_wanted && name.starts_with(&start)).then(|| ScheduleSummary {
+            .is_none_or(|requested| *requested == state(schedule));
+        (is_selected && name.starts_with(&start)).then(|| ScheduleSummary {
             arn: Some(arn(cx, &found.name)),
             name: Some(name.to_owned()),
             group_name: Some(group.to_owned()),

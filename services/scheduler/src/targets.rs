@@ -21,7 +21,7 @@ const RENAMED: [(&str, &str); 4] = [
     ("apigatewayv2", "apigatewayv2"),
 ];
 /// The services that an external server may provide.
-const OUTSIDE: [&str; 3] = ["dynamodb", "kinesis", "sqs"];
+const EXTERNAL_SERVICES: [&str; 3] = ["dynamodb", "kinesis", "sqs"];
 
 /// An operation with its input.
 struct ApiCall {
@@ -64,7 +64,7 @@ pub(crate) fn check(cx: &Context, target: &Target) -> Result<(), String> {
     let call = universal(named, input)?;
     let (service, operation) = (&*call.service, &*call.operation);
     let is_known =
-        cx.platform.operation(service, operation).is_some() || OUTSIDE.contains(&service);
+        cx.platform.operation(service, operation).is_some() || EXTERNAL_SERVICES.contains(&service);
     if is_known {
         Ok(())
     } else {

@@ -234,12 +234,12 @@ fn groups_have_schedules_and_tags() {
         ))
     );
     let tags = json!([{"Key": "k", "Value": "v"}]);
-    let made = world
+    let created = world
         .call("CreateScheduleGroup", json!({"Name": "g", "Tags": tags}))
         .unwrap();
     let listed = world.call(
         "ListTagsForResource",
-        json!({"ResourceArn": made["ScheduleGroupArn"]}),
+        json!({"ResourceArn": created["ScheduleGroupArn"]}),
     );
     assert_eq!(listed.unwrap()["Tags"], tags);
     world

@@ -120,8 +120,8 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
         let name = &attempt.to;
         match attempt.details.read::<ScheduleDelivery>() {
             Ok(ScheduleDelivery::Tick { series, at_ms }) => {
-                let met = tick(cx, name, &series, at_ms, attempt.age).await;
-                met.unwrap_or(DeliveryOutcome::Again {
+                let outcome = tick(cx, name, &series, at_ms, attempt.age).await;
+                outcome.unwrap_or(DeliveryOutcome::Again {
                     after: AFTER_FAILURE,
                 })
             }

@@ -179,7 +179,7 @@ mod tests {
     use crate::tests::Client;
 
     #[test]
-    fn policies_are_asked_about_the_whole_arn() {
+    fn policies_are_evaluated_for_the_whole_arn() {
         let client = Client::new();
         let arn = client.create("a", "one");
         let mut cx = client.cx.as_service_principal("sns.amazonaws.com", "");

@@ -148,13 +148,13 @@ pub(crate) fn arn(cx: &Context, secret: &StoredDocument<Secret>) -> String {
 pub(crate) async fn find(cx: &Context, secret_id: &str) -> Result<StoredDocument<Secret>, Error> {
     let sought = names::parse(&names::prefix(cx), secret_id)?;
     let found = cx.get::<Secret>(sought.name).await?;
-    let is_meant = |found: &StoredDocument<Secret>| {
+    let is_match = |found: &StoredDocument<Secret>| {
         let is_same = sought
             .suffix
             .is_none_or(|suffix| suffix == found.value.suffix);
         is_same && !found.value.is_deleted(cx.platform.unix_ms())
     };
-    found.filter(is_meant).ok_or_else(no_such_secret)
+    found.filter(is_match).ok_or_else(no_such_secret)
 }
 
 /// Finds the secret that a request names, if it is not marked for deletion.

@@ -37,8 +37,8 @@ pub(crate) fn new_suffix(cx: &Context) -> String {
 pub(crate) fn check(name: &str) -> Result<(), Error> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/_+=.@-".contains(&byte);
     // Services mark their secrets, such as those of EventBridge's connections.
-    let own = name.strip_prefix("events!").unwrap_or(name);
-    if !own.is_empty() && own.bytes().all(is_allowed) {
+    let unprefixed = name.strip_prefix("events!").unwrap_or(name);
+    if !unprefixed.is_empty() && unprefixed.bytes().all(is_allowed) {
         return Ok(());
     }
     let text = "Invalid name. Must be a valid name containing alphanumeric characters, or any of the following: \

@@ -100,14 +100,14 @@ fn begin(
     } else {
         !is_same && secret.versions.contains_key(&request.token)
     };
-    let mut begun = StartedRotation {
+    let mut started = StartedRotation {
         version: request.token.clone(),
         is_new: false,
         is_repeated,
         before: before.clone(),
     };
     if is_repeated {
-        return Ok((begun, Vec::new()));
+        return Ok((started, Vec::new()));
     }
     let is_enabled = old.is_some_and(|old| old.is_enabled);
     let was_test = old.is_some_and(|old| old.is_test);
@@ -133,13 +133,13 @@ fn begin(
         is_test: request.is_test,
     });
     let Some(pending) = pending else {
-        begun.is_new = true;
+        started.is_new = true;
         let dropped = stages::add_pending(&mut secret.versions, &request.token, now_ms);
-        return Ok((begun, dropped));
+        return Ok((started, dropped));
     };
     // The pending version of an earlier rotation is used first.
-    begun.version = pending;
-    Ok((begun, Vec::new()))
+    started.version = pending;
+    Ok((started, Vec::new()))
 }
 
 /// The outcome of a rotation.
@@ -150,7 +150,7 @@ enum RotationOutcome {
     /// A step failed.
     Failed,
     /// The function may not be invoked, or does not exist.
-    Refused,
+    Rejected,
 }
 
 /// Invokes the function for each step.
@@ -182,7 +182,7 @@ async fn run(
             Ok(invoked) if invoked.is_error => return RotationOutcome::Failed,
             Ok(_) => {}
             Err(error) if error.code == CoreCode::Unavailable => return RotationOutcome::Failed,
-            Err(_) => return RotationOutcome::Refused,
+            Err(_) => return RotationOutcome::Rejected,
         }
     }
     RotationOutcome::Done
@@ -192,20 +192,20 @@ async fn run(
 /// value.
 fn finish_rotation(
     secret: &mut Secret,
-    begun: &StartedRotation,
+    started: &StartedRotation,
     request: &RotationRequest,
     end: RotationOutcome,
     now_ms: u64,
 ) -> bool {
-    let version = secret.versions.get(&begun.version);
+    let version = secret.versions.get(&started.version);
     let is_current = version.is_some_and(|version| version.stages.contains(stages::CURRENT));
-    let is_undone = end == RotationOutcome::Refused && !request.is_scheduled;
+    let is_undone = end == RotationOutcome::Rejected && !request.is_scheduled;
     let is_empty = version.is_some_and(|version| version.is_empty);
-    if ((request.is_test && is_empty) || (is_undone && begun.is_new)) && !is_current {
-        secret.versions.remove(&begun.version);
+    if ((request.is_test && is_empty) || (is_undone && started.is_new)) && !is_current {
+        secret.versions.remove(&started.version);
     }
     if is_undone {
-        secret.rotation.clone_from(&begun.before);
+        secret.rotation.clone_from(&started.before);
         return false;
     }
     let is_rotated = end == RotationOutcome::Done && is_current && !request.is_test;
@@ -234,37 +234,37 @@ async fn rotate(
             plan.remove::<StoredValue>(&StoredValue::name(name, version));
         }
     };
-    let (secret, begun) = change(cx, id, |plan, secret| {
-        let (begun, dropped) = begin(&mut secret.value, request, cx.platform.unix_ms())?;
+    let (secret, started) = change(cx, id, |plan, secret| {
+        let (started, dropped) = begin(&mut secret.value, request, cx.platform.unix_ms())?;
         forget(plan, &secret.name, &dropped);
-        Ok(begun)
+        Ok(started)
     })
     .await?;
-    if begun.is_repeated {
-        return Ok((secret, begun.version, None));
+    if started.is_repeated {
+        return Ok((secret, started.version, None));
     }
     let steps: &[&str] = if request.is_test { &TEST } else { &STEPS };
-    let result = run(cx, &secret, &begun.version, steps).await;
+    let result = run(cx, &secret, &started.version, steps).await;
     let (secret, is_rotated) = change(cx, &arn(cx, &secret), |plan, secret| {
         let is_rotated = finish_rotation(
             &mut secret.value,
-            &begun,
+            &started,
             request,
             result,
             cx.platform.unix_ms(),
         );
-        if !secret.value.versions.contains_key(&begun.version) {
-            forget(plan, &secret.name, std::slice::from_ref(&begun.version));
+        if !secret.value.versions.contains_key(&started.version) {
+            forget(plan, &secret.name, std::slice::from_ref(&started.version));
         }
         Ok(is_rotated)
     })
     .await?;
-    if result == RotationOutcome::Refused {
+    if result == RotationOutcome::Rejected {
         let text = "Secrets Manager cannot invoke the specified Lambda function. Ensure that the function policy \
                     grants access to the principal secretsmanager.amazonaws.com.";
         return Err(Error::new(codes::ACCESS_DENIED, text));
     }
-    Ok((secret, begun.version, Some(is_rotated)))
+    Ok((secret, started.version, Some(is_rotated)))
 }
 
 pub(crate) async fn rotate_secret(
@@ -521,7 +521,7 @@ mod tests {
         assert_eq!(rotating.describe(), before);
         let input = json!({"SecretId": "a", "RotationLambdaARN": FUNCTION});
         assert_eq!(
-            rotating.client.refusal("RotateSecret", input),
+            rotating.client.rejection("RotateSecret", input),
             "InvalidParameterException: You must provide a ClientRequestToken value. We recommend a UUID-type value."
         );
     }

@@ -47,7 +47,7 @@ impl Client {
             .unwrap_or_else(|error| panic!("{operation}: {error}"))
     }
 
-    pub(crate) fn refusal(&self, operation: &str, input: Value) -> String {
+    pub(crate) fn rejection(&self, operation: &str, input: Value) -> String {
         self.try_call(operation, &input).unwrap_err()
     }
 
@@ -93,7 +93,7 @@ fn a_secret_is_read_by_name_and_by_arn() {
     let other = format!("{prefix}-zzzzzz");
     for id in ["app", "app/db/", &other] {
         assert_eq!(
-            client.refusal("GetSecretValue", json!({"SecretId": id})),
+            client.rejection("GetSecretValue", json!({"SecretId": id})),
             MISSING
         );
     }
@@ -113,13 +113,13 @@ fn values_may_be_binary_and_as_large_as_on_aws() {
     );
 
     let put = |text: String| json!({"SecretId": "a", "SecretString": text, "ClientRequestToken": token(3)});
-    client.refusal("PutSecretValue", put("x".repeat(65_537)));
-    client.refusal("PutSecretValue", put("é".repeat(32_769)));
+    client.rejection("PutSecretValue", put("x".repeat(65_537)));
+    client.rejection("PutSecretValue", put("é".repeat(32_769)));
     client.call("PutSecretValue", put("x".repeat(65_536)));
     assert_eq!(client.value(json!({"SecretId": "a"})).len(), 65_536);
     let both = json!({"SecretId": "a", "SecretString": "a", "SecretBinary": "AA==", "ClientRequestToken": token(4)});
     assert_eq!(
-        client.refusal("PutSecretValue", both),
+        client.rejection("PutSecretValue", both),
         "InvalidParameterException: You can't specify both a binary secret value and a string secret value in the same \
          secret."
     );
@@ -139,9 +139,9 @@ fn a_repeated_request_changes_nothing() {
         assert_eq!(error, expected);
     };
     let create = |value, number| json!({"Name": "a", "SecretString": value, "ClientRequestToken": token(number)});
-    in_use(client.refusal("CreateSecret", create("two", 1)));
+    in_use(client.rejection("CreateSecret", create("two", 1)));
     assert_eq!(
-        client.refusal("CreateSecret", create("one", 2)),
+        client.rejection("CreateSecret", create("one", 2)),
         "ResourceExistsException: The operation failed because the secret a already exists."
     );
     let put = |value, number| json!({"SecretId": "a", "SecretString": value, "ClientRequestToken": token(number)});
@@ -150,10 +150,10 @@ fn a_repeated_request_changes_nothing() {
     let repeated = client.call("PutSecretValue", put("two", 2));
     assert_eq!(repeated["VersionStages"], json!(["AWSPREVIOUS"]));
     assert_eq!(client.value(json!({"SecretId": "a"})), "three");
-    in_use(client.refusal("PutSecretValue", put("other", 1)));
-    in_use(client.refusal("UpdateSecret", put("other", 1)));
+    in_use(client.rejection("PutSecretValue", put("other", 1)));
+    in_use(client.rejection("UpdateSecret", put("other", 1)));
     assert_eq!(
-        client.refusal(
+        client.rejection(
             "PutSecretValue",
             json!({"SecretId": "a", "SecretString": "x"})
         ),
@@ -172,7 +172,7 @@ fn a_secret_without_a_value_gets_one_later() {
     });
     assert_eq!(described, expected);
     assert_eq!(
-        client.refusal("GetSecretValue", json!({"SecretId": "a"})),
+        client.rejection("GetSecretValue", json!({"SecretId": "a"})),
         "ResourceNotFoundException: Secrets Manager can't find the specified secret value for staging label: AWSCURRENT"
     );
     let put = json!({"SecretId": "a", "SecretString": "one", "ClientRequestToken": token(1)});
@@ -183,7 +183,7 @@ fn a_secret_without_a_value_gets_one_later() {
 }
 
 #[test]
-fn descriptions_keys_and_tags_are_kept() {
+fn descriptions_keys_and_tags_are_stored() {
     let client = Client::new();
     let tags = json!([{"Key": "a", "Value": "1"}, {"Key": "b", "Value": "2"}]);
     client.call(
@@ -214,7 +214,7 @@ fn descriptions_keys_and_tags_are_kept() {
     let many: Vec<_> = (0..50)
         .map(|key| json!({"Key": key.to_string(), "Value": ""}))
         .collect();
-    client.refusal("TagResource", json!({"SecretId": "s", "Tags": many}));
+    client.rejection("TagResource", json!({"SecretId": "s", "Tags": many}));
     client.call("UntagResource", json!({"SecretId": "s", "TagKeys": ["b"]}));
     assert_eq!(describe()["Tags"], json!([]));
 }
@@ -225,7 +225,7 @@ fn a_deleted_secret_can_be_restored_until_its_window_ends() {
     client.create("a", "one");
     let delete = |days| json!({"SecretId": "a", "RecoveryWindowInDays": days});
     assert_eq!(
-        client.refusal("DeleteSecret", delete(6)),
+        client.rejection("DeleteSecret", delete(6)),
         "InvalidParameterException: The RecoveryWindowInDays value must be between 7 and 30 days (inclusive)."
     );
     let end = (START_MS + 7 * DAY_MS) / 1_000;
@@ -237,7 +237,7 @@ fn a_deleted_secret_can_be_restored_until_its_window_ends() {
         "CancelRotateSecret",
     ] {
         assert_eq!(
-            client.refusal(operation, json!({"SecretId": "a"})),
+            client.rejection(operation, json!({"SecretId": "a"})),
             MARKED,
             "{operation}"
         );
@@ -247,7 +247,7 @@ fn a_deleted_secret_can_be_restored_until_its_window_ends() {
         end
     );
     assert_eq!(
-        client.refusal("CreateSecret", json!({"Name": "a"})),
+        client.rejection("CreateSecret", json!({"Name": "a"})),
         "InvalidRequestException: You can't create this secret because a secret with this name is already scheduled \
          for deletion."
     );
@@ -264,7 +264,7 @@ fn a_deleted_secret_can_be_restored_until_its_window_ends() {
         "ListSecretVersionIds",
     ] {
         assert_eq!(
-            client.refusal(operation, json!({"SecretId": "a"})),
+            client.rejection(operation, json!({"SecretId": "a"})),
             MISSING,
             "{operation}"
         );
@@ -285,7 +285,7 @@ fn a_name_is_free_after_the_secret_is_deleted() {
     let forced = json!({"SecretId": "a", "ForceDeleteWithoutRecovery": true});
     assert_eq!(client.call("DeleteSecret", forced.clone())["ARN"], second);
     assert_eq!(
-        client.refusal("DescribeSecret", json!({"SecretId": "a"})),
+        client.rejection("DescribeSecret", json!({"SecretId": "a"})),
         MISSING
     );
     assert_eq!(
@@ -295,7 +295,7 @@ fn a_name_is_free_after_the_secret_is_deleted() {
     );
     client.create("a", "three");
     assert_eq!(
-        client.refusal("GetSecretValue", json!({"SecretId": second})),
+        client.rejection("GetSecretValue", json!({"SecretId": second})),
         MISSING
     );
 
@@ -389,7 +389,7 @@ fn secrets_are_listed_in_order_and_by_page() {
         names(json!({"MaxResults": 1, "NextToken": next})),
         ("b".to_owned(), Value::Null)
     );
-    let invalid = client.refusal("ListSecrets", json!({"NextToken": "?"}));
+    let invalid = client.rejection("ListSecrets", json!({"NextToken": "?"}));
     assert!(
         invalid.starts_with("InvalidNextTokenException"),
         "{invalid}"
@@ -418,11 +418,11 @@ fn many_values_are_read_at_once() {
     let filters = json!({"Filters": [{"Key": "name", "Values": ["a"]}]});
     let response = client.call("BatchGetSecretValue", filters);
     assert_eq!(response["SecretValues"][0]["SecretString"], "one");
-    client.refusal("BatchGetSecretValue", json!({}));
+    client.rejection("BatchGetSecretValue", json!({}));
 }
 
 #[test]
-fn a_resource_policy_is_checked_and_kept() {
+fn a_resource_policy_is_checked_and_stored() {
     let client = Client::new();
     let arn = client.create("a", "one");
     let policy = |principal: &str| {
@@ -442,13 +442,13 @@ fn a_resource_policy_is_checked_and_kept() {
     let public = json!({"SecretId": "a", "ResourcePolicy": text, "BlockPublicPolicy": true});
     assert!(
         client
-            .refusal("PutResourcePolicy", public)
+            .rejection("PutResourcePolicy", public)
             .starts_with("PublicPolicyException")
     );
     let broken = json!({"SecretId": "a", "ResourcePolicy": "{"});
     assert!(
         client
-            .refusal("PutResourcePolicy", broken)
+            .rejection("PutResourcePolicy", broken)
             .starts_with("MalformedPolicyDocumentException")
     );
     let validated = client.call("ValidateResourcePolicy", json!({"ResourcePolicy": text}));

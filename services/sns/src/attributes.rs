@@ -169,16 +169,17 @@ fn check_redrive(text: &str, is_fifo: bool) -> Result<(), String> {
 pub(crate) fn attributes_match(
     existing: &Attributes,
     request: &Attributes,
-    wanted: &Attributes,
+    requested: &Attributes,
 ) -> bool {
     let mut names = request.keys();
-    names.all(|name| existing.get(name) == wanted.get(name))
+    names.all(|name| existing.get(name) == requested.get(name))
 }
 
 /// Returns the attributes of a topic that depend on its kind or on its policies.
 pub(crate) fn derived_topic_attributes(
     attributes: &Attributes,
-    (arn, owner): (&str, &str),
+    arn: &str,
+    owner: &str,
 ) -> Attributes {
     let mut shown = attributes.clone();
     let is_fifo = attributes.get("FifoTopic").is_some();

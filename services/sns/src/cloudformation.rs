@@ -93,11 +93,11 @@ const TYPES: &[ResourceHandlers] = &[
 
 /// Returns the properties that are attributes, with strings as values.
 fn attributes(job: &ResourceJob<'_>, names: &[&str]) -> Value {
-    let given = names.iter().filter_map(|name| {
+    let provided = names.iter().filter_map(|name| {
         let value = job.text(name)?;
         Some(((*name).to_owned(), value.into()))
     });
-    Value::Object(given.collect())
+    Value::Object(provided.collect())
 }
 
 /// Sets the attributes whose properties changed. A missing property has an empty attribute.
@@ -147,10 +147,10 @@ async fn create_topic(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallErr
     let response = job.call("sns", "CreateTopic", input).await?;
     let arn = member(&response, "TopicArn");
     let shown = json!({ "TopicArn": arn, "TopicName": name });
-    let mut made = physical(arn, shown, Value::Null);
-    job.record_partial(&made);
-    made.handle = subscribe_all(job, &made.id).await?;
-    Ok(made)
+    let mut created = physical(arn, shown, Value::Null);
+    job.record_partial(&created);
+    created.handle = subscribe_all(job, &created.id).await?;
+    Ok(created)
 }
 
 async fn update_topic(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
@@ -174,22 +174,25 @@ async fn subscribe_all(
     job: &ResourceJob<'_>,
     topic: &str,
 ) -> Result<Map<String, Value>, CallError> {
-    let mut made = Vec::new();
-    let wanted = job.property("Subscription").and_then(Value::as_array);
-    for one in wanted.into_iter().flatten() {
+    let mut created = Vec::new();
+    let desired = job.property("Subscription").and_then(Value::as_array);
+    for one in desired.into_iter().flatten() {
         let mut input = one.clone();
         input["TopicArn"] = topic.into();
         input["ReturnSubscriptionArn"] = true.into();
         let response = job.call("sns", "Subscribe", input).await?;
-        made.push(Value::from(member(&response, "SubscriptionArn")));
-        job.record_handle(topic, json!({ "Subscriptions": made }));
+        created.push(Value::from(member(&response, "SubscriptionArn")));
+        job.record_handle(topic, json!({ "Subscriptions": created }));
     }
     let before = job.handle_items("Subscriptions");
-    for old in before.iter().filter(|old| !made.contains(old)) {
+    for old in before.iter().filter(|old| !created.contains(old)) {
         let input = json!({ "SubscriptionArn": old });
         job.remove("sns", "Unsubscribe", input).await?;
     }
-    Ok(Map::from_iter([("Subscriptions".to_owned(), made.into())]))
+    Ok(Map::from_iter([(
+        "Subscriptions".to_owned(),
+        created.into(),
+    )]))
 }
 
 async fn subscription(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {

@@ -119,8 +119,8 @@ pub(crate) async fn request_confirmation(
             kind: kind.to_owned(),
             token: subscription.token.clone().unwrap_or_default(),
         }),
-        origin: home.asked.origin.clone(),
-        trace_id: home.asked.trace_id.clone(),
+        origin: home.request.origin.clone(),
+        trace_id: home.request.trace_id.clone(),
     };
     notice.signed = Some(signer::sign(home, &notice, "1").await?);
     home.enqueue_delivery(delivery(
@@ -170,12 +170,12 @@ fn failed(reason: impl Into<String>) -> DeliveryOutcome {
 
 /// Returns the context of the publisher's trace, so that functions and queues continue the trace.
 fn tracing(cx: &Context, notice: &SubscriberMessage) -> Context {
-    let asked = RequestInfo {
+    let request_info = RequestInfo {
         trace_id: notice.trace_id.clone(),
-        ..cx.asked.clone()
+        ..cx.request.clone()
     };
     Context {
-        asked,
+        request: request_info,
         ..cx.clone()
     }
 }
@@ -243,15 +243,16 @@ impl SubscriberDelivery<'_> {
         if !endpoints::is_web(&self.subscription.protocol) {
             return DeliveryRetryPolicy::OF_SERVICES;
         }
-        let own = self.subscription.attributes.get("DeliveryPolicy");
-        let own = own.and_then(|text| DeliveryRetryPolicy::from_subscription_policy(text).ok());
+        let configured = self.subscription.attributes.get("DeliveryPolicy");
+        let configured =
+            configured.and_then(|text| DeliveryRetryPolicy::from_subscription_policy(text).ok());
         let of_topic = || {
             let name = Arn::parse(&self.notice.topic_arn)?.resource;
             let view = self.cx.watched::<Topic>(name)?;
             DeliveryRetryPolicy::from_topic_policy(view.topic.attributes.get("DeliveryPolicy")?)
                 .ok()
         };
-        own.or_else(of_topic).unwrap_or_default()
+        configured.or_else(of_topic).unwrap_or_default()
     }
 
     /// Sends a message on behalf of the topic. The target's policy must allow it.

@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn receivers_of_the_own_account_need_no_confirmation() {
-        let own = "123456789012".parse().unwrap();
+        let own_account = "123456789012".parse().unwrap();
         for (protocol, endpoint, expected) in [
             ("sqs", "arn:aws:sqs:us-east-1:123456789012:q", Some(true)),
             ("sqs", "arn:aws:sqs:us-east-1:210987654321:q", Some(false)),
@@ -155,7 +155,7 @@ mod tests {
             ("https", "http://example.com", None),
             ("pigeon", "coop", None),
         ] {
-            let checked = check(protocol, endpoint, false, &own);
+            let checked = check(protocol, endpoint, false, &own_account);
             assert_eq!(checked.ok(), expected, "{protocol} {endpoint}");
         }
     }

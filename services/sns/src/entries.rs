@@ -48,7 +48,11 @@ impl PublishedMessage {
         }
         let attributes = input.message_attributes.unwrap_or_default();
         let mut entry = Self {
-            bytes: message.len() + attributes.iter().map(size).sum::<usize>(),
+            bytes: message.len()
+                + attributes
+                    .iter()
+                    .map(|(name, value)| size(name, value))
+                    .sum::<usize>(),
             ..Self::default()
         };
         for (name, value) in attributes {
@@ -185,7 +189,7 @@ fn texts(message: &str) -> Result<(String, BTreeMap<String, String>), Error> {
     Ok((text, texts))
 }
 
-fn size((name, value): (&String, &MessageAttributeValue)) -> usize {
+fn size(name: &str, value: &MessageAttributeValue) -> usize {
     let kind = value.data_type.len();
     let text = value.string_value.as_ref().map_or(0, String::len);
     let binary = value.binary_value.as_ref().map_or(0, |binary| binary.len());

@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_look_at_attributes_or_at_the_body() {
+    fn filters_match_attributes_or_the_body() {
         let attribute = |kind: &str, value: &str| PublishedAttribute {
             kind: kind.to_owned(),
             value: value.to_owned(),

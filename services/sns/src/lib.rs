@@ -8,7 +8,7 @@
 //! - `push` keeps the registry of mobile apps and devices, `sms` the settings for text messages.
 //! - `notice` has the formats of a message, `signer` the signatures.
 //! - `attributes`, `endpoints`, `entries`, `filters` and `retries` are pure rules.
-//! - `front` serves the links in messages: confirmation, cancellation and certificate.
+//! - `frontend` serves the links in messages: confirmation, cancellation and certificate.
 
 mod arn;
 mod attributes;
@@ -18,7 +18,7 @@ mod documents;
 mod endpoints;
 mod entries;
 mod filters;
-mod front;
+mod frontend;
 mod metrics;
 pub mod model;
 mod notice;
@@ -105,7 +105,7 @@ pub fn service() -> Service {
         .with_watched::<Certificate>()
         .with_component::<signer::Signers>()
         .with_component::<publish::Sequence>()
-        .with_frontend(front::front())
+        .with_frontend(frontend::http_frontend())
         .with_delivery_handler(deliver::attempt)
 }
 

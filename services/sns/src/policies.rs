@@ -81,11 +81,11 @@ pub(crate) fn authorize<'a>(
         let is_service = matches!(cx.caller.identity, Identity::Service { .. });
         let default = is_service.then(|| default_policy(resource, topic.account.as_str()));
         let default: Option<Policy> = default.and_then(|one| serde_json::from_value(one).ok());
-        let own = view.as_ref().and_then(|view| view.policy.as_ref());
+        let configured = view.as_ref().and_then(|view| view.policy.as_ref());
         let question = AccessQuery {
             action: &action,
             resource,
-            policy: own.or(default.as_ref()),
+            policy: configured.or(default.as_ref()),
             is_own: topic.account == *cx.account(),
             context: &[],
         };
@@ -159,10 +159,11 @@ async fn change(
     let topic_arn = arn_of(cx, &arn.name);
     let changed = cx.update(&arn.name, |found: &mut StoredDocument<Topic>| {
         let attributes = &mut found.value.attributes;
-        let own = attributes
+        let configured = attributes
             .get("Policy")
             .and_then(|text| hearth_core::json::from_str(text).ok());
-        let mut policy = own.unwrap_or_else(|| default_policy(&topic_arn, arn.account.as_str()));
+        let mut policy =
+            configured.unwrap_or_else(|| default_policy(&topic_arn, arn.account.as_str()));
         let statements = &mut policy["Statement"];
         // A single statement need not be in a list.
         if !statements.is_array() {

@@ -105,8 +105,8 @@ impl PublishTarget {
             fifo,
             signed: None,
             link: None,
-            origin: cx.asked.origin.clone(),
-            trace_id: cx.asked.trace_id.clone(),
+            origin: cx.request.origin.clone(),
+            trace_id: cx.request.trace_id.clone(),
         }
     }
 
@@ -120,7 +120,7 @@ impl PublishTarget {
             let text = entry.text_for(&view.subscription.protocol);
             (name, view, text)
         });
-        let wanted = all.filter(|(name, view, text)| {
+        let requested = all.filter(|(name, view, text)| {
             let filter = view.filter.as_ref();
             let accepted = filter.map_or(Ok(true), |filter| filter.accepts(text, &attributes));
             accepted.unwrap_or_else(|_| {
@@ -130,8 +130,8 @@ impl PublishTarget {
                 false
             })
         });
-        let wanted = wanted.map(|(name, view, text)| (&**name, &view.subscription, text));
-        wanted.collect()
+        let requested = requested.map(|(name, view, text)| (&**name, &view.subscription, text));
+        requested.collect()
     }
 
     /// Returns the bytes of a message with a text. Messages of FIFO topics have no signature.
@@ -149,7 +149,7 @@ impl PublishTarget {
     /// Delivers a message to all matching subscribers.
     async fn publish(&self, entry: &PublishedMessage) -> Result<PublishResponse, Error> {
         let notice = self.notice(entry);
-        let wanted = self.matching_subscribers(entry);
+        let requested = self.matching_subscribers(entry);
         let bytes = f64::from(u32::try_from(entry.text.len()).unwrap_or(u32::MAX));
         let published = [
             ("NumberOfMessagesPublished", "Count", 1.0),
@@ -159,13 +159,13 @@ impl PublishTarget {
         metrics::record_usage(&self.home, &self.topic_arn, entry.text.len());
         // Subscribers with the same text share the signature.
         let mut payloads: BTreeMap<&str, Bytes> = BTreeMap::new();
-        for (_, _, text) in &wanted {
+        for (_, _, text) in &requested {
             if !payloads.contains_key(text) {
                 payloads.insert(text, self.signed_payload(&notice, text).await?);
             }
         }
         let mut sending: Vec<BoxFuture<'_, Result<(), Error>>> = Vec::new();
-        for (name, subscription, text) in wanted {
+        for (name, subscription, text) in requested {
             let payload = payloads.get(text).cloned().unwrap_or_default();
             sending.push(Box::pin(self.send(&notice, name, subscription, payload)));
         }
@@ -204,7 +204,7 @@ impl PublishTarget {
                 match deliver::attempt(&self.home, &attempt).await {
                     DeliveryOutcome::Done | DeliveryOutcome::Failed { .. } => Ok(()),
                     DeliveryOutcome::Again { .. } | DeliveryOutcome::Retry { .. } => {
-                        let text = "A subscribed queue does not answer. Try again.";
+                        let text = "A subscribed queue does not respond. Try again.";
                         Err(Error::new(codes::INTERNAL_ERROR, text))
                     }
                 }

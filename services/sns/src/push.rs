@@ -78,13 +78,10 @@ fn no_device() -> Error {
 
 /// Returns the name of the document of an ARN, such as
 /// `arn:aws:sns:us-east-1:123456789012:app/GCM/a`.
-fn document<'a>(
-    cx: &Context,
-    (member, kind): (&str, &str),
-    arn: &'a str,
-) -> Result<&'a str, Error> {
+fn document<'a>(cx: &Context, kind: ArnKind, arn: &'a str) -> Result<&'a str, Error> {
+    let ArnKind { member, prefix } = kind;
     arn::topic(cx, member, arn)?;
-    let name = arn.strip_prefix(&arn_of(cx, kind));
+    let name = arn.strip_prefix(&arn_of(cx, prefix));
     name.ok_or_else(|| {
         invalid(format!(
             "{member} Reason: Wrong number of slashes in relative portion of the ARN."
@@ -92,8 +89,21 @@ fn document<'a>(
     })
 }
 
-const APP: (&str, &str) = ("PlatformApplicationArn", "app/");
-const DEVICE: (&str, &str) = ("EndpointArn", "endpoint/");
+/// The request member that holds a kind of ARN, and the prefix of the ARN's resource part.
+#[derive(Clone, Copy)]
+struct ArnKind {
+    member: &'static str,
+    prefix: &'static str,
+}
+
+const APP: ArnKind = ArnKind {
+    member: "PlatformApplicationArn",
+    prefix: "app/",
+};
+const DEVICE: ArnKind = ArnKind {
+    member: "EndpointArn",
+    prefix: "endpoint/",
+};
 
 fn check_name(name: &str) -> Result<(), Error> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');

@@ -81,7 +81,7 @@ impl DeliveryRetryPolicy {
         let policy: Value = filters::json(text).map_err(|why| format!("DeliveryPolicy: {why}"))?;
         let retries: Self = match policy.pointer(place) {
             None | Some(Value::Null) => return Ok(Self::default()),
-            Some(own) => serde_json::from_value(own.clone())
+            Some(configured) => serde_json::from_value(configured.clone())
                 .map_err(|error| format!("DeliveryPolicy: {error}"))?,
         };
         let phases = [
@@ -129,15 +129,15 @@ impl DeliveryRetryPolicy {
 
     /// Returns the delay at a fraction of the way from the minimum to the maximum.
     fn backoff_delay(&self, part: f64) -> f64 {
-        let (least, most) = (
+        let (least, max) = (
             f64::from(self.min_delay_target),
             f64::from(self.max_delay_target),
         );
         match self.backoff_function {
-            Backoff::Linear => least + (most - least) * part,
-            Backoff::Arithmetic => least + (most - least) * part * (part + 1.0) / 2.0,
-            Backoff::Geometric => least + (most - least) * part * part,
-            Backoff::Exponential => least * (most / least).powf(part),
+            Backoff::Linear => least + (max - least) * part,
+            Backoff::Arithmetic => least + (max - least) * part * (part + 1.0) / 2.0,
+            Backoff::Geometric => least + (max - least) * part * part,
+            Backoff::Exponential => least * (max / least).powf(part),
         }
     }
 }
@@ -173,17 +173,17 @@ mod tests {
 
     #[test]
     fn impossible_policies_are_rejected() {
-        for own in [
+        for configured in [
             r#"{"numRetries": 101}"#,
             r#"{"numRetries": 1, "numNoDelayRetries": 2}"#,
             r#"{"minDelayTarget": 30}"#,
             r#"{"maxDelayTarget": 3601}"#,
             r#"{"backoffFunction": "none"}"#,
         ] {
-            let text = format!(r#"{{"http": {{"defaultHealthyRetryPolicy": {own}}}}}"#);
+            let text = format!(r#"{{"http": {{"defaultHealthyRetryPolicy": {configured}}}}}"#);
             assert!(
                 DeliveryRetryPolicy::from_topic_policy(&text).is_err(),
-                "{own}"
+                "{configured}"
             );
         }
     }

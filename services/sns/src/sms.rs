@@ -61,8 +61,8 @@ pub(crate) async fn set(
     cx: &Context,
     input: SetSMSAttributesInput,
 ) -> Result<SetSMSAttributesResponse, Error> {
-    let wanted = input.attributes;
-    for (name, value) in &wanted {
+    let requested = input.attributes;
+    for (name, value) in &requested {
         let checked = check(name, value);
         checked.map_err(|why| Error::new(codes::INVALID_PARAMETER, why))?;
     }
@@ -72,7 +72,7 @@ pub(crate) async fn set(
             plan.unchanged(found);
         }
         let mut settings = found.map(|found| found.value).unwrap_or_default();
-        settings.attributes.extend(wanted.clone());
+        settings.attributes.extend(requested.clone());
         plan.write(NewDocument {
             name: NAME,
             value: &settings,
@@ -100,8 +100,8 @@ pub(crate) async fn get(
             .map(|found| found.value.attributes)
             .unwrap_or_default(),
     );
-    if let Some(wanted) = &input.attributes {
-        shown.retain(|name, _| wanted.contains(name));
+    if let Some(requested) = &input.attributes {
+        shown.retain(|name, _| requested.contains(name));
     }
     Ok(GetSMSAttributesResponse {
         attributes: Some(shown),

@@ -71,16 +71,16 @@ fn id_in(token: &str) -> Result<String, Error> {
 }
 
 fn settings(request: &Attributes, is_fifo: bool) -> Result<Attributes, Error> {
-    let mut wanted = Attributes::new();
+    let mut requested = Attributes::new();
     // The filter scope determines which filter format is valid.
     let (scope, others): (Vec<_>, Vec<_>) = request
         .iter()
         .partition(|(name, _)| *name == "FilterPolicyScope");
     for (name, value) in scope.into_iter().chain(others) {
-        let set = attributes::set_on_subscription(&mut wanted, name, value, is_fifo);
+        let set = attributes::set_on_subscription(&mut requested, name, value, is_fifo);
         set.map_err(|why| invalid(format!("Attributes Reason: {why}")))?;
     }
-    Ok(wanted)
+    Ok(requested)
 }
 
 /// Checks that the caller may pass a role to this service for a topic.
@@ -100,11 +100,11 @@ pub(crate) async fn subscribe(
     let (protocol, endpoint) = (input.protocol, input.endpoint.unwrap_or_default());
     let is_fifo = topic.value.is_fifo();
     let request = input.attributes.unwrap_or_default();
-    let wanted = settings(&request, endpoint.ends_with(".fifo"))?;
+    let requested = settings(&request, endpoint.ends_with(".fifo"))?;
     let is_trusted = endpoints::check(&protocol, &endpoint, is_fifo, cx.account())?;
     let home = &arn.owner_context(cx);
     if protocol == "firehose" {
-        let role = wanted.get(ROLE).map_or("", String::as_str);
+        let role = requested.get(ROLE).map_or("", String::as_str);
         check_role(cx, role, &topics::arn_of(home, &arn.name))?;
     }
     Target::new(&endpoint).check_configurer(cx)?;
@@ -116,7 +116,7 @@ pub(crate) async fn subscribe(
         endpoint,
         owner: cx.account().as_str().to_owned(),
         principal: cx.caller.arn(),
-        attributes: wanted,
+        attributes: requested,
         is_confirmed: is_trusted,
         is_authenticated: is_trusted,
         is_guarded: false,
@@ -236,9 +236,10 @@ async fn restore(home: &Context, arn: &TopicArn, name: &str, token: &str) -> Res
             subscription,
             cancelled_ms,
         } = &cancelled.value;
-        let is_theirs = subscription.token.as_deref() == Some(token) && *cancelled_ms >= oldest;
+        let is_token_valid =
+            subscription.token.as_deref() == Some(token) && *cancelled_ms >= oldest;
         let is_current = id_of(&topic.value, &subscription.protocol, &subscription.endpoint);
-        if !is_theirs || !name.ends_with(&is_current) {
+        if !is_token_valid || !name.ends_with(&is_current) {
             return Err(invalid("Token"));
         }
         plan.unchanged(&topic);

@@ -87,7 +87,7 @@ impl TestEnv {
         });
         let account: AccountId = ACCOUNT.parse().unwrap();
         let mut cx = memory.context(&account);
-        cx.asked.origin = "http://hearth:9000".to_owned();
+        cx.request.origin = "http://hearth:9000".to_owned();
         Self {
             service: crate::service(),
             memory,
@@ -127,7 +127,7 @@ impl TestEnv {
 
     /// Follows a link in a message, without a signature.
     fn follow(&self, url: &str) -> (u16, String) {
-        let front = self.service.front().unwrap();
+        let frontend = self.service.frontend().unwrap();
         let uri: http::Uri = url
             .strip_prefix("http://hearth:9000")
             .unwrap()
@@ -135,9 +135,9 @@ impl TestEnv {
             .unwrap();
         let request = Request::get(uri).body(Bytes::new()).unwrap();
         let (parts, body) = request.into_parts();
-        let owner = (front.owner)(self.cx.platform.mirror(), &parts);
+        let owner = (frontend.owner)(self.cx.platform.mirror(), &parts);
         assert_eq!(owner.as_ref(), Some(self.cx.account()));
-        let response = run((front.serve)(&self.cx, Request::from_parts(parts, body)));
+        let response = run((frontend.serve)(&self.cx, Request::from_parts(parts, body)));
         let text = String::from_utf8(response.body().to_vec()).unwrap();
         (response.status().as_u16(), text)
     }
@@ -253,13 +253,13 @@ fn web_servers_confirm_and_get_messages_again_until_they_take_them() {
         );
         message
     };
-    let asked = deliver();
-    assert_eq!(asked["Type"], "SubscriptionConfirmation");
+    let confirmation = deliver();
+    assert_eq!(confirmation["Type"], "SubscriptionConfirmation");
     world.ok(
         "Publish",
         json!({"TopicArn": topic, "Message": "too early"}),
     );
-    let (status, response) = world.follow(asked["SubscribeURL"].as_str().unwrap());
+    let (status, response) = world.follow(confirmation["SubscribeURL"].as_str().unwrap());
     assert!(
         status == 200 && response.contains(subscription.as_str().unwrap()),
         "{response}"

@@ -61,22 +61,22 @@ pub(crate) async fn create_topic(
     }
     let name = input.name;
     let request = input.attributes.unwrap_or_default();
-    let mut wanted = Attributes::new();
+    let mut requested = Attributes::new();
     for (attribute, value) in &request {
-        let set = attributes::set_on_topic(&mut wanted, attribute, value, true);
+        let set = attributes::set_on_topic(&mut requested, attribute, value, true);
         set.map_err(|why| invalid(format!("Attributes Reason: {why}")))?;
     }
-    if !is_name(&name, wanted.contains_key("FifoTopic")) {
+    if !is_name(&name, requested.contains_key("FifoTopic")) {
         return Err(invalid("Topic Name"));
     }
     let arn = arn_of(cx, &name);
-    if let Some(policy) = wanted.get("Policy") {
+    if let Some(policy) = requested.get("Policy") {
         policies::check(policy, &arn)?;
     }
     let tags = TAGS.create(input.tags)?;
     let topic = Topic {
         id: cx.uuid(),
-        attributes: wanted,
+        attributes: requested,
         deleted: 0,
     };
     for mut plan in cx.attempts() {
@@ -165,8 +165,11 @@ pub(crate) async fn get_topic_attributes(
     };
     cx.each::<Subscription>(&format!("{}/", arn.name), count)
         .await?;
-    let place = (&*arn_of(cx, &arn.name), arn.account.as_str());
-    let mut shown = attributes::derived_topic_attributes(&found.value.attributes, place);
+    let mut shown = attributes::derived_topic_attributes(
+        &found.value.attributes,
+        &arn_of(cx, &arn.name),
+        arn.account.as_str(),
+    );
     let counts = [
         ("SubscriptionsConfirmed", confirmed),
         ("SubscriptionsPending", pending),

@@ -32,12 +32,15 @@ impl QueueRef {
         })
     }
 
-    fn read(url: &str, own: &AccountId) -> Option<Self> {
+    fn read(url: &str, default_account: &AccountId) -> Option<Self> {
         let mut parts = url.trim_end_matches('/').rsplit('/');
         let name = parts.next().filter(|name| is_name(name))?;
         let account = parts.next();
         Some(Self {
-            account: account.map_or_else(|| Some(own.clone()), |account| account.parse().ok())?,
+            account: account.map_or_else(
+                || Some(default_account.clone()),
+                |account| account.parse().ok(),
+            )?,
             name: name.to_owned(),
         })
     }
@@ -60,7 +63,7 @@ impl QueueRef {
     /// Returns the queue's URL, with the host by which the client reached the cluster.
     pub(crate) fn url(&self, cx: &Context) -> String {
         let account = self.account.as_str();
-        match cx.asked.origin.as_str() {
+        match cx.request.origin.as_str() {
             "" => format!("http://{}/{account}/{}", cx.platform.address(), self.name),
             origin => format!("{origin}/{account}/{}", self.name),
         }

@@ -121,8 +121,8 @@ pub(crate) fn defaults(is_fifo: bool) -> Attributes {
 }
 
 /// Checks attributes that a client sets, and returns them in AWS's format.
-pub(crate) fn check(given: &Attributes, is_fifo: bool) -> Result<Attributes, Error> {
-    let checked = given.iter().map(|(name, value)| {
+pub(crate) fn check(provided: &Attributes, is_fifo: bool) -> Result<Attributes, Error> {
+    let checked = provided.iter().map(|(name, value)| {
         let attribute = find(name, is_fifo).ok_or_else(|| match name.as_str() {
             "DeduplicationScope" | "FifoThroughputLimit" => {
                 let text =

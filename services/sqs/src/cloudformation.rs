@@ -90,7 +90,7 @@ async fn update_queue(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallErr
         let is_managed = is_managed.unwrap_or_else(|| "true".to_owned());
         changed.insert("SqsManagedSseEnabled".to_owned(), is_managed.into());
     } else if job.text("KmsMasterKeyId").is_some()
-        && !job.given.contains_key("SqsManagedSseEnabled")
+        && !job.unresolved.contains_key("SqsManagedSseEnabled")
     {
         changed.remove("SqsManagedSseEnabled");
     }

@@ -30,7 +30,7 @@ use crate::queues::is_source;
 use crate::receive::{details, forward, release};
 
 /// The number of tasks retained per queue. "up to 10 tasks under a specific source queue".
-const KEPT: usize = 10;
+const RETAINED_MAX: usize = 10;
 /// The maximum rate, in messages per second.
 const RATE_MAX: i32 = 500;
 /// The number of messages moved at a time.
@@ -60,7 +60,7 @@ async fn existing_queue(cx: &Context, arn: &str, parameter: &str) -> Result<Queu
 /// Returns the tasks of a source, the newest first.
 async fn tasks(cx: &Context, source: &QueueRef) -> Result<Vec<StoredDocument<MoveTask>>, Error> {
     let (found, _) = cx
-        .scan::<MoveTask>(&format!("{}/", source.name), None, KEPT * 2)
+        .scan::<MoveTask>(&format!("{}/", source.name), None, RETAINED_MAX * 2)
         .await?;
     Ok(found)
 }
@@ -158,7 +158,10 @@ pub(crate) async fn start_message_move_task(
         if let Some(newest) = known.first() {
             plan.unchanged(newest);
         }
-        known.iter().skip(KEPT - 1).for_each(|old| plan.delete(old));
+        known
+            .iter()
+            .skip(RETAINED_MAX - 1)
+            .for_each(|old| plan.delete(old));
         plan.create(NewDocument {
             name: &name,
             value: &task,
@@ -208,7 +211,7 @@ pub(crate) async fn list_message_move_tasks(
     let source = existing_queue(cx, &arn, "SourceArn").await?;
     let count = usize::try_from(input.max_results.unwrap_or(1))
         .unwrap_or(1)
-        .clamp(1, KEPT);
+        .clamp(1, RETAINED_MAX);
     let results = tasks(cx, &source)
         .await?
         .into_iter()
@@ -309,7 +312,7 @@ async fn continue_task(cx: &Context, name: &str) -> Result<bool, Error> {
             return record_progress(cx, name, 0, MoveTaskState::Failed, Some(NO_QUEUE)).await;
         };
         let rate = task.rate.and_then(|rate| u32::try_from(rate).ok());
-        let wanted = LeaseRequest {
+        let requested = LeaseRequest {
             from: LeaseSource::Target(view.queue.target(&source)),
             count: rate.unwrap_or(BATCH).min(BATCH),
             lease: LEASE,
@@ -318,7 +321,7 @@ async fn continue_task(cx: &Context, name: &str) -> Result<bool, Error> {
         let leased = cx
             .platform
             .messages()
-            .lease(wanted)
+            .lease(requested)
             .await
             .map_err(from_log_error)?;
         if leased.is_empty() {
@@ -345,9 +348,9 @@ async fn continue_task(cx: &Context, name: &str) -> Result<bool, Error> {
             Ok(false) => (MoveTaskState::Failed, Some(NO_QUEUE)),
             _ => (MoveTaskState::Running, None),
         };
-        let has_ended = record_progress(cx, name, moved, status, failure).await?;
-        if !last? || has_ended || rate.is_some() {
-            return Ok(has_ended);
+        let is_finished = record_progress(cx, name, moved, status, failure).await?;
+        if !last? || is_finished || rate.is_some() {
+            return Ok(is_finished);
         }
     }
     Ok(false)

@@ -28,11 +28,11 @@ async fn change_policy(
 ) -> Result<(), Error> {
     let id = format!("{}/SQSDefaultPolicy", address.arn(cx));
     change(cx, address, |attributes| {
-        let own = attributes
+        let configured = attributes
             .get("Policy")
             .and_then(|text| hearth_core::json::from_str(text).ok());
         let new = || json!({"Version": "2012-10-17", "Id": id, "Statement": []});
-        let mut policy: Value = own.unwrap_or_else(new);
+        let mut policy: Value = configured.unwrap_or_else(new);
         let statements = &mut policy["Statement"];
         // A single statement need not be in a list.
         if !statements.is_array() {

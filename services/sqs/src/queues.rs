@@ -29,8 +29,8 @@ pub(crate) async fn create_queue(
     input: CreateQueueRequest,
 ) -> Result<CreateQueueResult, Error> {
     let name = input.queue_name;
-    let given = input.attributes.unwrap_or_default();
-    let is_fifo = given
+    let provided = input.attributes.unwrap_or_default();
+    let is_fifo = provided
         .get("FifoQueue")
         .is_some_and(|value| value.eq_ignore_ascii_case("true"));
     check_name(&name, is_fifo)?;
@@ -39,7 +39,7 @@ pub(crate) async fn create_queue(
         name,
     };
     let queue_url = Some(address.url(cx));
-    let given = attributes::check(&given, is_fifo)?;
+    let provided = attributes::check(&provided, is_fifo)?;
     let tags = TAGS.create(input.tags)?;
     for mut plan in cx.attempts() {
         if let Some(found) = cx.get::<Queue>(&address.name).await? {
@@ -47,14 +47,14 @@ pub(crate) async fn create_queue(
             let differs = |(name, value): &(&String, &String)| {
                 known.get(*name).map_or("", String::as_str) != value.as_str()
             };
-            if let Some((name, _)) = given.iter().find(differs) {
+            if let Some((name, _)) = provided.iter().find(differs) {
                 return Err(other_queue_exists(name));
             }
             return Ok(CreateQueueResult { queue_url });
         }
         deletion::wait(cx, &mut plan, &address.name).await?;
         let mut attributes = attributes::defaults(is_fifo);
-        attributes::set(&mut attributes, given.clone())?;
+        attributes::set(&mut attributes, provided.clone())?;
         check_redrive(cx, &address, &attributes).await?;
         let now = cx.platform.unix_ms();
         let queue = Queue {
@@ -118,18 +118,18 @@ pub(crate) async fn set_queue_attributes(
     input: SetQueueAttributesRequest,
 ) -> Result<(), Error> {
     let address = QueueRef::from_url(cx, &input.queue_url)?;
-    let given = input.attributes;
-    let given = attributes::check(&given, address.is_fifo())?;
-    check_redrive(cx, &address, &given_only(&given, "RedrivePolicy")).await?;
+    let provided = input.attributes;
+    let provided = attributes::check(&provided, address.is_fifo())?;
+    check_redrive(cx, &address, &only_attribute(&provided, "RedrivePolicy")).await?;
     change(cx, &address, |attributes| {
-        attributes::set(attributes, given.clone())
+        attributes::set(attributes, provided.clone())
     })
     .await
 }
 
 /// Returns one attribute, unless it is removed.
-fn given_only(given: &Attributes, name: &str) -> Attributes {
-    let own = given
+fn only_attribute(provided: &Attributes, name: &str) -> Attributes {
+    let own = provided
         .iter()
         .filter(|(key, value)| *key == name && !value.is_empty());
     own.map(|(key, value)| (key.clone(), value.clone()))

@@ -105,7 +105,8 @@ async fn apply_step(
 
 async fn delete(
     cx: &Context,
-    (address, view): (&QueueRef, &QueueView),
+    address: &QueueRef,
+    view: &QueueView,
     handle: &str,
 ) -> Result<(), Error> {
     let in_time = address.is_fifo();
@@ -151,7 +152,7 @@ pub(crate) fn hidden_ms(seconds: i32) -> Result<u64, Error> {
 
 pub(crate) async fn delete_message(cx: &Context, input: DeleteMessageRequest) -> Result<(), Error> {
     let (address, view) = documents::queue_by_url(cx, &input.queue_url).await?;
-    delete(cx, (&address, &view), &input.receipt_handle).await
+    delete(cx, &address, &view, &input.receipt_handle).await
 }
 
 pub(crate) async fn delete_message_batch(
@@ -164,9 +165,15 @@ pub(crate) async fn delete_message_batch(
         "DeleteMessageBatchRequestEntry",
         entries.iter().map(|entry| entry.id.as_deref()),
     )?;
-    let of = (&address, &*view);
+    let (address, view) = (&address, &*view);
     let deleting = entries.into_iter().map(|entry| async move {
-        let deleted = delete(cx, of, entry.receipt_handle.as_deref().unwrap_or_default()).await;
+        let deleted = delete(
+            cx,
+            address,
+            view,
+            entry.receipt_handle.as_deref().unwrap_or_default(),
+        )
+        .await;
         let id = entry.id.clone();
         (
             entry.id,

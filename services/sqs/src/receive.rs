@@ -53,7 +53,7 @@ pub(crate) async fn receive_message(
 ) -> Result<ReceiveMessageResult, Error> {
     let (address, view) = documents::queue_by_url(cx, &input.queue_url).await?;
     check_key(cx, &address, &view, KeyUse::Decrypt).await?;
-    let received = receive(cx, (&address, &view), &input).await?;
+    let received = receive(cx, &address, &view, &input).await?;
     let counted = match received.messages.as_ref().map_or(0, Vec::len) {
         0 => ("NumberOfEmptyReceives", "Count", 1.0),
         count => ("NumberOfMessagesReceived", "Count", metrics::number(count)),
@@ -64,7 +64,8 @@ pub(crate) async fn receive_message(
 
 async fn receive(
     cx: &Context,
-    (address, view): (&QueueRef, &QueueView),
+    address: &QueueRef,
+    view: &QueueView,
     input: &ReceiveMessageRequest,
 ) -> Result<ReceiveMessageResult, Error> {
     let queue = &view.queue;
@@ -81,7 +82,7 @@ async fn receive(
         None => queue.number("VisibilityTimeout") * 1_000,
     };
     let begin = cx.platform.unix_ms();
-    let wanted = |wait_ms| LeaseRequest {
+    let requested = |wait_ms| LeaseRequest {
         from: LeaseSource::Target(queue.target(address)),
         count: count
             .and_then(|count| u32::try_from(count).ok())
@@ -96,7 +97,7 @@ async fn receive(
         let leased = match cx
             .platform
             .messages()
-            .lease(wanted(wait_ms.saturating_sub(passed)))
+            .lease(requested(wait_ms.saturating_sub(passed)))
             .await
         {
             Ok(leased) => leased,
@@ -112,7 +113,7 @@ async fn receive(
         if leased.is_empty() {
             return Ok(ReceiveMessageResult::default());
         }
-        let messages = wishes.messages(cx, (address, view), &leased).await?;
+        let messages = wishes.messages(cx, address, view, &leased).await?;
         // All messages may have moved to the dead-letter queue. One request does not move them all.
         moved += leased.len();
         let passed = cx.platform.unix_ms().saturating_sub(begin);
@@ -145,9 +146,9 @@ impl<'a> AttributeSelection<'a> {
     fn has_attribute(&self, name: &str) -> bool {
         self.attributes
             .iter()
-            .any(|wanted| match wanted.strip_suffix(".*") {
+            .any(|requested| match requested.strip_suffix(".*") {
                 Some(prefix) => name.starts_with(prefix),
-                None => ["All", "*", name].contains(wanted),
+                None => ["All", "*", name].contains(requested),
             })
     }
 
@@ -156,7 +157,8 @@ impl<'a> AttributeSelection<'a> {
     async fn messages(
         &self,
         cx: &Context,
-        (address, view): (&QueueRef, &QueueView),
+        address: &QueueRef,
+        view: &QueueView,
         leased: &[QueueLease],
     ) -> Result<Vec<Message>, Error> {
         let (mut messages, mut failure) = (Vec::new(), None);
@@ -190,14 +192,14 @@ impl<'a> AttributeSelection<'a> {
         let content = &leased.payload;
         let (body, attributes) = content.split_at(details.body.min(content.len()));
         let attributes = envelope::decode(content.slice_ref(attributes));
-        let wanted = attributes
+        let requested = attributes
             .into_iter()
             .filter(|(name, _)| self.has_attribute(name));
-        let wanted: Attributes = wanted.collect();
-        let digest = if wanted.is_empty() {
+        let requested: Attributes = requested.collect();
+        let digest = if requested.is_empty() {
             None
         } else {
-            Some(envelope::md5(&envelope::encode(&wanted)?))
+            Some(envelope::md5(&envelope::encode(&requested)?))
         };
         let mut system = system(leased, &details, is_fifo);
         system.retain(|name, _| self.system.iter().any(|one| one == name || *one == "All"));
@@ -208,7 +210,7 @@ impl<'a> AttributeSelection<'a> {
             body: Some(String::from_utf8_lossy(body).into_owned()),
             attributes: (!system.is_empty()).then_some(system),
             md5_of_message_attributes: digest,
-            message_attributes: (!wanted.is_empty()).then_some(wanted),
+            message_attributes: (!requested.is_empty()).then_some(requested),
         })
     }
 }

@@ -170,9 +170,9 @@ fn check_ids(
 }
 
 /// Returns the request's trace if it is recorded, or if it counts function invocations.
-fn own_trace(cx: &Context) -> Option<String> {
-    let is_kept = |trace: &String| trace.contains("Sampled=1") || trace.contains("Lineage=");
-    Some(cx.asked.trace_id.clone()).filter(is_kept)
+fn request_trace(cx: &Context) -> Option<String> {
+    let is_retained = |trace: &String| trace.contains("Sampled=1") || trace.contains("Lineage=");
+    Some(cx.request.trace_id.clone()).filter(is_retained)
 }
 
 /// Validates a message and converts it to a log message.
@@ -198,7 +198,7 @@ fn prepare(
     let trace = system
         .get("AWSTraceHeader")
         .and_then(|value| value.string_value.clone());
-    let trace = trace.or_else(|| own_trace(cx));
+    let trace = trace.or_else(|| request_trace(cx));
     let system = encode_system(system)?;
     let digest = |bytes: &[u8]| (!bytes.is_empty()).then(|| envelope::md5(bytes));
     let id = cx.uuid();
@@ -264,8 +264,8 @@ fn validated_body(body: Option<String>) -> Result<String, Error> {
 }
 
 /// Returns the delay of a message, in seconds.
-fn delay(queue: &Queue, given: Option<i32>, is_fifo: bool) -> Result<u64, Error> {
-    Ok(match given {
+fn delay(queue: &Queue, provided: Option<i32>, is_fifo: bool) -> Result<u64, Error> {
+    Ok(match provided {
         Some(delay) if !(0..=DELAY_MAX).contains(&delay) => {
             let reason = "DelaySeconds must be >= 0 and <= 900.";
             return Err(invalid_parameter(delay, "DelaySeconds", reason));

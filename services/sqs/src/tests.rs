@@ -20,7 +20,7 @@ impl SqsFixture {
         let memory = InMemoryPlatform::serving(NOW_MS, vec![crate::service()], nowhere);
         let account: AccountId = "123456789012".parse().unwrap();
         let mut cx = memory.context(&account);
-        cx.asked.origin = "http://h:1".to_owned();
+        cx.request.origin = "http://h:1".to_owned();
         Self { memory, cx }
     }
 
@@ -264,7 +264,7 @@ fn a_policy_shares_the_messages_of_a_queue_but_not_the_queue() {
 }
 
 #[test]
-fn a_queue_is_made_once_and_deleted_with_its_messages() {
+fn a_queue_is_created_once_and_deleted_with_its_messages() {
     let sqs = SqsFixture::new();
     let url = sqs.queue("q", json!({"VisibilityTimeout": "60"}));
     assert_eq!(sqs.queue("q", json!({})), url);

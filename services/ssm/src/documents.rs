@@ -47,8 +47,8 @@ impl Parameter {
 
     /// Returns the labels of a version, by name.
     pub(crate) fn labels_of(&self, number: i64) -> Vec<String> {
-        let own = self.labels.iter().filter(|(_, of)| **of == number);
-        own.map(|(label, _)| label.clone()).collect()
+        let matching = self.labels.iter().filter(|(_, of)| **of == number);
+        matching.map(|(label, _)| label.clone()).collect()
     }
 }
 
@@ -157,12 +157,12 @@ impl VersionWithValue {
 /// was deleted.
 pub(crate) async fn versions(
     cx: &Context,
-    wanted: &[(&StoredDocument<Parameter>, i64)],
+    requested: &[(&StoredDocument<Parameter>, i64)],
 ) -> Result<Vec<Option<VersionWithValue>>, Error> {
     let document = |found: &StoredDocument<Parameter>, number| {
         ParameterName::stored(&found.name).version(number)
     };
-    let older = wanted
+    let older = requested
         .iter()
         .filter(|(found, number)| found.value.latest.number != *number);
     let names: BTreeSet<String> = older
@@ -175,7 +175,7 @@ pub(crate) async fn versions(
             read.insert(found.name.clone(), found);
         }
     }
-    let revealed = wanted.iter().map(|(found, number)| {
+    let revealed = requested.iter().map(|(found, number)| {
         if found.value.latest.number == *number {
             return Some(VersionWithValue::latest(found));
         }

@@ -84,8 +84,9 @@ impl FilterSet {
     pub(crate) fn version(&self, parameter: &Parameter) -> i64 {
         let by_label = self.0.iter().find(|filter| filter.key == "Label");
         let labels = parameter.labels.iter();
-        let own = labels.filter(|(label, _)| by_label.is_some_and(|filter| filter.holds(label)));
-        let number = own.map(|(_, number)| *number).max();
+        let matching =
+            labels.filter(|(label, _)| by_label.is_some_and(|filter| filter.holds(label)));
+        let number = matching.map(|(_, number)| *number).max();
         number.unwrap_or(parameter.latest.number)
     }
 }

@@ -22,10 +22,10 @@ pub(crate) async fn get_parameter_history(
     let (oldest, latest) = (found.value.oldest(), found.value.latest.number);
     let numbers = oldest.max(after.saturating_add(1))..=latest;
     let numbers = numbers.take(limit(input.max_results, 50));
-    let wanted: Vec<_> = numbers.map(|number| (&found, number)).collect();
-    let last = wanted.last().map(|(_, number)| *number);
+    let requested: Vec<_> = numbers.map(|number| (&found, number)).collect();
+    let last = requested.last().map(|(_, number)| *number);
     let next = last.filter(|last| *last < latest);
-    let read = versions(cx, &wanted).await?;
+    let read = versions(cx, &requested).await?;
     let arn = name.arn(cx.scope());
     let mut history = Vec::new();
     for revealed in read.into_iter().flatten() {

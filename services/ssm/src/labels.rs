@@ -51,9 +51,12 @@ pub(crate) async fn unlabel_parameter_version(
             return Err(no_version(&text, number));
         }
         let is_own = |label: &String| found.value.labels.get(label) == Some(&number);
-        let (own, other): (Vec<_>, Vec<_>) = labels.iter().cloned().partition(is_own);
-        found.value.labels.retain(|label, _| !own.contains(label));
-        Ok((own, other))
+        let (matching, other): (Vec<_>, Vec<_>) = labels.iter().cloned().partition(is_own);
+        found
+            .value
+            .labels
+            .retain(|label, _| !matching.contains(label));
+        Ok((matching, other))
     };
     let changed = cx.update(name.document(), change).await?;
     let (removed, rejected) = changed.ok_or_else(|| no_parameter(&text))?;

@@ -30,10 +30,10 @@ pub(crate) async fn get_parameters_by_path(
     };
     let limit = limit(input.max_results, PAGE);
     let (found, next_token) = cx.list(path.prefix(), after, limit, take).await?;
-    let wanted = found
+    let requested = found
         .iter()
         .map(|found| (found, filters.version(&found.value)));
-    let read = versions(cx, &wanted.collect::<Vec<_>>()).await?;
+    let read = versions(cx, &requested.collect::<Vec<_>>()).await?;
     let mut parameters = Vec::new();
     for (found, revealed) in found.iter().zip(read) {
         if let Some(revealed) = revealed {

@@ -88,11 +88,14 @@ fn next(
 ) -> Result<(StoredVersion, Option<String>), Error> {
     let value = input.value.clone();
     values::check(&value)?;
-    let kept = |given: &Option<String>, of: fn(&StoredVersion) -> Option<&String>| {
-        let kept = || current.and_then(of).cloned();
-        given.clone().or_else(kept).filter(|text| !text.is_empty())
+    let retained = |provided: &Option<String>, of: fn(&StoredVersion) -> Option<&String>| {
+        let retained = || current.and_then(of).cloned();
+        provided
+            .clone()
+            .or_else(retained)
+            .filter(|text| !text.is_empty())
     };
-    let kind = kept(&input.type_, |version| Some(&version.kind));
+    let kind = retained(&input.type_, |version| Some(&version.kind));
     let kind =
         kind.ok_or_else(|| invalid("A parameter type is required when you create a parameter."))?;
     let is_secure = kind == SECURE;
@@ -100,15 +103,15 @@ fn next(
         let text = "KeyId is required for SecureString type parameter only.";
         return Err(invalid(text));
     }
-    let key_id = kept(&input.key_id, |version| version.key_id.as_ref());
+    let key_id = retained(&input.key_id, |version| version.key_id.as_ref());
     let key_id = key_id.unwrap_or_else(|| DEFAULT_KEY.to_owned());
-    let allowed_pattern = kept(&input.allowed_pattern, |version| {
+    let allowed_pattern = retained(&input.allowed_pattern, |version| {
         version.allowed_pattern.as_ref()
     });
     if let Some(pattern) = &allowed_pattern {
         values::check_pattern(pattern, &value)?;
     }
-    let data_type = kept(&input.data_type, |version| Some(&version.data_type));
+    let data_type = retained(&input.data_type, |version| Some(&version.data_type));
     let data_type = data_type.unwrap_or_else(|| "text".to_owned());
     values::check_data_type(&data_type, &value)?;
     if let Some(policies) = &input.policies {
@@ -125,7 +128,7 @@ fn next(
         number: current.map_or(1, |version| version.number + 1),
         kind,
         value,
-        description: kept(&input.description, |version| version.description.as_ref()),
+        description: retained(&input.description, |version| version.description.as_ref()),
         allowed_pattern,
         key_id: is_secure.then_some(key_id),
         tier: tier.to_owned(),

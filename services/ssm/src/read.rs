@@ -7,7 +7,7 @@ use hearth_kit::{Context, Error, StoredDocument, timestamp};
 use crate::documents::{Parameter, VersionWithValue, versions};
 use crate::model::{
     GetParameterRequest, GetParameterResult, GetParametersRequest, GetParametersResult,
-    Parameter as Answer, codes,
+    Parameter as ParameterOutput, codes,
 };
 use crate::names::{ParameterName, ParameterRef, VersionSelector};
 use crate::not_found;
@@ -63,7 +63,7 @@ async fn read(
     cx: &Context,
     references: &[ParameterRef],
     with_decryption: Option<bool>,
-) -> Result<Vec<Result<Answer, Error>>, Error> {
+) -> Result<Vec<Result<ParameterOutput, Error>>, Error> {
     let names = references.iter().map(|reference| reference.name.document());
     let names: Vec<&str> = names.collect::<BTreeSet<_>>().into_iter().collect();
     if names.is_empty() {
@@ -79,8 +79,8 @@ async fn read(
         Ok((found, number(reference, &found.value)?))
     };
     let chosen: Vec<Result<_, Error>> = references.iter().map(choose).collect();
-    let wanted: Vec<_> = chosen.iter().flatten().copied().collect();
-    let mut read = versions(cx, &wanted).await?.into_iter();
+    let requested: Vec<_> = chosen.iter().flatten().copied().collect();
+    let mut read = versions(cx, &requested).await?.into_iter();
     let mut responses = Vec::new();
     for (reference, chosen) in references.iter().zip(chosen) {
         let revealed = match chosen.and_then(|_| read.next().flatten().ok_or_else(not_found)) {
@@ -134,10 +134,10 @@ pub(crate) async fn to_response(
     name: &ParameterName,
     revealed: &VersionWithValue,
     with_decryption: Option<bool>,
-) -> Result<Answer, Error> {
+) -> Result<ParameterOutput, Error> {
     let arn = name.arn(cx.scope());
     let version = &revealed.version;
-    Ok(Answer {
+    Ok(ParameterOutput {
         name: Some(name.display_name().to_owned()),
         type_: Some(version.kind.clone()),
         value: Some(revealed.value(cx, &arn, with_decryption).await?),

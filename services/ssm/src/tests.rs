@@ -42,7 +42,7 @@ impl SsmFixture {
         response.unwrap_or_else(|error| panic!("{operation} {input}: {error:?}"))
     }
 
-    fn refused(&self, operation: &str, input: Value) -> (ErrorCode, String) {
+    fn rejected(&self, operation: &str, input: Value) -> (ErrorCode, String) {
         self.call(operation, &input).unwrap_err()
     }
 
@@ -82,7 +82,7 @@ impl SsmFixture {
 }
 
 #[test]
-fn a_parameter_is_read_as_aws_answers_it() {
+fn a_parameter_is_read_as_aws_returns_it() {
     let store = SsmFixture::new();
     let created = json!({"Name": "/app/a", "Value": "1", "Type": "String"});
     let response = store.ok("PutParameter", created.clone());
@@ -94,10 +94,10 @@ fn a_parameter_is_read_as_aws_answers_it() {
     for name in ["/app/a", &format!("{ARN}/app/a")] {
         assert_eq!(store.ok("GetParameter", json!({"Name": name})), expected);
     }
-    let (code, text) = store.refused("PutParameter", created);
+    let (code, text) = store.rejected("PutParameter", created);
     assert_eq!(code, codes::PARAMETER_ALREADY_EXISTS);
     assert!(text.ends_with("set the overwrite option in the request to true."));
-    let missing = store.refused("GetParameter", json!({"Name": "/app/b"}));
+    let missing = store.rejected("GetParameter", json!({"Name": "/app/b"}));
     assert_eq!(missing, (codes::PARAMETER_NOT_FOUND, String::new()));
 }
 
@@ -106,7 +106,7 @@ fn a_name_of_one_level_is_the_same_with_and_without_a_slash() {
     let store = SsmFixture::new();
     store.put("/root", "1");
     let again = json!({"Name": "root", "Value": "1", "Type": "String"});
-    let (code, _) = store.refused("PutParameter", again);
+    let (code, _) = store.rejected("PutParameter", again);
     assert_eq!(code, codes::PARAMETER_ALREADY_EXISTS);
     for name in ["root", "/root"] {
         let parameter = store.ok("GetParameter", json!({"Name": name}))["Parameter"].clone();
@@ -142,7 +142,7 @@ fn an_overwrite_keeps_the_members_that_it_leaves_out() {
         "Policies": [], "DataType": "text",
     });
     assert_eq!(store.all("DescribeParameters", json!({})), [expected]);
-    let (code, _) = store.refused(
+    let (code, _) = store.rejected(
         "PutParameter",
         json!({"Name": "a", "Value": "x", "Overwrite": true}),
     );
@@ -201,7 +201,7 @@ fn puts_that_contradict_themselves_are_rejected() {
     ] {
         let mut input = input;
         input["Name"] = json!("a");
-        let (rejected, text) = store.refused("PutParameter", input);
+        let (rejected, text) = store.rejected("PutParameter", input);
         assert_eq!(rejected, code, "{text}");
         assert!(text.starts_with(expected), "{text}");
     }
@@ -218,17 +218,20 @@ fn a_secret_value_is_shown_only_with_decryption() {
         );
     }
     let shown = |with_decryption: bool| {
-        let ask = |operation: &str, members: Value| {
+        let send_request = |operation: &str, members: Value| {
             let mut input = members;
             input["WithDecryption"] = json!(with_decryption);
             store.ok(operation, input)
         };
         vec![
-            ask("GetParameter", json!({"Name": "/s/a"}))["Parameter"]["Value"].clone(),
-            ask("GetParameters", json!({"Names": ["/s/a"]}))["Parameters"][0]["Value"].clone(),
-            ask("GetParametersByPath", json!({"Path": "/s"}))["Parameters"][0]["Value"].clone(),
-            ask("GetParameterHistory", json!({"Name": "/s/a"}))["Parameters"][1]["Value"].clone(),
-            ask("GetParameter", json!({"Name": "/s/a:1"}))["Parameter"]["Value"].clone(),
+            send_request("GetParameter", json!({"Name": "/s/a"}))["Parameter"]["Value"].clone(),
+            send_request("GetParameters", json!({"Names": ["/s/a"]}))["Parameters"][0]["Value"]
+                .clone(),
+            send_request("GetParametersByPath", json!({"Path": "/s"}))["Parameters"][0]["Value"]
+                .clone(),
+            send_request("GetParameterHistory", json!({"Name": "/s/a"}))["Parameters"][1]["Value"]
+                .clone(),
+            send_request("GetParameter", json!({"Name": "/s/a:1"}))["Parameter"]["Value"].clone(),
         ]
     };
     assert_eq!(
@@ -274,10 +277,10 @@ fn versions_and_labels_select_a_value() {
         (&read["Name"], &read["Selector"]),
         (&json!("/a/b"), &json!(":live"))
     );
-    let (code, text) = store.refused("GetParameter", json!({"Name": "/a/b:9"}));
+    let (code, text) = store.rejected("GetParameter", json!({"Name": "/a/b:9"}));
     assert_eq!(code, codes::PARAMETER_VERSION_NOT_FOUND);
     assert!(text.starts_with("Systems Manager could not find version 9 of /a/b."));
-    let (code, text) = store.refused("GetParameter", json!({"Name": "/a/b:none"}));
+    let (code, text) = store.rejected("GetParameter", json!({"Name": "/a/b:none"}));
     assert_eq!(code, codes::PARAMETER_VERSION_NOT_FOUND);
     assert!(text.contains("has the specified label, none."));
 
@@ -330,7 +333,7 @@ fn a_version_has_at_most_ten_labels() {
         "LabelParameterVersion",
         json!({"Name": "a", "Labels": ["l0"]}),
     );
-    let (code, text) = store.refused(
+    let (code, text) = store.rejected(
         "LabelParameterVersion",
         json!({"Name": "a", "Labels": ["x"]}),
     );
@@ -340,7 +343,7 @@ fn a_version_has_at_most_ten_labels() {
         "A parameter version can have maximum 10 labels.Move one or more labels to another version \
          and try again."
     );
-    let missing = store.refused(
+    let missing = store.rejected(
         "LabelParameterVersion",
         json!({"Name": "/x", "Labels": ["x"]}),
     );
@@ -359,7 +362,7 @@ fn a_parameter_keeps_a_hundred_versions_and_is_deleted_whole() {
         json!({"Name": "/a/b", "ParameterVersion": 1, "Labels": ["keep"]}),
     );
     let put = json!({"Name": "/a/b", "Value": "101", "Overwrite": true});
-    let (code, text) = store.refused("PutParameter", put.clone());
+    let (code, text) = store.rejected("PutParameter", put.clone());
     assert_eq!(code, codes::PARAMETER_MAX_VERSION_LIMIT_EXCEEDED);
     assert!(text.starts_with("You attempted to create a new version of a/b by calling"));
     assert!(text.contains("Version 1, the oldest version, can\u{2019}t be deleted"));
@@ -384,7 +387,7 @@ fn a_parameter_keeps_a_hundred_versions_and_is_deleted_whole() {
     );
 
     store.ok("DeleteParameter", json!({"Name": "/a/b"}));
-    let (code, _) = store.refused("DeleteParameter", json!({"Name": "/a/b"}));
+    let (code, _) = store.rejected("DeleteParameter", json!({"Name": "/a/b"}));
     assert_eq!(code, codes::PARAMETER_NOT_FOUND);
     assert_eq!(store.put("/a/b", "new")["Version"], 1);
     assert_eq!(
@@ -465,7 +468,7 @@ fn lists_have_pages_paths_and_filters() {
         let input = json!({"Name": "root", "Path": "/app", "NextToken": "garbage"});
         let text = "The following token is invalid: garbage.".to_owned();
         assert_eq!(
-            store.refused(operation, input),
+            store.rejected(operation, input),
             (codes::INVALID_NEXT_TOKEN, text)
         );
     }
@@ -486,7 +489,7 @@ fn tags_are_added_listed_and_removed() {
         .collect();
     store.ok("AddTagsToResource", resource(json!({"Tags": many})));
     let one_more = resource(json!({"Tags": [{"Key": "more", "Value": ""}]}));
-    let rejected = store.refused("AddTagsToResource", one_more);
+    let rejected = store.rejected("AddTagsToResource", one_more);
     assert_eq!(rejected, (codes::TOO_MANY_TAGS_ERROR, String::new()));
     let keys: Vec<_> = (1..60).map(|key| format!("k{key}")).collect();
     store.ok("RemoveTagsFromResource", resource(json!({"TagKeys": keys})));
@@ -499,14 +502,14 @@ fn tags_are_added_listed_and_removed() {
         ("Document", "/a/b", codes::INVALID_RESOURCE_TYPE),
     ] {
         let input = json!({"ResourceType": kind, "ResourceId": id});
-        assert_eq!(store.refused("ListTagsForResource", input).0, code);
+        assert_eq!(store.rejected("ListTagsForResource", input).0, code);
     }
 }
 
 #[test]
 fn there_are_no_maintenance_windows() {
     let request = json!({"WindowId": "mw-00000000000000000"});
-    let (code, text) = SsmFixture::new().refused("GetMaintenanceWindow", request);
+    let (code, text) = SsmFixture::new().rejected("GetMaintenanceWindow", request);
     assert_eq!(code, codes::DOES_NOT_EXIST);
     assert_eq!(
         text,

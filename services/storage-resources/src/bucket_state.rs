@@ -75,16 +75,16 @@ pub(super) async fn read_others(job: &ResourceJob<'_>) -> Result<Value, CallErro
     for (property, subresource, root) in crate::buckets::SETTINGS {
         let is_read =
             SETTINGS.iter().any(|(known, _)| *known == property) && property != "BucketEncryption";
-        let Some(wanted) = job.property(property).filter(|_| !is_read) else {
+        let Some(desired) = job.property(property).filter(|_| !is_read) else {
             continue;
         };
         let actual = match get_s3(job.cx, &format!("/{}?{subresource}", job.id())).await {
             Err(failure) if failure.is_not_found() => continue,
             document => xml::read_setting(property, &document?),
         };
-        let expected = xml::read_setting(property, &xml::bucket_setting(property, root, wanted));
+        let expected = xml::read_setting(property, &xml::bucket_setting(property, root, desired));
         let is_same = is_equivalent(&expected, &without_additions(&expected, actual.clone()));
-        found[property] = if is_same { wanted.clone() } else { actual };
+        found[property] = if is_same { desired.clone() } else { actual };
     }
     if job.property("ObjectLockEnabled").is_some() {
         let lock = get_s3(job.cx, &format!("/{}?object-lock", job.id())).await;
@@ -108,9 +108,10 @@ fn without_additions(expected: &Value, actual: Value) -> Value {
         }
         Value::Object(members) => {
             let all = members.into_iter();
-            let kept =
+            let retained =
                 all.filter(|(name, _)| !ADDED.contains(&&**name) || !expected[name].is_null());
-            kept.map(|(name, value)| (name.clone(), without_additions(&expected[&name], value)))
+            retained
+                .map(|(name, value)| (name.clone(), without_additions(&expected[&name], value)))
                 .collect()
         }
         other => other,

@@ -73,7 +73,7 @@ pub(super) const TYPES: &[ResourceHandlers] = &[
         update: |job| Box::pin(bucket(job)),
         delete: |job| {
             Box::pin(async move {
-                let deleted = s3(job, (Method::DELETE, job.id(), ""), Bytes::new()).await;
+                let deleted = s3(job, Method::DELETE, job.id(), "", Bytes::new()).await;
                 deleted.or_else(|failure| {
                     if failure.is_not_found() {
                         Ok(())
@@ -92,7 +92,7 @@ pub(super) const TYPES: &[ResourceHandlers] = &[
         delete: |job| {
             Box::pin(async move {
                 let bucket = text(&job.handle("Bucket"));
-                let deleted = s3(job, (Method::DELETE, &bucket, "policy"), Bytes::new()).await;
+                let deleted = s3(job, Method::DELETE, &bucket, "policy", Bytes::new()).await;
                 deleted.or_else(|failure| {
                     if failure.is_not_found() {
                         Ok(())
@@ -108,7 +108,9 @@ pub(super) const TYPES: &[ResourceHandlers] = &[
 /// Sends a request about a bucket: method, bucket and subresource.
 async fn s3(
     job: &ResourceJob<'_>,
-    (method, bucket, subresource): (Method, &str, &str),
+    method: Method,
+    bucket: &str,
+    subresource: &str,
     body: Bytes,
 ) -> Result<(), CallError> {
     let query = if subresource.is_empty() {
@@ -141,14 +143,17 @@ async fn bucket(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     if job.before.is_none() {
         // An owner may create a bucket twice, and the stack would take over a bucket that it did
         // not create.
-        let place = (Method::HEAD, name.as_str(), "");
-        if !job.is_own("BucketName") && s3(job, place, Bytes::new()).await.is_ok() {
+        if !job.is_own("BucketName")
+            && s3(job, Method::HEAD, name.as_str(), "", Bytes::new())
+                .await
+                .is_ok()
+        {
             return Err(name_conflict("AWS::S3::Bucket", &name));
         }
-        let made = s3(job, (Method::PUT, &name, ""), Bytes::new()).await;
-        match made {
+        let created = s3(job, Method::PUT, &name, "", Bytes::new()).await;
+        match created {
             Err(failure) if failure.is_already_exists() && job.is_own("BucketName") => {}
-            made => made?,
+            created => created?,
         }
     }
     job.record_partial(&physical(name.as_str(), Value::Null, Value::Null));
@@ -172,7 +177,8 @@ async fn settings(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
         if !job.changed.contains(property) && (job.before.is_some() || value.is_none()) {
             continue;
         }
-        let is_reset = !job.given.contains_key(property) && (property != "Tags" || value.is_none());
+        let is_reset =
+            !job.unresolved.contains_key(property) && (property != "Tags" || value.is_none());
         // A reset must not enable Object Lock, which cannot be disabled again.
         if is_reset && subresource == "object-lock" && !has_object_lock(job, name).await? {
             continue;
@@ -180,9 +186,9 @@ async fn settings(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
         let result = match value {
             Some(value) => {
                 let document = xml::bucket_setting(property, root, &value);
-                s3(job, (Method::PUT, name, subresource), document.into()).await
+                s3(job, Method::PUT, name, subresource, document.into()).await
             }
-            None => s3(job, (Method::DELETE, name, subresource), Bytes::new()).await,
+            None => s3(job, Method::DELETE, name, subresource, Bytes::new()).await,
         };
         match result {
             // A server without a setting has nothing to reset.
@@ -198,7 +204,7 @@ async fn settings(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
 }
 
 async fn has_object_lock(job: &ResourceJob<'_>, name: &str) -> Result<bool, CallError> {
-    match s3(job, (Method::GET, name, "object-lock"), Bytes::new()).await {
+    match s3(job, Method::GET, name, "object-lock", Bytes::new()).await {
         Err(failure) if failure.is_not_found() || failure.status == 501 => Ok(false),
         result => result.map(|()| true),
     }
@@ -212,7 +218,7 @@ async fn enable_object_lock(job: &ResourceJob<'_>, name: &str) -> Result<(), Cal
     for (setting, member) in SETTINGS.iter().zip(["Status", "ObjectLockEnabled"]) {
         let (property, subresource, root) = *setting;
         let document = xml::bucket_setting(property, root, &json!({ member: "Enabled" }));
-        s3(job, (Method::PUT, name, subresource), document.into()).await?;
+        s3(job, Method::PUT, name, subresource, document.into()).await?;
     }
     Ok(())
 }
@@ -220,7 +226,7 @@ async fn enable_object_lock(job: &ResourceJob<'_>, name: &str) -> Result<(), Cal
 async fn bucket_policy(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let bucket = job.text("Bucket").unwrap_or_default();
     let policy = job.property("PolicyDocument").map(text).unwrap_or_default();
-    s3(job, (Method::PUT, &bucket, "policy"), policy.into()).await?;
+    s3(job, Method::PUT, &bucket, "policy", policy.into()).await?;
     Ok(physical(
         bucket.as_str(),
         Value::Null,

@@ -81,20 +81,20 @@ async fn as_table(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> 
     }
     let table_job = ResourceJob {
         properties: regional_properties(&job.properties, &job.cx.region)?,
-        given: job.given.clone(),
+        unresolved: job.unresolved.clone(),
         changed,
-        begun: Mutex::default(),
+        partial: Mutex::default(),
         ..*job
     };
-    let made = match job.before {
+    let created = match job.before {
         None => table(&table_job).await,
         Some(_) => update_table(&table_job).await,
     };
-    if let Some(begun) = table_job.take_partial() {
-        job.record_partial(&begun);
+    if let Some(partial) = table_job.take_partial() {
+        job.record_partial(&partial);
     }
     // The tags are in the replica.
-    let physical = made?;
+    let physical = created?;
     reconcile_tags(&table_job, &physical).await?;
     Ok(physical)
 }

@@ -126,7 +126,7 @@ async fn read_table(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     if table["StreamSpecification"]["StreamEnabled"] != true {
         table["StreamSpecification"] = Value::Null;
     }
-    if let Some(wanted) = job.property("TimeToLiveSpecification") {
+    if let Some(desired) = job.property("TimeToLiveSpecification") {
         let expiry = job
             .fetch(
                 "dynamodb",
@@ -136,7 +136,7 @@ async fn read_table(job: &ResourceJob<'_>) -> Result<Value, CallError> {
             )
             .await?;
         let is_enabled = text(&expiry["TimeToLiveStatus"]).starts_with("ENABL");
-        let attribute = if is_enabled { &expiry } else { wanted };
+        let attribute = if is_enabled { &expiry } else { desired };
         table["TimeToLiveSpecification"] =
             json!({ "Enabled": is_enabled, "AttributeName": attribute["AttributeName"] });
     }

@@ -4,7 +4,7 @@ use hearth_kit::CallError;
 use hearth_kit::cloudformation::{PhysicalResource, ResourceHandlers, ResourceJob, physical, text};
 use serde_json::{Value, json};
 
-use super::tables::{LOOK_EVERY, LOOKS_MAX};
+use super::tables::{LOOKS_MAX, POLL_INTERVAL};
 
 const SERVICE: &str = "kinesis";
 
@@ -56,7 +56,7 @@ async fn wait_until_active(job: &ResourceJob<'_>, name: &str) -> Result<Value, C
         if summary["StreamStatus"] == "ACTIVE" {
             return Ok(summary);
         }
-        job.cx.platform.wait(LOOK_EVERY).await;
+        job.cx.platform.wait(POLL_INTERVAL).await;
     }
     let text = format!("The stream {name} is not ready in time.");
     Err(CallError::new("NotStabilized", text, 400))
@@ -116,8 +116,8 @@ fn changes(job: &ResourceJob<'_>, current: &Value) -> Vec<(&'static str, Value)>
         _ => {}
     }
     match job.property("StreamEncryption") {
-        Some(wanted) if job.needs_setting("StreamEncryption") => {
-            calls.push(("StartStreamEncryption", wanted.clone()));
+        Some(desired) if job.needs_setting("StreamEncryption") => {
+            calls.push(("StartStreamEncryption", desired.clone()));
         }
         None if job.is_removed("StreamEncryption") && current["EncryptionType"] == "KMS" => {
             let input = json!({ "EncryptionType": "KMS", "KeyId": current["KeyId"] });

@@ -10,7 +10,7 @@ use hearth_kit::cloudformation::{
 use serde_json::{Map, Value, json};
 
 /// The polling interval for a table or a stream that is being created.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum number of polls: ten minutes.
 pub(super) const LOOKS_MAX: u32 = 6_000;
 /// The members of tables that are numbers. Templates may write them as strings.
@@ -105,7 +105,7 @@ pub(super) async fn table(job: &ResourceJob<'_>) -> Result<PhysicalResource, Cal
         .await
     {
         Err(failure) if failure.is_already_exists() && job.is_own("TableName") => {}
-        made => drop(made?),
+        created => drop(created?),
     }
     job.record_partial(&physical(name.as_str(), Value::Null, Value::Null));
     table_settings(job, &name).await
@@ -127,7 +127,7 @@ async fn table_settings(job: &ResourceJob<'_>, name: &str) -> Result<PhysicalRes
         match job.call("dynamodb", "UpdateContinuousBackups", input).await {
             // Servers other than AWS's have backups of their own.
             Err(failure) if failure.code.contains("Unknown") || failure.status == 501 => {}
-            made => drop(made?),
+            created => drop(created?),
         }
     }
     let attributes = json!({ "Arn": member(&table, "TableArn"), "StreamArn": member(&table, "LatestStreamArn") });
@@ -139,7 +139,7 @@ async fn table_settings(job: &ResourceJob<'_>, name: &str) -> Result<PhysicalRes
 async fn time_to_live(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
     let rule = job.property("TimeToLiveSpecification");
     let rule = rule.filter(|rule| text(&rule["Enabled"]) == "true");
-    let wanted = rule.map(|rule| &rule["AttributeName"]);
+    let desired = rule.map(|rule| &rule["AttributeName"]);
     let mut current = Value::Null;
     if job.before.is_some() || job.may_exist {
         let input = json!({ "TableName": name });
@@ -148,10 +148,10 @@ async fn time_to_live(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError
     }
     let is_enabled = text(&current["TimeToLiveStatus"]).starts_with("ENABL");
     let current = is_enabled.then(|| &current["AttributeName"]);
-    if current == wanted {
+    if current == desired {
         return Ok(());
     }
-    for (attribute, is_enabled) in [(current, false), (wanted, true)] {
+    for (attribute, is_enabled) in [(current, false), (desired, true)] {
         if let Some(attribute) = attribute {
             let rule = json!({ "Enabled": is_enabled, "AttributeName": attribute });
             let input = json!({ "TableName": name, "TimeToLiveSpecification": rule });
@@ -184,7 +184,7 @@ async fn active_table(job: &ResourceJob<'_>, name: &str) -> Result<Map<String, V
         if member(&table, "TableStatus") == "ACTIVE" && indexes.all(is_ready) {
             return Ok(table);
         }
-        job.cx.platform.wait(LOOK_EVERY).await;
+        job.cx.platform.wait(POLL_INTERVAL).await;
     }
     Err(CallError::new(
         "NotStabilized",
@@ -235,17 +235,17 @@ fn setting_changes(job: &ResourceJob<'_>, current: &Value, desired: &Value) -> V
         changes.push(json!({ "DeletionProtectionEnabled": is_protected }));
     }
     let class = current["TableClassSummary"]["TableClass"].as_str();
-    let wanted = desired["TableClass"].as_str().unwrap_or("STANDARD");
-    if is_changed("TableClass") && wanted != class.unwrap_or("STANDARD") {
-        changes.push(json!({ "TableClass": wanted }));
+    let requested = desired["TableClass"].as_str().unwrap_or("STANDARD");
+    if is_changed("TableClass") && requested != class.unwrap_or("STANDARD") {
+        changes.push(json!({ "TableClass": requested }));
     }
     let is_encrypted = desired["SSESpecification"]["Enabled"] == true;
     let key = current["SSEDescription"]["KMSMasterKeyArn"]
         .as_str()
         .unwrap_or_default();
-    let wanted_key = desired["SSESpecification"]["KMSMasterKeyId"].as_str();
+    let desired_key = desired["SSESpecification"]["KMSMasterKeyId"].as_str();
     if job.changed.contains("SSESpecification") {
-        if wanted_key.is_some_and(|wanted| !key.ends_with(wanted)) {
+        if desired_key.is_some_and(|requested| !key.ends_with(requested)) {
             changes.push(json!({ "SSESpecification": desired["SSESpecification"] }));
         } else if is_encrypted != (current["SSEDescription"]["Status"] == "ENABLED") {
             changes.push(json!({ "SSESpecification": { "Enabled": is_encrypted } }));

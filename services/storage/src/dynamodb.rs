@@ -1,12 +1,12 @@
 //! DynamoDB: tables in a SQLite database. The crate dynoxide executes the operations; this module
 //! puts this cluster's region and account into ARNs. `streams` adds what table streams need,
-//! `unchanged` suppresses stream records for no-op writes, and `tables` adds missing response
+//! `noop_writes` suppresses stream records for no-op writes, and `tables` adds missing response
 //! members.
 
 mod expiry;
+mod noop_writes;
 mod streams;
 mod tables;
-mod unchanged;
 
 use std::path::PathBuf;
 
@@ -57,7 +57,7 @@ impl ArnScope {
 /// Opens the tables of a directory.
 pub(crate) async fn open(
     options: Options,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
 ) -> Result<JsonFrontend<Tables>, StartError> {
     let Options {
         dir,
@@ -75,7 +75,7 @@ pub(crate) async fn open(
         let opened = Database::new(&path.to_string_lossy());
         let database = opened.map_err(|error| failed(error.to_string()))?;
         let prepared =
-            streams::create_indexes(&path).and_then(|()| unchanged::create_triggers(&path));
+            streams::create_indexes(&path).and_then(|()| noop_writes::create_triggers(&path));
         prepared.map_err(|error| failed(error.to_string()))?;
         Ok::<_, StartError>(database)
     });
@@ -85,7 +85,7 @@ pub(crate) async fn open(
     let tables = Tables {
         database,
         file,
-        clock: seams.clock.clone(),
+        clock: node_env.clock.clone(),
         ours: ArnScope::new(&region, &account),
         theirs: ArnScope::new(LOCAL_REGION, LOCAL_ACCOUNT),
     };
@@ -93,7 +93,7 @@ pub(crate) async fn open(
         tables,
         access_key_id,
         secret_access_key,
-        seams,
+        node_env,
     ))
 }
 
@@ -109,7 +109,7 @@ impl Backend for Tables {
     const NAME: &'static str = "dynamodb";
     const CONTENT_TYPE: &'static str = "application/x-amz-json-1.0";
 
-    fn answer(&self, operation: &str, body: &[u8]) -> JsonResponse {
+    fn respond(&self, operation: &str, body: &[u8]) -> JsonResponse {
         if let Err(error) = limits::check_request(body) {
             return error_response(&match error {
                 LimitError::Document(text) => DynoxideError::SerializationException(text),
@@ -122,7 +122,7 @@ impl Backend for Tables {
             None => (StatusCode::BAD_REQUEST, UNKNOWN_OPERATION.to_owned()),
             Some(Ok(text)) => {
                 if operation == "CreateTable"
-                    && let Err(error) = unchanged::create_triggers(&self.file)
+                    && let Err(error) = noop_writes::create_triggers(&self.file)
                 {
                     warn!(%error, "the stream of a table will have writes that change nothing");
                 }

@@ -66,7 +66,7 @@ pub(crate) trait Backend: Send + Sync + 'static {
     const BLOB: Option<&'static str> = None;
 
     /// Executes an operation.
-    fn answer(&self, operation: &str, body: &[u8]) -> JsonResponse;
+    fn respond(&self, operation: &str, body: &[u8]) -> JsonResponse;
 
     /// Formats a failure as this service's error response.
     fn problem(problem: RequestFailure, text: String) -> JsonResponse;
@@ -98,7 +98,12 @@ impl<B> Clone for JsonFrontend<B> {
 
 impl<B: Backend> JsonFrontend<B> {
     /// Returns the service for clients with this key.
-    pub(crate) fn new(backend: B, access_key_id: String, secret: Secret, seams: &NodeEnv) -> Self {
+    pub(crate) fn new(
+        backend: B,
+        access_key_id: String,
+        secret: Secret,
+        node_env: &NodeEnv,
+    ) -> Self {
         let scope = Scope {
             service: B::NAME.to_owned(),
             region: None,
@@ -107,7 +112,7 @@ impl<B: Backend> JsonFrontend<B> {
             backend,
             turns: Semaphore::new(TURNS),
             written: watch::Sender::new(0),
-            clock: Arc::clone(&seams.clock),
+            clock: Arc::clone(&node_env.clock),
             verifier: Verifier::new(scope),
             access_key_id,
             secret: SecretKey::new(secret.0),
@@ -156,10 +161,10 @@ impl<B: Backend> Service<Request<Incoming>> for JsonFrontend<B> {
             let form = WireFormat::of::<B>(&parts.headers);
             let (status, text) = match inner.read(&parts, body, form).await {
                 Err(problem) => problem,
-                Ok(asked) => {
-                    let (status, text) = inner.respond(&asked).await;
-                    if status.is_success() && asked.operation == subscription::OPERATION {
-                        return Ok(subscription::begin(inner, form, asked, text).await);
+                Ok(requested) => {
+                    let (status, text) = inner.respond(&requested).await;
+                    if status.is_success() && requested.operation == subscription::OPERATION {
+                        return Ok(subscription::begin(inner, form, requested, text).await);
                     }
                     (status, text)
                 }
@@ -227,7 +232,7 @@ impl<B: Backend> Inner<B> {
         let this = Arc::clone(&self);
         let is_read = ["Get", "Describe", "List", "Query", "Scan", "Subscribe"];
         let is_read = is_read.iter().any(|name| operation.starts_with(name));
-        let done = blocking::run(move || this.backend.answer(&operation, &body)).await;
+        let done = blocking::run(move || this.backend.respond(&operation, &body)).await;
         if !is_read {
             self.written.send_modify(|count| *count += 1);
         }

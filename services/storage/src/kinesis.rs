@@ -71,7 +71,7 @@ struct Stream {
 #[derive(Debug)]
 enum KinesisError {
     /// The name of AWS's exception, and its message.
-    Refused(&'static str, String),
+    Rejected(&'static str, String),
     Database(String),
 }
 
@@ -84,11 +84,11 @@ impl<E: std::error::Error> From<E> for KinesisError {
 type OperationResult = Result<Value, KinesisError>;
 
 fn invalid(text: impl Display) -> KinesisError {
-    KinesisError::Refused("InvalidArgumentException", text.to_string())
+    KinesisError::Rejected("InvalidArgumentException", text.to_string())
 }
 
 fn missing(text: impl Display) -> KinesisError {
-    KinesisError::Refused("ResourceNotFoundException", text.to_string())
+    KinesisError::Rejected("ResourceNotFoundException", text.to_string())
 }
 
 /// One request: its transaction, its time and its members.
@@ -115,9 +115,9 @@ impl Request<'_> {
     }
 
     /// Returns the size of a page.
-    fn limit(&self, member: &str, most: usize) -> usize {
+    fn limit(&self, member: &str, max: usize) -> usize {
         let request = self.number(member).and_then(|n| usize::try_from(n).ok());
-        request.unwrap_or(most).clamp(1, most)
+        request.unwrap_or(max).clamp(1, max)
     }
 
     /// Returns a required member.
@@ -126,7 +126,7 @@ impl Request<'_> {
             let text = format!(
                 "1 validation error detected: Value null at '{member}' failed to satisfy constraint: Member must not be null"
             );
-            KinesisError::Refused("ValidationException", text)
+            KinesisError::Rejected("ValidationException", text)
         })
     }
 
@@ -136,11 +136,11 @@ impl Request<'_> {
         let arn = arns.iter().find_map(|member| self.text(member));
         // After the name, the ARN of a consumer has more parts.
         let of_arn = arn.and_then(|arn| arn.split('/').nth(1));
-        let given = self.text("StreamName");
-        let name = given.or(of_arn);
+        let provided = self.text("StreamName");
+        let name = provided.or(of_arn);
         let name = name.ok_or_else(|| invalid("Either StreamName or StreamARN is required."))?;
         // Policies evaluate the whole ARN, so its other parts must match the stream, too.
-        let arn = arn.filter(|_| given.is_none());
+        let arn = arn.filter(|_| provided.is_none());
         let fits = |stream: &Stream| {
             let is_whole = |rest: &str| rest.is_empty() || rest.starts_with('/');
             arn.is_none_or(|arn| arn.strip_prefix(&*stream.arn).is_some_and(is_whole))
@@ -186,7 +186,7 @@ impl Request<'_> {
         let text = format!(
             "1 validation error detected: Value '{name}' at '{member}' failed to satisfy constraint: Member must satisfy regular expression pattern: [a-zA-Z0-9_.-]+"
         );
-        Err(KinesisError::Refused("ValidationException", text))
+        Err(KinesisError::Rejected("ValidationException", text))
     }
 
     fn save(&self, id: i64, stream: &Stream) -> OperationResult {
@@ -244,7 +244,7 @@ const OPERATIONS: [(&str, Handler); 32] = [
 /// Opens the streams of a directory.
 pub(crate) async fn open(
     options: Options,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
 ) -> Result<JsonFrontend<Streams>, StartError> {
     let Options {
         dir,
@@ -254,10 +254,10 @@ pub(crate) async fn open(
         secret_access_key,
         ..
     } = options;
-    let clock = seams.clock.clone();
+    let clock = node_env.clock.clone();
     let opened = blocking::run(move || {
         std::fs::create_dir_all(&dir)?;
-        let opened = Streams::open(&dir.join("streams.sqlite"), clock, (region, account));
+        let opened = Streams::open(&dir.join("streams.sqlite"), clock, region, account);
         opened.map_err(|error| StartError::Database(error.to_string()))
     });
     let streams = opened
@@ -267,7 +267,7 @@ pub(crate) async fn open(
         streams,
         access_key_id,
         secret_access_key,
-        seams,
+        node_env,
     ))
 }
 
@@ -275,7 +275,8 @@ impl Streams {
     fn open(
         file: &Path,
         clock: SharedClock,
-        (region, account): (String, String),
+        region: String,
+        account: String,
     ) -> rusqlite::Result<Self> {
         let database = Connection::open(file)?;
         // A commit is synced to the disk before it returns.
@@ -311,7 +312,7 @@ impl Streams {
     }
 }
 
-fn refusal(status: StatusCode, kind: &str, text: &str) -> JsonResponse {
+fn error_response(status: StatusCode, kind: &str, text: &str) -> JsonResponse {
     (
         status,
         json!({ "__type": kind, "message": text }).to_string(),
@@ -323,10 +324,10 @@ impl Backend for Streams {
     const CONTENT_TYPE: &'static str = "application/x-amz-json-1.1";
     const BLOB: Option<&'static str> = Some("Data");
 
-    fn answer(&self, operation: &str, body: &[u8]) -> JsonResponse {
+    fn respond(&self, operation: &str, body: &[u8]) -> JsonResponse {
         let known = OPERATIONS.iter().find(|(name, _)| *name == operation);
         let Some((_, handler)) = known else {
-            return refusal(StatusCode::BAD_REQUEST, "UnknownOperationException", "");
+            return error_response(StatusCode::BAD_REQUEST, "UnknownOperationException", "");
         };
         if let Err(error) = crate::limits::check_kinesis_request(body) {
             return Self::problem(RequestFailure::Unreadable, error.to_string());
@@ -338,7 +339,9 @@ impl Backend for Streams {
         match self.run(input, handler) {
             Ok(Value::Null) => (StatusCode::OK, String::new()),
             Ok(response) => (StatusCode::OK, response.to_string()),
-            Err(KinesisError::Refused(kind, text)) => refusal(StatusCode::BAD_REQUEST, kind, &text),
+            Err(KinesisError::Rejected(kind, text)) => {
+                error_response(StatusCode::BAD_REQUEST, kind, &text)
+            }
             Err(KinesisError::Database(error)) => {
                 error!(error, operation, "a request to Kinesis failed");
                 Self::problem(RequestFailure::Internal, error)
@@ -352,7 +355,7 @@ impl Backend for Streams {
             RequestFailure::Unreadable => (StatusCode::BAD_REQUEST, "SerializationException"),
             RequestFailure::Internal => (StatusCode::INTERNAL_SERVER_ERROR, "InternalFailure"),
         };
-        refusal(status, kind, &text)
+        error_response(status, kind, &text)
     }
 
     /// Deletes the records and the closed shards that are older than their stream's retention
@@ -393,14 +396,17 @@ mod tests {
     impl Server {
         fn new() -> Self {
             let clock = Arc::new(ManualClock::new(1_700_000_000_123));
-            let place = ("r".to_owned(), "1".to_owned());
-            let streams = Streams::open(Path::new(":memory:"), clock.clone(), place).unwrap();
+            let (region, account) = ("r".to_owned(), "1".to_owned());
+            let streams =
+                Streams::open(Path::new(":memory:"), clock.clone(), region, account).unwrap();
             Self { streams, clock }
         }
 
         /// Returns the response, or the kind of the error.
-        fn ask(&self, operation: &str, input: Value) -> Result<Value, String> {
-            let (status, text) = self.streams.answer(operation, input.to_string().as_bytes());
+        fn call(&self, operation: &str, input: Value) -> Result<Value, String> {
+            let (status, text) = self
+                .streams
+                .respond(operation, input.to_string().as_bytes());
             let response: Value = match text.as_str() {
                 "" => Value::Null,
                 text => serde_json::from_str(text).unwrap(),
@@ -414,7 +420,7 @@ mod tests {
 
         fn put(&self, data: &str, hash: u128) -> Value {
             let input = json!({"StreamName": "s", "Data": data, "PartitionKey": "k", "ExplicitHashKey": hash.to_string()});
-            self.ask("PutRecord", input).unwrap()
+            self.call("PutRecord", input).unwrap()
         }
 
         fn iterator(&self, shard: u8, more: Value) -> String {
@@ -422,13 +428,13 @@ mod tests {
             for (name, value) in more.as_object().unwrap() {
                 input[name] = value.clone();
             }
-            let response = self.ask("GetShardIterator", input).unwrap();
+            let response = self.call("GetShardIterator", input).unwrap();
             response["ShardIterator"].as_str().unwrap().to_owned()
         }
 
         /// Returns the data of the records after an iterator, and the next iterator.
         fn read(&self, iterator: &str) -> (Vec<String>, Option<String>) {
-            let response = self.ask("GetRecords", json!({ "ShardIterator": iterator }));
+            let response = self.call("GetRecords", json!({ "ShardIterator": iterator }));
             let response = response.unwrap();
             let records = response["Records"].as_array().unwrap().iter();
             let data = records.map(|one| one["Data"].as_str().unwrap().to_owned());
@@ -440,8 +446,8 @@ mod tests {
     #[test]
     fn records_are_read_in_order_from_each_position() {
         let server = Server::new();
-        let make = json!({"StreamName": "s", "ShardCount": 2});
-        server.ask("CreateStream", make).unwrap();
+        let create = json!({"StreamName": "s", "ShardCount": 2});
+        server.call("CreateStream", create).unwrap();
         let first = server.put("YQ==", 0);
         server.clock.advance_ms(1_000);
         let at = 1_700_000_001.0;
@@ -473,7 +479,7 @@ mod tests {
         assert_eq!(server.read(&latest).0, ["Yw=="]);
         assert_eq!(server.read(&format!("\"{latest}\"")).0, ["Yw=="]);
         server.clock.advance_ms(300_001);
-        let late = server.ask("GetRecords", json!({ "ShardIterator": latest }));
+        let late = server.call("GetRecords", json!({ "ShardIterator": latest }));
         assert_eq!(late.unwrap_err(), "ExpiredIteratorException");
     }
 
@@ -481,13 +487,13 @@ mod tests {
     fn open_shards_have_every_key_once_after_each_change() {
         let server = Server::new();
         server
-            .ask("CreateStream", json!({"StreamName": "s"}))
+            .call("CreateStream", json!({"StreamName": "s"}))
             .unwrap();
         for count in [4, 3, 7, 1, 5] {
             let input = json!({"StreamName": "s", "TargetShardCount": count, "ScalingType": "UNIFORM_SCALING"});
-            server.ask("UpdateShardCount", input).unwrap();
+            server.call("UpdateShardCount", input).unwrap();
             let open = json!({"StreamName": "s", "ShardFilter": {"Type": "AT_LATEST"}});
-            let open = server.ask("ListShards", open).unwrap();
+            let open = server.call("ListShards", open).unwrap();
             let open = open["Shards"].as_array().unwrap();
             let end = |shard: &Value, name| -> u128 {
                 let key = shard["HashKeyRange"][name].as_str().unwrap();
@@ -508,16 +514,16 @@ mod tests {
     fn a_closed_shard_ends_with_its_last_record_and_names_its_children() {
         let server = Server::new();
         server
-            .ask("CreateStream", json!({"StreamName": "s"}))
+            .call("CreateStream", json!({"StreamName": "s"}))
             .unwrap();
         server.put("YQ==", 0);
         let split = json!({"StreamName": "s", "ShardToSplit": "shardId-000000000000", "NewStartingHashKey": HALF.to_string()});
-        server.ask("SplitShard", split).unwrap();
+        server.call("SplitShard", split).unwrap();
         server.put("Yg==", 0);
         let oldest = json!({"ShardIteratorType": "TRIM_HORIZON"});
         let iterator = server.iterator(0, oldest.clone());
         assert_eq!(server.read(&iterator), (vec!["YQ==".to_owned()], None));
-        let response = server.ask("GetRecords", json!({ "ShardIterator": iterator }));
+        let response = server.call("GetRecords", json!({ "ShardIterator": iterator }));
         assert_eq!(
             response.unwrap()["ChildShards"].as_array().map(Vec::len),
             Some(2)
@@ -526,7 +532,7 @@ mod tests {
         // Closed shards and their records are deleted after a day.
         server.clock.advance_ms(25 * 3_600_000);
         server.streams.tidy();
-        let left = server.ask("DescribeStream", json!({"StreamName": "s"}));
+        let left = server.call("DescribeStream", json!({"StreamName": "s"}));
         let left = &left.unwrap()["StreamDescription"]["Shards"];
         assert_eq!(left.as_array().map(Vec::len), Some(2));
         let oldest = server.iterator(1, json!({"ShardIteratorType": "TRIM_HORIZON"}));
@@ -553,12 +559,12 @@ UnknownOperationException PutResourcePolicy {}
     #[test]
     fn requests_are_rejected_as_by_aws() {
         let server = Server::new();
-        let make = json!({"StreamName": "s", "Tags": {"a": "b"}});
-        server.ask("CreateStream", make).unwrap();
+        let create = json!({"StreamName": "s", "Tags": {"a": "b"}});
+        server.call("CreateStream", create).unwrap();
         let consumer = json!({"StreamARN": "arn:aws:kinesis:r:1:stream/s", "ConsumerName": "c"});
-        let made = server.ask("RegisterStreamConsumer", consumer.clone());
-        let arn = made.unwrap()["Consumer"]["ConsumerARN"].clone();
-        let described = server.ask("DescribeStreamConsumer", json!({ "ConsumerARN": arn }));
+        let created = server.call("RegisterStreamConsumer", consumer.clone());
+        let arn = created.unwrap()["Consumer"]["ConsumerARN"].clone();
+        let described = server.call("DescribeStreamConsumer", json!({ "ConsumerARN": arn }));
         assert_eq!(
             described.unwrap()["ConsumerDescription"]["ConsumerName"],
             "c"
@@ -576,7 +582,7 @@ UnknownOperationException PutResourcePolicy {}
         ];
         for (wanted, operation, input) in rejected.chain(more) {
             assert_eq!(
-                server.ask(operation, input).unwrap_err(),
+                server.call(operation, input).unwrap_err(),
                 wanted,
                 "{operation}"
             );
@@ -586,14 +592,14 @@ UnknownOperationException PutResourcePolicy {}
     #[test]
     fn each_event_of_a_subscription_has_the_position_of_the_next() {
         let server = Server::new();
-        let make = json!({"StreamName": "s"});
-        server.ask("CreateStream", make).unwrap();
+        let create = json!({"StreamName": "s"});
+        server.call("CreateStream", create).unwrap();
         let consumer = json!({"StreamARN": "arn:aws:kinesis:r:1:stream/s", "ConsumerName": "c"});
-        let made = server.ask("RegisterStreamConsumer", consumer).unwrap();
+        let created = server.call("RegisterStreamConsumer", consumer).unwrap();
         let next = |position: Value| {
-            let arn = &made["Consumer"]["ConsumerARN"];
+            let arn = &created["Consumer"]["ConsumerARN"];
             let input = json!({"ConsumerARN": arn, "ShardId": "shardId-000000000000", "StartingPosition": position});
-            server.ask("SubscribeToShard", input).unwrap()
+            server.call("SubscribeToShard", input).unwrap()
         };
         let mut event = next(json!({"Type": "LATEST"}));
         assert_eq!(event["Records"], json!([]));
@@ -611,7 +617,7 @@ UnknownOperationException PutResourcePolicy {}
         let event = next(json!({"Type": "TRIM_HORIZON"}));
         assert_eq!(event["Records"].as_array().map(Vec::len), Some(4));
         let split = json!({"StreamName": "s", "ShardToSplit": "shardId-000000000000", "NewStartingHashKey": HALF.to_string()});
-        server.ask("SplitShard", split).unwrap();
+        server.call("SplitShard", split).unwrap();
         let last = next(json!({"Type": "LATEST"}));
         assert_eq!(last["ContinuationSequenceNumber"], Value::Null);
         assert_eq!(last["ChildShards"].as_array().map(Vec::len), Some(2));
@@ -621,14 +627,14 @@ UnknownOperationException PutResourcePolicy {}
     fn a_deleted_stream_disappears_at_once_and_its_records_later() {
         let server = Server::new();
         let named = json!({"StreamName": "s", "EnforceConsumerDeletion": true});
-        server.ask("CreateStream", named.clone()).unwrap();
+        server.call("CreateStream", named.clone()).unwrap();
         server.put("YQ==", 0);
         let consumer = json!({"StreamARN": "arn:aws:kinesis:r:1:stream/s", "ConsumerName": "c"});
-        server.ask("RegisterStreamConsumer", consumer).unwrap();
-        server.ask("DeleteStream", named.clone()).unwrap();
-        let none = server.ask("ListStreams", json!({})).unwrap();
+        server.call("RegisterStreamConsumer", consumer).unwrap();
+        server.call("DeleteStream", named.clone()).unwrap();
+        let none = server.call("ListStreams", json!({})).unwrap();
         assert_eq!(none["StreamNames"], json!([]));
-        server.ask("CreateStream", named).unwrap();
+        server.call("CreateStream", named).unwrap();
         server.put("Yg==", 0);
         server.streams.tidy();
         let database = server.streams.database.lock().unwrap();

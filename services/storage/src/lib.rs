@@ -77,23 +77,23 @@ pub struct Server {
 pub async fn start(
     service: Service,
     options: Options,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
 ) -> Result<Server, StartError> {
     let listener = listen::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, options.port)))?;
     let addr = listener.local_addr()?;
     let (token, tasks) = (CancellationToken::new(), TaskTracker::new());
     match service {
         Service::S3 => {
-            let service = s3::open(options, seams).await?;
+            let service = s3::open(options, node_env).await?;
             tasks.spawn(server::run(listener, service, token.clone()));
         }
         Service::DynamoDb => {
-            let service = dynamodb::open(options, seams).await?;
+            let service = dynamodb::open(options, node_env).await?;
             tasks.spawn(service.clone().tidy(token.clone()));
             tasks.spawn(server::run(listener, service, token.clone()));
         }
         Service::Kinesis => {
-            let service = kinesis::open(options, seams).await?;
+            let service = kinesis::open(options, node_env).await?;
             tasks.spawn(service.clone().tidy(token.clone()));
             tasks.spawn(server::run(listener, service, token.clone()));
         }

@@ -65,7 +65,7 @@ where
         tokio::spawn(async move {
             let _place = place;
             if let Err(error) = connection.await {
-                debug!(%error, "a connection ended");
+                debug!(%error, "a connection closed");
             }
         });
     }

@@ -57,7 +57,7 @@ pub(super) async fn token(
         arns: arns.filter_map(|policy| policy.arn).collect(),
         attributes: serde_json::to_value(&attributes).map_err(|_| unexpected())?,
     };
-    let issued = issue(cx, (account.to_owned(), owner), lifetime_s.min(longest_s))?;
+    let issued = issue(cx, account.to_owned(), owner, lifetime_s.min(longest_s))?;
     Ok(GetFederationTokenResponse {
         credentials: Some(shown(issued)),
         federated_user: Some(FederatedUser {

@@ -76,7 +76,7 @@ pub(super) async fn assume_role(
         arns: arns.filter_map(|policy| policy.arn).collect(),
         attributes: serde_json::to_value(&attributes).map_err(|_| unexpected())?,
     };
-    let issued = issue(cx, (account.to_string(), owner), lifetime_s)?;
+    let issued = issue(cx, account.to_string(), owner, lifetime_s)?;
     let name = &role.entity.name;
     Ok(AssumeRoleResponse {
         credentials: Some(shown(issued)),
@@ -98,7 +98,7 @@ fn attributes(caller: &Caller, input: &AssumeRoleRequest) -> Result<SessionAttri
     let tags = pairs(input.tags.as_deref());
     let transitive = input.transitive_tag_keys.as_deref().unwrap_or_default();
     let request = SessionAttributes::asked(tags, transitive, input.source_identity.clone());
-    let given = match &caller.identity {
+    let provided = match &caller.identity {
         Identity::Role { attributes, .. } => {
             request.and_then(|request| attributes.for_chained_session(request))
         }
@@ -108,7 +108,7 @@ fn attributes(caller: &Caller, input: &AssumeRoleRequest) -> Result<SessionAttri
         | Identity::Anonymous
         | Identity::Service { .. } => request,
     };
-    validated_attributes(given)
+    validated_attributes(provided)
 }
 
 /// Returns the tags of a request.
@@ -121,20 +121,20 @@ pub(super) fn pairs(tags: Option<&[Tag]>) -> impl Iterator<Item = (String, Strin
 
 /// Returns the attributes of a new session if they are valid and fit in its token.
 pub(super) fn validated_attributes(
-    given: hearth_core::Result<SessionAttributes>,
+    provided: hearth_core::Result<SessionAttributes>,
 ) -> Result<SessionAttributes, ApiError> {
-    let given = given.map_err(|error| match error.code {
+    let provided = provided.map_err(|error| match error.code {
         hearth_core::ErrorCode::ResourceConflict => validation(error.message),
         _ => ApiError::new(INVALID_VALUE, error.message),
     })?;
-    let percent = given.packed_percent();
+    let percent = provided.packed_percent();
     if percent > 100 {
         return Err(ApiError::new(
             own::PACKED_POLICY_TOO_LARGE,
             format!("Packed size of session tags consumes {percent}% of allotted space."),
         ));
     }
-    Ok(given)
+    Ok(provided)
 }
 
 /// Returns the requested role, if the caller may assume it with these attributes.
@@ -259,13 +259,21 @@ pub(super) fn checked_policy(policy: Option<String>) -> Result<Option<String>, A
 
 pub(super) fn issue(
     cx: &Context,
-    owner: (String, SessionOwner),
+    account: String,
+    owner: SessionOwner,
     lifetime_s: u32,
 ) -> Result<TemporaryCredentials, ApiError> {
     let now_ms = cx.platform.unix_ms();
-    let life = (now_ms, now_ms.saturating_add(u64::from(lifetime_s) * 1_000));
+    let expires_ms = now_ms.saturating_add(u64::from(lifetime_s) * 1_000);
     let vaults: &Vaults = cx.part();
-    let issued = Session::issue(owner, life, &vaults.sessions, &vaults.seams.random);
+    let issued = Session::issue(
+        account,
+        owner,
+        now_ms,
+        expires_ms,
+        &vaults.sessions,
+        &vaults.node_env.random,
+    );
     issued.ok_or_else(unexpected)
 }
 
@@ -305,15 +313,15 @@ pub(super) async fn session_token(
     input: GetSessionTokenRequest,
 ) -> Result<GetSessionTokenResponse, ApiError> {
     let owner = session_owner(&cx.caller, "GetSessionToken")?;
-    let asked_s = input.duration_seconds.map(unsigned);
+    let requested_s = input.duration_seconds.map(unsigned);
     let lifetime_s = match owner {
-        SessionOwner::Root => asked_s.unwrap_or(ROOT_MAX_S).min(ROOT_MAX_S),
+        SessionOwner::Root => requested_s.unwrap_or(ROOT_MAX_S).min(ROOT_MAX_S),
         SessionOwner::User { .. } | SessionOwner::Role { .. } | SessionOwner::Federated { .. } => {
-            asked_s.unwrap_or(SESSION_MAX_S)
+            requested_s.unwrap_or(SESSION_MAX_S)
         }
     };
     let account = cx.account().clone();
-    let issued = issue(cx, (account.to_string(), owner), lifetime_s)?;
+    let issued = issue(cx, account.to_string(), owner, lifetime_s)?;
     Ok(GetSessionTokenResponse {
         credentials: Some(shown(issued)),
         ..GetSessionTokenResponse::default()

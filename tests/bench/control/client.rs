@@ -64,7 +64,7 @@ impl Controllers {
             .await
             .context("waiting for a controller")?
             .context("asking a controller")?;
-        decode_response(response.get_ref()).map_err(|error| anyhow::anyhow!("refused: {error}"))
+        decode_response(response.get_ref()).map_err(|error| anyhow::anyhow!("rejected: {error}"))
     }
 
     pub(crate) async fn cluster(&self, turn: usize) -> anyhow::Result<ClusterSummary> {
@@ -156,10 +156,10 @@ impl Controllers {
                 // The status means "Ask again."
                 Ok(Err(status)) if status.code() == tonic::Code::Unavailable => {}
                 Ok(Err(status)) => bail!("{name}: {status}"),
-                Err(_) => bail!("{name}: no answer in {TIMEOUT:?}"),
+                Err(_) => bail!("{name}: no response in {TIMEOUT:?}"),
             }
         }
-        bail!("{name}: asked too often")
+        bail!("{name}: too many attempts")
     }
 
     /// Watches the catalog as a gateway does, from the controller selected by this turn.

@@ -56,8 +56,8 @@ pub(crate) async fn run(scale: Scale, out: &Path) -> anyhow::Result<()> {
     let Err(error) = bench.measure(dir.path(), out).await else {
         return Ok(());
     };
-    let kept = dir.keep();
-    Err(error.context(format!("logs are in {}", kept.display())))
+    let retained = dir.keep();
+    Err(error.context(format!("logs are in {}", retained.display())))
 }
 
 impl Bench {
@@ -91,7 +91,7 @@ impl Bench {
         let first_term = self.controllers.cluster(0).await?.term;
         let pid = self.leader().await?;
         let empty = resident_bytes(pid)?;
-        say(&format!("starting {} workers", self.scale.workers));
+        log_progress(&format!("starting {} workers", self.scale.workers));
         let begin = now_ms();
         self.nodes.start_fleet(dir, self.scale.workers)?;
         self.all_workers().await?;
@@ -102,17 +102,17 @@ impl Bench {
         let create = self.create(names).await?;
         let active = self.all_active(names).await?;
         let with_functions = resident_bytes(pid)?;
-        say("reserving concurrency for each");
+        log_progress("reserving concurrency for each");
         let reserve = |name| self.controllers.reserve(name, 1);
         let reserve = self.operations(names.iter().map(reserve).collect()).await?;
 
-        say("cold-start decisions");
+        log_progress("cold-start decisions");
         // The leader may have changed by now.
         let pid = self.leader().await?;
         let before = cpu::micros(pid)?;
         let decisions = self.decisions(decided).await?;
         let decision_us = cpu::micros(pid)? - before;
-        say("changes of the catalog");
+        log_progress("changes of the catalog");
         let catalog = self.catalog(&names[0]).await?;
 
         let leader = LeaderCost {
@@ -148,10 +148,10 @@ impl Bench {
         dir: &Path,
         names: &[FunctionName],
     ) -> anyhow::Result<GatewayReport> {
-        say("starting the gateway");
+        log_progress("starting the gateway");
         self.nodes.start_gateway(dir)?;
         self.gateway_is_ready().await?;
-        say("cold starts through the gateway");
+        log_progress("cold starts through the gateway");
         let pid = self.leader().await?;
         let before = cpu::micros(pid)?;
         let (results, took) = self.cold_starts(names).await;
@@ -176,7 +176,7 @@ impl Bench {
 
     /// Creates all functions.
     async fn create(&self, names: &[FunctionName]) -> anyhow::Result<Throughput> {
-        say(&format!("creating {} functions", names.len()));
+        log_progress(&format!("creating {} functions", names.len()));
         let code = self.controllers.put(package()?).await?;
         let create = |name| self.controllers.create(name, &code);
         self.operations(names.iter().map(create).collect()).await
@@ -208,7 +208,7 @@ impl Bench {
 
     /// Waits until the gateway has a stream to every worker.
     async fn gateway_is_ready(&mut self) -> anyhow::Result<()> {
-        let wanted = self.scale.workers.to_string();
+        let expected = self.scale.workers.to_string();
         until("the gateway hears all workers", async || {
             self.nodes.check_all_running()?;
             let metrics = self.nodes.gateway_metrics().await.unwrap_or_default();
@@ -216,7 +216,7 @@ impl Bench {
                 let (name, value) = line.split_once(' ')?;
                 name.ends_with("worker_streams").then_some(value)
             });
-            Ok(streams == Some(wanted.as_str()))
+            Ok(streams == Some(expected.as_str()))
         })
         .await
     }
@@ -315,8 +315,8 @@ impl Bench {
             ));
         }
         until("the watchers have the full snapshot", async || {
-            if let Some(ended) = tasks.try_join_next() {
-                ended.context("joining a watcher")??;
+            if let Some(completed) = tasks.try_join_next() {
+                completed.context("joining a watcher")??;
                 bail!("the stream of a watcher ended");
             }
             Ok(ready.load(Ordering::SeqCst) == WATCHERS)
@@ -428,7 +428,7 @@ where
             done += 1;
             if done % total.div_ceil(PROGRESS) == 0 {
                 let seconds = begin.elapsed().as_secs_f64();
-                say(&format!("  {done} of {total} in {seconds:.1} s"));
+                log_progress(&format!("  {done} of {total} in {seconds:.1} s"));
             }
         })
         .take_until(tokio::time::sleep(span))
@@ -455,7 +455,7 @@ fn package() -> anyhow::Result<Vec<u8>> {
     Ok(archive.finish().context("writing an archive")?.into_inner())
 }
 
-fn say(what: &str) {
+fn log_progress(what: &str) {
     eprintln!("control plane: {what}");
 }
 

@@ -52,8 +52,8 @@ impl Drop for Nodes {
 /// Raises the limit of open files of a process to the number that the fleet needs.
 pub(crate) fn raise_descriptor_limit() -> anyhow::Result<()> {
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).context("reading the limit of files")?;
-    let wanted = DESCRIPTORS.max(hard);
-    setrlimit(Resource::RLIMIT_NOFILE, wanted, wanted)
+    let expected = DESCRIPTORS.max(hard);
+    setrlimit(Resource::RLIMIT_NOFILE, expected, expected)
         .or_else(|_| setrlimit(Resource::RLIMIT_NOFILE, hard, hard))
         .context("raising the limit of files")
 }

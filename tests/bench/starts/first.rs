@@ -76,7 +76,7 @@ pub(crate) async fn rows(cluster: &RunningCluster, only: &[String]) -> anyhow::R
     }
     let mut rows = Vec::new();
     for (kind, name, what, env, must, aim) in cases {
-        if !only.is_empty() && !only.iter().any(|wanted| wanted == name) {
+        if !only.is_empty() && !only.iter().any(|expected| expected == name) {
             continue;
         }
         let (hearth, bare) = interleaved(cluster, kind, name, env, ROUNDS).await?;

@@ -69,7 +69,7 @@ pub(crate) async fn measure() -> anyhow::Result<Vec<Row>> {
     let dir = tempfile::tempdir().context("making a directory")?;
     let driver = driver(dir.path()).await?;
     let bundle = bundle(dir.path()).await?;
-    let (mut prepared, mut made, mut runc) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut prepared, mut created, mut runc) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         let waiting = driver
             .prepare(spec("provided.al2023", &[], 3 * round))
@@ -86,7 +86,7 @@ pub(crate) async fn measure() -> anyhow::Result<Vec<Row>> {
         let started = driver
             .start(spec("provided.al2023", &["/usr/bin/true"], 3 * round + 2))
             .await?;
-        made.push(millis(begin));
+        created.push(millis(begin));
         started.control.wait().await;
         tokio::time::sleep(PAUSE).await;
         let name = format!("hearth-bench-{}-{round}", std::process::id());
@@ -117,7 +117,7 @@ pub(crate) async fn measure() -> anyhow::Result<Vec<Row>> {
         aim: 0.06,
     };
     let rows = vec![
-        row("empty sandbox, create to exec", median(made)),
+        row("empty sandbox, create to exec", median(created)),
         row("empty sandbox, prepared, to exec", median(prepared)),
         freezing(&driver).await?,
     ];

@@ -222,7 +222,7 @@ def test_an_invalid_backup_is_rejected_with_one_line(tmp_path):
     refused(hearth("restore", file, "--data-dir", data, check=False), "not empty")
     refused(
         hearth("backup", tmp_path / "none.tar", "--data-dir", tmp_path / "c" / "data", check=False),
-        "no controller answers",
+        "no controller responds",
     )
     assert not (tmp_path / "none.tar").exists()
 

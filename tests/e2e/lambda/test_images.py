@@ -409,11 +409,11 @@ def test_unresolvable_images_are_rejected_at_creation(place):
         "Source image python:3.11 is not valid. Provide a valid"
     )
     status, code, text = place.refusal("127.0.0.1:1/fn:1")
-    assert (status, code) == (400, INVALID) and "127.0.0.1:1 cannot be asked for images: Connection refused" in text
+    assert (status, code) == (400, INVALID) and "127.0.0.1:1 cannot be queried for images: Connection refused" in text
     with socket.socket() as other:
         other.bind(("127.0.0.1", 0))
         unknown = f"127.0.0.1:{other.getsockname()[1]}/fn:1"
-        assert "cannot be asked for images" in place.refusal(unknown)[2], "over TLS, as plain HTTP is not allowed"
+        assert "cannot be queried for images" in place.refusal(unknown)[2], "over TLS, as plain HTTP is not allowed"
     unsupported = "The image manifest, config or layer media type for the source image {} is not supported."
     arm = place.push("arm", "bad/arm:1")
     manifest, digest = place.open.manifest("bad/small:1")

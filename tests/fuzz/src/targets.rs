@@ -72,7 +72,7 @@ pub(crate) fn protocols(input: &[u8]) {
         model.check(route.operation, &members)
     });
     if let Err(error) = checked {
-        model.refusal(&parts, &error, "id");
+        model.rejection(&parts, &error, "id");
     }
 }
 

@@ -38,8 +38,8 @@ pub fn main() -> ExitCode {
             _ => usage(),
         },
         #[cfg(feature = "planted-bugs")]
-        ["mutants", most, jobs, only @ ..] => match (number(most), number(jobs)) {
-            (Some(most), Some(jobs)) => mutants::run(most, jobs, only),
+        ["mutants", max, jobs, only @ ..] => match (number(max), number(jobs)) {
+            (Some(max), Some(jobs)) => mutants::run(max, jobs, only),
             _ => usage(),
         },
         ["many", from, count, jobs] => match (number(from), number(count), number(jobs)) {
@@ -251,15 +251,15 @@ fn same(from: u64, count: u64, jobs: u64) -> ExitCode {
     let seeds: Vec<u64> = (from..from.saturating_add(count))
         .flat_map(|seed| [seed, seed])
         .collect();
-    let said: Mutex<BTreeMap<u64, Vec<String>>> = Mutex::default();
+    let output: Mutex<BTreeMap<u64, Vec<String>>> = Mutex::default();
     run_parallel(&seeds, jobs, &[], |seed, ran| {
-        let mut said = said.lock().unwrap_or_else(PoisonError::into_inner);
-        said.entry(seed).or_default().push(ran.text);
+        let mut output = output.lock().unwrap_or_else(PoisonError::into_inner);
+        output.entry(seed).or_default().push(ran.text);
         true
     });
-    let said = said.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let output = output.into_inner().unwrap_or_else(PoisonError::into_inner);
     let mut differ = 0;
-    for (seed, texts) in &said {
+    for (seed, texts) in &output {
         let is_same = texts.windows(2).all(|pair| pair[0] == pair[1]);
         if !is_same {
             differ += 1;

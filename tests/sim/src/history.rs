@@ -1,6 +1,6 @@
 //! Metadata calls for one function, and their sequential semantics. The search is in `linear`.
 
-use crate::linear::{self, LinearizabilityResult, Model, TimedCall};
+use crate::linearizability::{self, LinearizabilityResult, Model, TimedCall};
 
 /// A request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,21 +34,21 @@ pub enum MetadataResponse {
     /// nothing happened.
     Conflict,
     /// The call was rejected as invalid (400) or throttled (429). Nothing happened.
-    Refused,
+    Rejected,
 }
 
-/// A call. `answer` is `None` when the outcome is unknown.
+/// A call. `reply` is `None` when the outcome is unknown.
 #[derive(Clone, Copy, Debug)]
 pub struct MetadataCall {
     /// The request.
-    pub ask: MetadataRequest,
+    pub request: MetadataRequest,
     /// The response.
-    pub answer: Option<MetadataResponse>,
+    pub reply: Option<MetadataResponse>,
     /// The position of the request among all requests and responses
     /// ([`crate::ledger::Observations::moment`]). One millisecond may have many of them.
     pub began: u64,
     /// The position of the response.
-    pub ended: u64,
+    pub completed: u64,
     /// The time of the request in milliseconds, for the reader of a report.
     pub at_ms: u64,
 }
@@ -59,8 +59,8 @@ type FunctionState = Option<(u64, Option<u64>)>;
 struct OneFunction;
 
 /// Returns the state after a call that is applied, regardless of its response.
-fn effect(state: FunctionState, ask: MetadataRequest) -> FunctionState {
-    match (ask, state) {
+fn effect(state: FunctionState, request: MetadataRequest) -> FunctionState {
+    match (request, state) {
         (MetadataRequest::Create(value), None) => Some((value, None)),
         (MetadataRequest::Update(value), Some((_, limit))) => Some((value, limit)),
         (MetadataRequest::SetLimit(limit), Some((value, _))) => Some((value, Some(limit))),
@@ -82,12 +82,12 @@ impl Model for OneFunction {
         None
     }
 
-    fn step(&self, state: &FunctionState, (ask, response): &Self::Call) -> Vec<FunctionState> {
+    fn step(&self, state: &FunctionState, (request, response): &Self::Call) -> Vec<FunctionState> {
         let state = *state;
-        let is_right = match (ask, response) {
+        let is_right = match (request, response) {
             // The outcome is unknown. The order without this call stands for a call that was not
             // applied.
-            (_, None) => return vec![effect(state, *ask)],
+            (_, None) => return vec![effect(state, *request)],
             (MetadataRequest::Create(_), Some(MetadataResponse::Done)) => state.is_none(),
             (MetadataRequest::Get, Some(MetadataResponse::Value(value))) => {
                 state.is_some_and(|(v, _)| v == *value)
@@ -99,7 +99,7 @@ impl Model for OneFunction {
                 MetadataRequest::Update(_) | MetadataRequest::SetLimit(_) | MetadataRequest::Delete,
                 Some(MetadataResponse::Done),
             ) => state.is_some(),
-            (_, Some(MetadataResponse::Refused)) => return vec![state],
+            (_, Some(MetadataResponse::Rejected)) => return vec![state],
             (_, Some(MetadataResponse::Conflict)) => {
                 return state
                     .map(|function| vec![Some(function)])
@@ -116,22 +116,22 @@ impl Model for OneFunction {
             ) => false,
         };
         if is_right {
-            vec![effect(state, *ask)]
+            vec![effect(state, *request)]
         } else {
             Vec::new()
         }
     }
 
-    fn only_reads(&self, (ask, response): &Self::Call) -> bool {
+    fn only_reads(&self, (request, response): &Self::Call) -> bool {
         match response {
             Some(
-                MetadataResponse::Missing | MetadataResponse::Conflict | MetadataResponse::Refused,
+                MetadataResponse::Missing | MetadataResponse::Conflict | MetadataResponse::Rejected,
             ) => true,
             Some(
                 MetadataResponse::Done | MetadataResponse::Value(_) | MetadataResponse::Limit(_),
             )
             | None => {
-                matches!(ask, MetadataRequest::Get | MetadataRequest::GetLimit)
+                matches!(request, MetadataRequest::Get | MetadataRequest::GetLimit)
             }
         }
     }
@@ -149,9 +149,9 @@ pub enum HistoryCheck {
 /// Whether the call matters to the check. A call that did nothing, or a read without a response,
 /// fits everywhere. Such a call would double the work of the search.
 fn matters(call: &MetadataCall) -> bool {
-    match (call.ask, call.answer) {
+    match (call.request, call.reply) {
         (MetadataRequest::Get | MetadataRequest::GetLimit, None)
-        | (_, Some(MetadataResponse::Refused)) => false,
+        | (_, Some(MetadataResponse::Rejected)) => false,
         (
             MetadataRequest::Create(_)
             | MetadataRequest::Update(_)
@@ -174,11 +174,11 @@ pub fn check_function(calls: &[MetadataCall]) -> Result<HistoryCheck, String> {
         .iter()
         .map(|call| TimedCall {
             began: call.began,
-            ended: call.answer.map(|_| call.ended),
-            call: (call.ask, call.answer),
+            completed: call.reply.map(|_| call.completed),
+            call: (call.request, call.reply),
         })
         .collect();
-    match linear::check(&OneFunction, &history) {
+    match linearizability::check(&OneFunction, &history) {
         LinearizabilityResult::Linearizable => Ok(HistoryCheck::Yes),
         LinearizabilityResult::Undecided => Ok(HistoryCheck::Undecided),
         LinearizabilityResult::Violated { ordered, stuck } => {
@@ -196,16 +196,16 @@ mod tests {
     use super::*;
 
     fn call(
-        ask: MetadataRequest,
-        answer: Option<MetadataResponse>,
+        request: MetadataRequest,
+        reply: Option<MetadataResponse>,
         began: u64,
-        ended: u64,
+        completed: u64,
     ) -> MetadataCall {
         MetadataCall {
-            ask,
-            answer,
+            request,
+            reply,
             began,
-            ended,
+            completed,
             at_ms: began,
         }
     }

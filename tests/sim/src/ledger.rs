@@ -40,7 +40,7 @@ pub enum InvocationOutcome {
     /// Status 200 with a function error.
     Failed,
     /// Another status.
-    Refused(u16),
+    Rejected(u16),
     /// No response: the connection broke, or the client gave up.
     NoResponse,
 }
@@ -57,7 +57,7 @@ pub struct Invocation {
     /// The time of the request.
     pub began_ms: u64,
     /// The time of the response.
-    pub ended_ms: Option<u64>,
+    pub completed_ms: Option<u64>,
     /// The number of times that the event was in a sandbox.
     pub runs: u32,
     /// The outcome of the invocation.

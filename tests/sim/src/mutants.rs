@@ -46,10 +46,10 @@ fn promise_of(text: &str) -> String {
     promise.or(rest).unwrap_or("?").to_owned()
 }
 
-/// Searches for the named bugs, or for all bugs that do not only concern permits, in at most `most`
+/// Searches for the named bugs, or for all bugs that do not only concern permits, in at most `max`
 /// seeds each. Prints the table of the README.
-pub(super) fn run(most: u64, jobs: u64, only: &[&str]) -> ExitCode {
-    let seeds: Vec<u64> = (1..=most).collect();
+pub(super) fn run(max: u64, jobs: u64, only: &[&str]) -> ExitCode {
+    let seeds: Vec<u64> = (1..=max).collect();
     let mut missed = 0;
     println!("| bug | seeds needed | promise that was broken |\n|---|---|---|");
     for bug in PlantedBug::ALL {
@@ -78,7 +78,7 @@ pub(super) fn run(most: u64, jobs: u64, only: &[&str]) -> ExitCode {
             Some(found) => println!("| {name} | {} | {} |", found.seed, found.promise),
             None => {
                 missed += 1;
-                println!("| {name} | not in {most} | |");
+                println!("| {name} | not in {max} | |");
             }
         }
     }

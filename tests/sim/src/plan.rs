@@ -1,6 +1,6 @@
 //! The plan of a run, drawn from its seed: sizes, times, load and faults.
 
-use crate::chance::SimRng;
+use crate::rng::SimRng;
 
 /// The two accounts of a run. The first is the gateways' own.
 pub const ACCOUNTS: [&str; 2] = ["111111111111", "222222222222"];
@@ -166,17 +166,17 @@ pub struct LoadPlan {
     pub has_queues: bool,
 }
 
-fn signed(chance: &mut SimRng, most: u64) -> i64 {
-    let n = i64::try_from(chance.below(2 * most + 1)).unwrap_or(0);
-    n - i64::try_from(most).unwrap_or(0)
+fn signed(rng: &mut SimRng, max: u64) -> i64 {
+    let n = i64::try_from(rng.below(2 * max + 1)).unwrap_or(0);
+    n - i64::try_from(max).unwrap_or(0)
 }
 
 impl RunPlan {
     /// Generates the plan for a seed.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
-        let mut chance = SimRng::new(seed.wrapping_mul(0x2545_F491_4F6C_DD1D) ^ 0x5EED);
-        let functions = functions(&mut chance);
+        let mut rng = SimRng::new(seed.wrapping_mul(0x2545_F491_4F6C_DD1D) ^ 0x5EED);
+        let functions = functions(&mut rng);
         let reserved: u64 = functions
             .iter()
             .filter(|f| f.account == ACCOUNTS[0])
@@ -185,34 +185,34 @@ impl RunPlan {
         let mut plan = Self {
             seed,
             size: ClusterSize {
-                controllers: if chance.percent(80) { 3 } else { 5 },
-                workers: chance.between(2, 4),
-                gateways: chance.between(1, 2),
+                controllers: if rng.percent(80) { 3 } else { 5 },
+                workers: rng.between(2, 4),
+                gateways: rng.between(1, 2),
             },
             timing: Timing {
-                tick_ms: *chance.pick(&[3, 5, 5, 10]),
-                latency_ms: *chance.pick(&[2, 5, 5, 10, 20]),
-                sync_ms: *chance.pick(&[1, 3, 5, 20]),
-                lease_ms: chance.between(2_000, 4_000),
-                margin_ms: chance.between(100, 500),
+                tick_ms: *rng.pick(&[3, 5, 5, 10]),
+                latency_ms: *rng.pick(&[2, 5, 5, 10, 20]),
+                sync_ms: *rng.pick(&[1, 3, 5, 20]),
+                lease_ms: rng.between(2_000, 4_000),
+                margin_ms: rng.between(100, 500),
             },
             log: LogPlan {
-                snapshot_every: *chance.pick(&[20, 50, 100, 5_000]),
-                keep_applied: *chance.pick(&[5, 20, 50]),
+                snapshot_every: *rng.pick(&[20, 50, 100, 5_000]),
+                keep_applied: *rng.pick(&[5, 20, 50]),
             },
             load: LoadPlan {
                 // The sum leaves room for limits that clients raise, and for the unreserved part.
                 account_limit: 100 + reserved + 10,
                 functions,
-                invoke_pause_ms: *chance.pick(&[30, 50, 80, 150]),
-                work_ms: *chance.pick(&[50, 200, 800]),
-                bursts: if chance.percent(10) { 3 } else { 0 },
-                metadata_pause_ms: *chance.pick(&[150, 300, 600]),
+                invoke_pause_ms: *rng.pick(&[30, 50, 80, 150]),
+                work_ms: *rng.pick(&[50, 200, 800]),
+                bursts: if rng.percent(10) { 3 } else { 0 },
+                metadata_pause_ms: *rng.pick(&[150, 300, 600]),
                 has_events: seed.is_multiple_of(10),
                 has_queues: seed % 20 == 10,
             },
-            is_storm: chance.percent(30),
-            faulty_ms: chance.between(12_000, 22_000),
+            is_storm: rng.percent(30),
+            faulty_ms: rng.between(12_000, 22_000),
             // One run in four continues until every node must have caught up, and for some time
             // after that, which is checked. The result hardly depends on the faults before, and
             // this part takes a third of the time.
@@ -225,14 +225,14 @@ impl RunPlan {
         }
         let hosts = plan.hosts().len();
         plan.clocks = (0..hosts)
-            .map(|_| (signed(&mut chance, 20), signed(&mut chance, 60_000)))
+            .map(|_| (signed(&mut rng, 20), signed(&mut rng, 60_000)))
             .collect();
         if plan.is_storm {
-            plan.timing.sync_ms = *chance.pick(&[10, 30, 80]);
+            plan.timing.sync_ms = *rng.pick(&[10, 30, 80]);
             plan.load.metadata_pause_ms = 60;
             plan.load.invoke_pause_ms = 200;
         }
-        plan.faults = plan.draw_faults(&mut chance);
+        plan.faults = plan.draw_faults(&mut rng);
         if plan.load.has_events {
             plan.bring_clocks_together();
         }
@@ -275,45 +275,45 @@ impl RunPlan {
         hosts
     }
 
-    fn draw_faults(&self, chance: &mut SimRng) -> Vec<Fault> {
+    fn draw_faults(&self, rng: &mut SimRng) -> Vec<Fault> {
         if self.is_storm {
-            return self.draw_storm(chance);
+            return self.draw_storm(rng);
         }
         if SimRng::new(self.seed ^ 0x5117).percent(8) {
-            return self.two_leaders(chance);
+            return self.two_leaders(rng);
         }
         let hosts = self.hosts();
         // Some runs are quiet, most are not.
-        let mean_ms = *chance.pick(&[800, 1_500, 1_500, 3_000, 8_000]);
+        let mean_ms = *rng.pick(&[800, 1_500, 1_500, 3_000, 8_000]);
         let mut faults = Vec::new();
-        let mut at_ms = chance.pause_ms(mean_ms);
+        let mut at_ms = rng.pause_ms(mean_ms);
         while at_ms < self.faulty_ms {
-            let mut for_ms = match chance.below(10) {
-                0..5 => chance.between(200, 2_000),
-                5..9 => chance.between(1_000, 6_000),
-                _ => chance.between(5_000, 12_000),
+            let mut for_ms = match rng.below(10) {
+                0..5 => rng.between(200, 2_000),
+                5..9 => rng.between(1_000, 6_000),
+                _ => rng.between(5_000, 12_000),
             };
-            let kind = self.draw_fault(chance, &hosts);
-            if matches!(kind, FaultKind::CutLeader { .. }) && chance.percent(60) {
+            let kind = self.draw_fault(rng, &hosts);
+            if matches!(kind, FaultKind::CutLeader { .. }) && rng.percent(60) {
                 // The partition is long enough for the new leader to reassign the permits of
                 // workers that still reach the old leader.
-                for_ms = chance.between(6_000, 14_000);
+                for_ms = rng.between(6_000, 14_000);
             }
             faults.push(Fault {
                 at_ms,
                 for_ms,
                 kind,
             });
-            at_ms += 50 + chance.pause_ms(mean_ms);
+            at_ms += 50 + rng.pause_ms(mean_ms);
         }
         faults
     }
 
     /// Partitions the leader with half of the workers until the end, without another fault. The new
     /// leader gives the permits of these workers to the others, as soon as it may.
-    fn two_leaders(&self, chance: &mut SimRng) -> Vec<Fault> {
+    fn two_leaders(&self, rng: &mut SimRng) -> Vec<Fault> {
         vec![Fault {
-            at_ms: chance.between(200, 1_500),
+            at_ms: rng.between(200, 1_500),
             for_ms: self.faulty_ms,
             kind: FaultKind::CutLeader {
                 one_way: false,
@@ -324,29 +324,29 @@ impl RunPlan {
 
     /// Generates a storm: controllers lose power repeatedly. They are back before a new leader is
     /// elected, or a little later.
-    fn draw_storm(&self, chance: &mut SimRng) -> Vec<Fault> {
+    fn draw_storm(&self, rng: &mut SimRng) -> Vec<Fault> {
         let controllers = Self::names('c', self.size.controllers);
         let mut faults = Vec::new();
-        let mut at_ms = chance.pause_ms(300);
+        let mut at_ms = rng.pause_ms(300);
         while at_ms < self.faulty_ms {
-            let one = chance.pick(&controllers).clone();
-            let (for_ms, kind) = match chance.below(12) {
-                0..4 => (chance.between(20, 250), FaultKind::Crash(one)),
-                4 | 5 => (chance.between(250, 1_500), FaultKind::Crash(one)),
+            let one = rng.pick(&controllers).clone();
+            let (for_ms, kind) = match rng.below(12) {
+                0..4 => (rng.between(20, 250), FaultKind::Crash(one)),
+                4 | 5 => (rng.between(250, 1_500), FaultKind::Crash(one)),
                 6 | 7 => (
-                    chance.between(20, 600),
-                    FaultKind::PowerCut(most_of(chance, controllers.clone())),
+                    rng.between(20, 600),
+                    FaultKind::PowerCut(majority_of(rng, controllers.clone())),
                 ),
-                8 | 9 => (chance.between(20, 250), FaultKind::CrashLeader),
+                8 | 9 => (rng.between(20, 250), FaultKind::CrashLeader),
                 10 => {
                     let (from, to) = controllers.iter().cloned().partition(|c| *c == one);
-                    let one_way = chance.percent(30);
+                    let one_way = rng.percent(30);
                     let kind = FaultKind::Cut { from, to, one_way };
-                    (chance.between(200, 2_000), kind)
+                    (rng.between(200, 2_000), kind)
                 }
                 _ => (
-                    chance.between(200, 1_000),
-                    FaultKind::SlowDisk(one, chance.between(50, 300)),
+                    rng.between(200, 1_000),
+                    FaultKind::SlowDisk(one, rng.between(50, 300)),
                 ),
             };
             faults.push(Fault {
@@ -354,51 +354,51 @@ impl RunPlan {
                 for_ms,
                 kind,
             });
-            at_ms += 50 + chance.pause_ms(350);
+            at_ms += 50 + rng.pause_ms(350);
         }
         faults
     }
 
-    fn draw_fault(&self, chance: &mut SimRng, hosts: &[String]) -> FaultKind {
+    fn draw_fault(&self, rng: &mut SimRng, hosts: &[String]) -> FaultKind {
         let controllers = Self::names('c', self.size.controllers);
         let workers = Self::names('w', self.size.workers);
         let everyone = || hosts.iter().cloned().chain(["client".to_owned()]);
-        match chance.below(15) {
-            12 => FaultKind::PowerCut(most_of(chance, controllers)),
+        match rng.below(15) {
+            12 => FaultKind::PowerCut(majority_of(rng, controllers)),
             13 => FaultKind::CrashLeader,
             14 => FaultKind::CutLeader {
-                one_way: chance.percent(40),
+                one_way: rng.percent(40),
                 splits_workers: false,
             },
-            0 | 1 => FaultKind::Crash(chance.pick(&controllers).clone()),
-            2 => FaultKind::Crash(chance.pick(hosts).clone()),
+            0 | 1 => FaultKind::Crash(rng.pick(&controllers).clone()),
+            2 => FaultKind::Crash(rng.pick(hosts).clone()),
             3 | 4 => {
-                let (from, to) = everyone().partition(|_| chance.percent(40));
-                let one_way = chance.percent(40);
+                let (from, to) = everyone().partition(|_| rng.percent(40));
+                let one_way = rng.percent(40);
                 FaultKind::Cut { from, to, one_way }
             }
             5 => {
                 // One worker is partitioned from the controllers, and continues serving gateways.
-                let mut from = vec![chance.pick(&workers).clone()];
+                let mut from = vec![rng.pick(&workers).clone()];
                 let mut to = controllers;
-                if chance.percent(50) {
+                if rng.percent(50) {
                     std::mem::swap(&mut from, &mut to);
                 }
-                let one_way = chance.percent(50);
+                let one_way = rng.percent(50);
                 FaultKind::Cut { from, to, one_way }
             }
             6 => {
                 // The controllers are split into two groups.
-                let (from, to) = controllers.into_iter().partition(|_| chance.percent(40));
-                let one_way = chance.percent(30);
+                let (from, to) = controllers.into_iter().partition(|_| rng.percent(40));
+                let one_way = rng.percent(30);
                 FaultKind::Cut { from, to, one_way }
             }
             7 => {
                 // One controller, perhaps the leader, is partitioned, with or without workers.
-                let one = chance.pick(&controllers).clone();
+                let one = rng.pick(&controllers).clone();
                 let (near, far) = everyone()
                     .filter(|h| *h != one)
-                    .partition(|h| h.starts_with('w') && chance.percent(50));
+                    .partition(|h| h.starts_with('w') && rng.percent(50));
                 let near: Vec<String> = near;
                 let from = std::iter::once(one).chain(near).collect();
                 FaultKind::Cut {
@@ -408,35 +408,35 @@ impl RunPlan {
                 }
             }
             8 => {
-                let (a, b) = (chance.pick(&controllers), chance.pick(hosts));
+                let (a, b) = (rng.pick(&controllers), rng.pick(hosts));
                 FaultKind::Hold(a.clone(), b.clone())
             }
-            9 => FaultKind::Slow(chance.pick(hosts).clone(), chance.between(30, 400)),
-            10 => FaultKind::SlowDisk(chance.pick(&controllers).clone(), chance.between(50, 500)),
-            _ => FaultKind::ClockStep(chance.pick(hosts).clone(), signed(chance, 3_600_000)),
+            9 => FaultKind::Slow(rng.pick(hosts).clone(), rng.between(30, 400)),
+            10 => FaultKind::SlowDisk(rng.pick(&controllers).clone(), rng.between(50, 500)),
+            _ => FaultKind::ClockStep(rng.pick(hosts).clone(), signed(rng, 3_600_000)),
         }
     }
 }
 
 /// Returns a majority of the hosts, or all of them.
-fn most_of(chance: &mut SimRng, mut hosts: Vec<String>) -> Vec<String> {
-    let spared = chance.below(u64::try_from(hosts.len().div_ceil(2)).unwrap_or(1));
+fn majority_of(rng: &mut SimRng, mut hosts: Vec<String>) -> Vec<String> {
+    let spared = rng.below(u64::try_from(hosts.len().div_ceil(2)).unwrap_or(1));
     for _ in 0..spared {
-        let one = chance.pick(&hosts).clone();
+        let one = rng.pick(&hosts).clone();
         hosts.retain(|host| *host != one);
     }
     hosts
 }
 
-fn functions(chance: &mut SimRng) -> Vec<FunctionPlan> {
+fn functions(rng: &mut SimRng) -> Vec<FunctionPlan> {
     let mut function = |account, name, reserved, limit_varies, value_varies| FunctionPlan {
         account,
         name,
         reserved,
         limit_varies,
         value_varies,
-        timeout_s: chance.between(1, 3),
-        init_ms: *chance.pick(&[5, 50, 300]),
+        timeout_s: rng.between(1, 3),
+        init_ms: *rng.pick(&[5, 50, 300]),
         is_aliased: false,
         is_weighted: false,
     };
@@ -469,10 +469,10 @@ mod tests {
 
     #[test]
     fn a_power_cut_takes_a_majority() {
-        let mut chance = SimRng::new(1);
+        let mut rng = SimRng::new(1);
         for _ in 0..100 {
             for (all, majority) in [(3, 2), (5, 3)] {
-                let hosts = most_of(&mut chance, RunPlan::names('c', all));
+                let hosts = majority_of(&mut rng, RunPlan::names('c', all));
                 assert!(hosts.len() >= majority);
             }
         }

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use hearth_core::behind::ControllerFailover;
 use hearth_core::ids::MonotonicMs;
+use hearth_core::staleness::ControllerFailover;
 use hearth_node::NodeEnv;
 use hearth_proto::internal::v1 as pb;
 use pb::catalog_client::CatalogClient;
@@ -40,14 +40,14 @@ pub(crate) async fn run(
     catalog: Catalog,
     controllers: Controllers,
     node_id: u64,
-    seams: NodeEnv,
+    node_env: NodeEnv,
     token: CancellationToken,
 ) {
     let mut pause = BACKOFF_MIN;
     let mut leaving = ControllerFailover::default();
     let mut last = String::new();
     while !token.is_cancelled() {
-        let mut all = controllers.in_random_order(&seams);
+        let mut all = controllers.in_random_order(&node_env);
         // The last controller is tried last, because there was a reason to leave it.
         all.sort_by_key(|controller| *controller == last);
         for controller in all {
@@ -91,7 +91,7 @@ async fn follow_one(
     let opening = client.follow(ReceiverStream::new(outgoing));
     let opened = hearth_node::grpc::with_deadline(opening, SILENCE).await;
     let mut updates = opened.map_err(|e| e.message().to_owned())?.into_inner();
-    say(&requests, catalog.full_subscription_requests()).await?;
+    send_message(&requests, catalog.full_subscription_requests()).await?;
     listen(catalog, controllers, &mut updates, &requests, leaving).await
 }
 
@@ -110,7 +110,7 @@ async fn listen(
         let update = tokio::select! {
             update = updates.message() => update,
             () = catalog.wanted.notified() => {
-                say(requests, catalog.subscription_change_requests()).await?;
+                send_message(requests, catalog.subscription_change_requests()).await?;
                 continue;
             }
             // Another controller may have the data that this one lacks.
@@ -132,13 +132,13 @@ async fn listen(
                 }
             }
             Ok(None) | Err(_) if spoke => return Ok(()),
-            Ok(None) => return Err("ended at once".to_owned()),
+            Ok(None) => return Err("closed immediately".to_owned()),
             Err(status) => return Err(status.message().to_owned()),
         }
     }
 }
 
-async fn say(
+async fn send_message(
     requests: &mpsc::Sender<pb::FollowRequest>,
     all: Vec<pb::FollowRequest>,
 ) -> Result<(), String> {

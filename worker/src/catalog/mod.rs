@@ -6,8 +6,8 @@
 //! about versions are in `hearth_core::function`. Nothing here decides whether a version may run.
 
 mod follow;
-mod requested;
 mod roles;
+mod sandbox_settings;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -22,8 +22,8 @@ use hearth_core::versions::Pools;
 use hearth_node::clock::SharedClock;
 use hearth_proto::convert::decode_function;
 use hearth_proto::internal::v1 as pb;
-use requested::SandboxSettings;
 pub(crate) use roles::RoleCredentials;
+use sandbox_settings::SandboxSettings;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Notify;
 use tracing::warn;
@@ -96,9 +96,9 @@ struct CatalogEntry {
     /// The log index of its newest known change.
     last_change: u64,
     /// The time of the last request for it.
-    wanted_at: MonotonicMs,
+    requested_at: MonotonicMs,
     /// Whether a controller has sent its state, or has reported that it does not exist.
-    is_answered: bool,
+    has_response: bool,
     /// The credentials of its roles, by their ARNs.
     roles: BTreeMap<String, Arc<RoleCredentials>>,
 }
@@ -166,7 +166,7 @@ impl Catalog {
         let now = MonotonicMs(self.clock.monotonic_ms());
         let mut state = self.write();
         if let Some(known) = state.functions.get_mut(&function) {
-            known.wanted_at = now;
+            known.requested_at = now;
             return;
         }
         if state.functions.len() >= FOLLOWED_MAX {
@@ -174,7 +174,7 @@ impl Catalog {
         }
         state.to_follow.push(function.clone());
         let known = CatalogEntry {
-            wanted_at: now,
+            requested_at: now,
             ..CatalogEntry::default()
         };
         state.functions.insert(function, known);
@@ -210,7 +210,11 @@ impl Catalog {
     /// version.
     fn note_behind(&self, function: &FunctionKey) {
         let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
-        if state.functions.get(function).is_some_and(|k| k.is_answered) {
+        if state
+            .functions
+            .get(function)
+            .is_some_and(|k| k.has_response)
+        {
             self.behind.notify_one();
         }
     }
@@ -221,7 +225,7 @@ impl Catalog {
         let now = MonotonicMs(self.clock.monotonic_ms());
         let mut state = self.write();
         let is_absent = |known: &CatalogEntry| {
-            known.is_answered && known.now.is_empty() && now.since(known.wanted_at) >= ABSENT_MS
+            known.has_response && known.now.is_empty() && now.since(known.requested_at) >= ABSENT_MS
         };
         let functions = state.functions.iter();
         let mut dropped: Vec<FunctionKey> = functions
@@ -234,7 +238,7 @@ impl Catalog {
             let unused = state.functions.iter();
             let mut unused: Vec<(MonotonicMs, &FunctionKey)> = unused
                 .filter(|(key, known)| !is_absent(known) && !running.contains(*key))
-                .map(|(key, known)| (known.wanted_at, key))
+                .map(|(key, known)| (known.requested_at, key))
                 .collect();
             unused.sort_unstable();
             dropped.extend(unused.into_iter().take(surplus).map(|(_, key)| key.clone()));
@@ -288,7 +292,7 @@ impl State {
             self.put(function);
         }
         if let Some(known) = self.functions.get_mut(&name) {
-            known.is_answered = true;
+            known.has_response = true;
             if known.last_change == function.last_change() {
                 known.digest = Sha256::digest(bytes).to_vec();
             }
@@ -301,7 +305,7 @@ impl State {
         let Some(known) = self.functions.get_mut(name) else {
             return;
         };
-        known.is_answered = true;
+        known.has_response = true;
         if known.last_change <= index {
             self.delete(name);
         }
@@ -493,16 +497,16 @@ mod tests {
     fn variables_that_are_known_stay_while_a_controller_lacks_their_key() {
         let catalog = subscribed_catalog();
         let (key, opened) = at("f", 1);
-        let mut sealed = opened.clone();
-        sealed.latest.config.sealed_environment = Some("x".into());
-        let is_sealed = |function: &Function| {
+        let mut encrypted = opened.clone();
+        encrypted.latest.config.sealed_environment = Some("x".into());
+        let is_encrypted = |function: &Function| {
             catalog.apply(&update(1, std::slice::from_ref(function), &[]));
             let known = catalog.find(&key).unwrap();
             known.version.config.sealed_environment.is_some()
         };
-        assert!(is_sealed(&sealed));
-        assert!(!is_sealed(&opened));
-        assert!(!is_sealed(&sealed));
+        assert!(is_encrypted(&encrypted));
+        assert!(!is_encrypted(&opened));
+        assert!(!is_encrypted(&encrypted));
     }
 
     #[tokio::test]
@@ -542,8 +546,8 @@ mod tests {
             .collect();
         assert_eq!(dropped, [0, 3, 4]);
         catalog.subscribe(function_of(&keys[3]));
-        let said = catalog.subscription_change_requests();
-        let (left, followed) = (&said[0].leave, &said[1].follow);
+        let output = catalog.subscription_change_requests();
+        let (left, followed) = (&output[0].leave, &output[1].follow);
         assert_eq!((left.len(), followed.len()), (2, 1));
         assert!(
             followed[0].digest.is_empty(),

@@ -38,7 +38,7 @@ const CHUNK_MAX_BYTES: usize = 1 << 20;
 pub(crate) struct RemotePackageSource {
     pub(crate) controllers: Controllers,
     pub(crate) cluster_id: String,
-    pub(crate) seams: NodeEnv,
+    pub(crate) node_env: NodeEnv,
     pub(crate) registry: Registry,
 }
 
@@ -53,14 +53,14 @@ impl PackageSource for RemotePackageSource {
             reasons.clear();
             // A controller has only its own copies, and not every controller has every package. So
             // all are tried in turn, starting at a random one.
-            for controller in self.controllers.in_random_order(&self.seams) {
+            for controller in self.controllers.in_random_order(&self.node_env) {
                 match self.fetch_from(&controller, code, file).await {
                     Ok(()) => return Ok(()),
                     Err(FetchFailure::Peer(reason)) => {
                         debug!(%controller, reason, "a code package could not be fetched");
                         reasons.push(format!("{controller}: {reason}"));
                     }
-                    Err(FetchFailure::Own(error)) => return Err(error),
+                    Err(FetchFailure::Local(error)) => return Err(error),
                 }
             }
         }
@@ -92,7 +92,7 @@ enum FetchFailure {
     /// The controller failed. Another controller may succeed.
     Peer(String),
     /// The disk of this worker failed.
-    Own(CodeError),
+    Local(CodeError),
 }
 
 async fn create(path: &Path) -> io::Result<File> {
@@ -116,7 +116,7 @@ impl RemotePackageSource {
         let peer = |status: &dyn std::fmt::Display| FetchFailure::Peer(status.to_string());
         let own = |source| {
             let path = path.to_owned();
-            FetchFailure::Own(CodeError::Disk { path, source })
+            FetchFailure::Local(CodeError::Disk { path, source })
         };
         let channel = self.controllers.channel(addr).map_err(|e| peer(&e))?;
         let mut client = BlobPeerClient::new(channel).max_decoding_message_size(CHUNK_MAX_BYTES);

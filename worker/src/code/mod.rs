@@ -2,8 +2,8 @@
 //! kept while it is used and while there is room. Unpacking is in [`unpack`], the transfer in
 //! [`fetch`], and container images are in [`image`].
 
+mod cleanup;
 mod error;
-mod evicted;
 pub(crate) mod fetch;
 pub(crate) mod image;
 mod merge;
@@ -19,9 +19,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
+use cleanup::remove_all;
 pub use error::CodeError;
 pub(crate) use error::causes;
-use evicted::remove_all;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use hearth_core::function::CodeRef;
@@ -37,7 +37,7 @@ use unpack::UnpackLimits;
 use crate::metrics::WorkerMetrics;
 
 /// The staging directory. Its old contents are removed at startup.
-const MAKING: &str = ".making";
+const BUILDING: &str = ".making";
 
 /// The number of archives processed concurrently. The limit is Hearth-specific. It is large, so
 /// that a slow controller does not delay the other archives. Each archive takes disk space in
@@ -103,7 +103,7 @@ struct State {
     /// removed from here.
     ready: HashMap<Digest, CacheEntry>,
     /// The builds in progress, by task key.
-    making: HashMap<Digest, SharedBuild>,
+    building: HashMap<Digest, SharedBuild>,
     bytes: u64,
     /// The number of uses so far. The entry with the smallest value is the least recently used.
     uses: u64,
@@ -113,7 +113,7 @@ impl std::fmt::Debug for State {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("State")
             .field("ready", &self.ready.len())
-            .field("making", &self.making.len())
+            .field("making", &self.building.len())
             .field("bytes", &self.bytes)
             .finish()
     }
@@ -138,8 +138,8 @@ impl CodeStore {
         source: Arc<dyn PackageSource>,
         metrics: WorkerMetrics,
     ) -> Result<Arc<Self>, CodeError> {
-        let making = dir.join(MAKING);
-        let mut next = evicted::clear(&making, evicted::remove).map_err(disk(&making))?;
+        let building = dir.join(BUILDING);
+        let mut next = cleanup::clear(&building, cleanup::remove).map_err(disk(&building))?;
         let mut state = State::default();
         let (mut images, mut useless) = (Vec::new(), Vec::new());
         for entry in fs::read_dir(&dir).map_err(disk(&dir))? {
@@ -215,15 +215,15 @@ impl CodeStore {
     /// Returns the tree with this name. Builds it now if necessary.
     ///
     /// Any number of callers share one run of the same `work`, which continues if they are
-    /// cancelled. If `make` can fail because of a caller's own input, `work` must depend on that
+    /// cancelled. If `build` can fail because of a caller's own input, `work` must depend on that
     /// input.
     async fn ensure_with(
         self: &Arc<Self>,
         digest: Digest,
         work: Digest,
-        make: impl Future<Output = Result<Arc<CodeDir>, CodeError>> + Send + 'static,
+        build: impl Future<Output = Result<Arc<CodeDir>, CodeError>> + Send + 'static,
     ) -> Result<Arc<CodeDir>, Arc<CodeError>> {
-        let making = {
+        let building = {
             let mut state = self.state();
             if let Some(ready) = state.use_ready(digest) {
                 self.metrics.cache.hits.inc();
@@ -233,7 +233,7 @@ impl CodeStore {
                 self.metrics.cache.misses.inc();
                 let task = tokio::spawn(
                     Arc::clone(self)
-                        .finish_making(work, make)
+                        .finish_build(work, build)
                         .instrument(debug_span!("code_fetch", %digest)),
                 );
                 let joined = async move {
@@ -244,18 +244,18 @@ impl CodeStore {
                 };
                 joined.boxed().shared()
             };
-            state.making.entry(work).or_insert_with(begin).clone()
+            state.building.entry(work).or_insert_with(begin).clone()
         };
-        making.await
+        building.await
     }
 
-    async fn finish_making(
+    async fn finish_build(
         self: Arc<Self>,
         work: Digest,
-        make: impl Future<Output = Result<Arc<CodeDir>, CodeError>>,
+        build: impl Future<Output = Result<Arc<CodeDir>, CodeError>>,
     ) -> Result<Arc<CodeDir>, Arc<CodeError>> {
-        let result = make.await.map_err(Arc::new);
-        self.state().making.remove(&work);
+        let result = build.await.map_err(Arc::new);
+        self.state().building.remove(&work);
         self.shrink(0);
         result
     }
@@ -297,7 +297,7 @@ impl CodeStore {
     /// the file.
     pub(crate) fn new_file(&self) -> PathBuf {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        self.dir.join(MAKING).join(format!("{number}.new"))
+        self.dir.join(BUILDING).join(format!("{number}.new"))
     }
 
     async fn fetch_and_unpack(self: &Arc<Self>, code: &CodeRef) -> Result<Arc<CodeDir>, CodeError> {
@@ -305,10 +305,10 @@ impl CodeStore {
         let _place = place(&self.archives, digest).await?;
         self.shrink(code.size_bytes);
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let making = StagingArea::new(self.dir.join(MAKING), number);
-        self.source.fetch(code, &making.archive).await?;
+        let building = StagingArea::new(self.dir.join(BUILDING), number);
+        self.source.fetch(code, &building.archive).await?;
         let this = Arc::clone(self);
-        let unpack = move || making.unpack(&this, digest);
+        let unpack = move || building.unpack(&this, digest);
         run_in_slot(&self.unpacking_archives, digest, unpack).await
     }
 
@@ -318,9 +318,9 @@ impl CodeStore {
         layers: Vec<Arc<CodeDir>>,
     ) -> Result<Arc<CodeDir>, CodeError> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let making = StagingArea::new(self.dir.join(MAKING), number);
+        let building = StagingArea::new(self.dir.join(BUILDING), number);
         let this = Arc::clone(self);
-        let merge = move || making.merge(&this, digest, &layers);
+        let merge = move || building.merge(&this, digest, &layers);
         run_in_slot(&self.unpacking_archives, digest, merge).await
     }
 
@@ -642,7 +642,7 @@ mod tests {
         let found = store.ensure(&code).await.unwrap();
         assert_eq!(fixture.fetches(), 0);
         assert!(found.path.join("app.py").exists());
-        assert_eq!(fs::read_dir(&dir).unwrap().count(), 2, "it and {MAKING}");
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), 2, "it and {BUILDING}");
         assert_eq!(store.state().bytes, found.bytes.load(Ordering::SeqCst));
         assert!(store.next.load(Ordering::SeqCst) > 7);
     }
@@ -705,7 +705,7 @@ mod tests {
         assert_eq!(error.reason_code(), ("InvalidZipFileException", true));
         let missing = store.ensure(&code_of(b"missing")).await.unwrap_err();
         assert_eq!(missing.reason_code(), ("InternalError", false));
-        let making = fixture.dir.path().join("code").join(MAKING);
-        assert_eq!(fs::read_dir(making).unwrap().count(), 0);
+        let building = fixture.dir.path().join("code").join(BUILDING);
+        assert_eq!(fs::read_dir(building).unwrap().count(), 0);
     }
 }

@@ -148,7 +148,7 @@ pub(crate) fn unpack<R: Read + Seek>(
             }
         }
     }
-    unpacker.make_links()
+    unpacker.create_links()
 }
 
 fn archive_error(error: ZipError) -> UnpackError {
@@ -307,7 +307,7 @@ impl Unpacker<'_> {
         Ok(())
     }
 
-    fn make_links(&mut self) -> Result<(), UnpackError> {
+    fn create_links(&mut self) -> Result<(), UnpackError> {
         for (path, target) in std::mem::take(&mut self.links) {
             // `directory` rejects a parent that is a link created a moment ago.
             self.parent_of(&path)?;
@@ -434,8 +434,8 @@ mod tests {
         let (dir, result) = run(&links.map(|(name, target)| ZipEntry::Link(name, target)));
         result.unwrap();
         for (name, target) in links {
-            let made = fs::read_link(dir.path().join("root").join(name)).unwrap();
-            assert_eq!(made, Path::new(target));
+            let created = fs::read_link(dir.path().join("root").join(name)).unwrap();
+            assert_eq!(created, Path::new(target));
         }
     }
 
@@ -559,7 +559,7 @@ mod tests {
             .collect();
         let (dir, result) = run(&links);
         assert!(matches!(&result, Err(e @ UnpackError::Entry { .. }) if e.is_caused_by_archive()));
-        let made = fs::read_dir(dir.path().join("root")).unwrap();
-        assert_eq!(made.count(), 0);
+        let created = fs::read_dir(dir.path().join("root")).unwrap();
+        assert_eq!(created.count(), 0);
     }
 }

@@ -204,8 +204,8 @@ impl Endpoint {
                     let connected = self.net.connect(&address);
                     match tokio::time::timeout(CONNECT_LIMIT, connected).await {
                         Ok(Ok(gateway)) => return gateway,
-                        Ok(Err(error)) => debug!(%address, %error, "a gateway refused a function"),
-                        Err(_) => debug!(%address, "a gateway does not answer a function"),
+                        Ok(Err(error)) => debug!(%address, %error, "a gateway rejected a function"),
+                        Err(_) => debug!(%address, "a gateway does not respond to a function"),
                     }
                 }
                 tokio::time::sleep(GATEWAY_PAUSE).await;

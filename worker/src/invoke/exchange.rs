@@ -90,7 +90,7 @@ pub(super) async fn run(
             Ok(Some(_)) => return,
             Ok(None) => return,
             Err(status) => {
-                debug!(status = status.message(), "a gateway's stream ended");
+                debug!(status = status.message(), "a gateway's stream closed");
                 return;
             }
         }
@@ -142,7 +142,7 @@ impl FrameReader {
         let key = match required_version(invoke.version.as_ref()) {
             Ok(key) => key,
             Err(error) => {
-                warn!(%error, "an invocation was refused");
+                warn!(%error, "an invocation was rejected");
                 return self
                     .outbox
                     .reject(id, Reason::UnknownVersion, IdleReport::default());
@@ -258,7 +258,7 @@ impl FrameReader {
 
     fn has_lease(&self) -> bool {
         self.terms
-            .allows_invocation(self.engine.seams.clock.monotonic_ms())
+            .allows_invocation(self.engine.node_env.clock.monotonic_ms())
     }
 
     fn abandon(&mut self, id: u64) {

@@ -15,7 +15,7 @@ use crate::pool::Engine;
 
 /// Sends one heartbeat.
 pub(super) fn send_heartbeat(engine: &Engine, outbox: &Outbox) {
-    let sent_at_ms = engine.seams.clock.monotonic_ms();
+    let sent_at_ms = engine.node_env.clock.monotonic_ms();
     outbox.send_frame(Frame::Heartbeat(pb::StreamHeartbeat { sent_at_ms }));
 }
 
@@ -80,7 +80,7 @@ mod tests {
 
     use super::*;
 
-    fn answer(sent_at_ms: u64, interval_ms: u64) -> pb::HeartbeatAnswer {
+    fn heartbeat_response(sent_at_ms: u64, interval_ms: u64) -> pb::HeartbeatAnswer {
         pb::HeartbeatAnswer {
             sent_at_ms,
             interval_ms,
@@ -96,8 +96,8 @@ mod tests {
         );
         terms.on_hello(true);
         assert!(!terms.allows_invocation(0), "no answer yet");
-        terms.on_response(&answer(1_000, 0));
-        terms.on_response(&answer(900, 0));
+        terms.on_response(&heartbeat_response(1_000, 0));
+        terms.on_response(&heartbeat_response(900, 0));
         assert!(terms.allows_invocation(1_000 + LEASE_MS - 1));
         assert!(!terms.allows_invocation(1_000 + LEASE_MS));
     }
@@ -106,7 +106,7 @@ mod tests {
     fn longer_heartbeat_intervals_give_longer_leases() {
         let terms = HeartbeatLease::default();
         terms.on_hello(true);
-        terms.on_response(&answer(0, 500));
+        terms.on_response(&heartbeat_response(0, 500));
         assert_eq!(terms.lock().interval.interval_ms, 500);
         assert!(terms.allows_invocation(1_999) && !terms.allows_invocation(2_000));
     }

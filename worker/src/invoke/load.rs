@@ -66,9 +66,9 @@ pub(super) async fn report(engine: Arc<Engine>, outbox: Arc<Outbox>) {
 
 /// Reports failed starts for as long as the stream lives.
 pub(super) async fn report_failed_starts(engine: &Engine, outbox: &Outbox) {
-    let mut refusals = engine.starts.refusals.subscribe();
+    let mut rejections = engine.starts.rejections.subscribe();
     loop {
-        match refusals.recv().await {
+        match rejections.recv().await {
             Ok(rejected) => {
                 outbox.wait_for_capacity().await;
                 outbox.send_frame(Frame::StartRefused(rejected));
@@ -109,7 +109,7 @@ fn send_report(engine: &Engine, outbox: &Outbox, changed: ChangeSet) -> usize {
         saturated_cpus: engine
             .condition
             .cpus
-            .saturated(engine.seams.clock.monotonic_us(), || {
+            .saturated(engine.node_env.clock.monotonic_us(), || {
                 engine.sources.driver.cpu_idle_us()
             }),
         versions: Vec::new(),

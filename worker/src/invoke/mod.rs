@@ -5,13 +5,13 @@
 //! - [`heartbeat`] decides whether invocations can start.
 
 mod exchange;
-mod known;
+mod gateway_view;
 mod load;
 pub(crate) use load::pool_use;
 mod heartbeat;
 pub(crate) mod outbox;
 pub(crate) mod parts;
-mod reported;
+mod report_state;
 mod unacked;
 
 use std::sync::Arc;
@@ -96,10 +96,10 @@ fn send_unsolicited(
     let (engine, outbox) = shared();
     let loads = load::report(engine, outbox).boxed();
     let (engine, outbox) = shared();
-    let refusals = async move { load::report_failed_starts(&engine, &outbox).await }.boxed();
+    let rejections = async move { load::report_failed_starts(&engine, &outbox).await }.boxed();
     let ((engine, outbox), terms) = (shared(), Arc::clone(terms));
     let heartbeats = async move { heartbeat::send(&engine, &outbox, &terms).await }.boxed();
     let outbox = Arc::clone(to);
     let taken = async move { outbox.ack_long_invocations().await }.boxed();
-    [loads, refusals, heartbeats, taken].into_iter().collect()
+    [loads, rejections, heartbeats, taken].into_iter().collect()
 }

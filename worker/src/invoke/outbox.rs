@@ -13,16 +13,16 @@ use futures::Stream;
 use futures::task::AtomicWaker;
 use hearth_core::ids::{PoolKey, VersionKey};
 use hearth_core::limits::FRAME_BYTES;
-use hearth_core::worker_health::TAKEN_LOOK_MS;
+use hearth_core::worker_health::TAKEN_CHECK_MS;
 use hearth_proto::internal::v1 as pb;
 use pb::worker_frame::Frame;
 use tokio::sync::Notify;
 use tonic::Status;
 
-use super::known::GatewayView;
+use super::gateway_view::GatewayView;
 use super::parts::SendWindow;
-pub(crate) use super::reported::{IdleReport, RequestCounter};
-use super::reported::{ReportedState, RequestCounters};
+pub(crate) use super::report_state::{IdleReport, RequestCounter};
+use super::report_state::{ReportedState, RequestCounters};
 use super::unacked::UnackedInvocations;
 use crate::rules::pool::PoolCounts;
 
@@ -55,9 +55,9 @@ pub(crate) struct InvocationOutcome {
 pub(crate) struct Outbox {
     state: Mutex<State>,
     reader: AtomicWaker,
-    room: Notify,
+    capacity_freed: Notify,
     /// The signal that an invocation was started while no check for long invocations is scheduled.
-    begun: Notify,
+    started: Notify,
     received: Mutex<RequestCounters>,
     /// Whether the gateway may have missed state carried by a response.
     is_in_doubt: AtomicBool,
@@ -361,7 +361,7 @@ impl Outbox {
             let reported = ReportedState {
                 counts,
                 received: version.received,
-                begun: version.begun,
+                started: version.begun,
             };
             received.is_changed(reported).then_some(version)
         });
@@ -395,16 +395,16 @@ impl Outbox {
         let is_first = state.open.add(id);
         drop(state);
         if is_first {
-            self.begun.notify_one();
+            self.started.notify_one();
         }
     }
 
     /// Acknowledges long invocations, for as long as the stream lives.
     pub(super) async fn ack_long_invocations(&self) {
         loop {
-            self.begun.notified().await;
+            self.started.notified().await;
             loop {
-                tokio::time::sleep(Duration::from_millis(TAKEN_LOOK_MS)).await;
+                tokio::time::sleep(Duration::from_millis(TAKEN_CHECK_MS)).await;
                 if !self.ack_still_running() {
                     break;
                 }
@@ -451,11 +451,11 @@ impl Outbox {
     /// Waits while the queue is full.
     pub(crate) async fn wait_for_capacity(&self) {
         loop {
-            let room = self.room.notified();
+            let capacity_freed = self.capacity_freed.notified();
             if !self.state().is_full() {
                 return;
             }
-            room.await;
+            capacity_freed.await;
         }
     }
 
@@ -469,7 +469,7 @@ impl Outbox {
         }
         drop(state);
         self.reader.wake();
-        self.room.notify_waiters();
+        self.capacity_freed.notify_waiters();
     }
 
     /// Closes the queue and drops its frames, because the gateway no longer reads.
@@ -493,10 +493,10 @@ impl Outbox {
         let was_full = state.is_full();
         match state.pop() {
             Some(frame) => {
-                let has_room = was_full && !state.is_full();
+                let has_capacity = was_full && !state.is_full();
                 drop(state);
-                if has_room {
-                    self.room.notify_waiters();
+                if has_capacity {
+                    self.capacity_freed.notify_waiters();
                 }
                 Poll::Ready(Some(frame))
             }
@@ -534,7 +534,7 @@ mod tests {
 
     use super::*;
     use crate::invoke::parts::PartSender;
-    use crate::invoke::reported::COUNTED_MAX;
+    use crate::invoke::report_state::COUNTED_MAX;
 
     fn outcome(bytes: usize) -> InvocationOutcome {
         InvocationOutcome {
@@ -807,10 +807,10 @@ mod tests {
         let stream = OutboxStream(Arc::clone(&outbox));
         assert!(outbox.expect(1));
         outbox.respond(1, outcome(BYTES_MAX));
-        let mut room = Box::pin(outbox.wait_for_capacity());
-        assert!(room.as_mut().now_or_never().is_none());
+        let mut capacity_freed = Box::pin(outbox.wait_for_capacity());
+        assert!(capacity_freed.as_mut().now_or_never().is_none());
         drop(stream);
-        assert!(room.now_or_never().is_some());
+        assert!(capacity_freed.now_or_never().is_some());
         let state = outbox.state();
         assert!(state.small.is_empty() && state.big.is_empty());
     }
@@ -819,14 +819,14 @@ mod tests {
     fn versions_that_all_stay_are_not_looked_through_for_each_invocation() {
         let outbox = Outbox::default();
         let (mut key, _) = crate::test_support::version("f", 0);
-        let looks = std::cell::Cell::new(0);
+        let checks = std::cell::Cell::new(0);
         for generation in 0..=COUNTED_MAX as u64 + 9 {
             key.generation = generation;
             outbox.on_received(&key, |_| {
-                looks.set(looks.get() + 1);
+                checks.set(checks.get() + 1);
                 true
             });
         }
-        assert_eq!(looks.get(), COUNTED_MAX + 1, "once each");
+        assert_eq!(checks.get(), COUNTED_MAX + 1, "once each");
     }
 }

@@ -101,11 +101,11 @@ impl PartSender {
     /// waits for it.
     pub(crate) async fn send(&self, mut payload: Bytes, content_type: &str) {
         while !payload.is_empty() {
-            let Some(room) = self.window.take(payload.len().min(FRAME_BYTES)).await else {
+            let Some(capacity) = self.window.take(payload.len().min(FRAME_BYTES)).await else {
                 return;
             };
             self.outbox
-                .send_part(self.id, payload.split_to(room), content_type);
+                .send_part(self.id, payload.split_to(capacity), content_type);
         }
     }
 }

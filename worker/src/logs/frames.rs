@@ -57,7 +57,7 @@ impl FrameDecoder {
             } else {
                 self.header.push(bytes[0]);
                 bytes = &bytes[1..];
-                self.look_at_header(found);
+                self.check_header(found);
             }
         }
     }
@@ -89,8 +89,8 @@ impl FrameDecoder {
         bytes: &'a [u8],
         found: &mut dyn FnMut(OutputChunk<'_>),
     ) -> &'a [u8] {
-        let room = LINE_MAX_BYTES - self.message.len();
-        let (now, later) = bytes.split_at(bytes.len().min(self.missing).min(room));
+        let capacity = LINE_MAX_BYTES - self.message.len();
+        let (now, later) = bytes.split_at(bytes.len().min(self.missing).min(capacity));
         self.message.extend_from_slice(now);
         self.missing -= now.len();
         if self.missing == 0 {
@@ -111,10 +111,10 @@ impl FrameDecoder {
         later
     }
 
-    fn look_at_header(&mut self, found: &mut dyn FnMut(OutputChunk<'_>)) {
-        let begun = self.header.len().min(BEGIN.len());
+    fn check_header(&mut self, found: &mut dyn FnMut(OutputChunk<'_>)) {
+        let started = self.header.len().min(BEGIN.len());
         let is_kind = self.header.get(3).is_none_or(|kind| KINDS.contains(kind));
-        if self.header[..begun] != BEGIN[..begun] || !is_kind {
+        if self.header[..started] != BEGIN[..started] || !is_kind {
             let printed = std::mem::take(&mut self.header);
             found(OutputChunk::Printed(&printed[..1]));
             // Another header may begin within these bytes.

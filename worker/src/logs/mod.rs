@@ -1,7 +1,7 @@
 //! The output of functions. It has three destinations:
 //! - the log tail of an invocation
 //! - the `hearth::function` target of tracing
-//! - the log store ([`keep`], [`sink`], [`lines`], [`frames`])
+//! - the log store ([`storage`], [`sink`], [`lines`], [`frames`])
 //!
 //! Gateways read the store through [`serve`] and [`parts`]. The controllers' rules for it are in
 //! [`rules`]. `crate::rules::report` formats the platform's own lines, `crate::rules::telemetry` its
@@ -9,13 +9,13 @@
 
 mod convert;
 mod frames;
-pub(crate) mod keep;
 mod lines;
-mod news;
 mod parts;
 pub(crate) mod rules;
 pub(crate) mod serve;
 pub(crate) mod sink;
+pub(crate) mod storage;
+mod tail;
 
 use std::borrow::Cow;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -30,7 +30,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 use tokio::sync::{mpsc, oneshot};
 use tracing::debug;
 
-use crate::measured::SandboxCounters;
+use crate::cloudwatch::SandboxCounters;
 use crate::rules::report::{LogTail, start_line};
 use crate::rules::telemetry::event::Record;
 use crate::rules::telemetry::runtime::RuntimeVersion;
@@ -718,7 +718,7 @@ mod tests {
 
     #[test]
     fn in_json_the_platform_has_records_of_the_level_that_was_chosen() {
-        let said = |format, system_level| {
+        let output = |format, system_level| {
             let mut f = fixture_of(
                 LoggingConfig {
                     format,
@@ -745,18 +745,18 @@ mod tests {
             texts
         };
         assert_eq!(
-            said(LogFormat::Text, SystemLevel::Warn),
+            output(LogFormat::Text, SystemLevel::Warn),
             ["START RequestId: r Version: $LATEST\n", "END\n"]
         );
         let start = "{\"record\":{\"requestId\":\"r\",\"tracing\":{\"type\":\"X-Amzn-Trace-Id\",\"value\":\"Root=1\"},\
                      \"version\":\"$LATEST\"},\"time\":\"2023-11-14T22:13:20.000Z\",\"type\":\"platform.start\"}\n";
         let json = |text: &str| serde_json::from_str::<serde_json::Value>(text).unwrap();
-        let info = said(LogFormat::Json, SystemLevel::Info);
+        let info = output(LogFormat::Json, SystemLevel::Info);
         assert_eq!(info.len(), 1);
         assert_eq!(json(&info[0]), json(start));
         assert!(info[0].ends_with("}\n"));
-        assert!(said(LogFormat::Json, SystemLevel::Warn).is_empty());
-        let debug = said(LogFormat::Json, SystemLevel::Debug);
+        assert!(output(LogFormat::Json, SystemLevel::Warn).is_empty());
+        let debug = output(LogFormat::Json, SystemLevel::Debug);
         assert_eq!(json(&debug[1])["type"], "platform.runtimeDone");
     }
 

@@ -19,10 +19,10 @@ use super::convert::{group_key, rule};
 use crate::controllers::Controllers;
 
 /// The time between two checks for new groups.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time between two requests for the rules of all groups.
-const ASK_MS: u64 = 60_000;
+const REQUEST_INTERVAL_MS: u64 = 60_000;
 
 /// The backoff after the first failure. It doubles.
 const RETRY_MS: u64 = 1_000;
@@ -37,21 +37,21 @@ const DEADLINE: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 struct RefreshSchedule {
     /// The number of groups that had been created at the last request.
-    begun: u64,
+    groups_started: u64,
     due_ms: u64,
     failures: u32,
 }
 
 impl RefreshSchedule {
-    fn is_due(&self, begun: u64, now_ms: u64) -> bool {
-        let is_new = self.failures == 0 && begun != self.begun;
+    fn is_due(&self, groups_started: u64, now_ms: u64) -> bool {
+        let is_new = self.failures == 0 && groups_started != self.groups_started;
         is_new || now_ms >= self.due_ms
     }
 
-    fn on_response(&mut self, begun: u64, now_ms: u64) {
+    fn on_response(&mut self, groups_started: u64, now_ms: u64) {
         *self = Self {
-            begun,
-            due_ms: now_ms.saturating_add(ASK_MS),
+            groups_started,
+            due_ms: now_ms.saturating_add(REQUEST_INTERVAL_MS),
             failures: 0,
         };
     }
@@ -59,7 +59,7 @@ impl RefreshSchedule {
     fn on_failure(&mut self, now_ms: u64) {
         let pause_ms = RETRY_MS << self.failures.min(6);
         self.failures = self.failures.saturating_add(1);
-        self.due_ms = now_ms.saturating_add(pause_ms.min(ASK_MS));
+        self.due_ms = now_ms.saturating_add(pause_ms.min(REQUEST_INTERVAL_MS));
     }
 }
 
@@ -67,22 +67,22 @@ impl RefreshSchedule {
 pub(crate) async fn follow(
     store: LogStore,
     controllers: Controllers,
-    seams: NodeEnv,
+    node_env: NodeEnv,
     token: CancellationToken,
 ) {
     let mut schedule = RefreshSchedule::default();
     loop {
-        let begun = store.groups_started();
-        if schedule.is_due(begun, seams.clock.monotonic_ms()) {
+        let groups_started = store.groups_started();
+        if schedule.is_due(groups_started, node_env.clock.monotonic_ms()) {
             let request = tokio::select! {
                 () = token.cancelled() => return,
-                request = fetch_rules(&store, &controllers, &seams) => request,
+                request = fetch_rules(&store, &controllers, &node_env) => request,
             };
-            on_result(&mut schedule, request, begun, &seams.clock);
+            on_result(&mut schedule, request, groups_started, &node_env.clock);
         }
         tokio::select! {
             () = token.cancelled() => return,
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
     }
 }
@@ -90,16 +90,16 @@ pub(crate) async fn follow(
 fn on_result(
     schedule: &mut RefreshSchedule,
     request: Result<(), Status>,
-    begun: u64,
+    groups_started: u64,
     clock: &SharedClock,
 ) {
     let now_ms = clock.monotonic_ms();
     match request {
-        Ok(()) => schedule.on_response(begun, now_ms),
+        Ok(()) => schedule.on_response(groups_started, now_ms),
         // This controller has an older release that knows no rules.
         Err(status) if status.code() == Code::Unimplemented => {
             debug!("the controllers have no log groups");
-            schedule.on_response(begun, now_ms);
+            schedule.on_response(groups_started, now_ms);
         }
         Err(status) => {
             info!(
@@ -115,10 +115,10 @@ fn on_result(
 async fn fetch_rules(
     store: &LogStore,
     controllers: &Controllers,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
 ) -> Result<(), Status> {
     for groups in store.groups_all().chunks(PART) {
-        let reply = ask_part(groups, controllers, seams).await?;
+        let reply = request_part(groups, controllers, node_env).await?;
         for (account, group, rule) in merge(groups, &reply) {
             let retention = rule.as_ref().and_then(|rule| rule.retention);
             store.set_retention(account, group, retention);
@@ -146,13 +146,13 @@ fn merge<'a>(
     })
 }
 
-async fn ask_part(
+async fn request_part(
     groups: &[(AccountId, GroupName)],
     controllers: &Controllers,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
 ) -> Result<pb::LogGroupsReply, Status> {
     let mut last = Status::unavailable("no controller is known");
-    for controller in controllers.in_random_order(seams) {
+    for controller in controllers.in_random_order(node_env) {
         let channel = match controllers.channel(&controller) {
             Ok(channel) => channel,
             Err(error) => {

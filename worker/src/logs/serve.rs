@@ -22,7 +22,7 @@ use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status};
 
 use super::parts::{PartSender, READS_MAX, permit, read, send_part, too_many_readers};
-use super::{convert, news};
+use super::{convert, tail};
 use crate::pool::Engine;
 
 /// The maximum number of concurrent readers, enough for four gateways that read at their own limit.
@@ -145,11 +145,11 @@ fn newest_first(mut streams: Vec<StreamSummary>, prefix: &str) -> Vec<StreamSumm
     streams
 }
 
-async fn tail(mut heard: Subscription, sender: PartSender<pb::LogTailPart>) {
+async fn tail(mut received: Subscription, sender: PartSender<pb::LogTailPart>) {
     if !send_part(&sender, pb::LogTailPart::default()).await {
         return;
     }
-    while let Some(next) = heard.next().await {
+    while let Some(next) = received.next().await {
         let part = match next {
             TailMessage::Missed => pb::LogTailPart {
                 missed: true,
@@ -202,7 +202,7 @@ impl FunctionLogs for LogService {
             Some(name) => self.settle(&store, &account, name).await,
             None => store.flushed().await,
         }
-        let now_ms = self.engine.seams.clock.unix_ms();
+        let now_ms = self.engine.node_env.clock.unix_ms();
         let read = move || {
             let mut groups = store.groups(&account);
             groups.retain(|group| name.as_ref().is_none_or(|name| *name == group.name));
@@ -259,7 +259,7 @@ impl FunctionLogs for LogService {
         self.settle(&store, &account, &group).await;
         let (permits, clock) = (
             Arc::clone(&self.permits),
-            Arc::clone(&self.engine.seams.clock),
+            Arc::clone(&self.engine.node_env.clock),
         );
         Ok(self.send(|sender| async move {
             let _reader = reader;
@@ -280,11 +280,11 @@ impl FunctionLogs for LogService {
         let permit = permit
             .map_err(|_| Status::resource_exhausted("this worker has too many tails of logs"))?;
         let store = self.engine.logs.store();
-        let heard = store.and_then(|store| store.subscribe(&account, &groups, streams));
+        let received = store.and_then(|store| store.subscribe(&account, &groups, streams));
         Ok(self.send(|sender| async move {
             let _permit = permit;
-            match heard {
-                Some(heard) => tail(heard, sender).await,
+            match received {
+                Some(received) => tail(received, sender).await,
                 // No events will come, but the stream does not end.
                 None => {
                     send_part(&sender, pb::LogTailPart::default()).await;
@@ -306,16 +306,16 @@ impl FunctionLogs for LogService {
         let after = request.after;
         let Some(store) = self.engine.logs.store() else {
             return Ok(self.send(|sender| async move {
-                send_part(&sender, news::final_part(after)).await;
+                send_part(&sender, tail::final_part(after)).await;
             }));
         };
         let reader = Arc::clone(&self.readers).try_acquire_owned();
         let reader = reader.map_err(|_| too_many_readers())?;
-        let found = store.news(&account, &groups, (after, request.since_ms));
+        let found = store.new_events(&account, &groups, after, request.since_ms);
         let permits = Arc::clone(&self.permits);
         Ok(self.send(|sender| async move {
             let _reader = reader;
-            news::send(found, permits, sender).await;
+            tail::send(found, permits, sender).await;
         }))
     }
 
@@ -352,7 +352,7 @@ impl FunctionLogs for LogService {
         if let Some(store) = self.engine.logs.store() {
             // This writes all output so far, so that it gets a time from this worker's clock.
             self.settle(store, &account, &group).await;
-            let now_ms = self.engine.seams.clock.unix_ms();
+            let now_ms = self.engine.node_env.clock.unix_ms();
             store.delete_written(&account, &group, request.deleted_ms.max(now_ms));
         }
         Ok(Response::new(pb::DeleteLogGroupReply {}))

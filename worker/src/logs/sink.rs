@@ -15,8 +15,8 @@ use hearth_logstore::{LogStore, NewEvent};
 use hearth_node::clock::SharedClock;
 
 use super::lines::LineSplitter;
-use crate::measured::SandboxCounters;
-use crate::measured::usage::UsageMeter;
+use crate::cloudwatch::SandboxCounters;
+use crate::cloudwatch::usage::UsageMeter;
 use crate::rules::telemetry::subscription::EventCategory;
 
 /// The number of bytes at which to flush. A sink holds this many, one read, and an unfinished line

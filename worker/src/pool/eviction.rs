@@ -29,16 +29,21 @@ impl Engine {
     /// Reserves memory for a sandbox. Evicts idle sandboxes if necessary.
     pub(super) fn reserve(
         &self,
-        wanted_by: &Arc<VersionPool>,
+        requested_by: &Arc<VersionPool>,
         giving_way: EvictionScope,
     ) -> Option<MemoryReservation> {
-        let needed = u64::from(wanted_by.memory_mib());
+        let needed = u64::from(requested_by.memory_mib());
         let hold = self.shared.memory.reserve(needed).or_else(|| {
-            self.evict(wanted_by, giving_way, self.shared.memory.free_mib(), needed);
+            self.evict(
+                requested_by,
+                giving_way,
+                self.shared.memory.free_mib(),
+                needed,
+            );
             self.shared.memory.reserve(needed)
         })?;
         // Prepared sandboxes can use only the memory that is left over.
-        let now = MonotonicMs(self.seams.clock.monotonic_ms());
+        let now = MonotonicMs(self.node_env.clock.monotonic_ms());
         self.prepared_pool
             .shrink_to(self.shared.memory.free_mib(), now);
         Some(hold)
@@ -60,7 +65,7 @@ impl Engine {
     /// not be enough.
     fn evict(
         &self,
-        wanted_by: &Arc<VersionPool>,
+        requested_by: &Arc<VersionPool>,
         giving_way: EvictionScope,
         free_mib: u64,
         needed_mib: u64,
@@ -68,7 +73,7 @@ impl Engine {
         let mut owners = HashMap::new();
         let mut candidates: Vec<EvictionCandidate> = Vec::new();
         for pool in self.all_pools() {
-            if giving_way == EvictionScope::OtherVersions && Arc::ptr_eq(&pool, wanted_by) {
+            if giving_way == EvictionScope::OtherVersions && Arc::ptr_eq(&pool, requested_by) {
                 continue;
             }
             for candidate in pool.evictable() {

@@ -9,9 +9,9 @@ use super::invocation::Invocation;
 use super::sandbox::{
     CompletionCause, CurrentInvocation, PostRuntimePhase, PostedResult, Sandbox, mib,
 };
+use crate::cloudwatch::InvocationSample;
 use crate::invoke::outbox::InvocationOutcome;
 use crate::logs::sink::LinePosition;
-use crate::measured::InvocationSample;
 use crate::metrics::{OutcomeLabel, seconds};
 use crate::rules::metering::billed_ms;
 use crate::rules::report::{EndStatus, Report, end_line};
@@ -81,7 +81,7 @@ impl Sandbox {
         };
         self.push_lines(lines, now);
         let log_tail = self.log.take_tail();
-        self.answer(invocation, resolved, duration_us, log_tail);
+        self.respond(invocation, resolved, duration_us, log_tail);
         self.log.finish_end_lines();
     }
 
@@ -100,7 +100,7 @@ impl Sandbox {
     pub(super) fn respond_early(&self, current: CurrentInvocation, ending: CompletionCause) {
         let duration_us = self.clock.monotonic_us().saturating_sub(current.taken_us);
         let resolved = self.resolve(&current.invocation.request_id, ending);
-        self.answer(current.invocation, resolved, duration_us, Vec::new());
+        self.respond(current.invocation, resolved, duration_us, Vec::new());
     }
 
     /// Finishes an invocation after its response. Its extensions are done, or never will be.
@@ -133,7 +133,7 @@ impl Sandbox {
         drop(post.permit);
         if let Some((current, posted)) = post.held {
             let resolved = self.resolve(&post.request_id, CompletionCause::Posted(posted));
-            self.answer(current.invocation, resolved, duration_us, log_tail);
+            self.respond(current.invocation, resolved, duration_us, log_tail);
         }
         self.log.finish_end_lines();
     }
@@ -197,7 +197,7 @@ impl Sandbox {
         }
     }
 
-    fn answer(
+    fn respond(
         &self,
         invocation: Invocation,
         resolved: InvocationResult,
@@ -221,7 +221,7 @@ impl Sandbox {
             request_id = invocation.request_id,
             duration_us,
             ?ended,
-            "an invocation ended"
+            "an invocation completed"
         );
         let free = invocation
             .reply

@@ -160,7 +160,7 @@ impl PermitGates {
         gates.get(pool).cloned()
     }
 
-    fn find_or_make(&self, pool: &PoolKey) -> Arc<PermitGate> {
+    fn find_or_create(&self, pool: &PoolKey) -> Arc<PermitGate> {
         let mut gates = self.gates.write().unwrap_or_else(PoisonError::into_inner);
         let gate = gates.entry(pool.clone()).or_insert_with(|| {
             let floor = GrantSequence(self.floor.load(Ordering::Acquire));
@@ -236,7 +236,7 @@ impl PermitGates {
     /// Applies a grant. Returns whether the grant was new.
     pub(crate) fn on_grant(&self, grant: &Grant) -> bool {
         let view = self.current();
-        let gate = self.find_or_make(&grant.pool);
+        let gate = self.find_or_create(&grant.pool);
         let mut rules = gate.rules();
         let taken = rules.on_grant(grant, view, self.now());
         if taken {
@@ -250,7 +250,7 @@ impl PermitGates {
 
     pub(crate) fn on_shrink(&self, shrink: &ShrinkRequest) -> Option<ShrinkResponse> {
         let view = self.current();
-        let gate = self.find_or_make(&shrink.pool);
+        let gate = self.find_or_create(&shrink.pool);
         let mut rules = gate.rules();
         let response = rules.on_shrink(shrink, self.worker, view, self.now());
         gate.touch(&rules);

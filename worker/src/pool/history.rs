@@ -21,7 +21,7 @@ pub(super) struct InvocationHistory {
     arrivals: ArrivalHistogram,
     concurrency: ConcurrencyWindows,
     /// The number of wanted sandboxes at the last check.
-    wanted: u32,
+    desired: u32,
     cold_start_us: u64,
     /// The duration of the last init phase.
     last_us: Option<u64>,
@@ -34,7 +34,7 @@ impl Default for InvocationHistory {
         Self {
             arrivals: ArrivalHistogram::default(),
             concurrency: ConcurrencyWindows::default(),
-            wanted: 0,
+            desired: 0,
             cold_start_us: COLD_START_US,
             last_us: None,
             is_warmed: false,
@@ -81,14 +81,14 @@ impl InvocationHistory {
     ) -> RetentionPolicy {
         self.concurrency.on_busy(counts.busy, now);
         let have = counts.busy.saturating_add(counts.idle);
-        self.wanted = self.concurrency.wanted(have);
+        self.desired = self.concurrency.desired(have);
         let mut keep_alive = self.arrivals.keep_alive(idle_limit_ms);
         // A prewarmed sandbox has not been used. It waits for as long as the invocation may still
         // come.
         if !self.is_warmed {
             keep_alive.idle_ms = self.arrivals.after_use_ms(keep_alive);
         }
-        keep(self.wanted, counts.busy, keep_alive, idle_limit_ms)
+        keep(self.desired, counts.busy, keep_alive, idle_limit_ms)
     }
 
     /// Whether to prewarm a sandbox now. This is true only once in each pause between invocations.
@@ -103,8 +103,8 @@ impl InvocationHistory {
     }
 
     /// Returns the number of wanted idle sandboxes.
-    pub(super) fn wanted_idle(&self, busy: u32) -> usize {
-        usize::try_from(self.wanted.saturating_sub(busy)).unwrap_or(usize::MAX)
+    pub(super) fn desired_idle(&self, busy: u32) -> usize {
+        usize::try_from(self.desired.saturating_sub(busy)).unwrap_or(usize::MAX)
     }
 
     /// Returns the probability that an idle sandbox is used soon.
@@ -138,7 +138,7 @@ mod tests {
             let now = MonotonicMs(last + minute * 60_000);
             let counts = PoolCounts::default();
             let keep = history.keep(counts, LIMIT, now);
-            assert_eq!(keep.wanted_idle, 0);
+            assert_eq!(keep.desired_idle, 0);
             if history.prewarm(LIMIT, now) {
                 warmed.push(minute);
                 let keep = history.keep(counts, LIMIT, now);
@@ -164,7 +164,7 @@ mod tests {
             ..PoolCounts::default()
         };
         let now = MonotonicMs(60_000);
-        assert_eq!(history.keep(counts, LIMIT, now).wanted_idle, 4);
+        assert_eq!(history.keep(counts, LIMIT, now).desired_idle, 4);
         let reuse = history.reuse_per_mille(now);
         assert!(history.worth(reuse, false, 50_000, 128) > history.worth(reuse, true, 50_000, 128));
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join;
-use hearth_core::function::{ENVIRONMENT_IS_SEALED, PackageType};
+use hearth_core::function::{ENVIRONMENT_IS_ENCRYPTED, PackageType};
 use hearth_core::ids::MonotonicMs;
 use hearth_core::limits::SANDBOX_PIDS;
 use hearth_core::provider::WorkerPlacement;
@@ -75,11 +75,11 @@ pub(super) async fn launch(engine: Arc<Engine>, sandbox: Arc<Sandbox>, tracepare
         debug_span!(parent: None, "sandbox_start", id = sandbox.id.0),
         &traceparent,
     );
-    let made = make(&engine, &sandbox, &traceparent)
+    let created = create(&engine, &sandbox, &traceparent)
         .instrument(phase)
         .instrument(span.clone())
         .await;
-    match made {
+    match created {
         Ok((started, held)) => {
             let _kept = engine.work.kept_alive.token();
             let kept = keep(&engine, &sandbox, started, held);
@@ -97,7 +97,7 @@ pub(super) async fn launch(engine: Arc<Engine>, sandbox: Arc<Sandbox>, tracepare
             warn!(version = %sandbox.pool.key, reason = ?rejection.reason, detail = rejection.detail, "a sandbox could not be started");
             sandbox.on_start_failed();
             // An error means that no gateway is connected.
-            let _ = engine.starts.refusals.send(pb::StartRefused {
+            let _ = engine.starts.rejections.send(pb::StartRefused {
                 version: Some((&sandbox.pool.key).into()),
                 reason: rejection.reason.into(),
                 detail: rejection.detail,
@@ -115,7 +115,7 @@ fn join_trace(span: Span, traceparent: &str) -> Span {
     span
 }
 
-async fn make(
+async fn create(
     engine: &Arc<Engine>,
     sandbox: &Arc<Sandbox>,
     traceparent: &str,
@@ -129,13 +129,13 @@ async fn make(
     let had = engine.work.stopping.run_until_cancelled(wanted).await;
     let (lease, (package, slot)) = had.unwrap_or(Err(LaunchError::Stopped))?;
     let config = &sandbox.pool.version.config;
-    let clock = &engine.seams.clock;
+    let clock = &engine.node_env.clock;
     let began = clock.monotonic_us();
     engine.sources.compiling.enqueue(config, &package);
     let extensions = package.extensions().await;
     let credentials = credentials(engine, sandbox);
-    let given = credentials.as_ref();
-    let (mut spec, base) = specify(engine, sandbox, &package, &extensions, given).await?;
+    let provided = credentials.as_ref();
+    let (mut spec, base) = specify(engine, sandbox, &package, &extensions, provided).await?;
     if let Some(lease) = lease
         .as_ref()
         .filter(|_| spec.network != SandboxNetwork::Isolated)
@@ -167,7 +167,7 @@ async fn make(
     sandbox.on_init_span(join_trace(init, traceparent));
     let started = accept(engine, sandbox, started, slot)?;
     if started.extensions.is_some() {
-        let name = |name: &String| (name.clone(), engine.seams.random.uuid());
+        let name = |name: &String| (name.clone(), engine.node_env.random.uuid());
         sandbox.on_extensions_started(extensions.iter().map(name));
     }
     Ok((started, (package, credentials, lease)))
@@ -230,7 +230,7 @@ fn image_wait(is_provisioned: bool, is_late: bool) -> Duration {
 }
 
 async fn fetch(engine: &Engine, sandbox: &Sandbox) -> Result<Package, LaunchError> {
-    let clock = &engine.seams.clock;
+    let clock = &engine.node_env.clock;
     let began = clock.monotonic_us();
     let package = Package::ensure(&engine.sources.code, &sandbox.pool.version)
         .await
@@ -252,10 +252,12 @@ fn credentials(engine: &Engine, sandbox: &Sandbox) -> Option<Arc<RoleCredentials
         .sources
         .catalog
         .credentials(key, &version.config.role)?;
-    let seams = &engine.seams;
-    let left_ms = credentials.expires_ms.saturating_sub(seams.clock.unix_ms());
-    let now = MonotonicMs(seams.clock.monotonic_ms());
-    sandbox.retire_at(retirement_time(now, left_ms, seams.random.u64()));
+    let node_env = &engine.node_env;
+    let left_ms = credentials
+        .expires_ms
+        .saturating_sub(node_env.clock.unix_ms());
+    let now = MonotonicMs(node_env.clock.monotonic_ms());
+    sandbox.retire_at(retirement_time(now, left_ms, node_env.random.u64()));
     Some(credentials)
 }
 
@@ -329,10 +331,10 @@ async fn specify(
     let requested = found.as_ref().map(|found| found.requested.clone());
     let requested = requested.unwrap_or_default();
     // Without its variables the function would behave differently.
-    let is_sealed = config.sealed_environment.is_some();
-    let sealed = is_sealed.then(|| ENVIRONMENT_IS_SEALED.to_owned());
+    let is_encrypted = config.sealed_environment.is_some();
+    let encrypted = is_encrypted.then(|| ENVIRONMENT_IS_ENCRYPTED.to_owned());
     let lacking = misplaced.map(WorkerPlacement::no_workers_message);
-    if let Some(detail) = lacking.or(requested.mistake).or(sealed) {
+    if let Some(detail) = lacking.or(requested.mistake).or(encrypted) {
         return Err(LaunchError::Platform(StartRejection {
             reason: Reason::NotRunnable,
             detail,
@@ -409,7 +411,7 @@ async fn keep(
         control.kill();
     }
     let weak = Arc::downgrade(sandbox);
-    let random = Arc::clone(&engine.seams.random);
+    let random = Arc::clone(&engine.node_env.random);
     let api = runtime_api::serve(runtime_api, weak.clone(), random);
     let calls = Arc::clone(&engine.sources.endpoint).serve(endpoint);
     let mut api = std::pin::pin!(join(api, calls));

@@ -47,10 +47,10 @@ pub(super) fn classify_driver_error(error: &DriverError) -> LaunchError {
         DriverError::InvalidSpec(_) | DriverError::Unsupported(_) => platform(Reason::NotRunnable),
         DriverError::Setup { source, .. } => {
             // The step names the worker's files, so only the log has it.
-            warn!(reason = %error, cause = %source, "a sandbox could not be made");
+            warn!(reason = %error, cause = %source, "a sandbox could not be created");
             LaunchError::Platform(StartRejection {
                 reason: Reason::NotRunnable,
-                detail: format!("its sandbox could not be made: {source}"),
+                detail: format!("its sandbox could not be created: {source}"),
             })
         }
         DriverError::Closed => platform(Reason::Draining),

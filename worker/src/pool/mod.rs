@@ -48,7 +48,7 @@ use tracing::{debug, warn};
 use version::{AcquiredSandbox, VersionPool};
 
 use crate::catalog::{RunnableVersion, function_of};
-use crate::logs::keep::Logs;
+use crate::logs::storage::Logs;
 use crate::metrics::{OutcomeLabel, WorkerMetrics};
 use crate::rules::sandbox::SandboxId;
 
@@ -60,7 +60,7 @@ const START_MAX: u32 = 1_000;
 #[derive(Debug)]
 pub(crate) struct Engine {
     pub(crate) settings: EngineSettings,
-    pub(crate) seams: NodeEnv,
+    pub(crate) node_env: NodeEnv,
     pub(crate) sources: SandboxSources,
     pub(crate) gates: PermitGates,
     pub(crate) shared: SharedPoolState,
@@ -126,7 +126,7 @@ impl Engine {
         pools.values().cloned().collect()
     }
 
-    pub(crate) fn find_or_make_pool(
+    pub(crate) fn find_or_create_pool(
         &self,
         key: &VersionKey,
         runnable: &RunnableVersion,
@@ -263,13 +263,13 @@ impl Engine {
         {
             return Err(reject(No::NotRunnable, error.to_string()));
         }
-        let pool = self.find_or_make_pool(key, &runnable);
-        for begun in 0..count.min(START_MAX) {
+        let pool = self.find_or_create_pool(key, &runnable);
+        for started in 0..count.min(START_MAX) {
             match self.reserve(&pool, EvictionScope::OtherVersions) {
                 Some(memory) => {
                     self.begin(&pool, memory, None, traceparent.to_owned(), false);
                 }
-                None if begun > 0 => return Ok(begun),
+                None if started > 0 => return Ok(started),
                 None => {
                     let free = self.shared.memory.free_mib();
                     let detail = format!("{free} MB free of {} wanted", pool.memory_mib());
@@ -289,7 +289,7 @@ impl Engine {
         is_provisioned: bool,
     ) {
         let id = SandboxId(self.starts.next_id.fetch_add(1, Ordering::Relaxed));
-        let instance = self.seams.random.uuid().replace('-', "");
+        let instance = self.node_env.random.uuid().replace('-', "");
         let (version, config) = (Arc::clone(&pool.log), &pool.version.config);
         let log = self.logs.sandbox_log(version, &pool.key, config, &instance);
         let sandbox = Sandbox::new(
@@ -438,7 +438,7 @@ mod tests {
     use async_trait::async_trait;
     use bytes::Bytes;
     use futures::{FutureExt as _, StreamExt as _};
-    use hearth_core::function::ENVIRONMENT_IS_SEALED;
+    use hearth_core::function::ENVIRONMENT_IS_ENCRYPTED;
     use hearth_core::ids::{GrantSequence, MonotonicMs, PoolKey};
     use hearth_core::limits::WORKER_LEASE_MS;
     use hearth_core::permits::{Grant, RenewalReply};
@@ -465,7 +465,7 @@ mod tests {
         is_provisioned: bool,
     ) -> Arc<Sandbox> {
         let runnable = engine.sources.catalog.find(key).unwrap();
-        let pool = engine.find_or_make_pool(key, &runnable);
+        let pool = engine.find_or_create_pool(key, &runnable);
         let (version, config) = (Arc::clone(&pool.log), &pool.version.config);
         let log = engine.logs.sandbox_log(version, key, config, "instance");
         let id = SandboxId(engine.starts.next_id.fetch_add(1, Ordering::Relaxed));
@@ -731,8 +731,8 @@ mod tests {
         let mut event = sandbox.on_next().unwrap();
         assert!(event.try_recv().is_err(), "the function does not get it");
         assert_eq!(sandbox.pool.free_count(), 1);
-        let said = OutboxStream(outbox).next().await.unwrap().unwrap();
-        let Some(Frame::Refused(rejected)) = said.frame else {
+        let output = OutboxStream(outbox).next().await.unwrap().unwrap();
+        let Some(Frame::Refused(rejected)) = output.frame else {
             panic!("it is refused");
         };
         assert_eq!(rejected.reason(), Reason::Fenced);
@@ -755,10 +755,10 @@ mod tests {
         version.config.sealed_environment = Some("x".to_owned());
         let function = |version| test_support::function("g", version);
         engine.sources.catalog.put(&function(version.clone()));
-        let mut refusals = engine.starts.refusals.subscribe();
+        let mut rejections = engine.starts.rejections.subscribe();
         engine.start(&key, 1, "").unwrap();
-        let rejected = refusals.recv().await.unwrap();
-        assert_eq!(rejected.detail, ENVIRONMENT_IS_SEALED);
+        let rejected = rejections.recv().await.unwrap();
+        assert_eq!(rejected.detail, ENVIRONMENT_IS_ENCRYPTED);
 
         version.config.sealed_environment = None;
         engine.sources.catalog.put(&function(version));

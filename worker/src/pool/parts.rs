@@ -75,7 +75,7 @@ pub(crate) struct ColdStartState {
     /// them.
     pub(crate) kept_slots: Arc<Semaphore>,
     /// The failed starts, for all gateways.
-    pub(crate) refusals: broadcast::Sender<pb::StartRefused>,
+    pub(crate) rejections: broadcast::Sender<pb::StartRefused>,
     pub(crate) next_id: AtomicU64,
 }
 
@@ -85,7 +85,7 @@ impl ColdStartState {
             slots: Arc::new(Semaphore::new(slots)),
             slots_total: slots,
             kept_slots: Arc::new(Semaphore::new((slots / 2).max(1))),
-            refusals: broadcast::Sender::new(REJECTIONS),
+            rejections: broadcast::Sender::new(REJECTIONS),
             next_id: AtomicU64::new(1),
         }
     }

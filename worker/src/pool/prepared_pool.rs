@@ -82,7 +82,7 @@ struct PreparedGroup {
     interface: Option<WeakInterface>,
     memory_mib: u64,
     demand: Demand,
-    is_always_kept: bool,
+    is_always_retained: bool,
     ready: VecDeque<Box<dyn PreparedSandbox>>,
     failures: u32,
     not_before: MonotonicMs,
@@ -128,7 +128,8 @@ impl PreparedPool {
     fn take(
         &self,
         base: &SandboxBase,
-        (argv, memory_mib): (&[String], u64),
+        argv: &[String],
+        memory_mib: u64,
         interface: Option<&WeakInterface>,
         now: MonotonicMs,
     ) -> Option<Box<dyn PreparedSandbox>> {
@@ -201,7 +202,7 @@ impl PreparedGroup {
             interface: None,
             memory_mib,
             demand: Demand::default(),
-            is_always_kept: false,
+            is_always_retained: false,
             ready: VecDeque::new(),
             failures: 0,
             not_before: MonotonicMs(0),
@@ -242,7 +243,7 @@ fn kinds(
 ) -> BTreeMap<PreparedKindId, KindState> {
     let kind = |group: &PreparedGroup| KindState {
         recent: group.demand.recent(now),
-        is_always_kept: group.is_always_kept,
+        is_always_retained: group.is_always_retained,
         memory_mib: group.memory_mib,
         held: u32::try_from(group.ready.len()).unwrap_or(u32::MAX),
     };
@@ -288,14 +289,17 @@ impl Engine {
         base: Option<&SandboxBase>,
     ) -> Option<(StartKind, Box<dyn PreparedSandbox>)> {
         let base = base.filter(|_| self.sources.driver.can_prepare() && can_use_prepared(spec))?;
-        let now = MonotonicMs(self.seams.clock.monotonic_ms());
+        let now = MonotonicMs(self.node_env.clock.monotonic_ms());
         let interface = match &spec.network {
             SandboxNetwork::Private(interface, _) => Some(Arc::downgrade(interface)),
             SandboxNetwork::Default | SandboxNetwork::Isolated => None,
         };
         // A sandbox that is already linked to the interface starts 2 ms sooner.
-        let take = |kind: (&[String], u64)| {
-            let take = |interface| self.prepared_pool.take(base, kind, interface, now);
+        let take = |argv: &[String], memory_mib: u64| {
+            let take = |interface| {
+                self.prepared_pool
+                    .take(base, argv, memory_mib, interface, now)
+            };
             let linked = interface.as_ref().and_then(|own| take(Some(own)));
             linked.or_else(|| take(None))
         };
@@ -307,9 +311,9 @@ impl Engine {
             .as_ref()
             .filter(|_| !is_wrapped)
             .filter(|stem| may_become(&stem.early, &self.pack_environment(manifest), &spec.env));
-        let taken = stem.and_then(|stem| take((&stem.argv(spec.memory_mib), stem.memory_mib)));
+        let taken = stem.and_then(|stem| take(&stem.argv(spec.memory_mib), stem.memory_mib));
         let taken = taken.map(|taken| (StartKind::Stem, taken));
-        taken.or_else(|| Some((StartKind::Empty, take((&[], EMPTY_MIB))?)))
+        taken.or_else(|| Some((StartKind::Empty, take(&[], EMPTY_MIB)?)))
     }
 
     /// Fills the pool, and compiles the waiting sources, for as long as the worker lives.
@@ -324,7 +328,7 @@ impl Engine {
                 match self.next_to_create() {
                     _ if self.is_draining() => EVERY,
                     Some((id, pack, interface)) => {
-                        self.make_one(id, pack, interface).await;
+                        self.create_one(id, pack, interface).await;
                         Duration::ZERO
                     }
                     None if self.compile_one().await => Duration::ZERO,
@@ -347,7 +351,7 @@ impl Engine {
 
     /// Returns the next kind to create. Terminates the sandboxes that are no longer wanted.
     fn next_to_create(&self) -> Option<(PreparedKindId, Arc<Pack>, Option<WeakInterface>)> {
-        let now = MonotonicMs(self.seams.clock.monotonic_ms());
+        let now = MonotonicMs(self.node_env.clock.monotonic_ms());
         let packs = self.sources.runtimes.readable();
         let free_mib = self.shared.memory.free_mib();
         let prepared_pool = &self.prepared_pool;
@@ -373,21 +377,21 @@ impl Engine {
             .filter_map(|id| groups.get_mut(id)?.ready.pop_back())
             .collect();
         prepared_pool.update_used_memory(&groups);
-        let make = plan.make.filter(|id| groups[id].not_before <= now);
-        let make = make.map(|id| {
+        let create = plan.create.filter(|id| groups[id].not_before <= now);
+        let create = create.map(|id| {
             let group = &groups[&id];
             (id, Arc::clone(&group.pack), group.interface.clone())
         });
         drop(groups);
         drop(ended);
-        make
+        create
     }
 
     fn pack_environment(&self, manifest: &Manifest) -> Vec<(String, String)> {
         pack_environment(manifest, self.sources.endpoint.certificate())
     }
 
-    async fn make_one(
+    async fn create_one(
         &self,
         id: PreparedKindId,
         pack: Arc<Pack>,
@@ -422,13 +426,13 @@ impl Engine {
             }
             Ok::<_, DriverError>(prepared)
         };
-        let made = making.await;
-        let now = MonotonicMs(self.seams.clock.monotonic_ms());
+        let created = making.await;
+        let now = MonotonicMs(self.node_env.clock.monotonic_ms());
         let mut groups = self.prepared_pool.groups();
         let Some(group) = groups.get_mut(&id) else {
             return;
         };
-        match made {
+        match created {
             Ok(prepared) if Arc::ptr_eq(&group.pack, &pack) => {
                 group.failures = 0;
                 group.ready.push_back(prepared);
@@ -460,6 +464,6 @@ fn always_keep(groups: &mut BTreeMap<PreparedKindId, PreparedGroup>, name: &str,
         let group = groups
             .entry(id)
             .or_insert_with(|| PreparedGroup::new(Arc::clone(pack), memory_mib));
-        group.is_always_kept = true;
+        group.is_always_retained = true;
     }
 }

@@ -26,7 +26,7 @@ const PAUSE_MIN_MS: u64 = 1_000;
 const PAUSE_MAX_MS: u64 = 60_000;
 /// The maximum number of sandboxes that one check starts for each version. The next check
 /// continues.
-const BEGUN_MAX: u32 = 64;
+const STARTING_MAX: u32 = 64;
 
 /// The state of the provisioned sandboxes of one version.
 #[derive(Debug, Default)]
@@ -74,13 +74,13 @@ impl ProvisioningState {
         }
         let lacking = wanted.saturating_sub(kept.ready + kept.starting);
         // After a failure, a single sandbox tests whether the starts succeed again.
-        let most = if self.failures > 0 { 1 } else { BEGUN_MAX };
+        let max = if self.failures > 0 { 1 } else { STARTING_MAX };
         if self.failures > 0 && kept.starting > 0 {
             return 0;
         }
-        let begun = lacking.min(most);
-        self.is_counted &= begun == 0;
-        begun
+        let started = lacking.min(max);
+        self.is_counted &= started == 0;
+        started
     }
 }
 
@@ -118,7 +118,7 @@ impl Engine {
 
     fn provisioned_pool(self: &Arc<Self>, pool: &PoolKey) -> Option<Arc<VersionPool>> {
         let (key, runnable) = self.sources.catalog.find_provisioned(pool)?;
-        let version_pool = self.find_or_make_pool(&key, &runnable);
+        let version_pool = self.find_or_create_pool(&key, &runnable);
         let mut kept = self
             .versions
             .kept

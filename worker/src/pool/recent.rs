@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 /// The maximum number of entries in the list. The value is Hearth-specific. A reader that misses
 /// more changes reads all objects once.
-const KEPT: usize = 4_096;
+const CAPACITY: usize = 4_096;
 
 /// A list of changed objects, in the order of their first change since the last read.
 ///
@@ -17,7 +17,7 @@ pub(crate) struct RecentChanges<T> {
     list: Mutex<ChangeList<T>>,
     /// The end of the list at the last read. An object that was recorded after this position need
     /// not be recorded again.
-    looked: AtomicU64,
+    checked: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl<T> Default for RecentChanges<T> {
         };
         Self {
             list: Mutex::new(list),
-            looked: AtomicU64::new(0),
+            checked: AtomicU64::new(0),
         }
     }
 }
@@ -48,11 +48,11 @@ impl<T> Default for RecentChanges<T> {
 impl<T> RecentChanges<T> {
     /// Records that the object changed. This is cheap, except for the first change after a read.
     pub(crate) fn record(&self, named: &ChangePosition, thing: &Weak<T>) {
-        if named.0.load(Ordering::Relaxed) > self.looked.load(Ordering::SeqCst) {
+        if named.0.load(Ordering::Relaxed) > self.checked.load(Ordering::SeqCst) {
             return;
         }
         let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
-        if list.things.len() == KEPT {
+        if list.things.len() == CAPACITY {
             list.things.pop_front();
         }
         list.things.push_back(Weak::clone(thing));
@@ -65,7 +65,7 @@ impl<T> RecentChanges<T> {
     /// `None` if there are more than the list retains, or if this is the first read.
     pub(crate) fn since(&self, seen: &mut Option<u64>) -> Option<Vec<Arc<T>>> {
         let list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
-        self.looked.store(list.end, Ordering::SeqCst);
+        self.checked.store(list.end, Ordering::SeqCst);
         let seen = seen.replace(list.end)?;
         let news = usize::try_from(list.end - seen).unwrap_or(usize::MAX);
         let skipped = list.things.len().checked_sub(news)?;
@@ -124,7 +124,7 @@ mod tests {
         let (one, two) = (thing(1), thing(2));
         let (mut slow, mut fast) = (None, None);
         recent.since(&mut slow);
-        for _ in 0..=KEPT {
+        for _ in 0..=CAPACITY {
             note(&recent, &one);
             recent.since(&mut fast);
         }

@@ -2,14 +2,14 @@
 //! runtime, the driver and the clock, and performs the actions from its transition table. The start
 //! of a sandbox is in [`super::launch`], and the HTTP side in [`crate::runtime_api`].
 
-mod end;
 mod extensions;
 mod finishing;
 mod freeze;
 mod init;
-mod life;
+mod inner;
 mod response;
 mod shutdown;
+mod termination;
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
@@ -18,7 +18,7 @@ use freeze::FreezeTimer;
 use hearth_core::ids::MonotonicMs;
 use hearth_node::clock::SharedClock;
 use hearth_proto::internal::v1::refused::Reason;
-pub(super) use life::{CurrentInvocation, SandboxInner};
+pub(super) use inner::{CurrentInvocation, SandboxInner};
 pub(crate) use response::{BodyPermit, PostedResult, RuntimeApiRejection};
 use tokio::sync::{Notify, oneshot};
 use tracing::{Span, warn};
@@ -96,7 +96,7 @@ struct DeferredActions {
     refused: Option<(Invocation, Reason)>,
     ended: Option<(CurrentInvocation, CompletionCause)>,
     /// An invocation whose response is sent now, and which completes when its extensions are done.
-    answered: Option<(CurrentInvocation, CompletionCause)>,
+    responded: Option<(CurrentInvocation, CompletionCause)>,
     /// An invocation that completed after its response, and its status if that differs.
     over: Option<(Box<PostRuntimePhase>, Option<EndStatus>)>,
     /// The permit to release.
@@ -354,7 +354,7 @@ impl Sandbox {
         };
         life.state = transition.next;
         life.requests
-            .answered
+            .responded
             .clone_from(&current.invocation.request_id);
         todo.quota = life.times.boost_until_us.take().is_some();
         let deadline = life
@@ -435,7 +435,7 @@ impl Sandbox {
         if let Some((current, ending)) = todo.ended {
             self.finish(current, ending);
         }
-        if let Some((current, ending)) = todo.answered {
+        if let Some((current, ending)) = todo.responded {
             self.respond_early(current, ending);
         }
         // This comes last, because no request waits for it. A terminating sandbox has been given a

@@ -33,14 +33,14 @@ pub(crate) struct VersionPool {
     /// The runtime's version. `None` for an image.
     pub(crate) runtime: Option<RuntimeVersion>,
     pub(crate) log: Arc<VersionLog>,
-    made_at: MonotonicMs,
+    created_at: MonotonicMs,
     pub(super) shared: SharedPoolState,
     named: ChangePosition,
     this: Weak<Self>,
     /// The idle memory of this version, as counted in [`MemoryBudget`], in MB.
     counted_mib: AtomicU64,
     /// The number of sandboxes started so far, for load reports.
-    begun: AtomicU64,
+    starts_total: AtomicU64,
     /// Whether the image came too late for an earlier sandbox, and has not arrived since.
     pub(crate) is_image_late: AtomicBool,
     inner: Mutex<Inner>,
@@ -77,12 +77,12 @@ impl VersionPool {
             key,
             runtime: runtime_version(&version, region),
             version,
-            made_at: MonotonicMs(shared.clock.monotonic_ms()),
+            created_at: MonotonicMs(shared.clock.monotonic_ms()),
             shared,
             named: ChangePosition::default(),
             this: Weak::clone(this),
             counted_mib: AtomicU64::new(0),
-            begun: AtomicU64::new(0),
+            starts_total: AtomicU64::new(0),
             is_image_late: AtomicBool::new(false),
             inner: Mutex::default(),
         })
@@ -128,13 +128,13 @@ impl VersionPool {
             inner.warm.keep(sandbox.id);
         }
         inner.sandboxes.insert(sandbox.id, sandbox);
-        self.begun.fetch_add(1, Ordering::Relaxed);
+        self.starts_total.fetch_add(1, Ordering::Relaxed);
         self.touch(&inner);
     }
 
     /// Returns the number of sandboxes started so far.
     pub(crate) fn started_count(&self) -> u64 {
-        self.begun.load(Ordering::Relaxed)
+        self.starts_total.load(Ordering::Relaxed)
     }
 
     /// Records the duration of a cold start.
@@ -306,7 +306,7 @@ impl VersionPool {
     /// Whether the last invocation was so long ago that the pool has nothing worth keeping except
     /// its sandboxes.
     pub(super) fn is_stale(&self) -> bool {
-        self.inner().history.is_stale(self.made_at, self.now())
+        self.inner().history.is_stale(self.created_at, self.now())
     }
 
     /// Returns the sandboxes that can be stopped to free their memory. A sandbox that has just
@@ -315,7 +315,7 @@ impl VersionPool {
     pub(crate) fn evictable(&self) -> Vec<EvictionCandidate> {
         let now = self.now();
         let inner = self.inner();
-        let wanted = inner.history.wanted_idle(inner.warm.counts().busy);
+        let wanted = inner.history.desired_idle(inner.warm.counts().busy);
         let reuse = inner.history.reuse_per_mille(now);
         let idle = inner.warm.evictable().count();
         let mut candidates = Vec::new();

@@ -50,16 +50,16 @@ const LAST_MS: u64 = 35 * 60_000;
 const RETIRING_MS: u64 = 100 * 60_000;
 
 /// Returns the time after which a sandbox starts no more invocations. `left_ms` is the remaining
-/// lifetime of the resources that it got at startup; `chance` is a random number. If little time is
+/// lifetime of the resources that it got at startup; `random` is a random number. If little time is
 /// left, the controllers have been unavailable for a long time and cannot provide newer ones. The
 /// sandbox then continues past their expiry, as a replacement would have even less time.
-pub(crate) fn retirement_time(now: MonotonicMs, left_ms: u64, chance: u64) -> MonotonicMs {
+pub(crate) fn retirement_time(now: MonotonicMs, left_ms: u64, random: u64) -> MonotonicMs {
     if left_ms < 2 * LAST_MS {
         return now.plus(left_ms.saturating_add(LAST_MS));
     }
     let latest = left_ms.saturating_sub(LAST_MS);
     let spread = RETIRING_MS.min(latest / 2);
-    now.plus(latest - chance.checked_rem(spread).unwrap_or(0))
+    now.plus(latest - random.checked_rem(spread).unwrap_or(0))
 }
 
 /// The longest init phase that counts as short, in microseconds. The value is Hearth-specific: it
@@ -221,7 +221,7 @@ impl WarmPool {
     pub(crate) fn expire(&mut self, now: MonotonicMs, keep: RetentionPolicy) -> Vec<SandboxId> {
         let mut expired = Vec::new();
         let kept = &self.kept;
-        let wanted = usize::try_from(keep.wanted_idle).unwrap_or(usize::MAX);
+        let wanted = usize::try_from(keep.desired_idle).unwrap_or(usize::MAX);
         for (set, wanted) in [(&mut self.idle, wanted), (&mut self.failed, 0)] {
             let mut left = set.iter().filter(|(_, id)| !kept.contains(id)).count();
             set.retain(|(since, id)| {
@@ -308,9 +308,9 @@ mod tests {
         SandboxId(n)
     }
 
-    const fn keep(wanted_idle: u32, idle_ms: u64) -> RetentionPolicy {
+    const fn keep(desired_idle: u32, idle_ms: u64) -> RetentionPolicy {
         RetentionPolicy {
-            wanted_idle,
+            desired_idle,
             idle_ms,
             idle_limit_ms: 1_000,
         }
@@ -319,7 +319,7 @@ mod tests {
     #[test]
     fn retirement_leaves_time_for_a_last_invocation_and_is_spread() {
         let at =
-            |hours: u64, chance| retirement_time(MonotonicMs(5), hours * 3_600_000, chance).0 - 5;
+            |hours: u64, random| retirement_time(MonotonicMs(5), hours * 3_600_000, random).0 - 5;
         assert_eq!(at(6, 0), 6 * 3_600_000 - LAST_MS);
         assert_eq!(
             at(6, RETIRING_MS - 1),

@@ -46,7 +46,7 @@ pub(crate) struct KindState {
     /// See [`Demand::recent`].
     pub(crate) recent: u64,
     /// Whether one sandbox is kept even without recent requests.
-    pub(crate) is_always_kept: bool,
+    pub(crate) is_always_retained: bool,
     /// Memory of one sandbox, MB.
     pub(crate) memory_mib: u64,
     /// The number of sandboxes that exist or are being created.
@@ -66,7 +66,7 @@ pub(crate) struct PreparedLimits {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PreparedPoolPlan<Id> {
     /// The kind to create one sandbox of.
-    pub(crate) make: Option<Id>,
+    pub(crate) create: Option<Id>,
     /// The kinds that each lose one sandbox.
     pub(crate) end: Vec<Id>,
 }
@@ -81,23 +81,23 @@ pub(crate) fn plan<Id: Clone + Ord>(
     let mut order: Vec<(&Id, &KindState)> = kinds.iter().collect();
     // The sort is stable: equal kinds stay in the order of their names.
     order.sort_by_key(|(_, kind)| std::cmp::Reverse(kind.recent));
-    let mut wanted: BTreeMap<&Id, u32> = BTreeMap::new();
+    let mut desired: BTreeMap<&Id, u32> = BTreeMap::new();
     let mut left = bounds.memory_mib;
     for round in 0..bounds.each {
         for (id, kind) in &order {
             if round < target_count(kind) && kind.memory_mib <= left {
                 left -= kind.memory_mib;
-                *wanted.entry(id).or_default() += 1;
+                *desired.entry(id).or_default() += 1;
             }
         }
     }
-    let of = |id: &Id| wanted.get(id).copied().unwrap_or(0);
+    let of = |id: &Id| desired.get(id).copied().unwrap_or(0);
     let lacking = order.iter().filter(|(id, kind)| kind.held < of(id));
     // The kind with the smallest fraction of its wanted number comes first.
-    let make = lacking.min_by_key(|(id, kind)| kind.held * 1_000 / of(id));
+    let create = lacking.min_by_key(|(id, kind)| kind.held * 1_000 / of(id));
     let surplus = order.iter().filter(|(id, kind)| kind.held > of(id));
     PreparedPoolPlan {
-        make: make.map(|(id, _)| (*id).clone()),
+        create: create.map(|(id, _)| (*id).clone()),
         end: surplus.map(|(id, _)| (*id).clone()).collect(),
     }
 }
@@ -106,7 +106,7 @@ pub(crate) fn plan<Id: Clone + Ord>(
 /// one.
 fn target_count(kind: &KindState) -> u32 {
     let starts = u32::try_from(kind.recent.div_ceil(ONE)).unwrap_or(u32::MAX);
-    match (starts, kind.is_always_kept) {
+    match (starts, kind.is_always_retained) {
         (0, false) => 0,
         (starts, _) => starts.saturating_add(1),
     }
@@ -135,13 +135,13 @@ pub(crate) fn plan_shrink<Id: Clone + Ord>(
     (freed >= needed_mib).then_some(ended)
 }
 
-/// Whether a program with the environment `stem` may become one with the environment `wanted`.
+/// Whether a program with the environment `stem` may become one with the environment `desired`.
 /// Programs read some variables as they start, and these must be the same in both. `early` names
 /// them (`NAME`, or `PREFIX*`).
 pub(crate) fn may_become(
     early: &[String],
     stem: &[(String, String)],
-    wanted: &[(String, String)],
+    desired: &[(String, String)],
 ) -> bool {
     let is_early = |name: &str| {
         early.iter().any(|pattern| match pattern.strip_suffix('*') {
@@ -155,7 +155,7 @@ pub(crate) fn may_become(
             .cloned()
             .collect()
     };
-    early_of(stem) == early_of(wanted)
+    early_of(stem) == early_of(desired)
 }
 
 #[cfg(test)]
@@ -164,10 +164,10 @@ mod tests {
 
     use super::*;
 
-    fn kind(recent: u64, is_always_kept: bool, memory_mib: u64, held: u32) -> KindState {
+    fn kind(recent: u64, is_always_retained: bool, memory_mib: u64, held: u32) -> KindState {
         KindState {
             recent,
-            is_always_kept,
+            is_always_retained,
             memory_mib,
             held,
         }
@@ -236,11 +236,11 @@ mod tests {
                 vec![],
             ),
         ];
-        for (kinds, make, end) in cases {
+        for (kinds, create, end) in cases {
             let kinds = BTreeMap::from_iter(kinds.into_iter().enumerate());
             assert_eq!(
                 plan(&kinds, BOUNDS),
-                PreparedPoolPlan { make, end },
+                PreparedPoolPlan { create, end },
                 "{kinds:?}"
             );
         }
@@ -271,7 +271,7 @@ mod tests {
             owned.collect()
         };
         let stem = env(&[("TZ", ":UTC"), ("PYTHONPATH", "/x"), ("A", "1")]);
-        for (wanted, expected) in [
+        for (desired, expected) in [
             (
                 env(&[("TZ", ":UTC"), ("PYTHONPATH", "/x"), ("B", "2")]),
                 true,
@@ -288,7 +288,7 @@ mod tests {
                 false,
             ),
         ] {
-            assert_eq!(may_become(&early, &stem, &wanted), expected, "{wanted:?}");
+            assert_eq!(may_become(&early, &stem, &desired), expected, "{desired:?}");
         }
     }
 
@@ -308,12 +308,12 @@ mod tests {
                 for id in &plan.end {
                     kinds.get_mut(id).unwrap().held -= 1;
                 }
-                if let Some(id) = plan.make {
+                if let Some(id) = plan.create {
                     kinds.get_mut(&id).unwrap().held += 1;
                 }
             }
             let rest = plan(&kinds, bounds);
-            prop_assert_eq!(rest, PreparedPoolPlan { make: None, end: vec![] });
+            prop_assert_eq!(rest, PreparedPoolPlan { create: None, end: vec![] });
             let used: u64 = kinds.values().map(|k| k.memory_mib * u64::from(k.held)).sum();
             prop_assert!(used <= memory_mib);
             prop_assert!(kinds.values().all(|k| k.held <= each));

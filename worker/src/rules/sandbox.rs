@@ -396,7 +396,7 @@ mod tests {
         }
     }
 
-    fn answers(outcome: TransitionAction) -> bool {
+    fn responds(outcome: TransitionAction) -> bool {
         match outcome {
             TransitionAction::Respond
             | TransitionAction::RespondError
@@ -432,7 +432,7 @@ mod tests {
                 if event == Event::Bind {
                     open += 1;
                 }
-                if answers(transition.outcome) {
+                if responds(transition.outcome) {
                     prop_assert_eq!(open, 1, "{:?} {:?}", state, event);
                     open = 0;
                 }

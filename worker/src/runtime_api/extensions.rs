@@ -70,7 +70,7 @@ fn forbidden(error_type: &str, message: impl Into<String>) -> HttpResponse {
     document(StatusCode::FORBIDDEN, error_type, message.into())
 }
 
-fn refused(rejection: &ExtensionRejection) -> HttpResponse {
+fn rejection_response(rejection: &ExtensionRejection) -> HttpResponse {
     forbidden(rejection.error_type(), rejection.to_string())
 }
 
@@ -103,7 +103,7 @@ async fn register(
     };
     let name = header(&head.headers, &NAME);
     if name.is_empty() {
-        return refused(&ExtensionRejection::InvalidName);
+        return rejection_response(&ExtensionRejection::InvalidName);
     }
     const FORMAT: &str = "InvalidRequestFormat";
     let wanted: RegisterBody = match hearth_core::json::from_slice(&body) {
@@ -126,7 +126,7 @@ async fn register(
     };
     match sandbox.register(registering) {
         Ok(identifier) => registered(head, &sandbox, &identifier),
-        Err(rejection) => refused(&rejection),
+        Err(rejection) => rejection_response(&rejection),
     }
 }
 
@@ -192,7 +192,7 @@ async fn next(head: &Parts, sandbox: &WeakSandbox, random: &SharedRandom) -> Htt
     };
     let receiver = match waiting {
         Ok(receiver) => receiver,
-        Err(rejection) => return refused(&rejection),
+        Err(rejection) => return rejection_response(&rejection),
     };
     // The sandbox is not held during the wait, as an idle sandbox may be dropped.
     match receiver.await {
@@ -228,7 +228,7 @@ async fn error(head: &Parts, body: Incoming, sandbox: &WeakSandbox, is_init: boo
             rejection.error_type(),
             "Unknown Lambda-Extension-Identifier",
         ),
-        Err(rejection) => refused(&rejection),
+        Err(rejection) => rejection_response(&rejection),
     }
 }
 
@@ -252,7 +252,7 @@ async fn subscribe(
     let name = match sandbox.may_subscribe(&identifier) {
         Ok(name) => name,
         Err(SubscribeRejection::Unknown) => {
-            return refused(&ExtensionRejection::Unknown(identifier));
+            return rejection_response(&ExtensionRejection::Unknown(identifier));
         }
         Err(SubscribeRejection::Closed) => {
             let text = "Telemetry API subscription is closed already";

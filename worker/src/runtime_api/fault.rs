@@ -120,14 +120,14 @@ fn exit_text(status: ExitStatus) -> String {
 /// Returns the platform's type for an init error. The runtime sends the type in a header. Only
 /// types of the forms `Runtime.Name` and `Function.Name` are accepted. The caller gets the document
 /// as it is.
-pub(super) fn init_error_type(said: &str) -> &str {
+pub(super) fn init_error_type(output: &str) -> &str {
     let is_name = |name: &str| {
         name.len() > 1
             && name.starts_with(|first: char| first.is_ascii_uppercase())
             && name.bytes().all(|byte| byte.is_ascii_alphabetic())
     };
-    match said.split_once('.') {
-        Some(("Runtime" | "Function", name)) if is_name(name) => said,
+    match output.split_once('.') {
+        Some(("Runtime" | "Function", name)) if is_name(name) => output,
         Some(("Function", _)) => "Function.Unknown",
         Some(_) | None => "Runtime.Unknown",
     }
@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn init_errors_have_types_of_the_platforms_form() {
-        for (said, expected) in [
+        for (output, expected) in [
             ("Runtime.ImportModuleError", "Runtime.ImportModuleError"),
             ("Function.Panic", "Function.Panic"),
             ("Function.<nil>", "Function.Unknown"),
@@ -243,7 +243,7 @@ mod tests {
             ("KeyError", "Runtime.Unknown"),
             ("", "Runtime.Unknown"),
         ] {
-            assert_eq!(init_error_type(said), expected, "{said}");
+            assert_eq!(init_error_type(output), expected, "{output}");
         }
     }
 

@@ -44,7 +44,7 @@ pub(crate) async fn serve(
                 });
             }
             Err(error) => {
-                debug!(%error, "the runtime api listener ended");
+                debug!(%error, "the runtime api listener stopped");
                 // Open connections may still carry a last response.
                 while connections.join_next().await.is_some() {}
                 return;
@@ -152,21 +152,23 @@ mod tests {
         let script = |inside: FakeSandbox| async move {
             let mut plain = inside.runtime_api.connect().await.unwrap();
             plain.write_all(NEXT.as_bytes()).await.unwrap();
-            let mut heard = Vec::<u8>::new();
-            while !heard.ends_with(EVENT) {
-                assert_ne!(plain.read_buf(&mut heard).await.unwrap(), 0);
+            let mut received = Vec::<u8>::new();
+            while !received.ends_with(EVENT) {
+                assert_ne!(plain.read_buf(&mut received).await.unwrap(), 0);
             }
             let mut client = Client::connect(&inside.runtime_api).await;
-            client.send("POST", "invocation/r1/response", heard).await;
+            client
+                .send("POST", "invocation/r1/response", received)
+                .await;
             client.next().await;
             ExitStatus::Exited(0)
         };
-        let heard = String::from_utf8(run_function(script, EVENT).await).unwrap();
+        let received = String::from_utf8(run_function(script, EVENT).await).unwrap();
         for line in [
             "\r\nContent-Type: application/json\r\n",
             "\r\nLambda-Runtime-Aws-Request-Id: r1\r\n",
         ] {
-            assert!(heard.contains(line), "{heard}");
+            assert!(received.contains(line), "{received}");
         }
     }
 
@@ -179,8 +181,9 @@ mod tests {
             let mut client = Client::connect(&inside.runtime_api).await;
             client.next().await;
             let cause = "x".repeat((1 << 20) - 1);
-            let header = (CAUSE, cause.as_str());
-            client.call("POST", PATH, header, b"oops".to_vec()).await;
+            client
+                .call("POST", PATH, CAUSE, &cause, b"oops".to_vec())
+                .await;
             client.next().await;
             ExitStatus::Exited(0)
         };
@@ -194,16 +197,19 @@ mod tests {
         let script = |inside: FakeSandbox| async move {
             let mut runtime = Client::connect(&inside.runtime_api).await;
             let mut extension = Client::connect(&inside.runtime_api).await;
-            let name = ("lambda-extension-name", "inner");
+            let header = "lambda-extension-name";
             let body = br#"{"events": ["INVOKE"]}"#.to_vec();
-            let registered = extension.call("POST", REGISTER, name, body.clone()).await;
+            let registered = extension
+                .call("POST", REGISTER, header, "inner", body.clone())
+                .await;
             let id = registered.header("lambda-extension-identifier").to_owned();
             let notified = async {
-                let id = ("lambda-extension-identifier", id.as_str());
-                extension.call("GET", NEXT, id, Vec::new()).await
+                extension
+                    .call("GET", NEXT, "lambda-extension-identifier", &id, Vec::new())
+                    .await
             };
             let (event, notified) = tokio::join!(runtime.next(), notified);
-            let late = runtime.call("POST", REGISTER, name, body).await;
+            let late = runtime.call("POST", REGISTER, header, "inner", body).await;
             let seen = serde_json::json!({
                 "registered": registered.status,
                 "event": event.status,
@@ -234,9 +240,12 @@ mod tests {
         );
         let mut slow = api.connect().await.unwrap();
         slow.write_all(head.as_bytes()).await.unwrap();
-        let mut heard = [0; "HTTP/1.1 100 Continue\r\n\r\n".len()];
-        slow.read_exact(&mut heard).await.unwrap();
-        assert!(heard.starts_with(b"HTTP/1.1 100"), "its body is being read");
+        let mut received = [0; "HTTP/1.1 100 Continue\r\n\r\n".len()];
+        slow.read_exact(&mut received).await.unwrap();
+        assert!(
+            received.starts_with(b"HTTP/1.1 100"),
+            "its body is being read"
+        );
         slow
     }
 
@@ -253,9 +262,9 @@ mod tests {
             ];
             walk(&mut client, &beside).await;
             slow.write_all(b"slow").await.unwrap();
-            let mut heard = [0; "HTTP/1.1 202".len()];
-            slow.read_exact(&mut heard).await.unwrap();
-            assert_eq!(&heard, b"HTTP/1.1 202");
+            let mut received = [0; "HTTP/1.1 202".len()];
+            slow.read_exact(&mut received).await.unwrap();
+            assert_eq!(&received, b"HTTP/1.1 202");
             client.next().await;
             ExitStatus::Exited(0)
         };
@@ -274,9 +283,9 @@ mod tests {
             let slow = begin_response(&inside.runtime_api, "buffered").await;
             other.write_all(ERROR.as_bytes()).await.unwrap();
             drop(slow);
-            let mut heard = [0; "HTTP/1.1 202".len()];
-            other.read_exact(&mut heard).await.unwrap();
-            assert_eq!(&heard, b"HTTP/1.1 202");
+            let mut received = [0; "HTTP/1.1 202".len()];
+            other.read_exact(&mut received).await.unwrap();
+            assert_eq!(&received, b"HTTP/1.1 202");
             client.next().await;
             ExitStatus::Exited(0)
         };

@@ -67,7 +67,7 @@ pub(super) async fn connection(
 ) {
     let service = service_fn(move |request| {
         let (sandbox, random) = (sandbox.clone(), Arc::clone(&random));
-        async move { Ok::<_, Infallible>(answer(request, &sandbox, &random).await) }
+        async move { Ok::<_, Infallible>(respond(request, &sandbox, &random).await) }
     });
     let mut http = hyper::server::conn::http1::Builder::new();
     // Header names are written as AWS writes them: a `bootstrap` that is a shell script may look
@@ -75,11 +75,11 @@ pub(super) async fn connection(
     http.title_case_headers(true).max_buf_size(HEAD_MAX_BYTES);
     let served = http.serve_connection(TokioIo::new(stream), service).await;
     if let Err(error) = served {
-        debug!(%error, "a runtime api connection ended");
+        debug!(%error, "a runtime api connection closed");
     }
 }
 
-async fn answer(
+async fn respond(
     request: Request<Incoming>,
     sandbox: &WeakSandbox,
     random: &SharedRandom,
@@ -113,18 +113,18 @@ async fn answer(
 /// Handles `GET /invocation/next`: "Runtime sends this HTTP request when it's ready to receive and
 /// process an event."
 async fn next(sandbox: &WeakSandbox) -> HttpResponse {
-    let ask = || sandbox.upgrade().map(|s| (s.on_next(), s.stream()));
-    let receiver = match ask() {
+    let request_next = || sandbox.upgrade().map(|s| (s.on_next(), s.stream()));
+    let receiver = match request_next() {
         Some((Ok(receiver), _)) => receiver,
         Some((Err(RuntimeApiRejection::InvalidState), Some(stream))) => {
             stream.cancelled().await;
-            match ask() {
+            match request_next() {
                 Some((Ok(receiver), _)) => receiver,
-                Some((Err(rejection), _)) => return refused(rejection),
+                Some((Err(rejection), _)) => return rejection_response(rejection),
                 None => return gone(),
             }
         }
-        Some((Err(rejection), None | Some(_))) => return refused(rejection),
+        Some((Err(rejection), None | Some(_))) => return rejection_response(rejection),
         None => return gone(),
     };
     // The sandbox is not held during the wait, as an idle sandbox may be dropped.
@@ -260,7 +260,9 @@ async fn read_response(
     match hold_body(sandbox, id).await {
         Some(Ok(hold)) => Ok((read(body, SYNC_RESPONSE_MAX_BYTES).await, hold)),
         Some(Err(rejection)) => match read(body, 0).await {
-            BodyReadResult::Whole(..) | BodyReadResult::TooLarge => Err(refused(rejection)),
+            BodyReadResult::Whole(..) | BodyReadResult::TooLarge => {
+                Err(rejection_response(rejection))
+            }
             BodyReadResult::Broken => Err(truncated()),
         },
         None => Err(gone()),
@@ -276,12 +278,12 @@ async fn response(
     body: Incoming,
 ) -> HttpResponse {
     if headers.get(&RESPONSE_MODE).map(HeaderValue::as_bytes) == Some(b"streaming") {
-        let Some(begun) = sandbox.upgrade().map(|sandbox| sandbox.begin_stream(id)) else {
+        let Some(started) = sandbox.upgrade().map(|sandbox| sandbox.begin_stream(id)) else {
             return gone();
         };
-        let (_guard, parts) = match begun {
-            Ok(begun) => begun,
-            Err(rejection) => return refused(rejection),
+        let (_guard, parts) = match started {
+            Ok(started) => started,
+            Err(rejection) => return rejection_response(rejection),
         };
         // The future is boxed: few responses are streamed, and its state would make the future of
         // all responses larger.
@@ -410,7 +412,7 @@ async fn post(sandbox: &WeakSandbox, id: &str, posted: PostedResult) -> HttpResp
         // Telemetry gets the printed lines before it gets the end of the invocation.
         Ok(is_wanted) if is_wanted || sandbox.log.hub().is_some() => sandbox.log.drain().await,
         Ok(_) => {}
-        Err(rejection) => return refused(rejection),
+        Err(rejection) => return rejection_response(rejection),
     }
     let limit = match posted {
         PostedResult::TooLarge(limit) => Some(limit),
@@ -423,7 +425,7 @@ async fn post(sandbox: &WeakSandbox, id: &str, posted: PostedResult) -> HttpResp
             format!("Exceeded maximum allowed payload size ({limit} bytes)."),
         ),
         (Ok(()), None) => accepted(),
-        (Err(rejection), _) => refused(rejection),
+        (Err(rejection), _) => rejection_response(rejection),
     }
 }
 
@@ -446,7 +448,7 @@ async fn init_error(sandbox: &WeakSandbox, headers: &HeaderMap, body: Incoming) 
     };
     match sandbox.on_init_error(fault) {
         Ok(()) => accepted(),
-        Err(rejection) => refused(rejection),
+        Err(rejection) => rejection_response(rejection),
     }
 }
 
@@ -474,7 +476,7 @@ pub(super) fn accepted() -> HttpResponse {
     )
 }
 
-fn refused(rejection: RuntimeApiRejection) -> HttpResponse {
+fn rejection_response(rejection: RuntimeApiRejection) -> HttpResponse {
     match rejection {
         RuntimeApiRejection::InvalidState => document(
             StatusCode::FORBIDDEN,

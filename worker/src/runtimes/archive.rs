@@ -84,10 +84,10 @@ impl Installer {
             return Err(failed(&step, format!("{name:?} is no name of a runtime")));
         }
         let machines = machine::pack_architecture(&work.pack());
-        if let Some(other) = machines.filter(|other| other != machine::OWN) {
+        if let Some(other) = machines.filter(|other| other != machine::NATIVE) {
             let text = format!(
                 "{name} is for {other}, and this machine is {}",
-                machine::OWN
+                machine::NATIVE
             );
             return Err(failed(&step, text));
         }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use hearth_node::clock::{Clock as _, SystemClock};
 
 use super::install::{InstallError, disk, write};
-use super::{MANIFEST, Manifest, machine, replaced};
+use super::{MANIFEST, Manifest, machine, old_packs};
 
 /// The directory in which a pack is built. It is removed when this value is dropped.
 pub(super) struct BuildDir {
@@ -53,7 +53,7 @@ impl BuildDir {
         let pack = self.pack();
         let text = toml::to_string(manifest).expect("a manifest is strings, lists and a table");
         write(&pack.join(MANIFEST), text.as_bytes())?;
-        write(&pack.join(machine::PACK_FILE), machine::OWN.as_bytes())?;
+        write(&pack.join(machine::PACK_FILE), machine::NATIVE.as_bytes())?;
         self.finish(&runtimes_dir.join(&manifest.name))
     }
 
@@ -63,7 +63,7 @@ impl BuildDir {
         let pack = self.pack();
         crate::code::unpack::sync_tree(&pack).map_err(disk(&pack))?;
         if target.exists() {
-            replaced::put_aside(target, SystemClock.unix_ms())?;
+            old_packs::put_aside(target, SystemClock.unix_ms())?;
         }
         fs::rename(&pack, target).map_err(disk(target))
     }

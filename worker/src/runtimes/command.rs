@@ -41,7 +41,7 @@ pub(super) async fn run(
     if output.status.success() {
         return Ok(output);
     }
-    let text = said(&output);
+    let text = output_text(&output);
     let lines: Vec<&str> = text
         .lines()
         .filter(|line| !line.trim().is_empty())
@@ -66,7 +66,7 @@ pub(super) async fn fetch(
     Err(InstallError::Registry {
         registry,
         what: what.to_owned(),
-        reason: reason(&said(&output)),
+        reason: reason(&output_text(&output)),
     })
 }
 
@@ -93,7 +93,7 @@ async fn execute(command: &mut Command, advice: &'static str) -> Result<Output, 
     })
 }
 
-fn said(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     let mut text = String::from_utf8_lossy(&output.stdout).into_owned();
     text.push_str(&String::from_utf8_lossy(&output.stderr));
     text

@@ -76,7 +76,7 @@ impl Installer {
         }
         progress(&format!("{name}: looking for {reference}"));
         let image = registry
-            .image(reference, architecture(machine::OWN))
+            .image(reference, architecture(machine::NATIVE))
             .await?;
         let digest = format!("sha256:{}", image.digest);
         if before.is_some_and(|source| source.digest == digest) {

@@ -29,7 +29,7 @@ use super::build_dir::BuildDir;
 use super::command::run;
 use super::debian::{Apt, DebArchive, extract};
 use super::recipe::{self, BuildStep, BuildTree, Recipe, RecipeError};
-use super::{fetch, inside, is_current, pypi, read_manifest, rehearsal, replaced, root};
+use super::{chroot, fetch, is_current, old_packs, pypi, read_manifest, root, smoke_test};
 use crate::code::image::LayerError;
 
 /// The directory of downloads and built parts, which are kept between installations.
@@ -169,7 +169,7 @@ impl Installer {
                 fs::remove_dir_all(entry.path()).map_err(disk(&entry.path()))?;
             }
         }
-        replaced::clear(runtimes_dir, SystemClock.unix_ms());
+        old_packs::clear(runtimes_dir, SystemClock.unix_ms());
         Ok(Self {
             dir: runtimes_dir.to_owned(),
             _lock: lock,
@@ -264,7 +264,7 @@ impl Installer {
             return Ok(());
         };
         for path in entries.flatten().map(|entry| entry.path()) {
-            if path.file_name().is_some_and(|name| name != KEPT) {
+            if path.file_name().is_some_and(|name| name != CACHE_DIR) {
                 fs::remove_dir_all(&path).map_err(disk(&path))?;
             }
         }
@@ -273,7 +273,7 @@ impl Installer {
 }
 
 /// The directory of built parts in the cache.
-const KEPT: &str = "kept";
+const CACHE_DIR: &str = "kept";
 
 /// The installation of one recipe.
 struct PackBuild<'a> {
@@ -310,7 +310,7 @@ impl PackBuild<'_> {
         root::remove_docs(&work.root())?;
         for step in &recipe.finish {
             (self.progress)(&step.step);
-            inside::script(work, BuildTree::Root, step).await?;
+            chroot::script(work, BuildTree::Root, step).await?;
         }
         if let Some(pypi) = recipe
             .pypi
@@ -322,7 +322,7 @@ impl PackBuild<'_> {
         }
         if let Some(plan) = &recipe.rehearsal {
             (self.progress)("starting it once");
-            rehearsal::run(work, recipe, plan).await?;
+            smoke_test::run(work, recipe, plan).await?;
         }
         Ok(())
     }
@@ -388,11 +388,11 @@ impl PackBuild<'_> {
             .as_ref()
             .filter(|pypi| pypi.tree == BuildTree::Tools);
         let mut missing = Vec::new();
-        for make in &recipe.make {
-            let kept = self.cache_path(make);
+        for step in &recipe.make {
+            let kept = self.cache_path(step);
             match kept.filter(|(path, _)| path.is_dir()) {
                 Some((path, dir)) => copy(&path, &work.work().join(dir)).await?,
-                None => missing.push(make),
+                None => missing.push(step),
             }
         }
         if missing.is_empty() && from_pypi.is_none() {
@@ -402,15 +402,15 @@ impl PackBuild<'_> {
         if let Some(pypi) = from_pypi {
             self.pypi(apt, pypi).await?;
         }
-        for make in missing {
-            (self.progress)(&make.step);
-            inside::script(work, BuildTree::Tools, make).await?;
-            if let Some((path, dir)) = self.cache_path(make) {
+        for step in missing {
+            (self.progress)(&step.step);
+            chroot::script(work, BuildTree::Tools, step).await?;
+            if let Some((path, dir)) = self.cache_path(step) {
                 // A rename makes the whole part appear at once, or not at all.
                 let built = work.work().join(dir);
                 let copied = work.dir.join("kept");
                 copy(&built, &copied).await?;
-                fs::create_dir_all(self.cache.join(KEPT)).map_err(disk(&self.cache))?;
+                fs::create_dir_all(self.cache.join(CACHE_DIR)).map_err(disk(&self.cache))?;
                 fs::rename(&copied, &path).map_err(disk(&path))?;
             }
         }
@@ -419,11 +419,11 @@ impl PackBuild<'_> {
 
     /// Returns the path at which the result of a program is cached, and its name in the working
     /// directory. The path has the digest of everything that the result is built from.
-    fn cache_path(&self, make: &BuildStep) -> Option<(PathBuf, String)> {
+    fn cache_path(&self, step: &BuildStep) -> Option<(PathBuf, String)> {
         let recipe = self.recipe;
-        let keep = make.keep.as_ref()?;
+        let keep = step.keep.as_ref()?;
         let mut digest = Sha256::new()
-            .chain_update(&make.script)
+            .chain_update(&step.script)
             .chain_update(&recipe.suite)
             .chain_update(recipe.tools.join(" "));
         for name in &keep.of {
@@ -433,7 +433,10 @@ impl PackBuild<'_> {
                 .map_or("", |package| &package.integrity);
             digest.update(format!(" {name} {pin}"));
         }
-        let path = self.cache.join(KEPT).join(hex::encode(digest.finalize()));
+        let path = self
+            .cache
+            .join(CACHE_DIR)
+            .join(hex::encode(digest.finalize()));
         Some((path, keep.dir.clone()))
     }
 

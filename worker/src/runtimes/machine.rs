@@ -6,7 +6,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 /// The architecture of this machine.
-pub(super) const OWN: &str = std::env::consts::ARCH;
+pub(super) const NATIVE: &str = std::env::consts::ARCH;
 
 /// The name of the file in a pack that has the pack's architecture.
 pub(super) const PACK_FILE: &str = "architecture";

@@ -4,20 +4,20 @@
 
 pub mod archive;
 mod build_dir;
+mod chroot;
 mod command;
 mod debian;
 pub(crate) mod environment;
 mod fetch;
 pub mod image;
-mod inside;
 pub mod install;
 mod machine;
+mod old_packs;
 mod packs;
 mod pypi;
 pub mod recipe;
-mod rehearsal;
-mod replaced;
 mod root;
+mod smoke_test;
 mod suites;
 
 use std::collections::BTreeMap;
@@ -82,7 +82,7 @@ pub struct Manifest {
 
 /// A stem cell: a pre-started program that loads the common parts of all functions of the runtime
 /// and waits to become one of them. The stem writes a byte to descriptor 3 when it is ready, and
-/// reads there which function it becomes (`worker/src/sandbox/native/held.rs` has the format). Then
+/// reads there which function it becomes (`worker/src/sandbox/native/standby.rs` has the format). Then
 /// the stem continues as the program of [`Manifest::argv`] would.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StemCell {
@@ -270,8 +270,8 @@ impl Pack {
             return Err(EntryError::Missing(text));
         };
         match machine::file_architecture(&path) {
-            Some(other) if other != machine::OWN => {
-                let own = machine::OWN;
+            Some(other) if other != machine::NATIVE => {
+                let own = machine::NATIVE;
                 let text = format!("{entry} is a program for {other}, and the worker is {own}");
                 Err(EntryError::Foreign(text))
             }
@@ -400,7 +400,7 @@ mod tests {
         for (number, name) in [(62, "x86_64"), (183, "aarch64")] {
             fs::write(&code, machine::program_for(number)).unwrap();
             let is_foreign = matches!(p.argv("h", &mounts, 128), Err(EntryError::Foreign(_)));
-            assert_eq!(is_foreign, name != machine::OWN, "{name}");
+            assert_eq!(is_foreign, name != machine::NATIVE, "{name}");
         }
     }
 }

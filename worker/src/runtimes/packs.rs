@@ -15,7 +15,7 @@ use tracing::{debug, info, warn};
 use super::{FileStamp, Pack, PackError, installed, is_valid_name, read_manifest, stamp};
 
 /// The time between two checks of the disk.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The packs of a directory.
 #[derive(Debug)]
@@ -71,14 +71,14 @@ impl RuntimePacks {
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tokio::time::sleep(CHECK_INTERVAL) => {}
             }
             let runtimes = Arc::clone(&self);
-            let looked = tokio::select! {
+            let checked = tokio::select! {
                 () = stop.cancelled() => return,
-                looked = blocking::run(move || runtimes.rescan()) => looked,
+                checked = blocking::run(move || runtimes.rescan()) => checked,
             };
-            if let Err(error) = looked {
+            if let Err(error) = checked {
                 warn!(%error, "the search for runtime packs failed");
             }
         }
@@ -135,12 +135,12 @@ impl RuntimePacks {
     /// Checks which packs exist and which were replaced, even if no sandbox start asks for them.
     /// Blocks.
     pub(crate) fn rescan(&self) {
-        let look = |name: String| {
+        let check = |name: String| {
             let pack = self.pack(&name);
             let pack = pack.inspect_err(|error| debug!(%error, "a runtime pack cannot be used"));
             (name, pack.ok())
         };
-        let seen = installed(&self.dir).into_iter().map(look).collect();
+        let seen = installed(&self.dir).into_iter().map(check).collect();
         *lock(&self.seen) = seen;
     }
 }
@@ -188,14 +188,17 @@ mod tests {
         // A reader of a pipe waits for a writer.
         let pipe = slow.join(MANIFEST);
         nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
-        let ask = |name: &'static str| {
+        let request = |name: &'static str| {
             let (runtimes, (sender, receiver)) = (Arc::clone(&runtimes), mpsc::channel());
             thread::spawn(move || sender.send(runtimes.pack(name).is_ok()));
             receiver
         };
-        let slow = ask("slow");
+        let slow = request("slow");
         let writer = fs::File::options().write(true).open(&pipe).unwrap();
-        assert_eq!(ask("r1").recv_timeout(Duration::from_secs(20)), Ok(true));
+        assert_eq!(
+            request("r1").recv_timeout(Duration::from_secs(20)),
+            Ok(true)
+        );
         drop(writer);
         assert_eq!(slow.recv(), Ok(false), "it is empty");
     }

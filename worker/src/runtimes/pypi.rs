@@ -8,9 +8,9 @@ use std::process::Stdio;
 use tokio::process::Command;
 
 use super::build_dir::BuildDir;
+use super::chroot;
 use super::command::{fetch, run};
 use super::debian::{Apt, extract};
-use super::inside;
 use super::install::{InstallError, disk, write};
 use super::recipe::{BuildTree, Pypi};
 use super::root::create_skeleton;
@@ -124,7 +124,7 @@ pub(super) fn names(requirements: &[String]) -> String {
 /// Compiles the modules. Without compiled files, a cold start spends 10 ms on compiling modules.
 /// Files that are checked by hash would be read twice.
 pub(super) async fn compile(work: &BuildDir, pypi: &Pypi) -> Result<(), InstallError> {
-    let mut command = inside::command(work, BuildTree::Root, None);
+    let mut command = chroot::command(work, BuildTree::Root, None);
     command
         .arg(format!("/{}", pypi.python))
         .args([
@@ -140,6 +140,6 @@ pub(super) async fn compile(work: &BuildDir, pypi: &Pypi) -> Result<(), InstallE
         .args(["-x", r"/(test|lib2to3/tests)/"])
         .args(pypi.targets().map(|(target, _)| format!("/{target}")))
         .arg("/usr/lib");
-    run(&mut command, "compiling", inside::ADVICE).await?;
+    run(&mut command, "compiling", chroot::ADVICE).await?;
     Ok(())
 }

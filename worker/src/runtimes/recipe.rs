@@ -261,7 +261,7 @@ pub enum RecipeError {
 fn install_hint(name: &str) -> String {
     match base_image(name) {
         Some(image) => {
-            format!("make it from AWS's image: `hearth runtime install {name} --image {image}`")
+            format!("build it from AWS's image: `hearth runtime install {name} --image {image}`")
         }
         None => format!("there are: {}", known().join(", ")),
     }

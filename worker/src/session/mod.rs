@@ -83,7 +83,7 @@ pub(crate) async fn run(
     health: Health,
     token: CancellationToken,
 ) {
-    let seams = engine.seams.clone();
+    let node_env = engine.node_env.clone();
     let mut search = LeaderSearch {
         engine,
         controllers,
@@ -95,7 +95,7 @@ pub(crate) async fn run(
     while !token.is_cancelled() {
         // The hint comes first, then all controllers.
         let mut addrs: Vec<String> = hint.take().into_iter().collect();
-        addrs.extend(search.controllers.in_random_order(&seams));
+        addrs.extend(search.controllers.in_random_order(&node_env));
         for addr in addrs {
             let ended = search.session(&addr, &token).await;
             search.report_health(false);
@@ -116,7 +116,7 @@ pub(crate) async fn run(
         }
         failed = failed.saturating_add(1);
         let pause = SEARCH
-            .delay(failed, seams.random.u64())
+            .delay(failed, node_env.random.u64())
             .unwrap_or(SEARCH.limit);
         tokio::select! {
             () = token.cancelled() => return,
@@ -244,7 +244,7 @@ impl LeaderSearch {
         let preparing = PrepareTasks::new(Arc::clone(&self.engine), reports.clone());
         let mut beat = tokio::time::interval(HEARTBEAT);
         beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let (mut registered, mut silent_since) = (false, self.engine.seams.clock.monotonic_ms());
+        let (mut registered, mut silent_since) = (false, self.engine.node_env.clock.monotonic_ms());
         let mut is_ending = false;
         loop {
             let order = tokio::select! {
@@ -267,18 +267,18 @@ impl LeaderSearch {
                     continue;
                 }
                 _ = beat.tick() => {
-                    let now = self.engine.seams.clock.monotonic_ms();
+                    let now = self.engine.node_env.clock.monotonic_ms();
                     let silence = Duration::from_millis(now.saturating_sub(silent_since));
                     // A leader that reads no reports counts as lost.
                     let full = registered && reports.try_send(self.heartbeat(&mut known_runtimes)).is_err();
                     if full || silence > SILENCE {
-                        info!(controller = addr, "the leader does not answer");
+                        info!(controller = addr, "the leader does not respond");
                         return SessionEnd::Lost(registered);
                     }
                     continue;
                 }
             };
-            silent_since = self.engine.seams.clock.monotonic_ms();
+            silent_since = self.engine.node_env.clock.monotonic_ms();
             let Some(Ok(order)) = order else {
                 return SessionEnd::Lost(registered);
             };
@@ -332,8 +332,8 @@ impl LeaderSearch {
         let mut last = vec![self.heartbeat(known_runtimes)];
         let responses = self.engine.gates.close_all();
         last.extend(responses.iter().map(|a| report(shrink_response(a))));
-        for said in last {
-            if reports.send(said).await.is_err() {
+        for order_message in last {
+            if reports.send(order_message).await.is_err() {
                 return;
             }
         }
@@ -443,12 +443,12 @@ mod tests {
     use crate::worker::tests::lone_worker;
 
     fn search(worker: &Worker) -> LeaderSearch {
-        let seams = NodeEnv::system();
-        let health = Health::new(Arc::clone(&seams.clock));
+        let node_env = NodeEnv::system();
+        let health = Health::new(Arc::clone(&node_env.clock));
         let (options, identity) = (ChannelOptions::default(), ClusterIdentity::unknown());
         LeaderSearch {
             engine: Arc::clone(&worker.engine),
-            controllers: Controllers::new(Vec::new(), seams, options, identity),
+            controllers: Controllers::new(Vec::new(), node_env, options, identity),
             facts: WorkerInfo {
                 node_id: 7,
                 addr: String::new(),
@@ -460,7 +460,7 @@ mod tests {
         }
     }
 
-    fn said(order: Order) -> Result<pb::WorkerOrder, Status> {
+    fn order_message(order: Order) -> Result<pb::WorkerOrder, Status> {
         Ok(pb::WorkerOrder { order: Some(order) })
     }
 
@@ -475,8 +475,8 @@ mod tests {
     async fn a_leader_hears_a_worker_at_once_when_it_begins_and_when_it_ends() {
         let (worker, _, _dir) = lone_worker().await;
         let search = search(&worker);
-        let (reports, mut heard) = mpsc::channel(REPORTS);
-        let orders = stream::iter([said(registered())]).chain(stream::pending());
+        let (reports, mut received) = mpsc::channel(REPORTS);
+        let orders = stream::iter([order_message(registered())]).chain(stream::pending());
         let token = CancellationToken::new();
         let following = search.follow("leader", orders, reports, Vec::new(), &token);
         let mut following = std::pin::pin!(following);
@@ -487,7 +487,7 @@ mod tests {
             let report = tokio::select! {
                 biased;
                 ended = &mut following => panic!("{ended:?}"),
-                report = heard.recv() => report.unwrap().report,
+                report = received.recv() => report.unwrap().report,
                 () = tokio::time::sleep(HEARTBEAT * 3 / 4) => panic!("ending: {is_ending}"),
             };
             assert!(matches!(report, Some(Report::Heartbeat(_))), "{report:?}");
@@ -511,26 +511,26 @@ mod tests {
         };
         let (say, orders) = mpsc::channel(2);
         for order in [registered(), Order::Grant(grant)] {
-            say.try_send(said(order)).unwrap();
+            say.try_send(order_message(order)).unwrap();
         }
-        let (reports, mut heard) = mpsc::channel::<pb::WorkerReport>(REPORTS);
+        let (reports, mut received) = mpsc::channel::<pb::WorkerReport>(REPORTS);
         let leader = async {
-            let mut given_back = Vec::new();
-            while let Some(report) = heard.recv().await {
+            let mut returned = Vec::new();
+            while let Some(report) = received.recv().await {
                 if let Some(Report::ShrinkAnswer(response)) = report.report {
-                    given_back.push((response.permits, response.base_sequence));
+                    returned.push((response.permits, response.base_sequence));
                 }
             }
             // The leader closes its order stream when the worker closes its report stream.
             drop(say);
-            given_back
+            returned
         };
         let token = CancellationToken::new();
         token.cancel();
         let orders = ReceiverStream::new(orders);
         let following = search.follow("leader", orders, reports, Vec::new(), &token);
-        let (ended, given_back) = tokio::join!(following, leader);
+        let (ended, returned) = tokio::join!(following, leader);
         assert_eq!(ended, SessionEnd::Left);
-        assert!(given_back.contains(&(0, 5)), "{given_back:?}");
+        assert!(returned.contains(&(0, 5)), "{returned:?}");
     }
 }

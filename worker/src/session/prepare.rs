@@ -84,12 +84,12 @@ impl PrepareTasks {
             let prepared = prepared.await.flatten();
             this.running().remove(&key);
             if let Some(outcome) = prepared {
-                this.answer(request, outcome).await;
+                this.respond(request, outcome).await;
             }
         });
     }
 
-    async fn answer(&self, request: pb::Prepare, outcome: Result<(), (String, String)>) {
+    async fn respond(&self, request: pb::Prepare, outcome: Result<(), (String, String)>) {
         let (reason_code, reason) = outcome.clone().err().unwrap_or_default();
         let prepared = pb::Prepared {
             account: request.account,

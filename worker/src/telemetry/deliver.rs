@@ -187,7 +187,9 @@ async fn post(
     };
     match code {
         Ok(code) if code.as_u16() < 400 => Ok(()),
-        Ok(code) => Err(io::Error::other(format!("the listener answered {code}"))),
+        Ok(code) => Err(io::Error::other(format!(
+            "the listener responded with {code}"
+        ))),
         Err(error) => Err(error),
     }
 }

@@ -212,8 +212,8 @@ impl TelemetryHub {
     /// Records that the runtime has responded, and requested its next event at `now_us`.
     pub(crate) fn runtime_done(&self, post: &PostRuntimePhase, now_us: u64) {
         self.end_line();
-        let latency_us = post.answered_us.saturating_sub(post.taken_us);
-        let overhead_us = now_us.saturating_sub(post.answered_us);
+        let latency_us = post.responded_us.saturating_sub(post.taken_us);
+        let overhead_us = now_us.saturating_sub(post.responded_us);
         let unix_ms = |at_us: u64| {
             let ago_ms = self.clock.monotonic_us().saturating_sub(at_us) / 1_000;
             self.clock.unix_ms().saturating_sub(ago_ms)
@@ -225,8 +225,8 @@ impl TelemetryHub {
             produced_bytes: post.produced_bytes,
             spans: vec![
                 Span::new("responseLatency", unix_ms(post.taken_us), latency_us),
-                Span::new("responseDuration", unix_ms(post.answered_us), 0),
-                Span::new("runtimeOverhead", unix_ms(post.answered_us), overhead_us),
+                Span::new("responseDuration", unix_ms(post.responded_us), 0),
+                Span::new("runtimeOverhead", unix_ms(post.responded_us), overhead_us),
             ],
             trace_id: &post.trace_id,
         });
@@ -280,8 +280,8 @@ impl TelemetryHub {
         for mut piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             // The part of a line beyond the maximum length becomes the next event.
             while !piece.is_empty() {
-                let room = LINE_MAX_BYTES - part.len();
-                let (taken, left) = piece.split_at(piece.len().min(room));
+                let capacity = LINE_MAX_BYTES - part.len();
+                let (taken, left) = piece.split_at(piece.len().min(capacity));
                 part.extend_from_slice(taken);
                 piece = left;
                 if part.ends_with(b"\n") || part.len() >= LINE_MAX_BYTES {

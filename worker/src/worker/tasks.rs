@@ -46,7 +46,7 @@ impl Worker {
         self.shutdown.spawn("freezer", async move {
             tokio::select! {
                 () = token.cancelled() => {}
-                () = engine.shared.freezer.run(&engine.seams.clock) => {}
+                () = engine.shared.freezer.run(&engine.node_env.clock) => {}
             }
         });
         let (engine, token) = (Arc::clone(&self.engine), self.streams.clone());
@@ -71,7 +71,7 @@ impl Worker {
     pub(super) fn follow(
         &self,
         options: &Options,
-        seams: &NodeEnv,
+        node_env: &NodeEnv,
         controllers: Controllers,
         health: Health,
     ) {
@@ -81,15 +81,15 @@ impl Worker {
             sources.interfaces.follow(&sources.catalog, ended).await;
         });
         if let Some(store) = self.engine.logs.store() {
-            let (store, seams) = (store.clone(), seams.clone());
-            let ruling = rules::follow(store, controllers.clone(), seams, self.streams.clone());
+            let (store, node_env) = (store.clone(), node_env.clone());
+            let ruling = rules::follow(store, controllers.clone(), node_env, self.streams.clone());
             self.shutdown.spawn("rules of logs", ruling);
         }
         let following = catalog::follow(
             self.engine.sources.catalog.clone(),
             controllers.clone(),
             options.node_id,
-            seams.clone(),
+            node_env.clone(),
             self.streams.clone(),
         );
         self.shutdown.spawn("catalog", following);

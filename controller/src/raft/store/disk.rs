@@ -155,13 +155,13 @@ impl LogDatabase {
             // Without a change there would be no real flush.
             let mark = FORMAT_VERSION.to_be_bytes();
             self.engine.set_marks(&[(KEY_FORMAT, Some(&mark))])?;
-            let begun = measurements.flush_start();
+            let started = measurements.flush_start();
             self.engine.sync()?;
             match storage.simulated_sync() {
                 Some(took) => {
                     measurements.flush_took(u64::try_from(took.as_millis()).unwrap_or(u64::MAX))
                 }
-                None => measurements.flushed(begun),
+                None => measurements.flushed(started),
             }
         }
         Ok(())

@@ -179,9 +179,9 @@ impl Writer {
             if after.flush
                 && let Some(pause) = storage.simulated_sync()
             {
-                let begun = self.measurements.flush_start();
+                let started = self.measurements.flush_start();
                 tokio::time::sleep(pause).await;
-                self.measurements.flushed(begun);
+                self.measurements.flushed(started);
             }
             let synced = written.and_then(|()| self.sync(after.flush));
             if self.finish(after, &synced) {
@@ -233,9 +233,9 @@ impl Writer {
     /// Makes a group durable.
     fn sync(&self, flush: bool) -> io::Result<()> {
         if flush {
-            let begun = self.measurements.flush_start();
+            let started = self.measurements.flush_start();
             self.disk.engine.sync()?;
-            self.measurements.flushed(begun);
+            self.measurements.flushed(started);
         }
         Ok(())
     }

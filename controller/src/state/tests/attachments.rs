@@ -147,10 +147,10 @@ fn policies_and_urls_are_deleted_with_their_version_or_alias() {
         },
     );
     state.apply(23, &create("f"));
-    let made = state.functions.function(&account(), &name("f")).unwrap();
+    let created = state.functions.function(&account(), &name("f")).unwrap();
     assert!(
-        made.attached.is_empty(),
-        "made anew, with nothing of the old"
+        created.attached.is_empty(),
+        "recreated, with nothing of the old"
     );
 }
 

@@ -57,7 +57,7 @@ fn with_code(mut command: Command, new: &CodeRef) -> Command {
     command
 }
 
-fn refusal(state: &mut State, command: &Command) -> String {
+fn rejection_message(state: &mut State, command: &Command) -> String {
     match state.apply(9, command).0 {
         Reply::Refused(error) => error.message,
         other => panic!("{other:?}"),
@@ -90,12 +90,12 @@ fn images_are_no_blobs_and_take_no_storage() {
 fn a_function_of_images_stays_one_and_one_of_archives_too() {
     let mut state = with_image();
     let zip = update_code("f", None);
-    assert_eq!(refusal(&mut state, &zip), image::ZIP_FOR_IMAGE);
+    assert_eq!(rejection_message(&mut state, &zip), image::ZIP_FOR_IMAGE);
     let mut state = configured();
     state.apply(2, &create("f"));
     state.apply(3, &settle("f", 2, SettleOutcome::Successful));
     let update = with_code(update_code("f", None), &image_code(8));
-    assert_eq!(refusal(&mut state, &update), image::IMAGE_FOR_ZIP);
+    assert_eq!(rejection_message(&mut state, &update), image::IMAGE_FOR_ZIP);
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn an_image_has_no_runtime_handler_or_layers() {
     };
     for rejected in [runtime, layers(vec!["arn".into()])] {
         assert_eq!(
-            refusal(&mut state, &update(rejected)),
+            rejection_message(&mut state, &update(rejected)),
             image::NOT_FOR_IMAGES
         );
     }

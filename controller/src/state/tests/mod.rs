@@ -19,9 +19,9 @@ use hearth_core::ids::{AccountId, Digest, Incarnation, NodeId, PoolKey, UnixMs};
 use hearth_core::name::FunctionName;
 use hearth_core::permits::GrantChange;
 
-use super::State;
 use super::command::{Command, Registration, SettleOutcome};
-use super::reply::{Effect, Reply};
+use super::reply::Reply;
+use super::{ApplyOutcome, State};
 
 pub(super) const ARN: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 
@@ -148,15 +148,15 @@ pub(super) fn pool(function: Option<&str>) -> PoolKey {
     }
 }
 
-pub(super) fn function(reply: (Reply, Vec<Effect>)) -> Function {
-    match reply.0 {
+pub(super) fn function(outcome: ApplyOutcome) -> Function {
+    match outcome.0 {
         Reply::Function(function) => *function,
         other => panic!("{other:?}"),
     }
 }
 
-pub(super) fn error(reply: (Reply, Vec<Effect>)) -> (ErrorCode, String) {
-    match reply.0 {
+pub(super) fn error(outcome: ApplyOutcome) -> (ErrorCode, String) {
+    match outcome.0 {
         Reply::Refused(error) => (error.code, error.message),
         other => panic!("{other:?}"),
     }
@@ -371,8 +371,9 @@ fn pages_are_ordered_by_name_and_say_whether_there_is_more() {
     }
     let page = |after: Option<&str>, limit| {
         let after = after.map(name);
-        let range = (after.as_ref(), limit);
-        let (functions, more) = state.functions.page(&account(), range, |_| true);
+        let (functions, more) = state
+            .functions
+            .page(&account(), after.as_ref(), limit, |_| true);
         let names: Vec<_> = functions.iter().map(|f| f.name.to_string()).collect();
         (names.join(""), more)
     };
@@ -389,13 +390,13 @@ fn a_page_ends_before_what_does_not_fit_but_has_at_least_one() {
     for (index, text) in (2..).zip(["a", "b", "c", "d"]) {
         function(state.apply(index, &create(text)));
     }
-    for (room, expected) in [(0, "a"), (1, "a"), (2, "ab")] {
+    for (capacity, expected) in [(0, "a"), (1, "a"), (2, "ab")] {
         let mut request = 0;
         let fits = |_: &Function| {
             request += 1;
-            request <= room
+            request <= capacity
         };
-        let (functions, more) = state.functions.page(&account(), (None, 4), fits);
+        let (functions, more) = state.functions.page(&account(), None, 4, fits);
         let names: String = functions.iter().map(|f| f.name.to_string()).collect();
         assert_eq!((names.as_str(), more), (expected, true));
         assert!(request <= expected.len() + 1, "the rest is not looked at");

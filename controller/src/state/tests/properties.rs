@@ -23,7 +23,7 @@ const SCALABLE: &str = "c";
 /// The log index of a history's first command.
 const FIRST: u64 = 9;
 
-fn made(text: &str) -> Command {
+fn create_command(text: &str) -> Command {
     if text == SCALABLE {
         create_on(text, "a")
     } else {
@@ -72,7 +72,7 @@ fn commands() -> impl Strategy<Value = Command> {
     let worker = (1_u64..4, 1_u64..4);
     let function = prop::option::of(text.clone());
     prop_oneof![
-        text.clone().prop_map(made),
+        text.clone().prop_map(create_command),
         text.clone().prop_map(|t| update_code(t, None)),
         (text.clone(), 1_u32..900).prop_map(|(t, s)| update_timeout(t, s)),
         (text.clone(), FIRST..50).prop_map(|(t, g)| settle(t, g, SettleOutcome::Successful)),
@@ -86,7 +86,7 @@ fn commands() -> impl Strategy<Value = Command> {
         }),
         (text.clone(), version_changes()).prop_map(|(t, c)| change(t, c)),
         text.clone().prop_map(|t| Command::ThenPublish {
-            first: Box::new(made(t)),
+            first: Box::new(create_command(t)),
             revision_id: "r-published".into(),
         }),
         text.prop_map(|t| Command::DeleteFunction {
@@ -193,9 +193,9 @@ proptest! {
         for (index, what) in (FIRST..).zip(history) {
             state.apply(index, &change(SCALABLE, what));
             let function = state.functions.function(&account(), &name(SCALABLE)).unwrap();
-            for (version, kept) in function.provisioned_by_version() {
+            for (version, provisioned) in function.provisioned_by_version() {
                 let scaling = function.versions[&version].scaling.unwrap_or_default();
-                prop_assert!(scaling.max.is_none_or(|max| kept <= max), "{}: {}", version, kept);
+                prop_assert!(scaling.max.is_none_or(|max| provisioned <= max), "{}: {}", version, provisioned);
             }
         }
     }

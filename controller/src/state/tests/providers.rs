@@ -32,7 +32,7 @@ pub(in crate::state) fn arn(provider: &str) -> String {
     provider_arn("us-east-1", &account(), provider)
 }
 
-fn kept(arn: &str) -> BTreeMap<String, String> {
+fn provider_fields(arn: &str) -> BTreeMap<String, String> {
     let named = json!({"CapacityProviderArn": arn});
     let config = json!({"LambdaManagedInstancesCapacityProviderConfig": named});
     BTreeMap::from([("CapacityProviderConfig".to_owned(), config.to_string())])
@@ -42,7 +42,7 @@ fn kept(arn: &str) -> BTreeMap<String, String> {
 pub(in crate::state) fn create_on(text: &str, provider: &str) -> Command {
     let mut command = create(text);
     if let Command::CreateFunction { config, .. } = &mut command {
-        config.kept = kept(&arn(provider));
+        config.kept = provider_fields(&arn(provider));
         config.place = Some(Box::new(place(provider, provider)));
     }
     command
@@ -53,7 +53,7 @@ fn update_to(text: &str, provider: &str) -> Command {
         account: account(),
         name: name(text),
         patch: Box::new(ConfigPatch {
-            kept: kept(&arn(provider)),
+            kept: provider_fields(&arn(provider)),
             place: Some(Box::new(place(provider, provider))),
             ..ConfigPatch::default()
         }),
@@ -102,7 +102,7 @@ fn scale(version: u64, min: Option<u32>, max: Option<u32>) -> VersionChange {
     VersionChange::Scale { version, scaling }
 }
 
-fn refused(state: &mut State, command: &Command) -> Error {
+fn rejection(state: &mut State, command: &Command) -> Error {
     match state.apply(90, command).0 {
         Reply::Refused(error) => error,
         other => panic!("{other:?}"),
@@ -121,8 +121,8 @@ fn zones(function: &Function) -> Vec<&str> {
 #[test]
 fn a_function_runs_where_its_provider_says_also_when_that_changes() {
     let mut state = configured();
-    let made = function(state.apply(3, &create_on("f", "a")));
-    assert_eq!(zones(&made), ["a"]);
+    let created = function(state.apply(3, &create_on("f", "a")));
+    assert_eq!(zones(&created), ["a"]);
     state.apply(4, &settle("f", 3, SettleOutcome::Successful));
     state.apply(5, &publish("f"));
     state.apply(6, &create("g"));
@@ -146,7 +146,7 @@ fn a_function_can_change_its_provider_but_not_add_a_first_one() {
     assert_eq!(zones(&moving), ["b", "a"], "the old configuration serves");
     state.apply(7, &create("plain"));
     state.apply(8, &settle("plain", 7, SettleOutcome::Successful));
-    let error = refused(&mut state, &update_to("plain", "a"));
+    let error = rejection(&mut state, &update_to("plain", "a"));
     assert_eq!(error.code, ErrorCode::InvalidParameterValue);
     assert!(error.message.ends_with("for Lambda Default functions."));
 }
@@ -162,8 +162,7 @@ fn dependents_come_in_pages() {
     state.apply(20, &create("plain"));
     let (mut after, mut seen) = (None, Vec::new());
     loop {
-        let range = (after.as_ref(), 3);
-        let (versions, more) = state.list_dependents(&account(), &arn("a"), range);
+        let (versions, more) = state.list_dependents(&account(), &arn("a"), after.as_ref(), 3);
         seen.extend(versions.iter().map(|(f, v, _)| format!("{f}:{v}")));
         if !more {
             break;
@@ -178,9 +177,9 @@ fn a_version_keeps_as_many_sandboxes_as_it_is_scaled_to_and_no_more() {
     let mut state = scalable("f");
     let scale = |min, max| versions::change("f", scale(1, min, max));
     let put = |requested| versions::change("f", put("1", requested));
-    let kept = |f: Function| f.provisioned_by_version().get(&1).copied();
+    let provisioned = |f: Function| f.provisioned_by_version().get(&1).copied();
     assert_eq!(
-        kept(function(state.apply(9, &scale(Some(2), Some(3))))),
+        provisioned(function(state.apply(9, &scale(Some(2), Some(3))))),
         Some(2)
     );
     assert_eq!(
@@ -192,25 +191,28 @@ fn a_version_keeps_as_many_sandboxes_as_it_is_scaled_to_and_no_more() {
     );
     // The scaling configuration sets this version's provisioned concurrency already.
     assert_eq!(
-        refused(&mut state, &put(1)).code,
+        rejection(&mut state, &put(1)).code,
         ErrorCode::ResourceConflict
     );
     assert_eq!(
-        refused(&mut state, &scale(Some(3), Some(2))).code,
+        rejection(&mut state, &scale(Some(3), Some(2))).code,
         ErrorCode::InvalidParameterValue
     );
-    assert_eq!(kept(function(state.apply(10, &scale(None, Some(5))))), None);
     assert_eq!(
-        refused(&mut state, &put(6)).code,
+        provisioned(function(state.apply(10, &scale(None, Some(5))))),
+        None
+    );
+    assert_eq!(
+        rejection(&mut state, &put(6)).code,
         ErrorCode::ResourceConflict
     );
-    assert_eq!(kept(function(state.apply(11, &put(4)))), Some(4));
+    assert_eq!(provisioned(function(state.apply(11, &put(4)))), Some(4));
     assert_eq!(
-        refused(&mut state, &scale(None, Some(3))).code,
+        rejection(&mut state, &scale(None, Some(3))).code,
         ErrorCode::InvalidParameterValue
     );
     assert_eq!(
-        kept(function(state.apply(12, &scale(None, Some(9))))),
+        provisioned(function(state.apply(12, &scale(None, Some(9))))),
         Some(4)
     );
 }
@@ -220,8 +222,8 @@ fn a_version_can_raise_its_provisioned_concurrency() {
     let mut state = scalable("f");
     for (index, min) in [(9, 500), (10, 600)] {
         let scaled = versions::change("f", scale(1, Some(min), None));
-        let kept = function(state.apply(index, &scaled)).provisioned_total();
-        assert_eq!(kept, u64::from(min));
+        let provisioned = function(state.apply(index, &scaled)).provisioned_total();
+        assert_eq!(provisioned, u64::from(min));
     }
 }
 

@@ -174,8 +174,8 @@ fn a_version_published_with_a_change_gets_the_state_of_it() {
         first: Box::new(first),
         revision_id: "r-published".into(),
     };
-    let made = function(log.apply(&with(create("g"))));
-    assert_eq!(made.versions[&1].state, FunctionState::Pending);
+    let created = function(log.apply(&with(create("g"))));
+    assert_eq!(created.versions[&1].state, FunctionState::Pending);
     let settled = function(log.apply(&settle("g", log.index, SettleOutcome::Successful)));
     assert_eq!(settled.versions[&1].state, FunctionState::Active);
     function(log.apply(&with(update_code("g", None))));

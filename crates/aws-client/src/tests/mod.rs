@@ -1,8 +1,8 @@
 //! Tests of all services with a scripted server on loopback that checks every signature. They test
 //! the requests, response handling and the number of attempts.
 
-mod answers;
 mod requests;
+mod responses;
 mod roles;
 mod server;
 
@@ -65,7 +65,7 @@ fn options(server: &Server, timeout: HumanDuration) -> ServicesOptions {
     }
 }
 
-fn seams() -> NodeEnv {
+fn node_env() -> NodeEnv {
     NodeEnv {
         clock: Arc::new(ManualClock::new(NOW_MS)),
         random: Arc::new(SeededRandom::new(7)),
@@ -74,7 +74,7 @@ fn seams() -> NodeEnv {
 }
 
 fn services_with(options: &ServicesOptions) -> Services {
-    Services::new(options, "eu-west-1", ACCOUNT, &seams()).unwrap()
+    Services::new(options, "eu-west-1", ACCOUNT, &node_env()).unwrap()
 }
 
 #[tokio::test]

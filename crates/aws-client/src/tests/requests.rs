@@ -5,7 +5,7 @@ use std::time::Duration;
 use hearth_node::config::{HumanDuration, Secret};
 use serde_json::json;
 
-use super::server::{KEY_ID, SECRET, Server, message_sent, queue_url, says, success_responses};
+use super::server::{KEY_ID, SECRET, Server, message_sent, queue_url, responds, success_responses};
 use super::*;
 use crate::ObjectName;
 
@@ -49,7 +49,7 @@ async fn a_message_goes_to_the_url_that_the_queue_has() {
 #[tokio::test]
 async fn urls_of_queues_are_remembered_until_the_queue_is_deleted() {
     let missing = || {
-        says(
+        responds(
             400,
             r#"{"__type":"com.amazonaws.sqs#QueueDoesNotExist","message":"The specified queue does not exist."}"#,
         )
@@ -75,7 +75,7 @@ async fn urls_of_queues_are_remembered_until_the_queue_is_deleted() {
     }
     let error = send().await.unwrap_err();
     assert!(
-        matches!(&error, ServiceError::Refused { status: 400, code, .. } if code == "QueueDoesNotExist"),
+        matches!(&error, ServiceError::Rejected { status: 400, code, .. } if code == "QueueDoesNotExist"),
         "{error}"
     );
     let seen = server.take_requests();
@@ -121,7 +121,7 @@ async fn an_object_is_put_at_its_path_whatever_its_key() {
         ("f/1 $.json", "/ended/f/1%20%24.json"),
         ("//a/\u{e9}?#%2e", "/ended///a/%C3%A9%3F%23%252e"),
     ];
-    let server = Server::start([says(200, ""), says(200, ""), says(200, "")]).await;
+    let server = Server::start([responds(200, ""), responds(200, ""), responds(200, "")]).await;
     let services_at = services(&server);
     for (key, path) in keys {
         let body = Bytes::from_static(b"{}");
@@ -195,7 +195,8 @@ async fn requests_are_signed_for_the_service_and_its_region_if_there_is_a_key() 
             seen.into_iter().map(|s| s.signed_for).collect::<Vec<_>>()
         };
         let signed = |region: &str| Some((service.id().to_owned(), region.to_owned()));
-        let only = |seen: Vec<_>, wanted| assert!(seen.iter().all(|s| *s == wanted), "{seen:?}");
+        let only =
+            |seen: Vec<_>, expected| assert!(seen.iter().all(|s| *s == expected), "{seen:?}");
         only(scopes(&options).await, signed("eu-west-1"));
         for endpoint in each(&mut options) {
             endpoint.region = "cn-north-1".to_owned();
@@ -222,13 +223,16 @@ fn each(options: &mut ServicesOptions) -> [&mut EndpointOptions; 4] {
 async fn secrets_are_not_shown() {
     let server = Server::start([]).await;
     let options = options(&server, HumanDuration::from_secs(30));
-    let shown = format!("{options:?} {:?}", services_with(&options));
-    assert!(shown.contains(KEY_ID) && !shown.contains(SECRET), "{shown}");
+    let output = format!("{options:?} {:?}", services_with(&options));
+    assert!(
+        output.contains(KEY_ID) && !output.contains(SECRET),
+        "{output}"
+    );
 }
 
 #[tokio::test]
 async fn an_object_is_read_in_the_version_that_is_named() {
-    let server = Server::start(vec![says(200, "archive")]).await;
+    let server = Server::start(vec![responds(200, "archive")]).await;
     let object = ObjectName {
         bucket: "b",
         key: "a b/c.zip",
@@ -243,30 +247,30 @@ async fn an_object_is_read_in_the_version_that_is_named() {
 
 #[tokio::test]
 async fn an_object_that_is_too_large_is_not_read_to_its_end() {
-    let server = Server::start(vec![says(200, "archive")]).await;
+    let server = Server::start(vec![responds(200, "archive")]).await;
     let object = ObjectName {
         bucket: "b",
         key: "c.zip",
         version: None,
     };
     let error = services(&server).get_object(object, 6).await.unwrap_err();
-    let wanted = ServiceError::TooLarge {
+    let expected = ServiceError::TooLarge {
         service: Service::S3,
         limit_bytes: 6,
     };
-    assert_eq!(error, wanted);
+    assert_eq!(error, expected);
     assert_eq!(server.take_requests()[0].parts.uri, "/b/c.zip");
 }
 
 #[tokio::test]
 async fn a_key_service_opens_what_it_sealed() {
     let script = [
-        says(200, r#"{"KeyId":"k","Plaintext":"aHVzaA=="}"#),
-        says(400, r#"{"__type":"InvalidCiphertextException"}"#),
+        responds(200, r#"{"KeyId":"k","Plaintext":"aHVzaA=="}"#),
+        responds(400, r#"{"__type":"InvalidCiphertextException"}"#),
     ];
     let server = Server::start(script).await;
     let options = options(&server, HumanDuration::from_secs(30)).sqs;
-    let kms = crate::Kms::new(&options, "eu-west-1", &seams()).unwrap();
+    let kms = crate::Kms::new(&options, "eu-west-1", &node_env()).unwrap();
     assert_eq!(kms.decrypt("c2VhbGVk").await.unwrap(), "aHVzaA==");
     let rejected = kms.decrypt("b3RoZXI=").await.unwrap_err().to_string();
     assert!(rejected.contains("InvalidCiphertext"), "{rejected}");
@@ -279,15 +283,15 @@ async fn a_key_service_opens_what_it_sealed() {
 async fn an_empty_queue_may_say_so_in_any_form() {
     let script = [
         queue_url("http://sqs.invalid/1/ended"),
-        says(200, "{}"),
-        says(200, r#"{"Messages":null}"#),
-        says(200, r#"{"Messages":[]}"#),
+        responds(200, "{}"),
+        responds(200, r#"{"Messages":null}"#),
+        responds(200, r#"{"Messages":[]}"#),
     ];
     let server = Server::start(script).await;
     let services = services(&server);
     for _ in 0..3 {
         let sender = sender();
-        let received = services.receive_from_queue(&sender, QUEUE, (10, Duration::ZERO));
+        let received = services.receive_from_queue(&sender, QUEUE, 10, Duration::ZERO);
         assert!(received.await.unwrap().is_empty());
     }
 }
@@ -296,12 +300,12 @@ async fn an_empty_queue_may_say_so_in_any_form() {
 async fn messages_are_taken_off_though_others_stay() {
     let script = [
         queue_url("http://sqs.invalid/1/ended"),
-        says(400, r#"{"__type":"InvalidAddress"}"#),
-        says(
+        responds(400, r#"{"__type":"InvalidAddress"}"#),
+        responds(
             200,
             r#"{"Successful":[{"Id":"0"}],"Failed":[{"Id":"1","Code":"InternalError","SenderFault":false}]}"#,
         ),
-        says(200, r#"{"Successful":[{"Id":"0"}],"Failed":[]}"#),
+        responds(200, r#"{"Successful":[{"Id":"0"}],"Failed":[]}"#),
     ];
     let server = Server::start(script).await;
     let numbers: Vec<String> = (0..12).map(|n| n.to_string()).collect();
@@ -310,7 +314,7 @@ async fn messages_are_taken_off_though_others_stay() {
         .delete_from_queue(&sender(), QUEUE, &handles)
         .await;
     assert!(
-        matches!(&deleted, Err(ServiceError::Refused { code, .. }) if code == "InvalidAddress"),
+        matches!(&deleted, Err(ServiceError::Rejected { code, .. }) if code == "InvalidAddress"),
         "{deleted:?}"
     );
     let seen = server.take_requests();

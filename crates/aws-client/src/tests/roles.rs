@@ -2,7 +2,7 @@
 
 use hearth_node::config::HumanDuration;
 
-use super::server::{KEY_ID, NOW_MS, SECRET, Server, message_sent, says};
+use super::server::{KEY_ID, NOW_MS, SECRET, Server, message_sent, responds};
 use super::*;
 
 /// Returns an STS response, with credentials that expire in `lasting_s` seconds.
@@ -10,7 +10,7 @@ fn credentials_response(lasting_s: i64) -> server::ScriptedResponse {
     let now = i64::try_from(NOW_MS / 1_000).unwrap();
     let end = time::OffsetDateTime::from_unix_timestamp(now + lasting_s).unwrap();
     let end = end.format(&time::format_description::well_known::Rfc3339);
-    says(
+    responds(
         200,
         format!(
             "<AssumeRoleWithWebIdentityResponse xmlns=\"https://sts.amazonaws.com/doc/2011-06-15/\"><AssumeRoleWithWebIdentityResult>\
@@ -32,7 +32,12 @@ fn services_as_role(server: &Server) -> Services {
 
 #[tokio::test]
 async fn an_identity_token_is_exchanged_once_for_the_credentials_of_many_requests() {
-    let server = Server::start([credentials_response(3_600), says(200, ""), says(200, "")]).await;
+    let server = Server::start([
+        credentials_response(3_600),
+        responds(200, ""),
+        responds(200, ""),
+    ])
+    .await;
     let services = services_as_role(&server);
     for _ in 0..2 {
         send_sample_request(&services, Service::S3).await.unwrap();
@@ -56,7 +61,7 @@ async fn a_role_that_may_not_look_up_a_queue_can_send_to_it() {
     let denied = r#"{"__type":"com.amazon.coral.service#AccessDeniedException"}"#;
     let server = Server::start([
         credentials_response(3_600),
-        says(403, denied),
+        responds(403, denied),
         message_sent(),
     ])
     .await;
@@ -77,9 +82,9 @@ async fn a_role_that_may_not_look_up_a_queue_can_send_to_it() {
 async fn credentials_that_are_about_to_end_are_not_used_again() {
     let server = Server::start([
         credentials_response(59),
-        says(200, ""),
+        responds(200, ""),
         credentials_response(59),
-        says(200, ""),
+        responds(200, ""),
     ])
     .await;
     let services = services_as_role(&server);
@@ -92,14 +97,14 @@ async fn credentials_that_are_about_to_end_are_not_used_again() {
 #[tokio::test]
 async fn nothing_is_sent_for_a_role_without_identity_or_permission() {
     let rejection = "<ErrorResponse><Error><Code>AccessDenied</Code><Message>Not you.</Message></Error></ErrorResponse>";
-    let server = Server::start([says(403, rejection)]).await;
+    let server = Server::start([responds(403, rejection)]).await;
     let services = services_as_role(&server);
     let error = send_sample_request(&services, Service::S3)
         .await
         .unwrap_err();
     assert_eq!(
         error.to_string(),
-        "STS refused the request with 403 AccessDenied: Not you."
+        "STS rejected the request with 403 AccessDenied: Not you."
     );
     assert_eq!(server.take_requests().len(), 1);
     let foreign = Sender {
@@ -114,7 +119,7 @@ async fn nothing_is_sent_for_a_role_without_identity_or_permission() {
 
 #[tokio::test]
 async fn credentials_are_those_of_one_account() {
-    let server = Server::start([credentials_response(3_600), says(200, "")]).await;
+    let server = Server::start([credentials_response(3_600), responds(200, "")]).await;
     let services = services_as_role(&server);
     send_sample_request(&services, Service::S3).await.unwrap();
     // This function names the role of the first one and has the same name, but it has no identity
@@ -140,20 +145,20 @@ async fn resources_of_another_account_need_credentials_of_the_role() {
     let error = shared
         .send_to_queue(&foreign, QUEUE, &TargetMessage::new("{}"))
         .await;
-    let wanted = ServiceError::ForeignFunction {
+    let expected = ServiceError::ForeignFunction {
         service: Service::Sqs,
         owner: ACCOUNT.to_owned(),
     };
-    assert_eq!(error.unwrap_err(), wanted);
+    assert_eq!(error.unwrap_err(), expected);
     let arn = QUEUE.replace(ACCOUNT, foreign.account);
     let error = shared
         .send_to_queue(&sender(), &arn, &TargetMessage::new("{}"))
         .await;
-    let wanted = ServiceError::Foreign {
+    let expected = ServiceError::Foreign {
         service: Service::Sqs,
         arn: arn.clone(),
     };
-    assert_eq!(error.unwrap_err(), wanted);
+    assert_eq!(error.unwrap_err(), expected);
     // The server has the operator's queue under this name.
     assert!(shared.check_owner(foreign.account, &arn).is_err());
     assert!(server.take_requests().is_empty());

@@ -28,15 +28,15 @@ pub(super) const NOW_MS: u64 = 1_574_632_367_333;
 #[derive(Clone, Debug)]
 pub(super) enum ScriptedResponse {
     /// A status and a body.
-    Says(u16, String),
+    Responds(u16, String),
     /// A redirect.
     Leads(String),
     /// No response. The connection stays open.
     Silence,
 }
 
-pub(super) fn says(status: u16, body: impl Into<String>) -> ScriptedResponse {
-    ScriptedResponse::Says(status, body.into())
+pub(super) fn responds(status: u16, body: impl Into<String>) -> ScriptedResponse {
+    ScriptedResponse::Responds(status, body.into())
 }
 
 /// Returns the service's responses to a successful request. For a queue the first one has its URL.
@@ -55,16 +55,16 @@ pub(super) fn success_responses(service: Service) -> Vec<ScriptedResponse> {
             return vec![queue_url("http://sqs.invalid/1/ended"), message_sent()];
         }
     };
-    vec![says(200, body)]
+    vec![responds(200, body)]
 }
 
 /// Returns a response with a queue's URL. The client must never contact the URL's host.
 pub(super) fn queue_url(url: &str) -> ScriptedResponse {
-    says(200, format!("{{\"QueueUrl\":\"{url}\"}}"))
+    responds(200, format!("{{\"QueueUrl\":\"{url}\"}}"))
 }
 
 pub(super) fn message_sent() -> ScriptedResponse {
-    says(200, r#"{"MessageId":"m","MD5OfMessageBody":"d"}"#)
+    responds(200, r#"{"MessageId":"m","MD5OfMessageBody":"d"}"#)
 }
 
 /// A received request.
@@ -92,7 +92,7 @@ impl ReceivedRequest {
 
 #[derive(Debug, Default)]
 struct State {
-    answers: VecDeque<ScriptedResponse>,
+    script_responses: VecDeque<ScriptedResponse>,
     seen: Vec<ReceivedRequest>,
     faults: Vec<String>,
 }
@@ -105,18 +105,20 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) async fn start(answers: impl IntoIterator<Item = ScriptedResponse>) -> Self {
+    pub(super) async fn start(
+        script_responses: impl IntoIterator<Item = ScriptedResponse>,
+    ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let state = Arc::new(Mutex::new(State {
-            answers: answers.into_iter().collect(),
+            script_responses: script_responses.into_iter().collect(),
             ..State::default()
         }));
         let shared = Arc::clone(&state);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let state = Arc::clone(&shared);
-                let service = service_fn(move |request| answer(Arc::clone(&state), request));
+                let service = service_fn(move |request| respond(Arc::clone(&state), request));
                 let connection = http1::Builder::new();
                 tokio::spawn(connection.serve_connection(TokioIo::new(stream), service));
             }
@@ -136,7 +138,7 @@ impl Server {
     }
 }
 
-async fn answer(
+async fn respond(
     state: Arc<Mutex<State>>,
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
@@ -152,11 +154,11 @@ async fn answer(
             }),
             Err(fault) => state.faults.push(fault),
         }
-        let next = state.answers.pop_front();
-        next.unwrap_or_else(|| says(400, "the script is at its end"))
+        let next = state.script_responses.pop_front();
+        next.unwrap_or_else(|| responds(400, "the script is at its end"))
     };
     let response = match reply {
-        ScriptedResponse::Says(status, body) => Response::builder()
+        ScriptedResponse::Responds(status, body) => Response::builder()
             .status(status)
             .body(Full::from(body))
             .unwrap(),

@@ -18,13 +18,13 @@ pub(super) fn model(text: &str) -> Result<Model, ModelParseError> {
     let metadata = &source.metadata;
     let mut shapes = ShapeCache {
         source,
-        made: BTreeMap::new(),
+        built: BTreeMap::new(),
         level: 0,
     };
     let operations = source.operations.iter();
     let operations = operations.map(|(name, operation)| shapes.operation(name, operation));
     let operations: Vec<Operation> = operations.collect::<Result<_, _>>()?;
-    let made: Vec<&'static Shape> = shapes.made.into_values().flatten().collect();
+    let built: Vec<&'static Shape> = shapes.built.into_values().flatten().collect();
     let model = Model {
         name: metadata
             .signing_name
@@ -34,7 +34,7 @@ pub(super) fn model(text: &str) -> Result<Model, ModelParseError> {
         version: &metadata.api_version,
         protocol: protocol_by_name(&metadata.protocol, metadata)?,
         operations: operations.leak(),
-        shapes: made.leak(),
+        shapes: built.leak(),
         invalid: INVALID,
         malformed: MALFORMED,
         older: None,
@@ -101,7 +101,7 @@ const NESTED_MAX: u8 = 3;
 /// The shapes built so far. `None`: the shape is still being built.
 struct ShapeCache {
     source: &'static ModelFile,
-    made: BTreeMap<&'static str, Option<&'static Shape>>,
+    built: BTreeMap<&'static str, Option<&'static Shape>>,
     /// The current depth within a recursive structure.
     level: u8,
 }
@@ -143,10 +143,10 @@ impl ShapeCache {
     }
 
     fn shape(&mut self, name: &'static str) -> Result<&'static Shape, ModelParseError> {
-        match self.made.get(name) {
+        match self.built.get(name) {
             Some(Some(shape)) => return Ok(shape),
             Some(None) => return self.nested(name),
-            None => self.made.insert(name, None),
+            None => self.built.insert(name, None),
         };
         let source = self.source.shapes.get(name);
         let source = source.ok_or_else(|| format!("the model has no shape {name}"))?;
@@ -159,7 +159,7 @@ impl ShapeCache {
             kind,
         };
         let shape: &'static Shape = Box::leak(Box::new(shape));
-        self.made.insert(name, Some(shape));
+        self.built.insert(name, Some(shape));
         Ok(shape)
     }
 
@@ -176,7 +176,7 @@ impl ShapeCache {
         }
         let mut within = Self {
             source: self.source,
-            made: BTreeMap::new(),
+            built: BTreeMap::new(),
             level: self.level + 1,
         };
         within.shape(name)

@@ -304,7 +304,7 @@ mod tests {
             ),
             (&[], 404),
         ] {
-            let response = model.refusal(&parts("/", headers), &error, "id");
+            let response = model.rejection(&parts("/", headers), &error, "id");
             assert_eq!(response.status(), status, "{headers:?}");
             if !headers.is_empty() {
                 assert_eq!(response.headers()[QUERY_ERROR], "Missing;Sender");

@@ -39,9 +39,9 @@ impl Prelude {
     ) -> Result<Option<(ResponseHead, Bytes)>, MalformedResponse> {
         // The eight zero bytes may be split across chunks.
         let from = self.read.len().saturating_sub(END.len() - 1);
-        let room = (PRELUDE_MAX_BYTES + END.len()).saturating_sub(self.read.len());
-        let (looked_at, rest) = part.split_at(part.len().min(room));
-        self.read.extend_from_slice(looked_at);
+        let available = (PRELUDE_MAX_BYTES + END.len()).saturating_sub(self.read.len());
+        let (scanned, rest) = part.split_at(part.len().min(available));
+        self.read.extend_from_slice(scanned);
         let found = self.read[from..]
             .windows(END.len())
             .position(|bytes| bytes == END);
@@ -53,10 +53,10 @@ impl Prelude {
             };
         };
         let mut body = self.read.split_off(at + END.len());
-        let said: RawFunctionResponse<'_> =
+        let fields: RawFunctionResponse<'_> =
             hearth_bounded::json::from_slice(&self.read[..at]).map_err(|_| MalformedResponse)?;
         // AWS's Rust client, and so its web adapter, writes a repeated header as a list.
-        let head = ResponseHead::from_function_response(said, UNNAMED, true)?;
+        let head = ResponseHead::from_function_response(fields, UNNAMED, true)?;
         body.extend_from_slice(rest);
         Ok(Some((head, body.freeze())))
     }

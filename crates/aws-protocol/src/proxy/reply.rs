@@ -106,7 +106,7 @@ impl ProxyResponse {
         }
         match text.trim_start().as_bytes().first() {
             Some(b'"') => Ok(Self::plain(string(text)?.into())),
-            Some(b'{') if is_meant(text)? => Self::said(text, unnamed, false),
+            Some(b'{') if is_meant(text)? => Self::from_fields(text, unnamed, false),
             Some(_) | None => Ok(Self::plain(compact(text).into())),
         }
     }
@@ -157,15 +157,19 @@ impl ProxyResponse {
             }
         }
         response.insert("headers".to_owned(), serde_json::json!(headers));
-        Self::said(&Value::Object(response).to_string(), unnamed, true)
+        Self::from_fields(&Value::Object(response).to_string(), unnamed, true)
     }
 
-    fn said(text: &str, unnamed: &'static str, has_lists: bool) -> Result<Self, MalformedResponse> {
-        let said: RawFunctionResponse<'_> =
+    fn from_fields(
+        text: &str,
+        unnamed: &'static str,
+        has_lists: bool,
+    ) -> Result<Self, MalformedResponse> {
+        let fields: RawFunctionResponse<'_> =
             hearth_bounded::json::from_str(text).map_err(|_| MalformedResponse)?;
-        let body = said.body.map_or("null", RawValue::get);
-        let is_base64 = said.is_base64.unwrap_or_default();
-        let head = ResponseHead::from_function_response(said, unnamed, has_lists)?;
+        let body = fields.body.map_or("null", RawValue::get);
+        let is_base64 = fields.is_base64.unwrap_or_default();
+        let head = ResponseHead::from_function_response(fields, unnamed, has_lists)?;
         let body = match body.as_bytes().first() {
             Some(b'"') => string(body)?,
             Some(b'n') => String::new(),
@@ -212,16 +216,16 @@ impl ResponseHead {
     /// Returns the head that the function returned, with `content_type` if the function sets none.
     /// `has_lists`: a header may have several values.
     pub(super) fn from_function_response(
-        said: RawFunctionResponse<'_>,
+        fields: RawFunctionResponse<'_>,
         content_type: &'static str,
         has_lists: bool,
     ) -> Result<Self, MalformedResponse> {
-        let status = said
+        let status = fields
             .status
             .map_or(Ok(StatusCode::OK), |status| parse_status(&status))?;
         let (said_headers, cookies) = (
-            said.headers.unwrap_or_default(),
-            said.cookies.unwrap_or_default(),
+            fields.headers.unwrap_or_default(),
+            fields.cookies.unwrap_or_default(),
         );
         let lines = |value: &Value| value.as_array().map_or(1, Vec::len);
         if said_headers.values().map(lines).sum::<usize>() + cookies.len() > HEADERS_MAX {
@@ -258,8 +262,8 @@ fn is_meant(text: &str) -> Result<bool, MalformedResponse> {
 }
 
 /// Returns the status. A status below 200 is rejected, because it is not a final response.
-fn parse_status(said: &Value) -> Result<StatusCode, MalformedResponse> {
-    let number = match said {
+fn parse_status(fields: &Value) -> Result<StatusCode, MalformedResponse> {
+    let number = match fields {
         Value::Number(number) => number.as_u64(),
         Value::String(text) => text.trim().parse().ok(),
         Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_) => None,
@@ -271,8 +275,8 @@ fn parse_status(said: &Value) -> Result<StatusCode, MalformedResponse> {
 }
 
 /// Returns a header's value.
-fn header_value(said: Value) -> Result<HeaderValue, MalformedResponse> {
-    let text = match said {
+fn header_value(fields: Value) -> Result<HeaderValue, MalformedResponse> {
+    let text = match fields {
         Value::String(text) => text,
         Value::Bool(is) => is.to_string(),
         Value::Number(number) => number.to_string(),
@@ -299,7 +303,7 @@ fn string(json: &str) -> Result<String, MalformedResponse> {
 /// number formatting and order.
 fn compact(json: &str) -> String {
     let (mut in_string, mut is_escaped) = (false, false);
-    let is_kept = |c: &char| {
+    let is_retained = |c: &char| {
         if in_string {
             let ends = *c == '"' && !is_escaped;
             is_escaped = *c == '\\' && !is_escaped;
@@ -309,7 +313,7 @@ fn compact(json: &str) -> String {
         in_string = *c == '"';
         !matches!(c, ' ' | '\t' | '\n' | '\r')
     };
-    json.chars().filter(is_kept).collect()
+    json.chars().filter(is_retained).collect()
 }
 
 #[cfg(test)]
@@ -494,10 +498,10 @@ mod tests {
         fn any_response_document_is_a_reply_or_malformed(
             status in any::<i32>(), name in ".{0,8}", value in ".{0,8}", cookie in ".{0,8}", body in ".{0,8}", is_base64 in any::<bool>(),
         ) {
-            let said = serde_json::json!({
+            let fields = serde_json::json!({
                 "statusCode": status, "headers": { name: value }, "cookies": [cookie], "body": body, "isBase64Encoded": is_base64,
             });
-            let _ = ProxyResponse::from_payload(said.to_string().into());
+            let _ = ProxyResponse::from_payload(fields.to_string().into());
         }
 
         #[test]

@@ -64,8 +64,8 @@ enum State {
 
 impl fmt::Debug for ChunkDecoder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("ChunkDecoder");
-        shown
+        let mut output = f.debug_struct("ChunkDecoder");
+        output
             .field("is_signed", &self.signer.is_some())
             .finish_non_exhaustive()
     }

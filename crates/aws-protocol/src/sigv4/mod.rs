@@ -113,7 +113,7 @@ mod tests {
         verify(&scope(service), parts, &digest(body), known, NOW)
     }
 
-    fn refused(result: Result<impl std::fmt::Debug, ApiError>) -> (ErrorCode, String) {
+    fn rejection_of(result: Result<impl std::fmt::Debug, ApiError>) -> (ErrorCode, String) {
         let error = result.unwrap_err();
         (error.code(), error.message().to_owned())
     }
@@ -262,7 +262,7 @@ mod tests {
             assert_eq!(identity.session_token.is_some(), with_token);
 
             if !vector.name.starts_with("unsigned") {
-                let (code, _) = refused(check("lambda", &parts, b"another body"));
+                let (code, _) = rejection_of(check("lambda", &parts, b"another body"));
                 assert_eq!(code, codes::INVALID_SIGNATURE, "{}", vector.name);
             }
             parts.uri = format!("{}x", vector.path).parse().unwrap();
@@ -284,7 +284,8 @@ mod tests {
         let identity = check("lambda", &parts, b"").unwrap();
         assert_eq!(identity.session_token.as_deref(), Some("a/token+="));
         let late = NOW + Duration::minutes(11);
-        let (code, message) = refused(verify(&scope("lambda"), &parts, &digest(b""), known, late));
+        let (code, message) =
+            rejection_of(verify(&scope("lambda"), &parts, &digest(b""), known, late));
         assert_eq!(code, codes::INVALID_SIGNATURE);
         assert_eq!(
             message,
@@ -377,7 +378,7 @@ mod tests {
     #[test]
     fn rejections_carry_the_codes_and_texts_of_aws() {
         let verify_at = |parts: &Parts, now| {
-            refused(verify(&scope("lambda"), parts, &digest(b"{}"), known, now))
+            rejection_of(verify(&scope("lambda"), parts, &digest(b"{}"), known, now))
         };
         let with_authorization = |value: &str| {
             let mut parts = signed(None);
@@ -499,7 +500,7 @@ mod tests {
             verifier.begin(&parts, known, NOW)
         };
         assert!(begin("us-gov-east-1").is_ok());
-        let (code, message) = refused(begin(&"x".repeat(65)));
+        let (code, message) = rejection_of(begin(&"x".repeat(65)));
         assert_eq!(code, codes::INVALID_SIGNATURE);
         assert_eq!(message, "Credential should be scoped to a valid region. ");
     }
@@ -514,7 +515,7 @@ mod tests {
             .header("host", "h")
             .header("x-amz-date", "20150830T123600Z")
             .header("authorization", authorization);
-        let (code, message) = refused(check("lambda", &parts(request), b""));
+        let (code, message) = rejection_of(check("lambda", &parts(request), b""));
         assert_eq!(code, codes::INCOMPLETE_SIGNATURE);
         assert!(message.contains("more than once"), "{message}");
     }
@@ -529,7 +530,7 @@ mod tests {
             .header("host", "h")
             .header("date", "Fri, 31 Dec 9999 23:59:59 -0100")
             .header("authorization", authorization);
-        let (code, _) = refused(check("lambda", &parts(request), b""));
+        let (code, _) = rejection_of(check("lambda", &parts(request), b""));
         assert_eq!(code, codes::INCOMPLETE_SIGNATURE);
     }
 
@@ -544,10 +545,10 @@ mod tests {
         };
         sign(&mut parts, b"", with_token, NOW).unwrap();
         let pending = verifier.begin(&parts, known, NOW).unwrap();
-        let shown = format!("{verifier:?} {pending:?} {:?}", pending.claimed());
+        let output = format!("{verifier:?} {pending:?} {:?}", pending.claimed());
         assert!(
-            !shown.contains(SECRET) && !shown.contains("the-token"),
-            "{shown}"
+            !output.contains(SECRET) && !output.contains("the-token"),
+            "{output}"
         );
     }
 

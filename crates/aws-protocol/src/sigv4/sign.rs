@@ -39,7 +39,7 @@ impl fmt::Debug for Signer<'_> {
 /// The reason why a request could not be signed: a value is invalid where it has to be placed.
 #[derive(Debug, thiserror::Error)]
 pub enum SignError {
-    #[error("make a header of the signature")]
+    #[error("build a header of the signature")]
     Header(#[source] http::header::InvalidHeaderValue),
     #[error("put the signature into the address")]
     Uri(#[source] http::uri::InvalidUri),

@@ -295,8 +295,8 @@ fn compare(
     let time = &presented.time_text;
     let text = canonical::string_to_sign(time, presented.scope(), head, body_digest);
     let expected = canonical::hex(&key.sign(&text));
-    let (expected, given) = (expected.as_bytes(), presented.signature.as_bytes());
-    if expected.ct_eq(given).into() {
+    let (expected, actual) = (expected.as_bytes(), presented.signature.as_bytes());
+    if expected.ct_eq(actual).into() {
         Ok(())
     } else {
         Err(mismatch())
@@ -337,8 +337,8 @@ fn parse_digest(text: &str) -> Result<BodyDigest, ApiError> {
 fn check_time(presented: &UnverifiedSignature, now: OffsetDateTime) -> Result<(), ApiError> {
     // "The sts GetCallerIdentity request is valid for 15 minutes regardless of this parameters
     // value" (aws-iam-authenticator). Its clients write one minute, and use the request for 15.
-    let said = presented.expires.filter(|_| presented.service != "sts");
-    let lifetime = said.unwrap_or(MAX_SKEW);
+    let expires = presented.expires.filter(|_| presented.service != "sts");
+    let lifetime = expires.unwrap_or(MAX_SKEW);
     let (signed, at) = (presented.time, &presented.time_text);
     if now - signed > lifetime {
         return Err(ApiError::new(

@@ -32,14 +32,14 @@ fn breaches(shape: &'static Shape, good: &Value) -> Vec<ViolationCase> {
             found
         }
         ShapeKind::Integer { min, max } | ShapeKind::Long { min, max } => {
-            let most = max.map(|n| (json!(n + 1), format!("less than or equal to {n}")));
+            let limit = max.map(|n| (json!(n + 1), format!("less than or equal to {n}")));
             let least = min.map(|n| (json!(n - 1), format!("greater than or equal to {n}")));
-            value_breaches(most, least)
+            value_breaches(limit, least)
         }
         ShapeKind::Double { min, max } => {
-            let most = max.map(|n| (json!(n + 0.5), format!("less than or equal to {n:.1}")));
+            let limit = max.map(|n| (json!(n + 0.5), format!("less than or equal to {n:.1}")));
             let least = min.map(|n| (json!(n - 0.5), format!("greater than or equal to {n:.1}")));
-            value_breaches(most, least)
+            value_breaches(limit, least)
         }
         ShapeKind::List { min, max, .. } => {
             let element = good.get(0).unwrap();
@@ -60,7 +60,7 @@ fn length_breaches(
     of_length: impl Fn(i64) -> Value,
 ) -> Vec<ViolationCase> {
     let start = "Member must have length";
-    let most = max.map(|n| {
+    let limit = max.map(|n| {
         (
             of_length(n + 1),
             format!("{start} less than or equal to {n}"),
@@ -72,11 +72,11 @@ fn length_breaches(
             format!("{start} greater than or equal to {n}"),
         )
     });
-    most.into_iter().chain(least).collect()
+    limit.into_iter().chain(least).collect()
 }
 
-fn value_breaches(most: Option<ViolationCase>, least: Option<ViolationCase>) -> Vec<ViolationCase> {
-    let breaches = most.into_iter().chain(least);
+fn value_breaches(max: Option<ViolationCase>, least: Option<ViolationCase>) -> Vec<ViolationCase> {
+    let breaches = max.into_iter().chain(least);
     breaches
         .map(|(value, text)| (value, format!("Member must have value {text}")))
         .collect()
@@ -109,12 +109,15 @@ fn plain(value: &Value) -> Option<String> {
 
 fn expected(place: &SampleLocation, value: &Value, constraint: &str) -> Option<String> {
     let at = |value: &str, sensitive: bool| {
-        let shown = if sensitive {
+        let output = if sensitive {
             "Value".to_owned()
         } else {
             format!("Value '{value}'")
         };
-        format!("{shown} at '{}' failed to satisfy constraint: ", place.path)
+        format!(
+            "{output} at '{}' failed to satisfy constraint: ",
+            place.path
+        )
     };
     let value = plain(value);
     match place.element_of {
@@ -160,14 +163,14 @@ fn check_input(input: &'static Shape) -> usize {
 fn check_place(input: &'static Shape, good: &Value, place: &SampleLocation) -> usize {
     let at = format!("{} {}", input.name, place.path);
     let mut count = 0;
-    let mut tell = |value: Value| {
+    let mut describe = |value: Value| {
         let mut bad = good.clone();
         *bad.pointer_mut(&place.pointer).unwrap() = value;
         count += 1;
         validate::violations(input, bad.as_object().unwrap(), Some(1))
     };
     for (value, constraint) in breaches(place.shape, good.pointer(&place.pointer).unwrap()) {
-        let violations = tell(value.clone());
+        let violations = describe(value.clone());
         assert!(!violations.is_empty(), "{at}: {constraint}");
         for violation in &violations {
             assert_eq!(violation.path, place.path, "{at}");
@@ -188,7 +191,7 @@ fn check_place(input: &'static Shape, good: &Value, place: &SampleLocation) -> u
             "Value null at '{}' failed to satisfy constraint: Member must not be null",
             place.path
         );
-        let violations = tell(Value::Null);
+        let violations = describe(Value::Null);
         assert_eq!(
             violations.iter().map(|v| &v.text).collect::<Vec<_>>(),
             [&text],

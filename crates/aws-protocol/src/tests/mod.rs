@@ -54,15 +54,15 @@ fn operations_and_shapes_are_found_by_name() {
 fn members_that_an_operation_lacks_are_dropped() {
     let sqs = model("sqs");
     let operation = sqs.operation("CreateQueue").unwrap();
-    let given = json!({"QueueName": "a", "QueueUrl": "http://h/123456789012/b"});
-    let body = Bytes::from(given.to_string());
+    let provided = json!({"QueueName": "a", "QueueUrl": "http://h/123456789012/b"});
+    let body = Bytes::from(provided.to_string());
     let route = Route {
         operation,
         labels: Vec::new(),
     };
     let (parts, ()) = http::Request::new(()).into_parts();
     let sent = sqs.members(&route, &parts, &body).unwrap();
-    let called = InputMembers::from_internal_call(operation, given.as_object().unwrap().clone());
+    let called = InputMembers::from_internal_call(operation, provided.as_object().unwrap().clone());
     for members in [sent, called] {
         assert_eq!(Value::Object(members.named), json!({"QueueName": "a"}));
     }

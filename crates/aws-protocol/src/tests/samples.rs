@@ -101,7 +101,7 @@ fn string(shape: &Shape) -> String {
 /// Returns the pattern without `^` and `$`, which the string generator does not support.
 fn without_anchors(regex: &str) -> String {
     let (mut in_class, mut is_escaped) = (false, false);
-    let is_kept = |c: &char| {
+    let is_retained = |c: &char| {
         let is_plain = !std::mem::take(&mut is_escaped);
         is_escaped = is_plain && *c == '\\';
         let is_anchor = is_plain && !in_class && matches!(c, '^' | '$');
@@ -112,7 +112,7 @@ fn without_anchors(regex: &str) -> String {
         };
         !is_anchor
     };
-    regex.chars().filter(is_kept).collect()
+    regex.chars().filter(is_retained).collect()
 }
 
 /// A location in a sample: its JSON pointer, its path in messages, and its shape.

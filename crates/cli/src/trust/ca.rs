@@ -46,7 +46,7 @@ impl CaDir {
         now_ms: u64,
     ) -> anyhow::Result<(CertificateAuthority, CaBundle)> {
         if !self.bundle.exists() && !self.key.exists() {
-            self.make_dir()?;
+            self.create_dir()?;
             let authority = CertificateAuthority::generate(cluster, now_ms)?;
             // The key gets its final name last. So the files of an interrupted start differ from
             // those of an old CA with a missing file.
@@ -70,7 +70,7 @@ impl CaDir {
         self.load()
     }
 
-    fn make_dir(&self) -> anyhow::Result<()> {
+    fn create_dir(&self) -> anyhow::Result<()> {
         use std::os::unix::fs::DirBuilderExt as _;
         let dir = self.bundle.parent().context("a file is in a directory")?;
         std::fs::DirBuilder::new()
@@ -293,10 +293,10 @@ mod tests {
         // The first start was interrupted before the certificate existed, and the second before the
         // key had its final name.
         foreign().save(&files.next).unwrap();
-        let (made, _) = files.ensure("c", NOW).unwrap();
+        let (created, _) = files.ensure("c", NOW).unwrap();
         std::fs::rename(&files.key, &files.next).unwrap();
         let (same, _) = files.ensure("c", NOW).unwrap();
-        assert_eq!(made.fingerprint(), same.fingerprint());
+        assert_eq!(created.fingerprint(), same.fingerprint());
 
         foreign().save(&files.next).unwrap();
         files.begin("c", NOW).unwrap();

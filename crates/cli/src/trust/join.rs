@@ -70,7 +70,7 @@ impl FromStr for JoinTokenString {
 pub(super) async fn run(
     options: &TlsOptions,
     me: &LocalNodeInfo<'_>,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
 ) -> anyhow::Result<()> {
     let path = &options.join_token_file;
     let text = std::fs::read_to_string(path)
@@ -81,14 +81,14 @@ pub(super) async fn run(
         .context("tls.dir is needed: where the certificate is kept")?;
     let name = me.name()?;
     let request = CertificateSigningRequest::new(&name)?;
-    let ask = pb::JoinRequest {
+    let join_request = pb::JoinRequest {
         secret: token.secret.clone(),
         cluster_id: me.cluster.to_owned(),
         role: me.role.as_str().to_owned(),
         node_id: me.id,
         request: request.der.clone().into(),
     };
-    let signed = ask_all(&token, &ask, me, seams).await?;
+    let signed = request_from_all(&token, &join_request, me, node_env).await?;
     let bundle = CaBundle::parse(Path::new("the cluster's bundle of CAs"), &signed.bundle)?;
     let credentials = Credentials::parse(bundle, &signed.chain, request.key)?;
     if credentials.name != name {
@@ -99,7 +99,7 @@ pub(super) async fn run(
     }
     // The certificate is kept in any case: the token is used up, and there is no better certificate
     // that could be lost.
-    if let Err(error) = check_clocks(credentials.validity, seams.clock.unix_ms()) {
+    if let Err(error) = check_clocks(credentials.validity, node_env.clock.unix_ms()) {
         warn!(node = %name, "{error}");
     }
     credentials.save(&dir)?;
@@ -110,14 +110,14 @@ pub(super) async fn run(
 /// Asks one controller after the other until one signs. All requests are the same, so that a lost
 /// response does not use up the token. If one controller rejects the request, the others are still
 /// asked, because the token may have expired only by the first one's clock.
-async fn ask_all(
+async fn request_from_all(
     token: &JoinTokenString,
-    ask: &pb::JoinRequest,
+    request: &pb::JoinRequest,
     me: &LocalNodeInfo<'_>,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
 ) -> anyhow::Result<pb::SignedReply> {
-    let net = joining_net(&seams.net, &token.pin, me.cluster, &seams.clock)?;
-    let begun = seams.clock.monotonic_ms();
+    let net = joining_net(&node_env.net, &token.pin, me.cluster, &node_env.clock)?;
+    let started = node_env.clock.monotonic_ms();
     let mut last = "no controllers are named in the options".to_owned();
     loop {
         let mut rejected = None;
@@ -125,27 +125,27 @@ async fn ask_all(
             let identity = ClusterIdentity::unknown();
             let channel = channel(&net, addr, &ChannelOptions::default(), &identity)?;
             let mut client = TrustClient::new(channel);
-            match with_deadline(client.join(ask.clone()), JOIN_DEADLINE).await {
+            match with_deadline(client.join(request.clone()), JOIN_DEADLINE).await {
                 Ok(signed) => return Ok(signed.into_inner()),
                 Err(status) if status.code() == Code::PermissionDenied => {
-                    let (said, advice) = (status.message(), advice(me.role, me.id));
+                    let (output, advice) = (status.message(), advice(me.role, me.id));
                     let rejection =
-                        anyhow!("controller {addr} does not let this node in: {said}. {advice}");
+                        anyhow!("controller {addr} does not let this node in: {output}. {advice}");
                     rejected = rejected.or(Some(rejection));
                 }
                 Err(status) => {
-                    let said = format!("controller {addr}: {}", status.message());
-                    if said != last {
-                        warn!("this node cannot join yet: {said}");
+                    let output = format!("controller {addr}: {}", status.message());
+                    if output != last {
+                        warn!("this node cannot join yet: {output}");
                     }
-                    last = said;
+                    last = output;
                 }
             }
         }
         if let Some(rejection) = rejected {
             return Err(rejection);
         }
-        if seams.clock.monotonic_ms().saturating_sub(begun) > JOIN_LIMIT_MS {
+        if node_env.clock.monotonic_ms().saturating_sub(started) > JOIN_LIMIT_MS {
             bail!("cannot join: {last}");
         }
         tokio::time::sleep(ROUND_PAUSE).await;
@@ -173,13 +173,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_that_one_controller_rejects_asks_the_others_too() {
-        let seams = NodeEnv {
+        let node_env = NodeEnv {
             clock: Arc::new(ManualClock::new(NOW)),
             ..NodeEnv::system()
         };
         let ca = CertificateAuthority::generate("c", NOW).unwrap();
-        let (rejecting, ..) = controller(&ca, &seams, &[], "the join token has expired").await;
-        let (signing, ..) = controller(&ca, &seams, &[], "").await;
+        let (rejecting, ..) = controller(&ca, &node_env, &[], "the join token has expired").await;
+        let (signing, ..) = controller(&ca, &node_env, &[], "").await;
         let token = JoinTokenString {
             pin: ca.fingerprint(),
             secret: String::new(),
@@ -193,10 +193,14 @@ mod tests {
             own: None,
             addresses: Vec::new(),
         };
-        let ask = pb::JoinRequest::default();
-        ask_all(&token, &ask, &me, &seams).await.unwrap();
+        let request = pb::JoinRequest::default();
+        request_from_all(&token, &request, &me, &node_env)
+            .await
+            .unwrap();
         me.controllers.truncate(1);
-        let rejected = ask_all(&token, &ask, &me, &seams).await.unwrap_err();
+        let rejected = request_from_all(&token, &request, &me, &node_env)
+            .await
+            .unwrap_err();
         assert!(rejected.to_string().contains("has expired"), "{rejected}");
     }
 

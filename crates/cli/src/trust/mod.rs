@@ -4,8 +4,8 @@
 
 pub(crate) mod ca;
 mod join;
-mod keep;
 pub(crate) mod operator;
+mod renewal;
 #[cfg(test)]
 mod test_support;
 mod token;
@@ -18,7 +18,7 @@ use hearth_node::NodeEnv;
 use hearth_node::tls::{NodeName, NodeRole, TlsMode, TlsOptions, Validity};
 use tracing::warn;
 
-pub(crate) use self::keep::CertificateRenewer;
+pub(crate) use self::renewal::CertificateRenewer;
 pub(crate) use self::token::run as token;
 
 /// The facts that are known about a node before it starts.
@@ -49,7 +49,7 @@ impl LocalNodeInfo<'_> {
 pub(crate) async fn prepare(
     options: &TlsOptions,
     me: LocalNodeInfo<'_>,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
 ) -> anyhow::Result<Option<CertificateRenewer>> {
     if !options.is_on(me.data_dir) {
         check_plaintext(options, &me)?;
@@ -57,12 +57,12 @@ pub(crate) async fn prepare(
     }
     if !options.files(me.data_dir).cert.exists() && !options.join_token_file.as_os_str().is_empty()
     {
-        join::run(options, &me, seams).await?;
+        join::run(options, &me, node_env).await?;
     }
     if options.is_operator_managed() {
         return Ok(None);
     }
-    CertificateRenewer::new(options, &me, seams).map(Some)
+    CertificateRenewer::new(options, &me, node_env).map(Some)
 }
 
 /// Rejects a newly signed certificate that is not valid by this node's clock. Other nodes use their

@@ -20,22 +20,22 @@ const LIFE: Duration = Duration::from_secs(600);
 /// operator (`hearth ca issue --role operator`). Without it, the CA of a cluster of `hearth up` in
 /// `data_dir` is used.
 pub(crate) fn net(tls_dir: Option<&Path>, data_dir: &Path) -> anyhow::Result<SharedNet> {
-    let seams = NodeEnv::system();
+    let node_env = NodeEnv::system();
     let credentials = match tls_dir {
         Some(dir) => Some(
             Credentials::load(&TlsFiles::in_dir(dir))
                 .with_context(|| format!("the operator's certificate in {}", dir.display()))?,
         ),
-        None => issued(data_dir, &seams)?,
+        None => issued(data_dir, &node_env)?,
     };
     let tls = match credentials {
-        Some(credentials) => Tls::from_credentials(credentials, &seams.clock)?,
+        Some(credentials) => Tls::from_credentials(credentials, &node_env.clock)?,
         None => Tls::off(),
     };
-    Ok(tls.net(&seams.net, NodeRole::Controller))
+    Ok(tls.net(&node_env.net, NodeRole::Controller))
 }
 
-fn issued(data_dir: &Path, seams: &NodeEnv) -> anyhow::Result<Option<Credentials>> {
+fn issued(data_dir: &Path, node_env: &NodeEnv) -> anyhow::Result<Option<Credentials>> {
     let Some(cluster) = read_cluster(&data_dir.join("cluster.json"))? else {
         return Ok(None);
     };
@@ -45,6 +45,6 @@ fn issued(data_dir: &Path, seams: &NodeEnv) -> anyhow::Result<Option<Credentials
     }
     let name = NodeName::new(&cluster.cluster_id, NodeRole::Operator, 0)?;
     let (authority, bundle) = ca.load()?;
-    let now_ms = seams.clock.unix_ms();
+    let now_ms = node_env.clock.unix_ms();
     Ok(Some(authority.issue(&bundle, &name, now_ms, LIFE)?))
 }

@@ -18,14 +18,14 @@ pub(super) const DAY: Duration = Duration::from_secs(86_400);
 struct FixedResponseService {
     reply: pb::BundleReply,
     /// The reason why nodes may not join. Empty: all nodes may join.
-    refusal: String,
+    rejection: String,
 }
 
 #[tonic::async_trait]
 impl Trust for FixedResponseService {
     async fn join(&self, _: Request<pb::JoinRequest>) -> Result<Response<pb::SignedReply>, Status> {
-        if !self.refusal.is_empty() {
-            return Err(Status::permission_denied(&self.refusal));
+        if !self.rejection.is_empty() {
+            return Err(Status::permission_denied(&self.rejection));
         }
         Ok(Response::new(pb::SignedReply {
             chain: String::new(),
@@ -56,18 +56,18 @@ impl Trust for FixedResponseService {
 }
 
 /// Starts a controller that knows the controllers at `others`. Nodes may join unless there is a
-/// `refusal`. Returns its address, the token that stops it, and its task.
+/// `rejection`. Returns its address, the token that stops it, and its task.
 pub(super) async fn controller(
     ca: &CertificateAuthority,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
     others: &[String],
-    refusal: &str,
+    rejection: &str,
 ) -> (String, CancellationToken, JoinHandle<()>) {
     let bundle = CaBundle::from_certificates(&[ca.certificate()]);
     let name = NodeName::new("c", NodeRole::Controller, 1).unwrap();
     let own = ca.issue(&bundle, &name, NOW, DAY).unwrap();
-    let tls = Tls::from_credentials(own, &seams.clock).unwrap();
-    let net = tls.net(&seams.net, NodeRole::Controller);
+    let tls = Tls::from_credentials(own, &node_env.clock).unwrap();
+    let net = tls.net(&node_env.net, NodeRole::Controller);
     let listener = net.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let addr = listener.local_addr().to_string();
     let saying = FixedResponseService {
@@ -76,7 +76,7 @@ pub(super) async fn controller(
             signer: ca.fingerprint(),
             controllers: others.to_vec(),
         },
-        refusal: refusal.to_owned(),
+        rejection: rejection.to_owned(),
     };
     let options = ServerOptions::default();
     let identity = ClusterIdentity::known("c").unwrap();

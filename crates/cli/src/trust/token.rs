@@ -35,8 +35,8 @@ pub(crate) async fn run(command: TokenCommand) -> anyhow::Result<()> {
                 eprintln!("good once, until {}", rfc3339(reply.expires_at_ms));
                 return Ok(());
             }
-            Err(status) => last = format!("controller {addr} answers: {}", status.message()),
+            Err(status) => last = format!("controller {addr} responded: {}", status.message()),
         }
     }
-    bail!("no token was made; {last}")
+    bail!("no token was created; {last}")
 }

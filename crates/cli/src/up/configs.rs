@@ -237,11 +237,11 @@ fn overlay<T: Serialize + DeserializeOwned>(
     if let Some(unknown) = tables.keys().find(|key| !roles.contains(&key.as_str())) {
         bail!("there is no role {unknown:?}: controller, worker and gateway may be tables");
     }
-    let Some(wanted) = tables.remove(role.as_str()) else {
+    let Some(desired) = tables.remove(role.as_str()) else {
         return Ok(options);
     };
     let mut merged = toml::Value::try_from(options).context("encoding a node's options")?;
-    merge(&mut merged, wanted);
+    merge(&mut merged, desired);
     merged
         .try_into()
         .with_context(|| format!("table {}", role.as_str()))
@@ -324,7 +324,7 @@ mod tests {
         let Command::Up(args) = Cli::parse_from(["hearth", "up"]).command else {
             panic!("that is another command");
         };
-        let wanted = ClusterSpec {
+        let desired = ClusterSpec {
             listen: args.listen,
             controllers: None,
             workers: None,
@@ -337,7 +337,7 @@ mod tests {
             drawn += 1;
             drawn
         };
-        let cluster = plan(&wanted, None, |_| true, draw).unwrap();
+        let cluster = plan(&desired, None, |_| true, draw).unwrap();
         let graces = cluster.nodes.iter().map(|n| grace(&args, &cluster, n));
         let all: Duration = graces.map(Result::unwrap).sum();
         assert!(all < Duration::from_secs(45), "{all:?}");

@@ -13,14 +13,14 @@ use tracing::warn;
 /// The directory of the logs in the data directory.
 pub(super) const DIR: &str = "logs";
 /// The log file of `hearth up` itself.
-pub(super) const OWN: &str = "up.log";
+pub(super) const SUPERVISOR_LOG: &str = "up.log";
 
 /// The maximum size of a log file. A longer one replaces the older file, so that a node has about
 /// twice this size on the disk.
 const LOG_MAX: u64 = 64 * 1024 * 1024;
 /// The time between two checks of the lengths. With it, a node that prints as much as it can stays
 /// within some hundred MiB.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Opens a log file for appending. Creates the file and its directory if they are missing.
 pub(super) fn open(path: &Path) -> anyhow::Result<File> {
@@ -38,7 +38,7 @@ pub(super) fn open(path: &Path) -> anyhow::Result<File> {
 /// cluster.
 pub(super) async fn rotate_periodically(dir: PathBuf) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         let dir = dir.clone();
         let look = move || {
             for log in in_dir(&dir) {

@@ -6,7 +6,7 @@ mod configs;
 mod logs;
 mod plan;
 mod ready;
-mod restored;
+mod restore_check;
 mod screen;
 mod single;
 mod storage;
@@ -48,17 +48,24 @@ pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
     if !nix::unistd::geteuid().is_root() {
         bail!("sandboxes need root: run this as root or with sudo");
     }
-    let seams = NodeEnv::system();
+    let node_env = NodeEnv::system();
     let data_dir = open_data_dir(&args.data_dir)?;
     let is_watched = screen::is_watched(&args);
     let telemetry = start_log(&args, is_watched)?;
     let known = args.data_dir.join("cluster.json").exists();
-    let cluster = plan_cluster(&args, &seams)?;
-    check_free(&cluster, known, &seams).await?;
-    certify(&args, &cluster, &seams)?;
-    let credentials = credentials::load_or_create(&args.data_dir.join("credentials.json"), &seams)?;
-    Box::pin(restored::check_key(&args, &cluster, &credentials, &seams)).await?;
-    let storage = storage::start(&mut args, &cluster, &credentials, &seams).await?;
+    let cluster = plan_cluster(&args, &node_env)?;
+    check_free(&cluster, known, &node_env).await?;
+    certify(&args, &cluster, &node_env)?;
+    let credentials =
+        credentials::load_or_create(&args.data_dir.join("credentials.json"), &node_env)?;
+    Box::pin(restore_check::check_key(
+        &args,
+        &cluster,
+        &credentials,
+        &node_env,
+    ))
+    .await?;
+    let storage = storage::start(&mut args, &cluster, &credentials, &node_env).await?;
     if let Some(file) = &args.ready_file {
         // The file of an earlier run is out of date.
         let _ = std::fs::remove_file(file);
@@ -72,13 +79,13 @@ pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
     };
     if is_watched {
         screen::print(&format!("Starting {}\n", screen::nodes(&cluster)));
-        tokio::spawn(say_stopping());
+        tokio::spawn(print_stopping());
     }
     let running = async {
         if cluster.is_one_process() {
-            Box::pin(single::run(&announcement, &seams)).await
+            Box::pin(single::run(&announcement, &node_env)).await
         } else {
-            supervised(&announcement, &seams).await
+            supervised(&announcement, &node_env).await
         }
     };
     let outcome = tokio::select! {
@@ -106,7 +113,7 @@ fn start_log(args: &UpArgs, is_watched: bool) -> anyhow::Result<TelemetryGuard> 
     if !is_watched {
         return Ok(telemetry::init("up", &options)?);
     }
-    let file = logs::open(&args.data_dir.join(logs::DIR).join(logs::OWN))?;
+    let file = logs::open(&args.data_dir.join(logs::DIR).join(logs::SUPERVISOR_LOG))?;
     Ok(telemetry::init_to_file("up", &options, file)?)
 }
 
@@ -123,14 +130,14 @@ fn telemetry_options(args: &UpArgs) -> TelemetryOptions {
 }
 
 /// Returns the cluster of the data directory. A new cluster is written there first.
-fn plan_cluster(args: &UpArgs, seams: &NodeEnv) -> anyhow::Result<ClusterPlan> {
+fn plan_cluster(args: &UpArgs, node_env: &NodeEnv) -> anyhow::Result<ClusterPlan> {
     // Without this check the search for free ports would fail, and its error would hide the cause.
     if let Err(error @ ListenError::NotLocal { .. }) = is_free(args.listen) {
         return Err(error.into());
     }
     let file = args.data_dir.join("cluster.json");
     let existing = read_cluster(&file)?;
-    let wanted = ClusterSpec {
+    let desired = ClusterSpec {
         listen: args.listen,
         controllers: args.controllers,
         workers: args.workers,
@@ -139,10 +146,10 @@ fn plan_cluster(args: &UpArgs, seams: &NodeEnv) -> anyhow::Result<ClusterPlan> {
         account_id: args.account_id.clone(),
     };
     let cluster = plan::plan(
-        &wanted,
+        &desired,
         existing.clone(),
         |addr| is_free(addr).is_ok(),
-        || seams.random.u64(),
+        || node_env.random.u64(),
     )?;
     if existing.as_ref() != Some(&cluster) {
         let bytes = serde_json::to_vec_pretty(&cluster).context("encoding cluster.json")?;
@@ -156,9 +163,9 @@ fn plan_cluster(args: &UpArgs, seams: &NodeEnv) -> anyhow::Result<ClusterPlan> {
 pub(crate) fn plan_restored(
     listen: SocketAddr,
     account_id: Option<String>,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
 ) -> anyhow::Result<ClusterPlan> {
-    let wanted = ClusterSpec {
+    let desired = ClusterSpec {
         listen,
         controllers: None,
         workers: None,
@@ -167,12 +174,12 @@ pub(crate) fn plan_restored(
         account_id,
     };
     let free = |addr| is_free(addr).is_ok();
-    Ok(plan::plan(&wanted, None, free, || seams.random.u64())?)
+    Ok(plan::plan(&desired, None, free, || node_env.random.u64())?)
 }
 
 /// Creates the cluster's CA at the first start, and makes sure that each node has a certificate
 /// signed by it.
-fn certify(args: &UpArgs, cluster: &ClusterPlan, seams: &NodeEnv) -> anyhow::Result<()> {
+fn certify(args: &UpArgs, cluster: &ClusterPlan, node_env: &NodeEnv) -> anyhow::Result<()> {
     if args.tls == UpTls::Off {
         if !args.listen.ip().is_loopback() {
             warn!(
@@ -182,7 +189,7 @@ fn certify(args: &UpArgs, cluster: &ClusterPlan, seams: &NodeEnv) -> anyhow::Res
         }
         return Ok(());
     }
-    let now_ms = seams.clock.unix_ms();
+    let now_ms = node_env.clock.unix_ms();
     let ca = CaDir::new(&args.data_dir.join("ca"));
     let ca = ca
         .ensure(&cluster.cluster_id, now_ms)
@@ -218,13 +225,13 @@ const STILL_HELD_MS: u64 = 3_000;
 
 /// Checks that all addresses are free before any node starts. So the operator gets one line with
 /// the reason, and no restart loop.
-async fn check_free(cluster: &ClusterPlan, known: bool, seams: &NodeEnv) -> anyhow::Result<()> {
-    let begun = seams.clock.monotonic_ms();
+async fn check_free(cluster: &ClusterPlan, known: bool, node_env: &NodeEnv) -> anyhow::Result<()> {
+    let started = node_env.clock.monotonic_ms();
     let first_gateway = addresses(cluster, Role::Gateway).next();
     for node in &cluster.nodes {
         for addr in [node.addr, node.admin_addr] {
             while let Err(error) = is_free(addr) {
-                if !known || seams.clock.monotonic_ms().saturating_sub(begun) > STILL_HELD_MS {
+                if !known || node_env.clock.monotonic_ms().saturating_sub(started) > STILL_HELD_MS {
                     return Err(explain_listen_error(
                         error,
                         node,
@@ -256,7 +263,7 @@ fn explain_listen_error(
     }
 }
 
-async fn supervised(announcement: &Announcement<'_>, seams: &NodeEnv) -> anyhow::Result<()> {
+async fn supervised(announcement: &Announcement<'_>, node_env: &NodeEnv) -> anyhow::Result<()> {
     let (args, cluster) = (announcement.args, announcement.cluster);
     let logs = args.data_dir.join(logs::DIR);
     let mut nodes = Vec::new();
@@ -271,9 +278,9 @@ async fn supervised(announcement: &Announcement<'_>, seams: &NodeEnv) -> anyhow:
             grace: configs::grace(args, cluster, node)?,
         });
     }
-    let supervisor = Supervisor::start(nodes, announcement.credentials, seams)?;
+    let supervisor = Supervisor::start(nodes, announcement.credentials, node_env)?;
     let outcome = tokio::select! {
-        outcome = announcement.when_ready(&supervisor.pids, seams) => outcome,
+        outcome = announcement.when_ready(&supervisor.pids, node_env) => outcome,
         outcome = interrupted() => outcome,
     };
     info!("stopping the cluster");
@@ -297,7 +304,7 @@ async fn interrupted() -> anyhow::Result<()> {
 }
 
 /// Shows on the terminal that Ctrl-C was received, because nodes may take some seconds to stop.
-async fn say_stopping() {
+async fn print_stopping() {
     if interrupted().await.is_ok() {
         // The line replaces the `^C` that the terminal shows.
         screen::print("\rStopping: running invocations have a few seconds to end\n");

@@ -95,11 +95,11 @@ pub(crate) enum PlanError {
     #[error("--{0} {1}: at most 64 on one machine")]
     TooMany(&'static str, u16),
     #[error(
-        "{flag} {wanted}: this data dir is of a cluster with {has}; leave the flag away or choose another --data-dir"
+        "{flag} {desired}: this data dir is of a cluster with {has}; leave the flag away or choose another --data-dir"
     )]
     Differs {
         flag: &'static str,
-        wanted: String,
+        desired: String,
         has: String,
     },
     #[error("no free port found between 15000 and 32000")]
@@ -116,18 +116,18 @@ pub(crate) enum PlanError {
 /// `free_port` tries a port and returns whether it is free. For port 0 it returns whether the
 /// address is this machine's. `draw` returns a random number.
 pub(crate) fn plan(
-    wanted: &ClusterSpec,
+    desired: &ClusterSpec,
     existing: Option<ClusterPlan>,
     mut free_port: impl FnMut(SocketAddr) -> bool,
     mut draw: impl FnMut() -> u64,
 ) -> Result<ClusterPlan, PlanError> {
     let mut cluster = match existing {
-        Some(cluster) => check_existing(wanted, cluster)?,
+        Some(cluster) => check_existing(desired, cluster)?,
         None => ClusterPlan {
             format: FORMAT,
             cluster_id: format!("{:016x}", draw()),
-            region: wanted.region.clone().unwrap_or_else(|| "us-east-1".into()),
-            account_id: wanted
+            region: desired.region.clone().unwrap_or_else(|| "us-east-1".into()),
+            account_id: desired
                 .account_id
                 .clone()
                 .unwrap_or_else(|| "000000000000".into()),
@@ -140,15 +140,15 @@ pub(crate) fn plan(
     }
     let controllers = count(
         "controllers",
-        wanted.controllers,
+        desired.controllers,
         &cluster,
         Role::Controller,
     )?;
     if ![1, 3, 5].contains(&controllers) {
         return Err(PlanError::ControllerCount(controllers));
     }
-    let workers = count("workers", wanted.workers, &cluster, Role::Worker)?;
-    let gateways = count("gateways", wanted.gateways, &cluster, Role::Gateway)?;
+    let workers = count("workers", desired.workers, &cluster, Role::Worker)?;
+    let gateways = count("gateways", desired.gateways, &cluster, Role::Gateway)?;
 
     let mut taken: BTreeSet<u16> = cluster
         .nodes
@@ -156,20 +156,20 @@ pub(crate) fn plan(
         .flat_map(|n| [n.addr.port(), n.admin_addr.port()])
         .collect();
     let mut nodes = Vec::new();
-    for (role, wanted_count) in [
+    for (role, desired_count) in [
         (Role::Controller, controllers),
         (Role::Worker, workers),
         (Role::Gateway, gateways),
     ] {
-        for index in 0..u64::from(wanted_count) {
+        for index in 0..u64::from(desired_count) {
             let id = role.first_id() + index;
             let first_gateway = role == Role::Gateway && index == 0;
             let known = cluster.nodes.iter().find(|n| n.id == id).cloned();
             let mut node = match known {
-                Some(node) => rebind_if_moved(node, wanted.listen.ip(), &mut free_port),
+                Some(node) => rebind_if_moved(node, desired.listen.ip(), &mut free_port),
                 None => {
                     let mut pick =
-                        || pick_port(wanted.listen, &mut taken, &mut free_port, &mut draw);
+                        || pick_port(desired.listen, &mut taken, &mut free_port, &mut draw);
                     PlannedNode {
                         role,
                         id,
@@ -178,11 +178,11 @@ pub(crate) fn plan(
                     }
                 }
             };
-            if first_gateway && wanted.listen.port() != 0 {
-                node.addr = wanted.listen;
+            if first_gateway && desired.listen.port() != 0 {
+                node.addr = desired.listen;
             } else if first_gateway && !free_port(node.addr) {
                 // Port 0 asks for any free port, even if the cluster had another one.
-                node.addr = pick_port(wanted.listen, &mut taken, &mut free_port, &mut draw)?;
+                node.addr = pick_port(desired.listen, &mut taken, &mut free_port, &mut draw)?;
             }
             nodes.push(node);
         }
@@ -206,20 +206,20 @@ fn rebind_if_moved(
     node
 }
 
-fn check_existing(wanted: &ClusterSpec, cluster: ClusterPlan) -> Result<ClusterPlan, PlanError> {
+fn check_existing(desired: &ClusterSpec, cluster: ClusterPlan) -> Result<ClusterPlan, PlanError> {
     if cluster.format != FORMAT {
         return Err(PlanError::Format(cluster.format));
     }
-    let differs = |flag, wanted: &Option<String>, has: &String| match wanted {
-        Some(wanted) if wanted != has => Err(PlanError::Differs {
+    let differs = |flag, desired: &Option<String>, has: &String| match desired {
+        Some(desired) if desired != has => Err(PlanError::Differs {
             flag,
-            wanted: wanted.clone(),
+            desired: desired.clone(),
             has: has.clone(),
         }),
         _ => Ok(()),
     };
-    differs("--region", &wanted.region, &cluster.region)?;
-    differs("--account-id", &wanted.account_id, &cluster.account_id)?;
+    differs("--region", &desired.region, &cluster.region)?;
+    differs("--account-id", &desired.account_id, &cluster.account_id)?;
     let has = cluster
         .nodes
         .iter()
@@ -228,7 +228,7 @@ fn check_existing(wanted: &ClusterSpec, cluster: ClusterPlan) -> Result<ClusterP
         .to_string();
     differs(
         "--controllers",
-        &wanted.controllers.map(|n| n.to_string()),
+        &desired.controllers.map(|n| n.to_string()),
         &has,
     )?;
     Ok(cluster)
@@ -236,12 +236,12 @@ fn check_existing(wanted: &ClusterSpec, cluster: ClusterPlan) -> Result<ClusterP
 
 fn count(
     flag: &'static str,
-    wanted: Option<u16>,
+    desired: Option<u16>,
     cluster: &ClusterPlan,
     role: Role,
 ) -> Result<u16, PlanError> {
     let has = cluster.nodes.iter().filter(|n| n.role == role).count();
-    match wanted.unwrap_or_else(|| u16::try_from(has.max(1)).unwrap_or(u16::MAX)) {
+    match desired.unwrap_or_else(|| u16::try_from(has.max(1)).unwrap_or(u16::MAX)) {
         0 => Err(PlanError::None(flag)),
         n if n > 64 => Err(PlanError::TooMany(flag, n)),
         n => Ok(n),
@@ -271,7 +271,7 @@ fn pick_port(
 mod tests {
     use super::*;
 
-    fn wanted() -> ClusterSpec {
+    fn desired() -> ClusterSpec {
         ClusterSpec {
             listen: "127.0.0.1:9100".parse().unwrap(),
             controllers: None,
@@ -282,10 +282,13 @@ mod tests {
         }
     }
 
-    fn make(wanted: &ClusterSpec, existing: Option<ClusterPlan>) -> Result<ClusterPlan, PlanError> {
+    fn build(
+        desired: &ClusterSpec,
+        existing: Option<ClusterPlan>,
+    ) -> Result<ClusterPlan, PlanError> {
         let mut n = 0;
         plan(
-            wanted,
+            desired,
             existing,
             |_| true,
             || {
@@ -297,7 +300,7 @@ mod tests {
 
     #[test]
     fn the_default_is_one_of_each_with_the_gateway_where_it_was_asked_for() {
-        let cluster = make(&wanted(), None).unwrap();
+        let cluster = build(&desired(), None).unwrap();
         assert_eq!(
             cluster.nodes.iter().map(|n| n.id).collect::<Vec<_>>(),
             [1, 101, 201]
@@ -307,12 +310,12 @@ mod tests {
 
     #[test]
     fn every_port_is_used_once() {
-        let cluster = make(
+        let cluster = build(
             &ClusterSpec {
                 controllers: Some(5),
                 workers: Some(9),
                 gateways: Some(3),
-                ..wanted()
+                ..desired()
             },
             None,
         )
@@ -355,19 +358,19 @@ mod tests {
 
     #[test]
     fn a_restart_keeps_the_nodes_and_may_add_workers() {
-        let first = make(
+        let first = build(
             &ClusterSpec {
                 controllers: Some(3),
-                ..wanted()
+                ..desired()
             },
             None,
         )
         .unwrap();
-        assert_eq!(make(&wanted(), Some(first.clone())).unwrap(), first);
-        let more = make(
+        assert_eq!(build(&desired(), Some(first.clone())).unwrap(), first);
+        let more = build(
             &ClusterSpec {
                 workers: Some(2),
-                ..wanted()
+                ..desired()
             },
             Some(first.clone()),
         )
@@ -379,10 +382,10 @@ mod tests {
     /// A restored cluster has the default port, and another cluster on the machine may use it.
     #[test]
     fn port_0_finds_a_free_port_for_a_cluster_whose_own_is_taken() {
-        let first = make(&wanted(), None).unwrap();
+        let first = build(&desired(), None).unwrap();
         let any = ClusterSpec {
             listen: "127.0.0.1:0".parse().unwrap(),
-            ..wanted()
+            ..desired()
         };
         let port = |taken| {
             let is_free = |addr: SocketAddr| addr.port() != taken;
@@ -399,63 +402,63 @@ mod tests {
             listen: listen.parse().unwrap(),
             controllers: Some(3),
             gateways: Some(2),
-            ..wanted()
+            ..desired()
         };
-        let first = make(&at("10.0.0.5:9100"), None).unwrap();
+        let first = build(&at("10.0.0.5:9100"), None).unwrap();
         let has = |ip: &'static str| move |addr: SocketAddr| addr.ip().to_string() == ip;
-        let wanted = at("10.0.0.6:9100");
-        let stayed = plan(&wanted, Some(first.clone()), has("10.0.0.5"), || 0).unwrap();
+        let desired = at("10.0.0.6:9100");
+        let stayed = plan(&desired, Some(first.clone()), has("10.0.0.5"), || 0).unwrap();
         assert_eq!(stayed.nodes[..4], first.nodes[..4]);
 
-        let moved = plan(&wanted, Some(first.clone()), has("10.0.0.6"), || 0).unwrap();
+        let moved = plan(&desired, Some(first.clone()), has("10.0.0.6"), || 0).unwrap();
         for (node, old) in moved.nodes.iter().zip(&first.nodes) {
             for (addr, old) in [(node.addr, old.addr), (node.admin_addr, old.admin_addr)] {
-                assert_eq!(addr, SocketAddr::new(wanted.listen.ip(), old.port()));
+                assert_eq!(addr, SocketAddr::new(desired.listen.ip(), old.port()));
             }
         }
     }
 
     #[test]
     fn impossible_plans_are_rejected_with_the_flag_named() {
-        let first = make(&wanted(), None).unwrap();
-        for (wanted, text) in [
+        let first = build(&desired(), None).unwrap();
+        for (desired, text) in [
             (
                 ClusterSpec {
                     controllers: Some(2),
-                    ..wanted()
+                    ..desired()
                 },
                 "1, 3 or 5",
             ),
             (
                 ClusterSpec {
                     workers: Some(0),
-                    ..wanted()
+                    ..desired()
                 },
                 "at least one",
             ),
             (
                 ClusterSpec {
                     account_id: Some("12".into()),
-                    ..wanted()
+                    ..desired()
                 },
                 "12 digits",
             ),
         ] {
-            let error = make(&wanted, None).unwrap_err().to_string();
+            let error = build(&desired, None).unwrap_err().to_string();
             assert!(error.contains(text), "{error}");
         }
         for changed in [
             ClusterSpec {
                 controllers: Some(3),
-                ..wanted()
+                ..desired()
             },
             ClusterSpec {
                 region: Some("eu-west-1".into()),
-                ..wanted()
+                ..desired()
             },
         ] {
             assert!(matches!(
-                make(&changed, Some(first.clone())),
+                build(&changed, Some(first.clone())),
                 Err(PlanError::Differs { .. })
             ));
         }

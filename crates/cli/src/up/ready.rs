@@ -27,11 +27,11 @@ const FIRST_READY: Duration = Duration::from_secs(120);
 /// nodes that are not ready.
 const ALL_READY: Duration = Duration::from_secs(30);
 /// The time between two checks of the nodes. A check is one loopback request per node.
-const ASK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of checks that are skipped while all nodes are ready and no process has exited.
 const QUIET_TURNS: u32 = 9;
 /// The longest wait for a node's readiness response.
-const ASK_DEADLINE: Duration = Duration::from_secs(1);
+const REQUEST_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The data for the announcement of a cluster.
 #[derive(Debug)]
@@ -83,8 +83,8 @@ struct ReadyNode<'a> {
 impl Announcement<'_> {
     /// Waits until the cluster is ready, and announces this. Then it keeps the ready file up to
     /// date. It returns only with an error, and never after the announcement.
-    pub(crate) async fn when_ready(&self, pids: &Pids, seams: &NodeEnv) -> anyhow::Result<()> {
-        let seen = self.first_ready(pids, seams).await?;
+    pub(crate) async fn when_ready(&self, pids: &Pids, node_env: &NodeEnv) -> anyhow::Result<()> {
+        let seen = self.first_ready(pids, node_env).await?;
         self.write_ready_file(&seen)?;
         if let Err(error) = show(std::io::stdout(), &screen::next_steps(self)) {
             // Standard output may be a file on a full disk. The cluster continues without the text.
@@ -96,25 +96,26 @@ impl Announcement<'_> {
         };
         loop {
             for _ in 0..=QUIET_TURNS {
-                tokio::time::sleep(ASK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 if written.seen.ready.contains(&false) || pids.all() != written.seen.pids {
                     break;
                 }
             }
-            let seen = self.look(pids).await;
+            let seen = self.check(pids).await;
             if pids.all() == seen.pids {
                 self.update(&mut written, seen);
             }
         }
     }
 
-    async fn first_ready(&self, pids: &Pids, seams: &NodeEnv) -> anyhow::Result<NodeStatuses> {
-        let begun = seams.clock.monotonic_ms();
+    async fn first_ready(&self, pids: &Pids, node_env: &NodeEnv) -> anyhow::Result<NodeStatuses> {
+        let started = node_env.clock.monotonic_ms();
         let mut is_warned = false;
         let mut progress = StartupProgress::default();
         loop {
-            let seen = self.look(pids).await;
-            let waited = Duration::from_millis(seams.clock.monotonic_ms().saturating_sub(begun));
+            let seen = self.check(pids).await;
+            let waited =
+                Duration::from_millis(node_env.clock.monotonic_ms().saturating_sub(started));
             let next = next(self.cluster, &seen.ready, waited, self.known);
             if self.is_watched {
                 screen::print(&progress.lines(self.cluster, &seen.ready));
@@ -134,11 +135,11 @@ impl Announcement<'_> {
             {
                 return Ok(seen);
             }
-            tokio::time::sleep(ASK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn look(&self, pids: &Pids) -> NodeStatuses {
+    async fn check(&self, pids: &Pids) -> NodeStatuses {
         let pids = pids.all();
         let ready = self.readiness(&pids).await;
         NodeStatuses { pids, ready }
@@ -163,13 +164,13 @@ impl Announcement<'_> {
     }
 
     async fn readiness(&self, pids: &[u32]) -> Vec<bool> {
-        let asks = self
+        let requests = self
             .cluster
             .nodes
             .iter()
             .zip(pids)
             .map(|(node, pid)| async move { *pid != 0 && is_ready(node).await });
-        futures::future::join_all(asks).await
+        futures::future::join_all(requests).await
     }
 
     /// Writes the ready file atomically, so that programs never read half of it.
@@ -212,7 +213,7 @@ impl Announcement<'_> {
     pub(super) fn log_files(&self) -> PathBuf {
         let logs = self.args.data_dir.join(logs::DIR);
         if self.cluster.is_one_process() {
-            logs.join(logs::OWN)
+            logs.join(logs::SUPERVISOR_LOG)
         } else {
             logs
         }
@@ -288,7 +289,7 @@ async fn is_ready(node: &PlannedNode) -> bool {
         let _ = response.into_body().collect().await;
         Some(ok)
     };
-    tokio::time::timeout(ASK_DEADLINE, ask)
+    tokio::time::timeout(REQUEST_DEADLINE, ask)
         .await
         .ok()
         .flatten()

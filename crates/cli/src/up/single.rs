@@ -14,7 +14,7 @@ use super::supervise::Pids;
 use super::{configs, interrupted};
 use crate::credentials::choose_session_key;
 use crate::trust::CertificateRenewer;
-use crate::{role, sealed_keys};
+use crate::{encrypted_keys, role};
 
 /// The nodes of this process, each with the task that renews its certificate.
 struct InProcessNodes {
@@ -24,9 +24,9 @@ struct InProcessNodes {
 }
 
 /// Runs the nodes until Ctrl-C or SIGTERM. Both signals also work during the start.
-pub(crate) async fn run(announcement: &Announcement<'_>, seams: &NodeEnv) -> anyhow::Result<()> {
+pub(crate) async fn run(announcement: &Announcement<'_>, node_env: &NodeEnv) -> anyhow::Result<()> {
     let mut stopped = pin!(interrupted());
-    let starting = Box::pin(start(announcement, seams));
+    let starting = Box::pin(start(announcement, node_env));
     let Some(nodes) = role::unless_stopped(stopped.as_mut(), starting).await? else {
         return Ok(());
     };
@@ -35,7 +35,7 @@ pub(crate) async fn run(announcement: &Announcement<'_>, seams: &NodeEnv) -> any
     let (gateway, keep_gateway) = nodes.gateway;
     let pids = Pids::of_one_process(announcement.cluster.nodes.len());
     let outcome = tokio::select! {
-        outcome = announcement.when_ready(&pids, seams) => outcome,
+        outcome = announcement.when_ready(&pids, node_env) => outcome,
         outcome = stopped => outcome,
         () = role::keep(keep_controller) => Ok(()),
         () = role::keep(keep_worker) => Ok(()),
@@ -54,7 +54,10 @@ pub(crate) async fn run(announcement: &Announcement<'_>, seams: &NodeEnv) -> any
     outcome
 }
 
-async fn start(announcement: &Announcement<'_>, seams: &NodeEnv) -> anyhow::Result<InProcessNodes> {
+async fn start(
+    announcement: &Announcement<'_>,
+    node_env: &NodeEnv,
+) -> anyhow::Result<InProcessNodes> {
     let &Announcement {
         args,
         cluster,
@@ -70,19 +73,19 @@ async fn start(announcement: &Announcement<'_>, seams: &NodeEnv) -> anyhow::Resu
     };
     let mut options = configs::controller(args, cluster, node(Role::Controller)?)?;
     let derived = Secret(session_key(&credentials.secret_access_key));
-    sealed_keys::resolve(&mut options, &derived, seams).await?;
-    let keep_controller = role::controller_cert_renewer(&options, seams).await?;
-    let controller = hearth_controller::start(options, seams.clone())
+    encrypted_keys::resolve(&mut options, &derived, node_env).await?;
+    let keep_controller = role::controller_cert_renewer(&options, node_env).await?;
+    let controller = hearth_controller::start(options, node_env.clone())
         .await
         .context("starting the controller")?;
     let options = configs::worker(args, cluster, node(Role::Worker)?)?;
-    let keep_worker = role::worker_cert_renewer(&options, seams).await?;
-    let worker = role::start_worker(options, seams).await?;
+    let keep_worker = role::worker_cert_renewer(&options, node_env).await?;
+    let worker = role::start_worker(options, node_env).await?;
     let mut options = configs::gateway(args, cluster, node(Role::Gateway)?, Some(credentials))?;
     let other = choose_session_key(&mut options.iam.session_key, &derived);
     options.iam.other_session_keys.extend(other);
-    let keep_gateway = role::gateway_cert_renewer(&options, seams).await?;
-    let gateway = role::start_gateway(options, seams.clone())
+    let keep_gateway = role::gateway_cert_renewer(&options, node_env).await?;
+    let gateway = role::start_gateway(options, node_env.clone())
         .await
         .context("starting the gateway")?;
     Ok(InProcessNodes {

@@ -80,7 +80,7 @@ pub(super) async fn start(
     args: &mut UpArgs,
     cluster: &ClusterPlan,
     credentials: &Credentials,
-    seams: &NodeEnv,
+    node_env: &NodeEnv,
 ) -> anyhow::Result<StorageSupervisor> {
     let storage = StorageSupervisor::default();
     let gateway = cluster.nodes.iter().find(|node| node.role == Role::Gateway);
@@ -90,7 +90,7 @@ pub(super) async fn start(
     if args.no_storage {
         return Ok(storage);
     }
-    let secret = Secret(hex::encode(seams.random.bytes(SECRET_BYTES)));
+    let secret = Secret(hex::encode(node_env.random.bytes(SECRET_BYTES)));
     let services = [
         (Service::S3, "s3", configured.s3, &mut args.endpoints.s3),
         (
@@ -146,7 +146,7 @@ pub(super) async fn start(
             ..EndpointOptions::default()
         };
     }
-    let supervising = launcher.supervise(child, storage.stop.clone(), seams.clone());
+    let supervising = launcher.supervise(child, storage.stop.clone(), node_env.clone());
     storage.tasks.spawn(supervising);
     Ok(storage)
 }
@@ -194,10 +194,10 @@ impl Launcher {
     }
 
     /// Restarts the child process whenever it exits, until `stop`.
-    async fn supervise(mut self, first: Child, stop: CancellationToken, seams: NodeEnv) {
+    async fn supervise(mut self, first: Child, stop: CancellationToken, node_env: NodeEnv) {
         let (mut launched, mut pause) = (Ok(first), BACKOFF_MIN);
         loop {
-            let begun = seams.clock.monotonic_ms();
+            let started = node_env.clock.monotonic_ms();
             match launched {
                 Ok(mut child) => {
                     // Waiting for a child process closes its input, which would terminate it.
@@ -210,7 +210,7 @@ impl Launcher {
                 }
                 Err(error) => error!("the storage cannot start: {error:#}"),
             }
-            if seams.clock.monotonic_ms().saturating_sub(begun) > STEADY_MS {
+            if node_env.clock.monotonic_ms().saturating_sub(started) > STEADY_MS {
                 pause = BACKOFF_MIN;
             }
             let again = async {
@@ -254,11 +254,11 @@ pub(crate) async fn serve() -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn start_servers(wanted: Vec<(Service, Options)>) -> anyhow::Result<Vec<Server>> {
-    let (seams, mut servers) = (NodeEnv::system(), Vec::new());
-    for (service, options) in wanted {
+async fn start_servers(desired: Vec<(Service, Options)>) -> anyhow::Result<Vec<Server>> {
+    let (node_env, mut servers) = (NodeEnv::system(), Vec::new());
+    for (service, options) in desired {
         let name = format!("{service:?}").to_lowercase();
-        let server = hearth_storage::start(service, options, &seams).await;
+        let server = hearth_storage::start(service, options, &node_env).await;
         servers.push(server.with_context(|| format!("starting the server of {name}"))?);
     }
     Ok(servers)

@@ -121,7 +121,7 @@ impl Supervisor {
     pub(crate) fn start(
         nodes: Vec<SupervisedNode>,
         credentials: &Credentials,
-        seams: &NodeEnv,
+        node_env: &NodeEnv,
     ) -> anyhow::Result<Self> {
         let executable = std::env::current_exe().context("finding the hearth executable")?;
         let supervisor = Self::new(nodes.len());
@@ -141,7 +141,7 @@ impl Supervisor {
                 ending: supervisor.ending.clone(),
                 end: group.end.clone(),
                 threads,
-                seams: seams.clone(),
+                node_env: node_env.clone(),
             };
             group.tasks.spawn(keeper.keep());
         }
@@ -166,14 +166,14 @@ struct NodeRestarter {
     ending: CancellationToken,
     end: CancellationToken,
     threads: usize,
-    seams: NodeEnv,
+    node_env: NodeEnv,
 }
 
 impl NodeRestarter {
     async fn keep(self) {
         let mut wait = BACKOFF_MIN;
         loop {
-            let begun = self.seams.clock.monotonic_ms();
+            let started = self.node_env.clock.monotonic_ms();
             match self.spawn() {
                 Ok(mut child) => {
                     // Waiting for a child process closes its input, and that would terminate the
@@ -191,7 +191,7 @@ impl NodeRestarter {
                     "a node cannot start: {error:#}"
                 ),
             }
-            if self.seams.clock.monotonic_ms().saturating_sub(begun) > STEADY_MS {
+            if self.node_env.clock.monotonic_ms().saturating_sub(started) > STEADY_MS {
                 wait = BACKOFF_MIN;
             }
             tokio::select! {
@@ -212,7 +212,7 @@ impl NodeRestarter {
                     return true;
                 }
                 let log = self.node.log.display();
-                warn!(role = self.node.node.role.as_str(), id = self.node.node.id, ?status, %log, "a node ended; it is started again");
+                warn!(role = self.node.node.role.as_str(), id = self.node.node.id, ?status, %log, "a node exited; it is restarted");
                 false
             }
             () = self.end.cancelled() => {
@@ -329,7 +329,7 @@ mod tests {
             ending: supervisor.ending.clone(),
             end: CancellationToken::new(),
             threads: 1,
-            seams: NodeEnv::system(),
+            node_env: NodeEnv::system(),
         };
         supervisor.ending.cancel();
         let kept = tokio::time::timeout(Duration::from_secs(10), keeper.keep()).await;

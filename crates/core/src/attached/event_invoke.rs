@@ -97,18 +97,18 @@ impl EventInvokeFields {
                     ));
                 }
                 Some(_) => {}
-                None => return Err(self.refused(destinations)),
+                None => return Err(self.rejection(destinations)),
             }
         }
         // "S3 buckets can be on-failure destinations only."
         let on_success = destinations.on_success.as_deref();
         if on_success.is_some_and(|arn| Arn::parts(arn).service == "s3") {
-            return Err(self.refused(destinations));
+            return Err(self.rejection(destinations));
         }
         Ok(())
     }
 
-    fn refused(&self, destinations: &Destinations) -> crate::error::Error {
+    fn rejection(&self, destinations: &Destinations) -> crate::error::Error {
         let shown = |kind: &str, arn: &Option<String>| match arn {
             Some(arn) => format!("{kind}(destination={arn})"),
             None => "null".to_owned(),

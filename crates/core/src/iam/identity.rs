@@ -62,10 +62,12 @@ impl Claims {
     /// once.
     pub fn for_function(
         parameters: TokenParameters<'_>,
-        (account, function): (&AccountId, &FunctionName),
+        account: &AccountId,
+        function: &FunctionName,
         role: &IamEntity,
         id: String,
-        (from, until): (UnixMs, UnixMs),
+        from: UnixMs,
+        until: UnixMs,
     ) -> Self {
         let aud = match parameters.audiences {
             [one] => Audience::One(one.clone()),
@@ -143,17 +145,18 @@ mod tests {
                 audiences: &audiences,
                 region: "us-east-1",
             };
-            let (whose, when) = ((&account, &function), (UnixMs(1_999), UnixMs(9_001)));
             serde_json::to_value(Claims::for_function(
                 parameters,
-                whose,
+                &account,
+                &function,
                 &role,
                 "x".into(),
-                when,
+                UnixMs(1_999),
+                UnixMs(9_001),
             ))
             .unwrap()
         };
-        let wanted = json!({
+        let expected = json!({
             "iss": "https://h", "sub": "arn:aws:iam::123456789012:role/p/r", "aud": "a", "iat": 1, "exp": 9, "jti": "x",
             "account": "123456789012", "role": "r", "function": "f",
             "https://sts.amazonaws.com/": {
@@ -161,7 +164,7 @@ mod tests {
                 "lambda_source_function_arn": "arn:aws:lambda:us-east-1:123456789012:function:f",
             },
         });
-        assert_eq!(claims(&["a"]), wanted);
+        assert_eq!(claims(&["a"]), expected);
         assert_eq!(claims(&["a", "b"])["aud"], json!(["a", "b"]));
     }
 

@@ -72,9 +72,9 @@ impl SessionAttributes {
     /// Returns the attributes of a session chained from this one. It inherits the transitive tags
     /// and the source identity, and the request can change neither.
     pub fn for_chained_session(&self, request: Self) -> Result<Self> {
-        let kept = self.tags.iter().filter(|(_, tag)| tag.is_transitive);
+        let retained = self.tags.iter().filter(|(_, tag)| tag.is_transitive);
         let mut next = request;
-        for (key, tag) in kept {
+        for (key, tag) in retained {
             if next.has(key) {
                 return Err(invalid(
                     "One of the specified transitive tag keys can't be set because it conflicts with a transitive tag key from the calling session.",

@@ -200,7 +200,7 @@ mod tests {
         let pinned = format!("r.example.com/a@sha256:{HEX}");
         let both = format!("r.example.com/a:1@sha256:{HEX}");
         let digest = format!("sha256:{HEX}");
-        for (text, host, repository, wanted) in [
+        for (text, host, repository, expected) in [
             ("r.example.com/a", "r.example.com", "a", "latest"),
             (
                 "127.0.0.1:5000/fn/py:v1.2",
@@ -218,7 +218,7 @@ mod tests {
                 (host, repository),
                 "{text}"
             );
-            assert_eq!(reference.digest_or_tag(), wanted);
+            assert_eq!(reference.digest_or_tag(), expected);
             assert_eq!(reference.to_string(), text);
         }
         let tagged: Reference = "r.example.com/a:1".parse().unwrap();

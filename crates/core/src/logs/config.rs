@@ -56,19 +56,20 @@ impl LoggingConfig {
     /// Returns the logging configuration of a function. An unreadable field counts as absent, so
     /// that the function still runs.
     pub fn from_config(config: &FunctionConfig) -> Self {
-        let kept = config.kept.get("LoggingConfig");
-        let kept = kept.and_then(|text| crate::json::from_str::<StoredLoggingConfig>(text).ok());
-        let Some(kept) = kept else {
+        let stored = config.kept.get("LoggingConfig");
+        let stored =
+            stored.and_then(|text| crate::json::from_str::<StoredLoggingConfig>(text).ok());
+        let Some(stored) = stored else {
             return Self::default();
         };
-        let format = kept.log_format.unwrap_or_default();
-        let level = kept.application_log_level;
+        let format = stored.log_format.unwrap_or_default();
+        let level = stored.application_log_level;
         let is_json = format == LogFormat::Json;
         Self {
             format,
             application_level: is_json.then(|| level.unwrap_or_default()),
-            system_level: kept.system_log_level.unwrap_or_default(),
-            group: kept.log_group.filter(|group| !group.is_empty()),
+            system_level: stored.system_log_level.unwrap_or_default(),
+            group: stored.log_group.filter(|group| !group.is_empty()),
         }
     }
 }

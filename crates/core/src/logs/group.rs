@@ -18,7 +18,7 @@ use crate::store::DocumentType;
 pub const GROUPS_MAX: u32 = 10_000;
 /// The time after which the record of a group's deletion is dropped. A worker that was offline for
 /// longer shows its old events again.
-const DELETED_KEPT_MS: u64 = 30 * DAY_MS;
+const DELETED_RETENTION_MS: u64 = 30 * DAY_MS;
 /// The maximum number of deleted streams of a group that may have old events on workers. The limit
 /// is ours.
 const DELETED_STREAMS_MAX: usize = 1_000;
@@ -113,7 +113,7 @@ impl LogGroup {
         has_events: bool,
         at: UnixMs,
     ) -> Result<Self> {
-        let made = known.is_some_and(|group| group.created.is_some());
+        let created = known.is_some_and(|group| group.created.is_some());
         let mut group = known.cloned().unwrap_or_else(|| Self {
             name: name.clone(),
             created: None,
@@ -125,13 +125,13 @@ impl LogGroup {
         let is_create = matches!(change, LogGroupChange::Create { .. });
         if is_create {
             name.check_new()?;
-            if made || has_events {
+            if created || has_events {
                 return Err(Error::new(
                     ErrorCode::AlreadyExists,
                     "The specified log group already exists",
                 ));
             }
-        } else if !made && !has_events {
+        } else if !created && !has_events {
             return Err(not_found_error());
         }
         group.created = group.created.or(Some(at));
@@ -144,9 +144,11 @@ impl LogGroup {
             }
             LogGroupChange::DeleteStream { stream, before } => {
                 let days = group.retention;
-                let is_kept =
+                let is_retained =
                     |before: &UnixMs| days.is_none_or(|days| !days.is_expired(before.0, at));
-                group.deleted_streams.retain(|_, before| is_kept(before));
+                group
+                    .deleted_streams
+                    .retain(|_, before| is_retained(before));
                 group.deleted_streams.insert(stream.clone(), *before);
                 if group.deleted_streams.len() > DELETED_STREAMS_MAX {
                     let text = "Resource limit exceeded.";
@@ -170,7 +172,7 @@ impl LogGroup {
 
     /// Whether the controllers can drop the group's record.
     pub fn is_expired_tombstone(&self, now: UnixMs) -> bool {
-        let is_old = |at: UnixMs| now.0.saturating_sub(at.0) > DELETED_KEPT_MS;
+        let is_old = |at: UnixMs| now.0.saturating_sub(at.0) > DELETED_RETENTION_MS;
         self.created.is_none() && self.deleted.is_none_or(is_old)
     }
 
@@ -237,8 +239,8 @@ mod tests {
             set: [("b".to_owned(), "2".to_owned())].into(),
             remove: ["a".to_owned()].into(),
         };
-        let made = change(None, &create(), false, 1).unwrap();
-        let tagged = change(Some(&made), &tag, false, 9).unwrap();
+        let created = change(None, &create(), false, 1).unwrap();
+        let tagged = change(Some(&created), &tag, false, 9).unwrap();
         assert_eq!(tagged.tags, [("b".to_owned(), "2".to_owned())].into());
         assert_eq!(tagged.created, Some(UnixMs(1)));
     }
@@ -285,7 +287,7 @@ mod tests {
         let group = change(None, &create(), false, 5).unwrap();
         assert!(!group.is_expired_tombstone(UnixMs(u64::MAX)));
         let deleted = change(Some(&group), &LogGroupChange::Delete, false, 9).unwrap();
-        assert!(!deleted.is_expired_tombstone(UnixMs(9 + DELETED_KEPT_MS)));
-        assert!(deleted.is_expired_tombstone(UnixMs(10 + DELETED_KEPT_MS)));
+        assert!(!deleted.is_expired_tombstone(UnixMs(9 + DELETED_RETENTION_MS)));
+        assert!(deleted.is_expired_tombstone(UnixMs(10 + DELETED_RETENTION_MS)));
     }
 }

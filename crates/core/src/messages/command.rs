@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::capacity::GroupCapacity;
 use super::message::{Message, MessageOutcome, Target};
 use super::queue::QueueMessageOptions;
-use super::room::GroupCapacity;
 use crate::error::{Error, ErrorCode};
 use crate::ids::{NodeId, UnixMs};
 use crate::store::JsonBody;

@@ -7,14 +7,14 @@ use std::ops::Add;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::capacity::{GroupCapacity, LogUsage};
 use super::command::{
     AppendRejection, Command, LeaseId, MessageChange, MessageStep, NewMessage, Reply,
 };
 use super::index::{MessageIndex, TimeIndex};
-use super::keep::SettledRetention;
 use super::message::{AttemptProgress, Message, MessageOutcome, MessagePhase, Target};
 use super::queue::TargetQueue;
-use super::room::{GroupCapacity, LogUsage};
+use super::retention::SettledRetention;
 use crate::ids::{AccountId, UnixMs};
 use crate::limits::MESSAGE_ID_MAX_BYTES;
 use crate::store::Key;
@@ -94,15 +94,18 @@ impl MessageFilter {
             "" => message.terms.is_none(),
             kind => key.kind == kind,
         };
-        let is_named = |wanted: &String| {
-            if wanted.ends_with('/') {
-                key.name.starts_with(wanted)
+        let is_named = |expected: &String| {
+            if expected.ends_with('/') {
+                key.name.starts_with(expected)
             } else {
-                key.name == *wanted
+                key.name == *expected
             }
         };
         is_of_kind
-            && self.account.as_ref().is_none_or(|wanted| wanted == account)
+            && self
+                .account
+                .as_ref()
+                .is_none_or(|expected| expected == account)
             && self.name.as_ref().is_none_or(is_named)
     }
 }
@@ -112,14 +115,18 @@ impl MessageGroupState {
     /// applied also gets a reply.
     pub fn apply(&mut self, index: u64, command: Command) -> Reply {
         match command {
-            Command::Append { message, room, now } => {
+            Command::Append {
+                message,
+                room: capacity,
+                now,
+            } => {
                 if let Some(twin) = self.find_duplicate(message.terms.as_ref(), now)
                     && twin.id != message.id
                 {
                     let (id, number) = (twin.id.clone(), twin.number);
                     return Reply::Duplicate { id, number };
                 }
-                match self.check(&message, room) {
+                match self.check(&message, capacity) {
                     Err(rejection) => Reply::Refused(rejection),
                     Ok(()) => {
                         self.append(index, message, now);
@@ -136,7 +143,11 @@ impl MessageGroupState {
 
     /// Checks that the group accepts a message, or has it already. The caller also checks before
     /// the payload is replicated to every log.
-    pub fn check(&self, message: &NewMessage, room: GroupCapacity) -> Result<(), AppendRejection> {
+    pub fn check(
+        &self,
+        message: &NewMessage,
+        capacity: GroupCapacity,
+    ) -> Result<(), AppendRejection> {
         let id = &message.id;
         if !(1..=MESSAGE_ID_MAX_BYTES).contains(&id.len()) {
             let limit = u32::try_from(MESSAGE_ID_MAX_BYTES).unwrap_or(u32::MAX);
@@ -151,13 +162,13 @@ impl MessageGroupState {
         }
         let open = self.index.target(&message.target);
         let open = open.map_or(0, |line: &TargetQueue| line.due.len());
-        let limit = room.messages;
+        let limit = capacity.messages;
         // "There are no message quotas for storing in the queue." Its bytes are limited.
         let is_queue = message.terms.is_some();
         if !is_queue && u32::try_from(open).is_ok_and(|open| open >= limit) {
             return Err(AppendRejection::TargetFull { limit });
         }
-        if self.index.bytes.all.saturating_add(message.bytes()) > room.bytes {
+        if self.index.bytes.all.saturating_add(message.bytes()) > capacity.bytes {
             return Err(AppendRejection::LogFull);
         }
         Ok(())
@@ -313,8 +324,8 @@ impl MessageGroupState {
     /// Returns the steps that requeue messages whose lease has expired. The attempts count, as they
     /// may have happened. A new leader extends leases so that consumers have time to reach it. It
     /// must not repeatedly extend leases that expired under an earlier leader.
-    pub fn requeue_expired_leases(&self, most: usize, now: UnixMs) -> Vec<MessageChange> {
-        let leases = self.until(&self.index.leases, now, most).into_iter();
+    pub fn requeue_expired_leases(&self, max: usize, now: UnixMs) -> Vec<MessageChange> {
+        let leases = self.until(&self.index.leases, now, max).into_iter();
         let changes = leases.filter_map(|lease| {
             let (due, counts) = (self.message(lease.number)?.due()?, true);
             let reason = Some("The consumer was lost.".to_owned());
@@ -328,9 +339,9 @@ impl MessageGroupState {
         changes.collect()
     }
 
-    /// Returns the steps that delete expired queue messages, at most `most`.
-    pub fn expired(&self, most: usize, now: UnixMs) -> Vec<MessageChange> {
-        let expired = self.until(&self.index.expiring, now, most).into_iter();
+    /// Returns the steps that delete expired queue messages, at most `max`.
+    pub fn expired(&self, max: usize, now: UnixMs) -> Vec<MessageChange> {
+        let expired = self.until(&self.index.expiring, now, max).into_iter();
         let step = MessageStep::Delete { in_time: false };
         let changes = expired.map(|lease| MessageChange {
             lease,
@@ -339,8 +350,8 @@ impl MessageGroupState {
         changes.collect()
     }
 
-    /// Returns the settled messages that are past their retention, at most `most`.
-    pub fn outdated(&self, keep: SettledRetention, most: usize, now: UnixMs) -> Vec<LeaseId> {
+    /// Returns the settled messages that are past their retention, at most `max`.
+    pub fn outdated(&self, keep: SettledRetention, max: usize, now: UnixMs) -> Vec<LeaseId> {
         let before = |keep_ms: u64| now.0.checked_sub(keep_ms).map(UnixMs);
         let queues = [
             (&self.index.done, before(keep.done_ms)),
@@ -350,12 +361,12 @@ impl MessageGroupState {
         let queues = queues
             .into_iter()
             .filter_map(|(queue, time)| Some((queue, time?)));
-        let outdated = queues.flat_map(|(queue, time)| self.until(queue, time, most));
-        outdated.take(most).collect()
+        let outdated = queues.flat_map(|(queue, time)| self.until(queue, time, max));
+        outdated.take(max).collect()
     }
 
-    fn until(&self, queue: &TimeIndex, time: UnixMs, most: usize) -> Vec<LeaseId> {
-        let numbers = queue.range(..=(time, u64::MAX)).take(most);
+    fn until(&self, queue: &TimeIndex, time: UnixMs, max: usize) -> Vec<LeaseId> {
+        let numbers = queue.range(..=(time, u64::MAX)).take(max);
         let messages = numbers.filter_map(|(_, number)| self.message(*number));
         messages.map(Message::lease_id).collect()
     }

@@ -23,23 +23,23 @@
 //! Each lease has an epoch. A step under an earlier epoch changes nothing, so a consumer that was
 //! presumed dead can do no harm.
 
+mod capacity;
 mod command;
 mod group;
 mod index;
-mod keep;
 mod message;
 mod queue;
-mod room;
+mod retention;
 mod round_robin;
 
+pub use capacity::{GroupCapacity, Limits, LogUsage};
 pub use command::{
     AppendRejection, Command, LeaseId, MessageChange, MessageStep, NewMessage, Reply,
 };
 pub use group::{MessageFilter, MessageGroupState, MessageTotals};
-pub use keep::SettledRetention;
 pub use message::{AttemptProgress, AttemptRecord, Message, MessageOutcome, MessagePhase, Target};
 pub use queue::{QueueCounts, QueueMessageOptions};
-pub use room::{GroupCapacity, Limits, LogUsage};
+pub use retention::SettledRetention;
 pub use round_robin::{LeaseFilter, RoundRobin};
 
 #[cfg(test)]
@@ -127,12 +127,16 @@ mod tests {
             due: UnixMs(now),
             terms: None,
         };
-        let room = GroupCapacity {
+        let capacity = GroupCapacity {
             messages,
             bytes: 1 << 20,
         };
         let now = UnixMs(now);
-        Command::Append { message, room, now }
+        Command::Append {
+            message,
+            room: capacity,
+            now,
+        }
     }
 
     fn back(due: u64, counts: bool) -> MessageStep {
@@ -292,11 +296,19 @@ mod tests {
         assert_eq!(full.to_error().code, ErrorCode::Throttled);
         assert_eq!(log.apply(append("b", "1/f", 0, 1)), Reply::Refused(full));
         assert_eq!(log.apply(append("b", "1/g", 0, 1)), Reply::Kept);
-        let Command::Append { message, room, .. } = append("c", "1/h", 0, 1) else {
+        let Command::Append {
+            message,
+            room: capacity,
+            ..
+        } = append("c", "1/h", 0, 1)
+        else {
             unreachable!()
         };
         let bytes = log.group.totals().bytes + message.bytes();
-        let check = |bytes| log.group.check(&message, GroupCapacity { bytes, ..room });
+        let check = |bytes| {
+            log.group
+                .check(&message, GroupCapacity { bytes, ..capacity })
+        };
         assert_eq!(check(bytes), Ok(()));
         assert_eq!(check(bytes - 1), Err(AppendRejection::LogFull));
     }
@@ -364,9 +376,9 @@ mod property_tests {
         Append(usize),
         Lease(usize),
         /// A consumer applies a step under a lease that it was given at some time.
-        Say(usize, MessageStep),
+        Apply(usize, MessageStep),
         /// A consumer repeats the same step.
-        SayAgain(usize),
+        ApplyAgain(usize),
         /// Another controller proposes a lease that the leader already granted.
         LeaseAgain(usize),
         Redrive(usize),
@@ -387,8 +399,8 @@ mod property_tests {
         let act = prop_oneof![
             4 => (0_usize..12).prop_map(HistoryEvent::Append),
             5 => (1_usize..5).prop_map(HistoryEvent::Lease),
-            6 => (any::<usize>(), step).prop_map(|(which, step)| HistoryEvent::Say(which, step)),
-            1 => any::<usize>().prop_map(HistoryEvent::SayAgain),
+            6 => (any::<usize>(), step).prop_map(|(which, step)| HistoryEvent::Apply(which, step)),
+            1 => any::<usize>().prop_map(HistoryEvent::ApplyAgain),
             1 => any::<usize>().prop_map(HistoryEvent::LeaseAgain),
             2 => (0_usize..12).prop_map(HistoryEvent::Redrive),
             1 => Just(HistoryEvent::Forget),
@@ -405,8 +417,8 @@ mod property_tests {
         order: RoundRobin,
         now: u64,
         /// Leases with their expiry times, as consumers know them.
-        given: Vec<(Message, UnixMs)>,
-        said: Vec<MessageChange>,
+        issued_leases: Vec<(Message, UnixMs)>,
+        applied_changes: Vec<MessageChange>,
         /// Ids of messages that were stored and not yet removed.
         promised: BTreeSet<String>,
     }
@@ -431,19 +443,19 @@ mod property_tests {
                     self.twin.apply(append(&names(n).0, to, self.now, 3));
                 }
                 HistoryEvent::Lease(count) => self.lease(count),
-                HistoryEvent::Say(which, step) => {
-                    if let Some((message, _)) = pick(&self.given, which) {
+                HistoryEvent::Apply(which, step) => {
+                    if let Some((message, _)) = pick(&self.issued_leases, which) {
                         let lease = message.lease_id();
-                        self.say(MessageChange { lease, step });
+                        self.apply_change(MessageChange { lease, step });
                     }
                 }
-                HistoryEvent::SayAgain(which) => {
-                    if let Some(change) = pick(&self.said, which).cloned() {
-                        self.say(change);
+                HistoryEvent::ApplyAgain(which) => {
+                    if let Some(change) = pick(&self.applied_changes, which).cloned() {
+                        self.apply_change(change);
                     }
                 }
                 HistoryEvent::LeaseAgain(which) => {
-                    if let Some((message, _)) = pick(&self.given, which) {
+                    if let Some((message, _)) = pick(&self.issued_leases, which) {
                         // The lease before this one.
                         let lease = LeaseId {
                             epoch: 0,
@@ -452,7 +464,7 @@ mod property_tests {
                         let is_new = self.log.group.message(lease.number);
                         let is_new = is_new.is_some_and(|one| one.epoch == 0);
                         assert!(!is_new);
-                        self.say(super::tests::lease(lease, self.now));
+                        self.apply_change(super::tests::lease(lease, self.now));
                     }
                 }
                 HistoryEvent::Redrive(n) => {
@@ -484,26 +496,31 @@ mod property_tests {
             self.twin.lease(&mut order, count, now);
             for message in leased {
                 // Invariant: never two valid leases of one message.
-                let valid = self.given.iter().find(|(given, until)| {
-                    let current = given.number == message.number && until.0 > now;
-                    current && !self.is_released(given)
+                let valid = self.issued_leases.iter().find(|(issued_leases, until)| {
+                    let current = issued_leases.number == message.number && until.0 > now;
+                    current && !self.is_released(issued_leases)
                 });
                 assert!(valid.is_none(), "{valid:?} {message:?}");
-                let newest = self.given.iter().map(|(given, _)| given.epoch).max();
+                let newest = self
+                    .issued_leases
+                    .iter()
+                    .map(|(issued_leases, _)| issued_leases.epoch)
+                    .max();
                 assert!(newest.is_none_or(|epoch| epoch <= message.epoch));
-                self.given.push((message, UnixMs(now + 30)));
+                self.issued_leases.push((message, UnixMs(now + 30)));
             }
         }
 
         /// Whether a lease was released by its own consumer.
-        fn is_released(&self, given: &Message) -> bool {
-            let ended = |said: &MessageChange| {
-                said.lease == given.lease_id() && !matches!(said.step, MessageStep::Hold { .. })
+        fn is_released(&self, issued_leases: &Message) -> bool {
+            let completed = |applied_changes: &MessageChange| {
+                applied_changes.lease == issued_leases.lease_id()
+                    && !matches!(applied_changes.step, MessageStep::Hold { .. })
             };
-            self.said.iter().any(ended)
+            self.applied_changes.iter().any(completed)
         }
 
-        fn say(&mut self, change: MessageChange) {
+        fn apply_change(&mut self, change: MessageChange) {
             let lease = change.lease;
             let is_newest = self.log.group.message(lease.number).is_some_and(|one| {
                 one.epoch == lease.epoch && matches!(one.phase, MessagePhase::Leased { .. })
@@ -517,11 +534,12 @@ mod property_tests {
                 return;
             }
             if let MessageStep::Hold { until } = change.step {
-                let given = self.given.iter_mut();
-                let held = given.filter(|(given, _)| given.lease_id() == lease);
+                let issued_leases = self.issued_leases.iter_mut();
+                let held =
+                    issued_leases.filter(|(issued_leases, _)| issued_leases.lease_id() == lease);
                 held.for_each(|(_, end)| *end = until);
             }
-            self.said.push(change);
+            self.applied_changes.push(change);
         }
 
         fn forget(&mut self) {

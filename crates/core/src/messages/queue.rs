@@ -179,11 +179,11 @@ impl MessageGroupState {
     }
 
     /// Returns the oldest open messages of a target that were accepted up to a number, at most
-    /// `most`.
-    pub fn open_messages_for(&self, target: &Target, up_to: u64, most: usize) -> Vec<&Message> {
+    /// `max`.
+    pub fn open_messages_for(&self, target: &Target, up_to: u64, max: usize) -> Vec<&Message> {
         let line = self.index.target(target).into_iter();
         let numbers = line.flat_map(|line| &line.due).map(|(_, number)| *number);
-        let numbers = numbers.filter(|number| *number <= up_to).take(most);
+        let numbers = numbers.filter(|number| *number <= up_to).take(max);
         numbers.filter_map(|number| self.message(number)).collect()
     }
 
@@ -219,7 +219,7 @@ mod tests {
     fn send(log: &mut Log, name: &str, unique: Option<&str>, now: u64) -> Reply {
         let Command::Append {
             mut message,
-            room,
+            room: capacity,
             now,
         } = append(name, "1/q", now, 1)
         else {
@@ -232,7 +232,11 @@ mod tests {
             group,
             unique.map(str::to_owned),
         ));
-        log.apply(Command::Append { message, room, now })
+        log.apply(Command::Append {
+            message,
+            room: capacity,
+            now,
+        })
     }
 
     /// Leases messages for 30 ms.

@@ -124,8 +124,8 @@ impl MetricDirective {
             // The longest unit is `Gigabytes/Second`.
             let unit = definition.unit.as_ref().filter(|unit| is_name(unit, 16));
             let unit = unit.map_or(NO_UNIT, String::as_str);
-            let room = METRICS_MAX.saturating_sub(points.len());
-            points.extend(sets.iter().take(room).map(|dimensions| Point {
+            let capacity = METRICS_MAX.saturating_sub(points.len());
+            points.extend(sets.iter().take(capacity).map(|dimensions| Point {
                 metric: Metric {
                     namespace: self.namespace.clone(),
                     name: definition.name.clone(),

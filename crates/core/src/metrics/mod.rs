@@ -150,8 +150,10 @@ pub struct MetricListQuery {
 impl MetricListQuery {
     /// Whether a metric matches the query.
     pub fn includes(&self, metric: &Metric) -> bool {
-        let is = |wanted: &Option<String>, value: &str| {
-            wanted.as_ref().is_none_or(|wanted| wanted == value)
+        let is = |requested: &Option<String>, value: &str| {
+            requested
+                .as_ref()
+                .is_none_or(|requested| requested == value)
         };
         let has = |(name, value): &(String, Option<String>)| {
             let own = metric.dimensions.get(name);

@@ -78,7 +78,7 @@ impl Stats {
 
     /// Returns a statistic set, whose individual values are unknown. It has no percentiles, unless
     /// all values are equal.
-    pub fn from_statistic_set(count: f64, sum: f64, (min, max): (f64, f64)) -> Self {
+    pub fn from_statistic_set(count: f64, sum: f64, min: f64, max: f64) -> Self {
         Self {
             count,
             sum,
@@ -215,7 +215,7 @@ mod tests {
             .map(|bin| bin.count)
             .collect();
         assert_eq!(counts, [1.0, 2.0]);
-        all.merge(&Stats::from_statistic_set(5.0, 20.0, (1.0, 9.0)));
+        all.merge(&Stats::from_statistic_set(5.0, 20.0, 1.0, 9.0));
         assert_eq!((all.count, all.max), (8.0, 9.0));
         assert_eq!(all.distribution(), None);
     }

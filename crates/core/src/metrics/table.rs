@@ -66,17 +66,18 @@ impl MetricBuffer {
     /// Returns the values that a query requests.
     pub fn read(&self, account: &AccountId, query: &Query) -> Vec<MetricRow> {
         let mut rows = Vec::new();
-        for (index, wanted) in query.wanted.iter().enumerate() {
-            let key = wanted.metric.key();
+        for (index, requested) in query.wanted.iter().enumerate() {
+            let key = requested.metric.key();
             let from = (account.clone(), key.clone(), String::new());
             let series = self.series.range(from..);
-            let own = series.take_while(|((owner, one, _), _)| owner == account && *one == key);
-            for ((_, _, unit), times) in own {
+            let of_account =
+                series.take_while(|((owner, one, _), _)| owner == account && *one == key);
+            for ((_, _, unit), times) in of_account {
                 let times = times.range(query.from_s..query.to_s.max(query.from_s));
                 rows.extend(times.map(|(at_s, stats)| MetricRow {
                     index,
                     unit: unit.clone(),
-                    at_s: query.period_of(*at_s, wanted.period_s),
+                    at_s: query.period_of(*at_s, requested.period_s),
                     stats: stats.clone(),
                 }));
             }
@@ -88,16 +89,16 @@ impl MetricBuffer {
     pub fn list(&self, account: &AccountId, listing: &MetricListQuery) -> Vec<Metric> {
         let from = (account.clone(), listing.after.clone(), String::new());
         let series = self.series.range(from..);
-        let own = series.take_while(|((owner, ..), _)| owner == account);
-        let recent = own.filter(|((_, key, _), times)| {
+        let of_account = series.take_while(|((owner, ..), _)| owner == account);
+        let recent = of_account.filter(|((_, key, _), times)| {
             let last = times.last_key_value();
             *key != listing.after && last.is_some_and(|(at_s, _)| *at_s >= listing.since_s)
         });
         let mut keys: Vec<&String> = recent.map(|((_, key, _), _)| key).collect();
         keys.dedup();
         let metrics = keys.into_iter().filter_map(|key| Metric::from_key(key));
-        let wanted = metrics.filter(|metric| listing.includes(metric));
-        wanted.take(listing.limit).collect()
+        let requested = metrics.filter(|metric| listing.includes(metric));
+        requested.take(listing.limit).collect()
     }
 }
 

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::as_pairs;
-use super::carved::CarvedPools;
+use super::carved_pools::CarvedPools;
 use super::change::{GrantChange, GrantError, GrantOutcome};
 use crate::ids::{AccountId, GrantSequence, Incarnation, NodeId, PoolKey};
 use crate::name::FunctionName;
@@ -174,9 +174,9 @@ impl GrantTable {
             entry.limit = 0;
             entry.retired = true;
         }
-        let wanted = self.excess(pool);
+        let desired = self.excess(pool);
         self.drop_if_done(pool);
-        wanted
+        desired
     }
 
     /// Applies one change of the entry at log index `sequence`.
@@ -323,7 +323,7 @@ impl GrantTable {
                 .map(|g| u64::from(g.n.min(level)))
                 .sum(),
         );
-        let mut wanted = Vec::new();
+        let mut desired = Vec::new();
         for (worker, granted) in entry.grants.iter().rev() {
             let mut n = granted.n.min(level);
             if granted.n > level && spare > 0 {
@@ -331,7 +331,7 @@ impl GrantTable {
                 spare -= 1;
             }
             if n < granted.n {
-                wanted.push(RequiredShrink {
+                desired.push(RequiredShrink {
                     worker: *worker,
                     pool: pool.clone(),
                     n,
@@ -339,8 +339,8 @@ impl GrantTable {
                 });
             }
         }
-        wanted.reverse();
-        wanted
+        desired.reverse();
+        desired
     }
 
     /// Returns the pools that disappeared with their last grant since the last call. This list is
@@ -695,9 +695,9 @@ mod tests {
             (0, vec![(1, 0), (2, 0)]),
         ] {
             let mut table = table();
-            let wanted = table.set_limit(&pool("f"), limit, at(20));
-            let wanted: Vec<_> = wanted.iter().map(|w| (w.worker.0, w.n)).collect();
-            assert_eq!(wanted, expected, "limit {limit}");
+            let desired = table.set_limit(&pool("f"), limit, at(20));
+            let desired: Vec<_> = desired.iter().map(|w| (w.worker.0, w.n)).collect();
+            assert_eq!(desired, expected, "limit {limit}");
             assert_eq!(table.free(&pool("f")), limit.saturating_sub(8));
         }
     }

@@ -44,7 +44,7 @@
 //! none, from the other.
 
 mod as_pairs;
-mod carved;
+mod carved_pools;
 mod change;
 mod grants;
 mod leader;

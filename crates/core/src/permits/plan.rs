@@ -39,10 +39,10 @@ pub struct Candidate {
     /// Permits of the pool that the worker held and did not use at its last report.
     pub idle_permits: u32,
     /// Whether the worker has a warm sandbox of the function, or memory for one.
-    pub has_room: bool,
+    pub has_capacity: bool,
     /// Whether the worker has no room, but idle sandboxes of other functions that could be evicted.
     /// This matters only for spreading a function over workers.
-    pub can_make_room: bool,
+    pub can_evict: bool,
 }
 
 /// The plan for a [`CapacityNeed`].
@@ -72,8 +72,8 @@ pub(super) fn plan_grow(
     need: &CapacityNeed,
     candidates: &[Candidate],
 ) -> GrowPlan {
-    let usable = by_load(candidates.iter().filter(|c| c.has_room));
-    let crowded = by_load(candidates.iter().filter(|c| !c.has_room && c.can_make_room));
+    let usable = by_load(candidates.iter().filter(|c| c.has_capacity));
+    let crowded = by_load(candidates.iter().filter(|c| !c.has_capacity && c.can_evict));
     let free = table.free(&need.pool);
     if free > 0 {
         if usable.is_empty() {
@@ -146,7 +146,7 @@ fn share_out(
     // as well: the next request grants it to a live worker. So no worker holds all of a pool while
     // a second worker could use some of it. If there is no other worker, one that would have to
     // evict idle sandboxes gets the last permit.
-    let most = if limit > 1 && usable.len() + crowded.len() > 1 {
+    let max = if limit > 1 && usable.len() + crowded.len() > 1 {
         limit - 1
     } else {
         limit
@@ -167,7 +167,7 @@ fn share_out(
         let has = table
             .granted(candidate.worker, &need.pool)
             .map_or(0, |g| g.n);
-        let kept_for_second = u32::from(!is_spread && has == 0 && holders == 0 && most < limit);
+        let kept_for_second = u32::from(!is_spread && has == 0 && holders == 0 && max < limit);
         // The number is doubled each time. At the limit gateways reject immediately, so few
         // invocations are seen to wait.
         let give = chunk
@@ -175,7 +175,7 @@ fn share_out(
             .max(has)
             .min(has.max(even))
             .min(free.saturating_sub(kept_for_second).max(1))
-            .min(most.saturating_sub(has));
+            .min(max.saturating_sub(has));
         if give == 0 {
             continue;
         }
@@ -251,14 +251,14 @@ mod tests {
             incarnation: LIFE,
             load,
             idle_permits,
-            has_room: true,
-            can_make_room: false,
+            has_capacity: true,
+            can_evict: false,
         }
     }
 
     fn full(id: u64, idle_permits: u32) -> Candidate {
         Candidate {
-            has_room: false,
+            has_capacity: false,
             ..candidate(id, 0, idle_permits)
         }
     }
@@ -441,8 +441,8 @@ mod tests {
         ) {
             let mut table = table(limit, &[]);
             let mut candidates = Vec::new();
-            for (id, (load, wanted)) in (1_u64..).zip(&workers) {
-                let n = (*wanted).min(table.free(&pool()));
+            for (id, (load, desired)) in (1_u64..).zip(&workers) {
+                let n = (*desired).min(table.free(&pool()));
                 table.apply(&grow(id, n), GrantSequence(2)).unwrap();
                 candidates.push(candidate(id, *load, 0));
             }
@@ -472,7 +472,7 @@ mod tests {
     #[test]
     fn a_crowded_worker_is_the_second_holder_for_want_of_a_better_one() {
         let crowded = |id| Candidate {
-            can_make_room: true,
+            can_evict: true,
             ..full(id, 0)
         };
         let two = [candidate(1, 0, 0), crowded(2)];

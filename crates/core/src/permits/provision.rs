@@ -16,7 +16,7 @@ pub struct ProvisionHost {
     /// The incarnation that the worker reported last.
     pub incarnation: Incarnation,
     /// Memory that is not reserved yet, MB. It is lowered as shares are granted.
-    pub room_mib: u64,
+    pub available_mib: u64,
 }
 
 /// Returns each worker's share of a pool. The table is read once, as there may be many more hosts.
@@ -33,23 +33,27 @@ fn plan_provision(
     hosts: &mut [ProvisionHost],
 ) -> Vec<GrantChange> {
     let needed = u64::from(memory_mib.max(1));
-    if !hosts.iter().any(|host| host.room_mib >= needed) {
+    if !hosts.iter().any(|host| host.available_mib >= needed) {
         return Vec::new();
     }
     let sizes = sizes(table, pool);
     let has = |worker: NodeId| sizes.get(&worker).copied().unwrap_or(0);
     let mut shares: Vec<u32> = hosts.iter().map(|host| has(host.worker)).collect();
     for _ in 0..table.free(pool) {
-        let roomy = (0..hosts.len()).filter(|i| hosts[*i].room_mib >= needed);
+        let roomy = (0..hosts.len()).filter(|i| hosts[*i].available_mib >= needed);
         let least = roomy.min_by_key(|i| {
             let host = &hosts[*i];
-            (shares[*i], std::cmp::Reverse(host.room_mib), host.worker)
+            (
+                shares[*i],
+                std::cmp::Reverse(host.available_mib),
+                host.worker,
+            )
         });
         let Some(i) = least else {
             break;
         };
         shares[i] += 1;
-        hosts[i].room_mib -= needed;
+        hosts[i].available_mib -= needed;
     }
     let grown = hosts.iter().zip(shares);
     grown
@@ -79,11 +83,11 @@ fn plan_rebalance(
     let sizes = sizes(table, pool);
     let share = |host: &ProvisionHost| sizes.get(&host.worker).copied().unwrap_or(0);
     let needed = u64::from(memory_mib.max(1));
-    let roomy = hosts.iter().filter(|host| host.room_mib >= needed);
+    let roomy = hosts.iter().filter(|host| host.available_mib >= needed);
     let least = roomy.map(share).min()?;
-    let most = hosts.iter().max_by_key(|host| (share(host), host.worker))?;
-    let difference = share(most).saturating_sub(least);
-    (difference >= 2).then(|| (most.worker, share(most) - (difference / 8).max(1)))
+    let max = hosts.iter().max_by_key(|host| (share(host), host.worker))?;
+    let difference = share(max).saturating_sub(least);
+    (difference >= 2).then(|| (max.worker, share(max) - (difference / 8).max(1)))
 }
 
 impl LeaderPermits {
@@ -185,11 +189,11 @@ mod tests {
         table
     }
 
-    fn host(id: u64, room_mib: u64) -> ProvisionHost {
+    fn host(id: u64, available_mib: u64) -> ProvisionHost {
         ProvisionHost {
             worker: NodeId(id),
             incarnation: Incarnation(1),
-            room_mib,
+            available_mib,
         }
     }
 
@@ -460,9 +464,9 @@ mod tests {
             for change in &changes {
                 table.apply(change, GrantSequence(70)).unwrap();
             }
-            for (id, room) in (1..).zip(&rooms) {
+            for (id, capacity) in (1..).zip(&rooms) {
                 let n = table.granted(NodeId(id), &pool()).map_or(0, |g| g.n);
-                prop_assert!(u64::from(n) * u64::from(mib) <= *room);
+                prop_assert!(u64::from(n) * u64::from(mib) <= *capacity);
             }
             let slots: u64 = rooms.iter().map(|r| r / u64::from(mib)).sum();
             prop_assert_eq!(table.granted_sum(&pool()), slots.min(u64::from(limit)));

@@ -17,7 +17,7 @@ use crate::planted::{self, PlantedBug};
 
 /// The time that a worker waits for a share from an expired session. The leader reissues the share
 /// within two of its ticks, unless another worker has it. Milliseconds.
-const GIVEN_AGAIN_MS: u64 = 5_000;
+const REGRANT_WAIT_MS: u64 = 5_000;
 
 /// A copy of the session's data that gates need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub struct SessionView {
     pub until: MonotonicMs,
     /// The time when a renewal of the session was first acknowledged. Before that the worker
     /// accepts nothing from reserved pools.
-    pub answered_at: Option<MonotonicMs>,
+    pub acknowledged_at: Option<MonotonicMs>,
     /// Whether another incarnation of this worker, or none, is a member of the cluster. Then the
     /// worker accepts nothing ever again.
     pub superseded: bool,
@@ -57,7 +57,7 @@ impl WorkerSession {
             number: 1,
             incarnation,
             until: now.plus(ttl_ms),
-            answered_at: None,
+            acknowledged_at: None,
             superseded: false,
         };
         Self {
@@ -74,7 +74,7 @@ impl WorkerSession {
         if self.view.is_over(now) {
             self.view.number += 1;
             self.view.until = now.plus(self.ttl_ms);
-            self.view.answered_at = None;
+            self.view.acknowledged_at = None;
         }
         self.view
     }
@@ -88,7 +88,7 @@ impl WorkerSession {
             {
                 let until = sent_at.plus(self.ttl_ms);
                 self.view.until = self.view.until.max(until);
-                self.view.answered_at = self.view.answered_at.or(Some(now));
+                self.view.acknowledged_at = self.view.acknowledged_at.or(Some(now));
             }
             // A late reply: its session has expired, or belonged to an earlier incarnation on a
             // machine with another clock.
@@ -254,7 +254,7 @@ impl PoolGate {
         session.superseded
             || (self.reserved
                 && !planted::is_planted(PlantedBug::NoSelfFence)
-                && (session.answered_at.is_none()
+                && (session.acknowledged_at.is_none()
                     || session.is_over(now)
                     || self.session != session.number))
     }
@@ -293,10 +293,10 @@ impl PoolGate {
         // A ceiling from an expired session is permanently void. A fence may also just be waiting
         // for this session's first acknowledgement. That fence is not reported, since it lifts by
         // itself.
-        let is_ended = session.superseded
+        let is_finished = session.superseded
             || (self.reserved && (self.session != session.number || session.is_over(now)));
         PoolReport {
-            ceiling: if is_ended { 0 } else { self.ceiling },
+            ceiling: if is_finished { 0 } else { self.ceiling },
             in_flight: self.in_flight,
             sequence: self.sequence,
         }
@@ -316,8 +316,10 @@ impl PoolGate {
     /// session of the share has expired, and the leader has had time to reissue it in the current
     /// one.
     fn is_lost(&self, session: SessionView, now: MonotonicMs) -> bool {
-        let had_time = |at| now.since(at) >= GIVEN_AGAIN_MS;
-        self.reserved && self.session != session.number && session.answered_at.is_some_and(had_time)
+        let had_time = |at| now.since(at) >= REGRANT_WAIT_MS;
+        self.reserved
+            && self.session != session.number
+            && session.acknowledged_at.is_some_and(had_time)
     }
 
     /// Whether the gate may be discarded: nothing runs and nothing may run. The gate's sequence
@@ -704,7 +706,7 @@ mod tests {
     fn a_share_that_is_not_given_again_after_a_silence_is_forgotten() {
         let mut worker = worker();
         let permit = acquire(&mut worker, "f", 2).unwrap();
-        let (back, late) = (10_000, 10_001 + GIVEN_AGAIN_MS);
+        let (back, late) = (10_000, 10_001 + REGRANT_WAIT_MS);
         for at in (back..late).step_by(500) {
             worker.on_reply(&renewed(2, at), ms(at + 1));
         }
@@ -732,10 +734,10 @@ mod tests {
         assert_eq!(gate.last_ceiling(cut_off, ms(60_000)), 4);
         session.on_reply(&renewed(2, 60_000), ms(60_001));
         let back = session.view(ms(60_001));
-        assert_eq!(gate.last_ceiling(back, ms(60_000 + GIVEN_AGAIN_MS)), 4);
-        assert_eq!(gate.last_ceiling(back, ms(60_001 + GIVEN_AGAIN_MS)), 0);
+        assert_eq!(gate.last_ceiling(back, ms(60_000 + REGRANT_WAIT_MS)), 4);
+        assert_eq!(gate.last_ceiling(back, ms(60_001 + REGRANT_WAIT_MS)), 0);
         assert!(gate.on_grant(&grant("f", 3, 11, 2), back, ms(60_002)));
-        assert_eq!(gate.last_ceiling(back, ms(60_001 + GIVEN_AGAIN_MS)), 3);
+        assert_eq!(gate.last_ceiling(back, ms(60_001 + REGRANT_WAIT_MS)), 3);
     }
 
     #[test]

@@ -108,7 +108,7 @@ impl Operator {
     ) -> bool {
         let is_there = request.values(key).next().is_some();
         if self.test == ComparisonKind::Null {
-            return of.any(|wanted| wanted.eq_ignore_ascii_case("true") != is_there);
+            return of.any(|requested| requested.eq_ignore_ascii_case("true") != is_there);
         }
         if !is_there {
             return match self.quantity {
@@ -118,8 +118,9 @@ impl Operator {
             };
         }
         let mut values = request.values(key);
-        let matches =
-            |value: &str| of.any(|wanted| self.test.matches(wanted, value, request, has_variables));
+        let matches = |value: &str| {
+            of.any(|requested| self.test.matches(requested, value, request, has_variables))
+        };
         match (self.quantity, self.is_negated) {
             (SetQualifier::All, is_negated) => values.all(|value| matches(value) != is_negated),
             (SetQualifier::Any, is_negated) => values.any(|value| matches(value) != is_negated),
@@ -168,13 +169,13 @@ fn ordered(scale: OrderedValueKind, name: &str) -> Option<(ComparisonKind, bool)
 impl ComparisonKind {
     fn matches(
         self,
-        wanted: &str,
+        requested: &str,
         value: &str,
         request: &Request<'_>,
         has_variables: bool,
     ) -> bool {
-        let exact = || Pattern::exact(wanted, request, has_variables);
-        let like = || Pattern::new(wanted, request, has_variables);
+        let exact = || Pattern::exact(requested, request, has_variables);
+        let like = || Pattern::new(requested, request, has_variables);
         match self {
             Self::Equal => exact().is_some_and(|pattern| pattern.matches(value)),
             Self::EqualInAnyCase => {
@@ -192,10 +193,10 @@ impl ComparisonKind {
                         .all(|(part, value)| part.matches(value))
             }),
             Self::Ordered(scale, order) => {
-                let both = scale.read(value).zip(scale.read(wanted));
-                both.is_some_and(|(value, wanted)| order.holds(value, wanted))
+                let both = scale.read(value).zip(scale.read(requested));
+                both.is_some_and(|(value, requested)| order.holds(value, requested))
             }
-            Self::Ip => is_within(value, wanted),
+            Self::Ip => is_within(value, requested),
             // The caller handles this test.
             Self::Null => false,
         }
@@ -230,8 +231,8 @@ fn seconds(text: &str) -> Option<f64> {
 }
 
 impl OrderOperator {
-    fn holds(self, value: f64, wanted: f64) -> bool {
-        let order = value.total_cmp(&wanted);
+    fn holds(self, value: f64, requested: f64) -> bool {
+        let order = value.total_cmp(&requested);
         match self {
             Self::Equal => order.is_eq(),
             Self::Less => order.is_lt(),

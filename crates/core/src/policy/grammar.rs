@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Effect, Pattern, Policy, PolicyValues, Principal, Request, Statement, distinct};
+use super::{Effect, Pattern, Policy, PolicyValues, Principal, Request, Statement, duplicate_keys};
 use crate::error::{Error, ErrorCode, Result};
 use crate::limits::POLICY_MAX_BYTES;
 use crate::policy::condition::Operator;
@@ -78,13 +78,13 @@ impl Policy {
             if statement.principal.is_some() || statement.not_principal.is_some() {
                 return Err(malformed("Policy document should not specify a principal."));
             }
-            let (wanted, others) = (&statement.resource, &statement.not_resource);
-            let mut resources = wanted
+            let (expected, others) = (&statement.resource, &statement.not_resource);
+            let mut resources = expected
                 .iter()
                 .chain(others)
                 .flat_map(PolicyValues::iter)
                 .peekable();
-            if resources.peek().is_none() || (wanted.is_some() && others.is_some()) {
+            if resources.peek().is_none() || (expected.is_some() && others.is_some()) {
                 return Err(malformed("Policy statement must contain resources."));
             }
             let is_arn = |of: &&str| *of == "*" || of.starts_with("arn:");
@@ -113,7 +113,8 @@ impl Policy {
     /// Rejects a new document that would not do what it appears to say: one with a duplicate key,
     /// or with a principal that matches no caller.
     fn check_new(&self, text: &str) -> Result<(), String> {
-        distinct::check(text).map_err(|twice| format!("Syntax errors in policy: {twice}."))?;
+        duplicate_keys::check(text)
+            .map_err(|twice| format!("Syntax errors in policy: {twice}."))?;
         match self
             .statement
             .iter()
@@ -163,8 +164,8 @@ impl Policy {
                 let of = of.split('/').next().unwrap_or_default();
                 Pattern::new(of, &Request::NONE, false).is_some_and(|of| of.matches(bucket))
             };
-            let (wanted, others) = (&statement.resource, &statement.not_resource);
-            let resources = wanted.iter().chain(others).flat_map(PolicyValues::iter);
+            let (expected, others) = (&statement.resource, &statement.not_resource);
+            let resources = expected.iter().chain(others).flat_map(PolicyValues::iter);
             let mut resources = resources.peekable();
             if resources.peek().is_none() || !resources.all(is_of) {
                 return Err(malformed("Policy has invalid resource"));
@@ -191,8 +192,8 @@ impl Policy {
             if !statement.names_action() {
                 return Err(malformed("Policy statement must contain actions."));
             }
-            let (wanted, others) = (&statement.action, &statement.not_action);
-            let mut actions = wanted.iter().chain(others).flat_map(PolicyValues::iter);
+            let (expected, others) = (&statement.action, &statement.not_action);
+            let mut actions = expected.iter().chain(others).flat_map(PolicyValues::iter);
             if actions.any(|action| action != "*" && !action.contains(':')) {
                 return Err(malformed(
                     "Actions/Conditions must be prefaced by a vendor, e.g., iam, sdb, ec2, etc.",
@@ -239,8 +240,8 @@ impl Statement {
 
     fn names_action(&self) -> bool {
         let values = |of: &PolicyValues| of.iter().next().is_some();
-        let (wanted, others) = (&self.action, &self.not_action);
-        wanted.is_some() != others.is_some() && wanted.iter().chain(others).all(values)
+        let (expected, others) = (&self.action, &self.not_action);
+        expected.is_some() != others.is_some() && expected.iter().chain(others).all(values)
     }
 
     fn unknown_operator(&self) -> Option<&str> {
@@ -328,9 +329,13 @@ mod tests {
             ("text".to_owned(), "must be valid JSON"),
         ] {
             let read = Policy::parse_bucket(&text, "arn:aws:s3:::b");
-            let said = read.err().map_or_else(String::new, |error| error.message);
-            assert_eq!(said.is_empty(), rejection.is_empty(), "{text}: {said}");
-            assert!(said.contains(rejection), "{text}: {said}");
+            let outcome = read.err().map_or_else(String::new, |error| error.message);
+            assert_eq!(
+                outcome.is_empty(),
+                rejection.is_empty(),
+                "{text}: {outcome}"
+            );
+            assert!(outcome.contains(rejection), "{text}: {outcome}");
         }
     }
 }

@@ -2,16 +2,16 @@
 //! of roles. This module has the documents, and the evaluation of a request against one document.
 //! Other modules have the rest:
 //!
-//! - `grammar` and `distinct`: the rules for accepted documents.
+//! - `grammar` and `duplicate_keys`: the rules for accepted documents.
 //! - `condition`: the comparisons of conditions.
 //! - `keys`: the condition keys that AWS sets, and the rule for unknown ones.
 //! - `explain`: the statements behind a decision.
 //! - `pattern`: text with wildcards and variables.
-//! - `decide`: the combined result of several policies.
+//! - `evaluation`: the combined result of several policies.
 
 mod condition;
-mod decide;
-mod distinct;
+mod duplicate_keys;
+mod evaluation;
 mod explain;
 mod grammar;
 mod keys;
@@ -21,7 +21,7 @@ mod permission;
 use std::collections::BTreeMap;
 
 use condition::Operator;
-pub use decide::{AccessDecision, AccessDenial, Policies, PolicySource};
+pub use evaluation::{AccessDecision, AccessDenial, Policies, PolicySource};
 pub use explain::DecisiveStatement;
 pub use keys::{KNOWN, RESOURCE_TAGS, needs_resource};
 use pattern::Pattern;
@@ -290,7 +290,7 @@ impl Policy {
             return PolicyResult::Deny;
         }
         let has_variables = self.version == LANGUAGE;
-        let said = self.statement.iter().map(|statement| {
+        let outcome = self.statement.iter().map(|statement| {
             let reach = statement.reach(request, has_variables);
             if statement.effect == Effect::Deny && reach > PolicyResult::Nothing {
                 PolicyResult::Deny
@@ -298,7 +298,7 @@ impl Policy {
                 reach
             }
         });
-        said.max().unwrap_or(PolicyResult::Nothing)
+        outcome.max().unwrap_or(PolicyResult::Nothing)
     }
 
     /// Whether the request is allowed: some statement allows it, and none denies it.
@@ -417,12 +417,12 @@ impl Statement {
 /// Whether one of the listed values matches, or none of the excluded ones does. A trust policy
 /// names no resource: its resource is the policy's role.
 fn matches_element(
-    wanted: Option<&PolicyValues>,
+    expected: Option<&PolicyValues>,
     others: Option<&PolicyValues>,
     matches: impl FnMut(&str) -> bool,
 ) -> bool {
-    match (wanted, others) {
-        (Some(wanted), _) => wanted.any(matches),
+    match (expected, others) {
+        (Some(expected), _) => expected.any(matches),
         (None, Some(others)) => !others.any(matches),
         (None, None) => true,
     }
@@ -435,7 +435,7 @@ impl Principal {
             Self::Everybody(_) => PolicyResult::Nothing,
             Self::Named(kinds) => {
                 let of_kind = |kind: &str| kinds.get(kind).into_iter().flat_map(PolicyValues::iter);
-                let said = of_kind("AWS").map(|one| aws_reach(one, callers)).chain(
+                let outcome = of_kind("AWS").map(|one| aws_reach(one, callers)).chain(
                     of_kind("Service").map(|one| {
                         if callers.contains(&one) {
                             PolicyResult::Allow
@@ -444,7 +444,7 @@ impl Principal {
                         }
                     }),
                 );
-                said.max().unwrap_or(PolicyResult::Nothing)
+                outcome.max().unwrap_or(PolicyResult::Nothing)
             }
         }
     }
@@ -499,16 +499,16 @@ mod tests {
 
     #[test]
     fn a_statement_is_written_as_aws_writes_it() {
-        let said = Permission {
+        let outcome = Permission {
             source_arn: Some("arn:aws:s3:::b".into()),
             source_account: Some("123456789012".into()),
             ..permission("s3.amazonaws.com")
         };
         assert_eq!(
-            text(said),
+            text(outcome),
             r#"{"Sid":"s","Effect":"Allow","Principal":{"Service":"s3.amazonaws.com"},"Action":"lambda:InvokeFunction","Resource":"arn:aws:lambda:us-east-1:123456789012:function:f","Condition":{"StringEquals":{"AWS:SourceAccount":"123456789012"},"ArnLike":{"AWS:SourceArn":"arn:aws:s3:::b"}}}"#
         );
-        let said = Permission {
+        let outcome = Permission {
             action: "lambda:InvokeFunctionUrl".into(),
             url_auth_type: Some("NONE".into()),
             principal_org_id: Some("o-1234567890".into()),
@@ -516,7 +516,7 @@ mod tests {
             invoked_via_url: Some(true),
             ..permission("*")
         };
-        let statement: serde_json::Value = serde_json::from_str(&text(said)).unwrap();
+        let statement: serde_json::Value = serde_json::from_str(&text(outcome)).unwrap();
         assert_eq!(statement["Principal"], "*");
         assert_eq!(
             statement["Condition"],
@@ -531,7 +531,7 @@ mod tests {
 
     #[test]
     fn principals_are_services_accounts_arns_or_everybody() {
-        for (said, shown) in [
+        for (outcome, shown) in [
             ("*", r#""*""#),
             (
                 "210987654321",
@@ -550,19 +550,19 @@ mod tests {
                 r#"{"Service":"alexa-appkit.amazon.com"}"#,
             ),
         ] {
-            let statement = permission(said).statement(ARN.into()).unwrap();
+            let statement = permission(outcome).statement(ARN.into()).unwrap();
             assert_eq!(
                 serde_json::to_string(&statement.principal.unwrap()).unwrap(),
                 shown
             );
         }
-        for said in [
+        for outcome in [
             "nobody",
             "invalid.nonaws.com",
             "arn:aws:s3:::b",
             "12345678901",
         ] {
-            let error = permission(said).statement(ARN.into()).unwrap_err();
+            let error = permission(outcome).statement(ARN.into()).unwrap_err();
             assert_eq!(
                 error.message,
                 "The provided principal was invalid. Please check the principal and try again."
@@ -617,11 +617,11 @@ mod tests {
 
     #[test]
     fn conditions_compare_keys_of_any_case() {
-        let said = Permission {
+        let outcome = Permission {
             source_arn: Some("arn:aws:s3:::b*".into()),
             ..permission("*")
         };
-        let policy = Policy::from_statement(said.statement(ARN.into()).unwrap());
+        let policy = Policy::from_statement(outcome.statement(ARN.into()).unwrap());
         assert!(!allows(&policy, ARN, &[]), "a key that is absent");
         assert!(allows(
             &policy,
@@ -952,9 +952,9 @@ mod tests {
         ] {
             assert_eq!(trust(statement).map(drop), malformed(text), "{statement}");
         }
-        let kept = r#"{"Effect":"Deny","NotPrincipal":{"AWS":"*"},"Action":"sts:AssumeRole"}"#;
-        trust(kept).unwrap();
-        let new = Policy::parse_new_trust(&document(kept)).map_err(|e| (e.code, e.message));
+        let retained = r#"{"Effect":"Deny","NotPrincipal":{"AWS":"*"},"Action":"sts:AssumeRole"}"#;
+        trust(retained).unwrap();
+        let new = Policy::parse_new_trust(&document(retained)).map_err(|e| (e.code, e.message));
         let text = "AssumeRole policy must not contain NotPrincipal field.";
         assert_eq!(new.map(drop), malformed(text));
     }

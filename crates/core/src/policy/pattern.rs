@@ -149,15 +149,15 @@ mod tests {
     fn an_oversized_request_is_denied_without_matching() {
         let text = r#"{"Version":"2012-10-17","Statement":{"Effect":"Allow","Action":"*","Resource":"*"}}"#;
         let (policy, long) = (Policy::parse_identity(text).unwrap(), "a".repeat(1 << 20));
-        let said = |resource, value| {
+        let outcome = |resource, value| {
             let mut request = Request::NONE;
             let context = [("key", value)];
             (request.resource, request.context) = (resource, &context);
             policy.evaluate(&request)
         };
-        assert_eq!(said("a", "a"), PolicyResult::Allow);
+        assert_eq!(outcome("a", "a"), PolicyResult::Allow);
         assert_eq!(
-            (said(&long, "a"), said("a", &long)),
+            (outcome(&long, "a"), outcome("a", &long)),
             (PolicyResult::Deny, PolicyResult::Deny)
         );
     }

@@ -38,8 +38,8 @@ impl From<DocumentsByAccount> for Documents {
     fn from(all: DocumentsByAccount) -> Self {
         let mut with_blobs: BTreeMap<AccountId, BTreeSet<Key>> = BTreeMap::new();
         let mut sizes = DocumentSizes::default();
-        for (account, own) in &all {
-            for (kind, of_kind) in own {
+        for (account, of_account) in &all {
+            for (kind, of_kind) in of_account {
                 for (name, document) in of_kind {
                     sizes.replace(
                         account,
@@ -136,9 +136,9 @@ impl Documents {
             }
             TransactionCheck::Absent(key) => self.get(account, key).is_none(),
             TransactionCheck::Empty(prefix) => self.scan(account, prefix, None).next().is_none(),
-            TransactionCheck::Fewer(prefix, most) => {
-                let most = usize::try_from(*most).unwrap_or(usize::MAX);
-                self.scan(account, prefix, None).take(most).count() < most
+            TransactionCheck::Fewer(prefix, max) => {
+                let max = usize::try_from(*max).unwrap_or(usize::MAX);
+                self.scan(account, prefix, None).take(max).count() < max
             }
         }
     }
@@ -149,28 +149,28 @@ impl Documents {
         let old = self
             .all
             .get(account)
-            .and_then(|own| own.get(kind)?.get(name));
+            .and_then(|of_account| of_account.get(kind)?.get(name));
         let old = old.map(|document| &document.content);
         let new = write.content.as_ref();
         self.sizes.replace(account, &write.key, old, new);
         if let Some(content) = &write.content {
             let content = content.clone();
-            let own = self.all.entry(account.clone()).or_default();
-            let of_kind = own.entry(kind.clone()).or_default();
+            let of_account = self.all.entry(account.clone()).or_default();
+            let of_kind = of_account.entry(kind.clone()).or_default();
             of_kind.insert(name.clone(), Document { revision, content });
             return;
         }
         // An account and a kind without documents take no memory.
-        let Some(own) = self.all.get_mut(account) else {
+        let Some(of_account) = self.all.get_mut(account) else {
             return;
         };
-        if let Some(of_kind) = own.get_mut(kind) {
+        if let Some(of_kind) = of_account.get_mut(kind) {
             of_kind.remove(name);
             if of_kind.is_empty() {
-                own.remove(kind);
+                of_account.remove(kind);
             }
         }
-        if own.is_empty() {
+        if of_account.is_empty() {
             self.all.remove(account);
         }
     }
@@ -228,9 +228,11 @@ impl Documents {
         &'a self,
         kinds: &'a BTreeSet<String>,
     ) -> impl Iterator<Item = ChangedDocument> + 'a {
-        self.all.iter().flat_map(move |(account, own)| {
-            let wanted = kinds.iter().filter_map(|kind| own.get_key_value(kind));
-            wanted.flat_map(move |(kind, all)| {
+        self.all.iter().flat_map(move |(account, of_account)| {
+            let expected = kinds
+                .iter()
+                .filter_map(|kind| of_account.get_key_value(kind));
+            expected.flat_map(move |(kind, all)| {
                 all.iter().map(move |(name, document)| {
                     changed(account, Key::new(kind, name), 0, Some(document))
                 })
@@ -250,8 +252,8 @@ impl Documents {
             Some(after) => Excluded(after),
             None => Included(begin),
         };
-        let own = self.all.get(account);
-        let of_kind = own.and_then(|own| own.get(&prefix.kind));
+        let of_account = self.all.get(account);
+        let of_kind = of_account.and_then(|of_account| of_account.get(&prefix.kind));
         of_kind
             .into_iter()
             .flat_map(move |all| all.range::<str, _>((start, Unbounded)))

@@ -197,8 +197,8 @@ mod tests {
     #[test]
     fn a_transaction_is_carried_out_whole_or_not_at_all() {
         let mut documents = Documents::default();
-        let made = transaction(vec![], vec![write("a", Some("1")), write("b", Some("1"))]);
-        documents.transact(5, &made).unwrap();
+        let created = transaction(vec![], vec![write("a", Some("1")), write("b", Some("1"))]);
+        documents.transact(5, &created).unwrap();
         let (a, b, c) = (
             Key::new(KIND, "a"),
             Key::new(KIND, "b"),
@@ -309,12 +309,12 @@ mod tests {
         if let Some(content) = &mut secret.content {
             content.secret = Some(Secret::Sealed("hush".into()));
         }
-        let made = transaction(vec![], vec![secret]);
-        assert!(!format!("{made:?}").contains("hush"));
+        let created = transaction(vec![], vec![secret]);
+        assert!(!format!("{created:?}").contains("hush"));
         let read: Transaction =
-            serde_json::from_slice(&serde_json::to_vec(&made).unwrap()).unwrap();
-        assert_eq!(read, made);
-        documents.transact(3, &made).unwrap();
+            serde_json::from_slice(&serde_json::to_vec(&created).unwrap()).unwrap();
+        assert_eq!(read, created);
+        documents.transact(3, &created).unwrap();
         let read = serde_json::from_slice(&serde_json::to_vec(&documents).unwrap()).unwrap();
         assert_eq!(documents, read);
         let found = documents.get(&account(0), &Key::new(KIND, "a")).unwrap();
@@ -334,7 +334,7 @@ mod tests {
             name().prop_map(|name| TransactionCheck::Absent(Key::new(KIND, name))),
             name().prop_map(|name| TransactionCheck::Empty(KeyPrefix::new(KIND, name))),
             (name(), 0_u32..3)
-                .prop_map(|(name, most)| TransactionCheck::Fewer(KeyPrefix::new(KIND, name), most)),
+                .prop_map(|(name, max)| TransactionCheck::Fewer(KeyPrefix::new(KIND, name), max)),
         ]
     }
 
@@ -350,7 +350,7 @@ mod tests {
             TransactionCheck::Revision(key, revision) => model.get(&key.name) == Some(revision),
             TransactionCheck::Absent(key) => !model.contains_key(&key.name),
             TransactionCheck::Empty(prefix) => with(prefix) == 0,
-            TransactionCheck::Fewer(prefix, most) => with(prefix) < *most as usize,
+            TransactionCheck::Fewer(prefix, max) => with(prefix) < *max as usize,
             TransactionCheck::Unused(_) => true,
         }
     }

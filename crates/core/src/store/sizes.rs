@@ -46,15 +46,15 @@ impl DocumentSizes {
     ) {
         let size = |content| Self::document_bytes(&key.name, content);
         let (old, new) = (old.map_or(0, size), new.map_or(0, size));
-        let own = self.accounts.entry(account.clone()).or_default();
-        for sums in [&mut self.all, &mut *own] {
+        let of_account = self.accounts.entry(account.clone()).or_default();
+        for sums in [&mut self.all, &mut *of_account] {
             let sum = sums.entry(key.kind.clone()).or_default();
             *sum = sum.saturating_add(new).saturating_sub(old);
             if *sum == 0 {
                 sums.remove(&key.kind);
             }
         }
-        if own.is_empty() {
+        if of_account.is_empty() {
             self.accounts.remove(account);
         }
     }

@@ -48,8 +48,8 @@ mod tests {
             ("-1", None, ""),
             ("NaN", None, ""),
         ];
-        for (given, number, shown) in table {
-            assert_eq!(read(given, 4), number, "{given}");
+        for (issued, number, shown) in table {
+            assert_eq!(read(issued, 4), number, "{issued}");
             if let Some(number) = number {
                 assert_eq!(text(number, 4, 3), shown);
             }

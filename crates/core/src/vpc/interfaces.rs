@@ -135,23 +135,24 @@ pub fn close(worker: NodeId, account: &AccountId, id: &str) -> Transaction {
 /// The message for callers of the function, if no subnet fits.
 pub fn open(
     documents: &Documents,
-    (worker, wanted): (NodeId, &InterfaceSpec),
+    worker: NodeId,
+    requested: &InterfaceSpec,
     is_member: impl Fn(NodeId) -> bool,
 ) -> Result<Option<Transaction>, String> {
-    let (account, own) = (&wanted.account, name(worker, &wanted.id));
+    let (account, own) = (&requested.account, name(worker, &requested.id));
     if read::<Interface>(documents, account, &own).is_some() {
         return Ok(None);
     }
-    let (mut kept, mut writes) = (Vec::new(), Vec::new());
+    let (mut retained, mut writes) = (Vec::new(), Vec::new());
     for interface in interfaces(documents, account, "") {
         if is_member(interface.worker) || writes.len() >= TRANSACTION_MAX / 2 {
-            kept.push(interface);
+            retained.push(interface);
         } else {
             writes.push(delete::<Interface>(&name(interface.worker, &interface.id)));
         }
     }
     let mut rejection = None;
-    for id in &wanted.subnets {
+    for id in &requested.subnets {
         let key = Key::new(Subnet::KIND, id);
         let found = documents.get(account, &key);
         let subnet = found.and_then(|found| found.content.body.read::<Subnet>().ok());
@@ -159,19 +160,19 @@ pub fn open(
             rejection.get_or_insert_with(|| format!("the subnet {id} does not exist"));
             continue;
         };
-        if let Some(fault) = unusable_reason(documents, worker, wanted, &subnet) {
+        if let Some(fault) = unusable_reason(documents, worker, requested, &subnet) {
             rejection.get_or_insert_with(|| format!("the subnet {id} cannot be used: {fault}"));
             continue;
         }
-        let Some((primary, secondary)) = choose(&subnet, id, &kept, wanted.in_use) else {
+        let Some((primary, secondary)) = choose(&subnet, id, &retained, requested.in_use) else {
             rejection = Some(NO_ADDRESS.to_owned());
             continue;
         };
         let interface = Interface {
-            id: wanted.id.clone(),
+            id: requested.id.clone(),
             worker,
             subnet: id.clone(),
-            groups: wanted.groups.clone(),
+            groups: requested.groups.clone(),
             primary,
             secondary,
         };
@@ -194,11 +195,11 @@ pub fn open(
 fn unusable_reason(
     documents: &Documents,
     worker: NodeId,
-    wanted: &InterfaceSpec,
+    requested: &InterfaceSpec,
     subnet: &Subnet,
 ) -> Option<String> {
     let NetworkLink { device, .. } = subnet.link.as_ref()?;
-    if !wanted.devices.contains(device) {
+    if !requested.devices.contains(device) {
         return Some(format!("worker {worker} has no network device {device}"));
     }
     // The operator's command reads the networks of one account only.
@@ -212,7 +213,7 @@ fn unusable_reason(
     };
     let mut others = documents
         .accounts()
-        .filter(|other| **other != wanted.account);
+        .filter(|other| **other != requested.account);
     let shared = || format!("another account uses the same addresses on {device}");
     others.any(uses_them).then(shared)
 }

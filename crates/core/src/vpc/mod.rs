@@ -1,11 +1,11 @@
 //! Private networks: VPCs, subnets, security groups and network interfaces
 //! (docs/internals/adr/0039).
 //!
-//! This file has the documents. `define` creates those of an operator's network, `interfaces`
+//! This file has the documents. `definition` creates those of an operator's network, `interfaces`
 //! assigns addresses to workers, and `firewall` has the rules of security groups.
 
 mod address;
-mod define;
+mod definition;
 mod firewall;
 mod interfaces;
 
@@ -13,7 +13,7 @@ use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
 
 pub use address::{AddressError, AddressRange, Cidr, Route};
-pub use define::{
+pub use definition::{
     AccountNetworks, DEFAULT_VPC, DefinitionError, NetworkEntry, SubnetDefinition, default_vpc, id,
 };
 pub use firewall::{Firewall, FirewallRule, Peer, Rule, SecurityGroup, Traffic};
@@ -128,8 +128,8 @@ impl VpcConfig {
     pub const MEMBER: &str = "VpcConfig";
 
     /// Parses the field. Returns `None` for a function outside of a VPC.
-    pub fn from_stored_fields(kept: &BTreeMap<String, String>) -> Option<Self> {
-        let mut config: Self = crate::json::from_str(kept.get(Self::MEMBER)?).ok()?;
+    pub fn from_stored_fields(retained: &BTreeMap<String, String>) -> Option<Self> {
+        let mut config: Self = crate::json::from_str(retained.get(Self::MEMBER)?).ok()?;
         config.security_group_ids.sort();
         config.security_group_ids.dedup();
         (!config.subnet_ids.is_empty()).then_some(config)
@@ -235,22 +235,26 @@ mod tests {
         }
 
         /// Plans an interface. Workers from 100 on are dead.
-        fn plan(&self, worker: u64, wanted: &InterfaceSpec) -> Result<Option<Transaction>, String> {
-            open(&self.documents, (NodeId(worker), wanted), |id| id.0 < 100)
+        fn plan(
+            &self,
+            worker: u64,
+            requested: &InterfaceSpec,
+        ) -> Result<Option<Transaction>, String> {
+            open(&self.documents, NodeId(worker), requested, |id| id.0 < 100)
         }
 
         fn open(
             &mut self,
             worker: u64,
-            wanted: &InterfaceSpec,
+            requested: &InterfaceSpec,
         ) -> Result<AssignedInterface, String> {
-            assert!(self.commit(&self.plan(worker, wanted)?.unwrap()));
+            assert!(self.commit(&self.plan(worker, requested)?.unwrap()));
             let mut all = assigned(&self.documents, NodeId(worker)).into_iter();
-            Ok(all.find(|one| one.interface.id == wanted.id).unwrap())
+            Ok(all.find(|one| one.interface.id == requested.id).unwrap())
         }
     }
 
-    fn wanted(number: u64, in_use: usize) -> InterfaceSpec {
+    fn interface_spec(number: u64, in_use: usize) -> InterfaceSpec {
         InterfaceSpec {
             account: account(),
             id: id("eni", number),
@@ -265,41 +269,52 @@ mod tests {
     fn no_address_is_given_twice_until_the_range_is_used_up() {
         let (mut store, mut seen) = (Store::new(), BTreeSet::new());
         let rejection =
-            (0..).find_map(|number| match store.open(number % 3, &wanted(number, 16)) {
-                Ok(made) => {
-                    for address in made.interface.addresses() {
-                        assert!(factory().addresses.contains(address) && seen.insert(address));
+            (0..).find_map(
+                |number| match store.open(number % 3, &interface_spec(number, 16)) {
+                    Ok(created) => {
+                        for address in created.interface.addresses() {
+                            assert!(factory().addresses.contains(address) && seen.insert(address));
+                        }
+                        None
                     }
-                    None
-                }
-                Err(rejection) => Some(rejection),
-            });
+                    Err(rejection) => Some(rejection),
+                },
+            );
         assert_eq!(rejection.unwrap(), NO_ADDRESS);
         assert!(seen.len() >= 29, "{} of 30 addresses", seen.len());
         store.commit(&close(NodeId(0), &account(), &id("eni", 0)));
-        store.open(1, &wanted(99, 0)).unwrap();
+        store.open(1, &interface_spec(99, 0)).unwrap();
     }
 
     #[test]
     fn of_two_workers_that_read_the_same_state_one_gets_the_addresses() {
         let mut store = Store::new();
-        let plans = [1, 2].map(|worker| store.plan(worker, &wanted(worker, 0)).unwrap().unwrap());
+        let plans = [1, 2].map(|worker| {
+            store
+                .plan(worker, &interface_spec(worker, 0))
+                .unwrap()
+                .unwrap()
+        });
         assert_eq!(plans.map(|plan| store.commit(&plan)), [true, false]);
-        assert_eq!(store.plan(1, &wanted(1, 0)), Ok(None), "a request twice");
+        assert_eq!(
+            store.plan(1, &interface_spec(1, 0)),
+            Ok(None),
+            "a request twice"
+        );
     }
 
     #[test]
     fn the_addresses_of_a_dead_worker_go_to_the_next_one() {
         let mut store = Store::new();
-        let dead = store.open(100, &wanted(1, 0)).unwrap().interface;
-        let next = store.open(1, &wanted(2, 0)).unwrap().interface;
+        let dead = store.open(100, &interface_spec(1, 0)).unwrap().interface;
+        let next = store.open(1, &interface_spec(2, 0)).unwrap().interface;
         assert_eq!(dead.secondary, next.secondary);
         assert_eq!(assigned(&store.documents, NodeId(100)), []);
     }
 
     #[test]
     fn a_worker_without_the_device_is_rejected() {
-        let mut lacking = wanted(1, 0);
+        let mut lacking = interface_spec(1, 0);
         lacking.devices = vec!["eth0".to_owned()];
         let rejection = Store::new().plan(7, &lacking).unwrap_err();
         assert!(rejection.contains("worker 7 has no network device eth1"));
@@ -308,7 +323,7 @@ mod tests {
     #[test]
     fn two_accounts_do_not_get_the_same_addresses_on_one_device() {
         let mut store = Store::new();
-        store.open(1, &wanted(1, 0)).unwrap();
+        store.open(1, &interface_spec(1, 0)).unwrap();
         let account: AccountId = "210987654321".parse().unwrap();
         let of_other = AccountNetworks {
             account: account.clone(),
@@ -319,22 +334,22 @@ mod tests {
             1,
             &InterfaceSpec {
                 account,
-                ..wanted(2, 0)
+                ..interface_spec(2, 0)
             },
         );
         assert!(rejection.unwrap_err().contains("another account uses"));
-        store.open(1, &wanted(3, 0)).unwrap();
+        store.open(1, &interface_spec(3, 0)).unwrap();
     }
 
     #[test]
     fn a_rule_about_a_group_names_its_sandboxes_on_all_workers() {
         let mut store = Store::new();
-        let first = store.open(1, &wanted(1, 0)).unwrap().interface;
-        let mut of_no_group = wanted(2, 0);
+        let first = store.open(1, &interface_spec(1, 0)).unwrap().interface;
+        let mut of_no_group = interface_spec(2, 0);
         of_no_group.groups = vec![id("sg", 9)];
         let closed = store.open(2, &of_no_group).unwrap().firewall;
         assert_eq!(closed, Firewall::default());
-        let second = store.open(2, &wanted(3, 0)).unwrap();
+        let second = store.open(2, &interface_spec(3, 0)).unwrap();
         let members = first.secondary.iter().chain(&second.interface.secondary);
         let members: Vec<Cidr> = members.map(|address| Cidr::new(*address, 32)).collect();
         assert_eq!(second.firewall.ingress[0].peers, Cidr::merged(&members));

@@ -21,7 +21,7 @@ impl SimulatedCluster {
                 }
             }
             Message::Renewal(leader, renewal) => self.deliver_renewal(leader, renewal),
-            Message::Answer(leader, response) => {
+            Message::Response(leader, response) => {
                 let leading = &self.leaders[leader];
                 let change = leading
                     .permits
@@ -61,7 +61,7 @@ impl SimulatedCluster {
         if sabotage == Sabotage::ShrinkUnderInFlight {
             response.n = shrink.n;
         }
-        self.send(Message::Answer(leader, response));
+        self.send(Message::Response(leader, response));
     }
 
     fn deliver_renewal(&mut self, leader: usize, renewal: Renewal) {

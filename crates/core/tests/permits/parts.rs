@@ -32,7 +32,7 @@ pub(crate) fn host(candidate: &Candidate) -> ProvisionHost {
     ProvisionHost {
         worker: candidate.worker,
         incarnation: candidate.incarnation,
-        room_mib: if candidate.has_room { 512 } else { 0 },
+        available_mib: if candidate.has_capacity { 512 } else { 0 },
     }
 }
 
@@ -99,7 +99,7 @@ pub(crate) enum Message {
     Reply(NodeId, Incarnation, RenewalReply),
     /// A renewal to the leader with this number.
     Renewal(usize, Renewal),
-    Answer(usize, ShrinkResponse),
+    Response(usize, ShrinkResponse),
 }
 
 #[derive(Debug)]

@@ -33,7 +33,7 @@ pub(crate) struct SimulatedCluster {
     pub(crate) table: GrantTable,
     pub(crate) nodes: Vec<Node>,
     pub(crate) seen: RunObservations,
-    chance: SplitMix64,
+    rng: SplitMix64,
     sabotage: Sabotage,
     /// The leaders. The last one leads, and the one before may not know that it is deposed.
     leaders: Vec<Leader>,
@@ -62,7 +62,7 @@ impl SimulatedCluster {
             table: GrantTable::default(),
             nodes: Vec::new(),
             seen: RunObservations::default(),
-            chance: SplitMix64(seed),
+            rng: SplitMix64(seed),
             sabotage,
             leaders: Vec::new(),
             proposals: Vec::new(),
@@ -106,7 +106,7 @@ impl SimulatedCluster {
             | Sabotage::ShrinkUnderInFlight
             | Sabotage::ForgetWhole => TTL_MS,
         };
-        let rate = 980 + self.chance.below(41);
+        let rate = 980 + self.rng.below(41);
         let local = MonotonicMs(100_000 + self.now * rate / 1_000);
         let newest = self.leaders.len() - 1;
         let leader = &mut self.leaders[newest];
@@ -127,11 +127,11 @@ impl SimulatedCluster {
     /// Elects a new leader. Each open proposal of the old leader is committed now or never.
     fn elect(&mut self) {
         for proposal in std::mem::take(&mut self.proposals) {
-            if self.chance.per_mille(500) {
+            if self.rng.per_mille(500) {
                 self.apply(&proposal.changes);
             }
         }
-        let rate = 980 + self.chance.below(41);
+        let rate = 980 + self.rng.below(41);
         let at = MonotonicMs(500_000 + self.now * rate / 1_000);
         let permits = LeaderPermits::elected(timing(self.sabotage), &self.table, at);
         self.leaders.push(Leader {
@@ -165,17 +165,17 @@ impl SimulatedCluster {
     }
 
     fn send(&mut self, message: Message) {
-        let copies = if self.faults && self.chance.per_mille(100) {
+        let copies = if self.faults && self.rng.per_mille(100) {
             2
         } else {
             1
         };
         for _ in 0..copies {
-            if self.faults && self.chance.per_mille(100) {
+            if self.faults && self.rng.per_mille(100) {
                 continue;
             }
-            let late = self.faults && self.chance.per_mille(30);
-            let delay = 1 + self.chance.below(if late { 8_000 } else { 60 });
+            let late = self.faults && self.rng.per_mille(30);
+            let delay = 1 + self.rng.below(if late { 8_000 } else { 60 });
             self.network.push((self.now + delay, message.clone()));
         }
     }
@@ -188,7 +188,7 @@ impl SimulatedCluster {
             .into_iter()
             .collect();
         if self.faults {
-            self.make_trouble();
+            self.inject_fault();
         }
         self.deliver_due()?;
         self.commit_due();
@@ -199,25 +199,25 @@ impl SimulatedCluster {
         invariants::check(self)
     }
 
-    fn make_trouble(&mut self) {
-        if self.chance.per_mille(3) {
+    fn inject_fault(&mut self) {
+        if self.rng.per_mille(3) {
             self.elect();
         }
         for i in 0..self.nodes.len() {
             let now = self.now;
-            if self.chance.per_mille(1) {
-                self.nodes[i].down_until = now + self.chance.below(6_000);
+            if self.rng.per_mille(1) {
+                self.nodes[i].down_until = now + self.rng.below(6_000);
                 self.nodes[i].running.clear();
-            } else if self.chance.per_mille(2) {
-                self.nodes[i].cut_until = now + self.chance.below(9_000);
+            } else if self.rng.per_mille(2) {
+                self.nodes[i].cut_until = now + self.rng.below(9_000);
             }
             // Sooner or later a worker finds the new leader. Until then the worker talks to the
             // deposed leader.
-            if self.chance.per_mille(20) {
+            if self.rng.per_mille(20) {
                 self.nodes[i].leader = self.leaders.len() - 1;
             }
         }
-        if self.chance.per_mille(2) {
+        if self.rng.per_mille(2) {
             self.change_limits();
         }
     }
@@ -225,8 +225,8 @@ impl SimulatedCluster {
     /// Changes the limit of the pool that has a part, and the size of the part.
     fn change_limits(&mut self) {
         let [_, whole, _, part] = pools();
-        let limit = u32::try_from(self.chance.below(14)).expect("small");
-        let carved = u32::try_from(self.chance.below(u64::from(limit) + 1)).expect("small");
+        let limit = u32::try_from(self.rng.below(14)).expect("small");
+        let carved = u32::try_from(self.rng.below(u64::from(limit) + 1)).expect("small");
         let sequence = self.next_index();
         self.table.set_limit(&whole, limit - carved, sequence);
         if self.sabotage == Sabotage::ForgetWhole {
@@ -265,10 +265,10 @@ impl SimulatedCluster {
     fn held_until(&mut self, message: &Message) -> Option<u64> {
         let worker = match message {
             Message::Grant(worker, _) | Message::Shrink(worker, _) => *worker,
-            Message::Reply(..) | Message::Renewal(..) | Message::Answer(..) => return None,
+            Message::Reply(..) | Message::Renewal(..) | Message::Response(..) => return None,
         };
         let until = self.nodes.iter().find(|n| n.id == worker)?.cut_until;
-        (until > self.now && self.chance.per_mille(500)).then(|| until + 1 + self.chance.below(400))
+        (until > self.now && self.rng.per_mille(500)).then(|| until + 1 + self.rng.below(400))
     }
 
     fn node(&mut self, id: NodeId) -> Option<&mut Node> {
@@ -281,7 +281,7 @@ impl SimulatedCluster {
     /// Proposes changes. Only the newest leader's proposals are ever committed.
     fn propose(&mut self, leader: usize, changes: Vec<GrantChange>) {
         if leader == self.leaders.len() - 1 && !changes.is_empty() {
-            let commits_at = self.now + 1 + self.chance.below(80);
+            let commits_at = self.now + 1 + self.rng.below(80);
             self.proposals.push(Proposal {
                 leader,
                 commits_at,
@@ -357,8 +357,8 @@ impl SimulatedCluster {
     }
 
     fn need_capacity(&mut self, i: usize) {
-        let pool = pools()[usize::try_from(self.chance.below(4)).expect("small")].clone();
-        let count = u32::try_from(1 + self.chance.below(3)).expect("small");
+        let pool = pools()[usize::try_from(self.rng.below(4)).expect("small")].clone();
+        let count = u32::try_from(1 + self.rng.below(3)).expect("small");
         let candidates: Vec<Candidate> = self
             .nodes
             .iter()
@@ -367,8 +367,8 @@ impl SimulatedCluster {
                 incarnation: n.incarnation,
                 load: n.in_flight(&pool),
                 idle_permits: 0,
-                has_room: n.id.0 != 1 + self.now / 4_000 % WORKERS,
-                can_make_room: (self.now / 1_000).is_multiple_of(2),
+                has_capacity: n.id.0 != 1 + self.now / 4_000 % WORKERS,
+                can_evict: (self.now / 1_000).is_multiple_of(2),
             })
             .collect();
         let leader = &mut self.leaders[i];
@@ -416,17 +416,17 @@ impl SimulatedCluster {
     }
 
     fn finish_and_accept(&mut self, i: usize) {
-        let pool = pools()[usize::try_from(self.chance.below(4)).expect("small")].clone();
-        let duration = 1 + self.chance.below(TIMEOUT_MS - 1);
-        let wants = self.chance.per_mille(500);
+        let pool = pools()[usize::try_from(self.rng.below(4)).expect("small")].clone();
+        let duration = 1 + self.rng.below(TIMEOUT_MS - 1);
+        let wants = self.rng.per_mille(500);
         let node = &mut self.nodes[i];
         let at = node.clock(self.now);
-        let (ended, running) = std::mem::take(&mut node.running)
+        let (completed, running) = std::mem::take(&mut node.running)
             .into_iter()
             .partition(|(_, _, ends)| *ends <= at);
         node.running = running;
-        let ended: Vec<(PoolKey, Permit, MonotonicMs)> = ended;
-        for (pool, permit, _) in ended {
+        let completed: Vec<(PoolKey, Permit, MonotonicMs)> = completed;
+        for (pool, permit, _) in completed {
             node.permits.release(&pool, permit);
         }
         node.permits.forget_closed(at);

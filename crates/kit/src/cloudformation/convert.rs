@@ -12,11 +12,11 @@ use super::{boolean, text};
 pub(super) fn to_shape(value: Value, shape: &Shape) -> Value {
     match &shape.kind {
         ShapeKind::Structure { members } => {
-            let Value::Object(given) = value else {
+            let Value::Object(provided) = value else {
                 return value;
             };
             let mut out = Map::new();
-            for (name, value) in given {
+            for (name, value) in provided {
                 let mut known = members.iter();
                 let known = known.find(|member| member.name.eq_ignore_ascii_case(&name));
                 if let Some(member) = known.filter(|_| !value.is_null()) {

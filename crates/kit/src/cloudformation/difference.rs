@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::reading::{as_tags, document, is_non_empty};
+use super::resource_state::{as_tags, document, is_non_empty};
 use super::{ResourceJob, ResourceType, Schema, items, text};
 use crate::CallError;
 
@@ -259,7 +259,7 @@ impl ResourceType {
         let removed = job
             .changed
             .iter()
-            .filter(|name| !job.given.contains_key(*name));
+            .filter(|name| !job.unresolved.contains_key(*name));
         removed
             .filter(|name| is_reported(name) && actual[name.as_str()].is_null())
             .cloned()

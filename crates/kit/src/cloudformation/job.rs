@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::{Map, Value, json};
 
-use super::reading::member_of;
+use super::resource_state::member_of;
 use super::{PhysicalResource, convert, get_s3, names, text};
 use crate::{CallError, Context};
 
@@ -42,7 +42,7 @@ pub struct ResourceJob<'a> {
     /// The string that names and ids are derived from.
     pub token: &'a str,
     /// The properties with their secret references unresolved, safe to store in documents.
-    pub given: Map<String, Value>,
+    pub unresolved: Map<String, Value>,
     /// The desired state: the properties with the secrets themselves, and the defaults of the
     /// removed ones.
     pub properties: Map<String, Value>,
@@ -53,18 +53,18 @@ pub struct ResourceJob<'a> {
     /// Whether a gateway that died may have created the resource, under the name from the template.
     pub may_exist: bool,
     /// The partially created resource. It is deleted if a later call fails.
-    pub begun: Mutex<Option<PhysicalResource>>,
+    pub partial: Mutex<Option<PhysicalResource>>,
 }
 
 impl ResourceJob<'_> {
     /// Records that the resource exists, before the calls that complete it.
-    pub fn record_partial(&self, made: &PhysicalResource) {
-        *self.begun.lock().unwrap_or_else(PoisonError::into_inner) = Some(made.clone());
+    pub fn record_partial(&self, created: &PhysicalResource) {
+        *self.partial.lock().unwrap_or_else(PoisonError::into_inner) = Some(created.clone());
     }
 
     /// Takes the partially created resource.
     pub fn take_partial(&self) -> Option<PhysicalResource> {
-        self.begun
+        self.partial
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take()
@@ -97,8 +97,8 @@ impl ResourceJob<'_> {
 
     /// Returns the name of the resource: the given one, or one generated from the stack's name.
     pub fn name(&self, property: &str, max: usize) -> String {
-        let made = || names::physical(&self.stack.name, self.logical_id, self.token, max);
-        self.text(property).unwrap_or_else(made)
+        let created = || names::physical(&self.stack.name, self.logical_id, self.token, max);
+        self.text(property).unwrap_or_else(created)
     }
 
     /// Returns the physical id, or for a new resource the same as [`Self::name`].
@@ -120,8 +120,8 @@ impl ResourceJob<'_> {
     /// Whether a resource with this name belongs to the stack, because an earlier attempt created
     /// it.
     pub fn is_own(&self, property: &str) -> bool {
-        let begun = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
-        self.may_exist || begun.is_some() || self.text(property).is_none()
+        let partial = self.partial.lock().unwrap_or_else(PoisonError::into_inner);
+        self.may_exist || partial.is_some() || self.text(property).is_none()
     }
 
     /// Returns the physical resource, for updates that need no call of their own.

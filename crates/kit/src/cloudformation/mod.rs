@@ -18,7 +18,7 @@ mod difference;
 mod job;
 mod names;
 mod physical;
-mod reading;
+mod resource_state;
 mod rows;
 mod rules;
 mod s3;
@@ -37,7 +37,7 @@ pub use self::job::{
     ResourceJob, StackInfo, call, member, name_conflict, physical, to_operation_input,
 };
 pub use self::physical::{PREDECESSOR, PhysicalResource, SharedListEntries};
-pub use self::reading::{ReadOperations, ResourceState, document, is_non_empty};
+pub use self::resource_state::{ReadOperations, ResourceState, document, is_non_empty};
 pub use self::rows::CrudResource;
 pub use self::rules::{Digests, ResourceRules};
 pub use self::s3::{get_s3, send_s3, xml_element, xml_text};

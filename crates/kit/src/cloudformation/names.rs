@@ -14,12 +14,12 @@ pub(super) fn physical(stack: &str, logical: &str, token: &str, max: usize) -> S
     let random: String = random
         .map(|byte| char::from(LETTERS[usize::from(*byte) % LETTERS.len()]))
         .collect();
-    let room = max.saturating_sub(RANDOM_LENGTH + 2);
+    let available = max.saturating_sub(RANDOM_LENGTH + 2);
     // Both names are truncated to a prefix.
     let of_logical = logical
         .len()
-        .min(room.saturating_sub(stack.len().min(room / 2)));
-    let of_stack = stack.len().min(room - of_logical);
+        .min(available.saturating_sub(stack.len().min(available / 2)));
+    let of_stack = stack.len().min(available - of_logical);
     format!("{}-{}-{random}", &stack[..of_stack], &logical[..of_logical])
 }
 

@@ -18,7 +18,7 @@ pub struct CrudResource {
     /// The request member that holds the id in later calls: `RouteId`.
     pub id: &'static str,
     /// The member of the create response that holds the id. It may be nested: `Model.Id`.
-    pub answer: &'static str,
+    pub id_member: &'static str,
     /// The properties that locate the resource: `ApiId`.
     pub path: &'static [&'static str],
 }
@@ -45,7 +45,7 @@ impl CrudResource {
         input.insert("Tags".to_owned(), job.tag_map());
         let input = Value::Object(input);
         let response = job.call(self.service, &operation, input).await?;
-        Ok(self.made(job, &response))
+        Ok(self.created_resource(job, &response))
     }
 
     /// Updates the resource.
@@ -70,8 +70,15 @@ impl CrudResource {
             .await
     }
 
-    fn made(&self, job: &ResourceJob<'_>, response: &Map<String, Value>) -> PhysicalResource {
-        let (outer, inner) = self.answer.split_once('.').unwrap_or(("", self.answer));
+    fn created_resource(
+        &self,
+        job: &ResourceJob<'_>,
+        response: &Map<String, Value>,
+    ) -> PhysicalResource {
+        let (outer, inner) = self
+            .id_member
+            .split_once('.')
+            .unwrap_or(("", self.id_member));
         let nested = response.get(outer).and_then(Value::as_object);
         let response = nested.unwrap_or(response);
         let id = member(response, inner);

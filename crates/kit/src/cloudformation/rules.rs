@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 
-use super::reading::is_non_empty;
+use super::resource_state::is_non_empty;
 use super::schema::{Schema, conform, extraneous};
 use super::{CUSTOM_RESOURCE, ResourceType, text};
 use crate::CallError;
@@ -209,8 +209,8 @@ impl ResourceType {
     /// Whether the template names both resources, and gives them the same name.
     pub fn has_same_name(&self, one: &Digests, other: &Digests) -> bool {
         let schema = &self.schema;
-        let is_given = |name: &String| one.contains_key(name) || self.default(name).is_some();
-        let is_named = |name: &String| is_given(name) && !Schema::lists(&schema.read_only, name);
+        let is_provided = |name: &String| one.contains_key(name) || self.default(name).is_some();
+        let is_named = |name: &String| is_provided(name) && !Schema::lists(&schema.read_only, name);
         let mut names = schema.identifier.iter().chain(&self.rules.scope);
         schema.identifier.iter().all(is_named) && names.all(|name| self.is_equal(name, one, other))
     }

@@ -38,14 +38,14 @@ impl Schema {
     }
 
     /// Reads an identifier: its parts with `|` between them, or a JSON object.
-    pub fn read_identifier(&self, given: &str) -> Option<Map<String, Value>> {
-        if let Ok(Value::Object(parts)) = hearth_core::json::from_str(given) {
+    pub fn read_identifier(&self, provided: &str) -> Option<Map<String, Value>> {
+        if let Ok(Value::Object(parts)) = hearth_core::json::from_str(provided) {
             let is_whole = self.identifier.iter().all(|name| parts.contains_key(name));
             return is_whole.then_some(parts);
         }
         let parts: Vec<&str> = match self.identifier.len() {
-            1 => vec![given],
-            _ => given.split('|').collect(),
+            1 => vec![provided],
+            _ => provided.split('|').collect(),
         };
         let named = self.identifier.iter().cloned();
         let named = named.zip(parts.iter().map(|part| Value::from(*part)));

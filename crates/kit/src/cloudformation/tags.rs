@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::reading::as_tags;
+use super::resource_state::as_tags;
 use super::{PhysicalResource, ResourceJob};
 use crate::CallError;
 
@@ -118,7 +118,7 @@ pub async fn reconcile_tags(
         return Ok(());
     };
     let (operations, mut input) = (target.operations, target.input.clone());
-    let wanted = job.tags();
+    let desired = job.tags();
     if job.id() == physical.id {
         if !job.changed.contains("Tags") {
             return Ok(());
@@ -126,7 +126,7 @@ pub async fn reconcile_tags(
         let current = target.read(job).await?;
         let keys = current.as_object().into_iter().flat_map(|tags| tags.keys());
         let is_stale = |key: &&String| {
-            !wanted.contains_key(*key) && !key.starts_with("aws:") && job.owns("Tags", key)
+            !desired.contains_key(*key) && !key.starts_with("aws:") && job.owns("Tags", key)
         };
         let stale: Vec<&String> = keys.filter(is_stale).collect();
         if !stale.is_empty() {
@@ -138,12 +138,12 @@ pub async fn reconcile_tags(
     } else if job.before.is_none() && operations.is_set_by_creation {
         return Ok(());
     }
-    if !wanted.is_empty() {
+    if !desired.is_empty() {
         let pair = |(key, value)| json!({ "TagKey": key, "TagValue": value });
         input["Tags"] = match operations.format {
             TagFormat::List => job.tag_list(),
             TagFormat::Map => job.tag_map(),
-            TagFormat::PrefixedList => wanted.iter().map(pair).collect(),
+            TagFormat::PrefixedList => desired.iter().map(pair).collect(),
         };
         job.call(operations.service, operations.add, input).await?;
     }

@@ -167,7 +167,7 @@ fn passes(field: Option<&Value>, test: &ValueMatcher, work: &Allowance) -> Match
     work.spend(1)?;
     match (field, test) {
         (None, test) => Ok(*test == ValueMatcher::Exists(false)),
-        (Some(value), ValueMatcher::Exists(wanted)) => Ok(*wanted == is_leaf(value, work)?),
+        (Some(value), ValueMatcher::Exists(expected)) => Ok(*expected == is_leaf(value, work)?),
         (Some(Value::Array(values)), test) => any(values, |one| passes(Some(one), test, work)),
         (Some(value), test) => {
             let reading = value.as_str().map_or(0, str::len) / STEP_BYTES;
@@ -194,8 +194,8 @@ fn is_leaf(value: &Value, work: &Allowance) -> MatchResult {
 fn is(value: &Value, test: &ValueMatcher) -> bool {
     let has = |text: &StringMatcher| value.as_str().is_some_and(|value| text.is(value));
     match test {
-        ValueMatcher::Is(wanted) => is_same(value, wanted),
-        ValueMatcher::Exists(wanted) => *wanted,
+        ValueMatcher::Is(expected) => is_same(value, expected),
+        ValueMatcher::Exists(expected) => *expected,
         ValueMatcher::Text(text) => has(text),
         ValueMatcher::Address(block) => value.as_str().is_some_and(|text| block.has(text)),
         ValueMatcher::NoneOf(values) => {
@@ -215,11 +215,11 @@ fn is(value: &Value, test: &ValueMatcher) -> bool {
 
 /// Whether two values are equal. Numbers are compared by value, in any notation. Integers are
 /// compared to the last digit, since long ids are integers.
-fn is_same(value: &Value, wanted: &Value) -> bool {
-    let are_whole = [value, wanted].iter().all(|n| n.is_i64() || n.is_u64());
-    match (value.as_f64(), wanted.as_f64()) {
-        (Some(value), Some(wanted)) if !are_whole => value == wanted,
-        _ => value == wanted,
+fn is_same(value: &Value, expected: &Value) -> bool {
+    let are_whole = [value, expected].iter().all(|n| n.is_i64() || n.is_u64());
+    match (value.as_f64(), expected.as_f64()) {
+        (Some(value), Some(expected)) if !are_whole => value == expected,
+        _ => value == expected,
     }
 }
 

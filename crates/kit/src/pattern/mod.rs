@@ -79,11 +79,11 @@ mod tests {
 
     /// Checks for each pattern whether the event matches.
     fn check(event: &Value, table: impl IntoIterator<Item = (Value, bool)>) {
-        for (wanted, expected) in table {
-            let matches = pattern(&wanted)
+        for (requested, expected) in table {
+            let matches = pattern(&requested)
                 .matches(&NormalizedEvent::from(event))
                 .unwrap();
-            assert_eq!(matches, expected, "{wanted}");
+            assert_eq!(matches, expected, "{requested}");
         }
     }
 
@@ -267,13 +267,13 @@ mod tests {
     fn names_with_many_dots_do_no_harm() {
         let name = |dots: usize| format!("{}a", "a.".repeat(dots));
         for (dots, is_read) in [(3, true), (63, true), (64, false), (500_000, false)] {
-            let (wanted, event) = (json!({ name(dots): [1] }), json!({ name(dots): 1, "b": 2 }));
+            let (expected, event) = (json!({ name(dots): [1] }), json!({ name(dots): 1, "b": 2 }));
             let event = NormalizedEvent::from(&event);
             assert!(
                 pattern(&json!({"b": [2]})).matches(&event).unwrap(),
                 "{dots}"
             );
-            let read = Pattern::read(&wanted.to_string());
+            let read = Pattern::read(&expected.to_string());
             assert_eq!(read.is_ok(), is_read, "{dots}");
             let matches = read.is_ok_and(|read| read.matches(&event).unwrap());
             assert_eq!(matches, is_read, "{dots}");
@@ -325,8 +325,8 @@ mod tests {
 
     #[test]
     fn a_pattern_that_needs_too_much_work_is_an_error() {
-        let wanted: Vec<u32> = (1..2_000).chain([0]).collect();
-        let pattern = Pattern::read(&serde_json::json!({ "a": wanted }).to_string()).unwrap();
+        let expected: Vec<u32> = (1..2_000).chain([0]).collect();
+        let pattern = Pattern::read(&serde_json::json!({ "a": expected }).to_string()).unwrap();
         let event = |length| serde_json::json!({ "a": vec![0; length] });
         assert!(
             pattern

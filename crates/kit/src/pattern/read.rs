@@ -76,9 +76,9 @@ fn conditions(fields: &Map<String, Value>, depth: usize) -> ParseResult<Vec<Cond
 }
 
 /// Builds the condition for a field. A dot in a name stands for an object inside an object.
-fn nested(name: &str, make: impl FnOnce(String) -> Condition) -> Condition {
+fn nested(name: &str, build: impl FnOnce(String) -> Condition) -> Condition {
     let mut names = name.rsplit('.');
-    let last = make(names.next().unwrap_or_default().to_owned());
+    let last = build(names.next().unwrap_or_default().to_owned());
     names.fold(last, |inner, name| {
         Condition::Inside(name.to_owned(), vec![inner])
     })

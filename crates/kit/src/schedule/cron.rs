@@ -133,7 +133,7 @@ fn small(number: u16) -> Option<u8> {
 /// Parses a field: `*`, `3`, `MON-FRI`, `1,15`, `0/6` or `8-17/2`.
 fn numbers(field: &str, range: RangeInclusive<u16>, names: &[&str]) -> Option<BTreeSet<u8>> {
     let number = |text: &str| parse_number(text, range.clone(), names);
-    let (least, most) = (small(*range.start())?, small(*range.end())?);
+    let (least, max) = (small(*range.start())?, small(*range.end())?);
     let mut all = BTreeSet::new();
     for part in field.split(',') {
         let (span, step) = match part.split_once('/') {
@@ -142,9 +142,9 @@ fn numbers(field: &str, range: RangeInclusive<u16>, names: &[&str]) -> Option<BT
         };
         let (from, to) = match (span.split_once('-'), step) {
             (Some((from, to)), _) => (number(from)?, number(to)?),
-            (None, _) if span == "*" => (least, most),
-            (None, Some(_)) if span.is_empty() => (least, most),
-            (None, Some(_)) => (number(span)?, most),
+            (None, _) if span == "*" => (least, max),
+            (None, Some(_)) if span.is_empty() => (least, max),
+            (None, Some(_)) => (number(span)?, max),
             (None, None) => (number(span)?, number(span)?),
         };
         if from > to {

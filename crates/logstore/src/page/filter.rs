@@ -113,7 +113,7 @@ impl FilterQuery {
         looked_at: usize,
         mut matches: impl FnMut(&E) -> bool,
     ) -> FilterPage<E> {
-        let mut room = PageBudget::new(self.limit);
+        let mut budget = PageBudget::new(self.limit);
         let mut page = FilterPage {
             events: Vec::new(),
             next: None,
@@ -121,7 +121,7 @@ impl FilterQuery {
         for (before, event) in events.into_iter().enumerate() {
             let is_over = before >= looked_at.max(1) || page.events.len() == self.limit;
             let is_match = !is_over && matches(&event);
-            if is_over || is_match && !room.take(&event) {
+            if is_over || is_match && !budget.take(&event) {
                 page.next = Some(self.token_before(event.position()));
                 break;
             }

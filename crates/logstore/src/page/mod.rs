@@ -109,13 +109,13 @@ impl PageBudget {
     /// that a large event does not block the events after it.
     fn take(&mut self, event: &impl PageEvent) -> bool {
         let counted = counted_bytes(event.message_bytes());
-        let has_room = self.events > 0 && (counted <= self.bytes || self.is_untouched);
-        if has_room {
+        let has_capacity = self.events > 0 && (counted <= self.bytes || self.is_untouched);
+        if has_capacity {
             self.events -= 1;
             self.bytes = self.bytes.saturating_sub(counted);
             self.is_untouched = false;
         }
-        has_room
+        has_capacity
     }
 }
 

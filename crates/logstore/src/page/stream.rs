@@ -101,12 +101,12 @@ impl StreamQuery {
         let before = |at: EventPosition| events.partition_point(|event| event.position() < at);
         let (from, to) = (before(self.bounds.start), before(self.bounds.end));
         let within = &events[from..to.max(from)];
-        let mut room = PageBudget::new(self.limit);
+        let mut budget = PageBudget::new(self.limit);
         let events = if self.is_forward {
-            let taken = within.iter().take_while(|event| room.take(event)).count();
+            let taken = within.iter().take_while(|event| budget.take(event)).count();
             &within[..taken]
         } else {
-            let taken = within.iter().rev().take_while(|event| room.take(event));
+            let taken = within.iter().rev().take_while(|event| budget.take(event));
             &within[within.len() - taken.count()..]
         };
         // "If you have reached the end of the stream, it returns the same token you passed in."

@@ -31,12 +31,12 @@ fn a_flood_is_dropped_counted_and_said() {
     fixture.writer.step();
     assert_eq!(fixture.messages("other"), ["y".repeat(5_000)]);
     let messages = fixture.messages("g");
-    let said = |line: &str| messages.iter().filter(|m| m.contains(line)).count();
+    let output = |line: &str| messages.iter().filter(|m| m.contains(line)).count();
     assert_eq!(
-        said(&format!("HEARTH {dropped} log events were dropped")),
+        output(&format!("HEARTH {dropped} log events were dropped")),
         1
     );
-    assert_eq!(said("HEARTH 1 log event was dropped"), 1);
+    assert_eq!(output("HEARTH 1 log event was dropped"), 1);
     assert_eq!(messages.len(), accepted + 2);
     assert_eq!(fixture.store.stats().queued_bytes, 0);
     // The line about dropped events is written only once.

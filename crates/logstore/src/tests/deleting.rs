@@ -124,18 +124,18 @@ fn events_of_a_fast_clock_are_deleted_and_later_ones_are_shown() {
 #[test]
 fn groups_are_named_with_their_accounts_and_a_new_one_is_noticed() {
     let mut fixture = Fixture::new(small());
-    let begun = fixture.store.groups_started();
+    let started = fixture.store.groups_started();
     fixture.append_and_write("g", "s", &[(1, "a")]);
-    assert_eq!(fixture.store.groups_started(), begun + 1);
+    assert_eq!(fixture.store.groups_started(), started + 1);
     fixture.append_and_write("g", "t", &[(1, "b")]);
-    assert_eq!(fixture.store.groups_started(), begun + 1);
+    assert_eq!(fixture.store.groups_started(), started + 1);
     assert_eq!(fixture.store.groups_all(), [(account(), group("g"))]);
     fixture.clock.advance_ms(5);
     delete(&fixture, "g", NOW_MS + 5);
     fixture.writer.step();
     assert!(fixture.store.groups_all().is_empty());
     fixture.append_and_write("g", "s", &[(1, "c")]);
-    assert_eq!(fixture.store.groups_started(), begun + 2);
+    assert_eq!(fixture.store.groups_started(), started + 2);
 }
 
 /// The paused clock does not advance during a write, so a slow disk cannot make the flush time out.

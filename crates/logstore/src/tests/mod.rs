@@ -3,8 +3,8 @@
 
 mod bounds;
 mod deleting;
-mod lasting;
-mod news;
+mod durability;
+mod new_events;
 mod reading;
 
 use std::path::{Path, PathBuf};

@@ -228,11 +228,11 @@ async fn a_listener_hears_what_is_written_of_its_streams() {
     fixture.append("g", "b", &[(1, "y")]);
     fixture.append("h", "b", &[(1, "z")]);
     fixture.writer.step();
-    let Some(TailMessage::Events(heard)) = all.next().await else {
+    let Some(TailMessage::Events(received)) = all.next().await else {
         panic!("events were written");
     };
-    let heard: Vec<StoredEvent> = heard.into_iter().map(|(_, event)| event).collect();
-    assert_eq!(texts(&heard), ["x", "y"]);
+    let received: Vec<StoredEvent> = received.into_iter().map(|(_, event)| event).collect();
+    assert_eq!(texts(&received), ["x", "y"]);
     let Some(TailMessage::Events(of_b)) = b.next().await else {
         panic!("events were written");
     };
@@ -257,7 +257,7 @@ async fn the_writer_runs_until_the_store_is_closed() {
         clock,
         options,
     } = Fixture::new(small());
-    let mut heard = store
+    let mut received = store
         .subscribe(&account(), &[group("g")], StreamSelection::All)
         .unwrap();
     let writer = tokio::spawn(writer.run());
@@ -269,7 +269,10 @@ async fn the_writer_runs_until_the_store_is_closed() {
         store.append(&account(), &group("g"), &"s".parse().unwrap(), &[event])
     };
     append(b"first");
-    assert!(matches!(heard.next().await, Some(TailMessage::Events(_))));
+    assert!(matches!(
+        received.next().await,
+        Some(TailMessage::Events(_))
+    ));
     append(b"second");
     store.close();
     writer.await.unwrap();

@@ -132,8 +132,10 @@ impl Session {
     /// Issues the credentials of a session with a start and an end time. Returns `None` if the
     /// token cannot be encrypted.
     pub fn issue(
-        (account, whose): (String, SessionOwner),
-        (issued_ms, expires_ms): (u64, u64),
+        account: String,
+        whose: SessionOwner,
+        issued_ms: u64,
+        expires_ms: u64,
         vault: &Vault,
         random: &SharedRandom,
     ) -> Option<TemporaryCredentials> {
@@ -179,8 +181,7 @@ mod tests {
             name: "u".into(),
             id: "AIDA".into(),
         };
-        let issue =
-            || Session::issue(("1".into(), whose.clone()), (8, 9), &vault, &random).unwrap();
+        let issue = || Session::issue("1".into(), whose.clone(), 8, 9, &vault, &random).unwrap();
         let (one, other) = (issue(), issue());
         let read = Session::open(&one.access_key_id, &one.token, &vault).unwrap();
         assert_eq!(

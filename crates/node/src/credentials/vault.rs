@@ -71,17 +71,17 @@ impl Vault {
     pub fn encrypt(&self, purpose: &str, plain: &[u8], random: &SharedRandom) -> Option<String> {
         let mut nonce = [0; NONCE_LEN];
         random.fill(&mut nonce);
-        self.0.first()?.seal(purpose, plain, nonce)
+        self.0.first()?.encrypt_with_nonce(purpose, plain, nonce)
     }
 
     /// Decrypts a value that one of the keys encrypted for this purpose.
-    pub fn open(&self, purpose: &str, sealed: &str) -> Option<Vec<u8>> {
-        let whole = URL_SAFE_NO_PAD.decode(sealed).ok()?;
+    pub fn open(&self, purpose: &str, encrypted: &str) -> Option<Vec<u8>> {
+        let whole = URL_SAFE_NO_PAD.decode(encrypted).ok()?;
         let (id, rest) = whole.split_at_checked(KEY_ID_BYTES)?;
-        let (nonce, sealed) = rest.split_at_checked(NONCE_LEN)?;
+        let (nonce, encrypted) = rest.split_at_checked(NONCE_LEN)?;
         let VaultKey { key, .. } = self.0.iter().find(|key| key.id == id)?;
         let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
-        let mut opened = sealed.to_vec();
+        let mut opened = encrypted.to_vec();
         let plain = key
             .open_in_place(nonce, Aad::from(purpose.as_bytes()), &mut opened)
             .ok()?;
@@ -90,14 +90,19 @@ impl Vault {
 }
 
 impl VaultKey {
-    fn seal(&self, purpose: &str, plain: &[u8], nonce: [u8; NONCE_LEN]) -> Option<String> {
-        let mut sealed = plain.to_vec();
+    fn encrypt_with_nonce(
+        &self,
+        purpose: &str,
+        plain: &[u8],
+        nonce: [u8; NONCE_LEN],
+    ) -> Option<String> {
+        let mut encrypted = plain.to_vec();
         let aad = Aad::from(purpose.as_bytes());
         let once = Nonce::assume_unique_for_key(nonce);
         self.key
-            .seal_in_place_append_tag(once, aad, &mut sealed)
+            .seal_in_place_append_tag(once, aad, &mut encrypted)
             .ok()?;
-        let whole = [self.id.as_slice(), &nonce, &sealed].concat();
+        let whole = [self.id.as_slice(), &nonce, &encrypted].concat();
         Some(URL_SAFE_NO_PAD.encode(whole))
     }
 }
@@ -111,30 +116,30 @@ mod tests {
     /// -sha256 -hmac hush -r`.
     #[test]
     fn the_session_key_is_the_one_that_operators_compute() {
-        let wanted = "a5faa1515d2370156bc8ea94a785f8e6764debc7baed92bad32fe953b1c347c7";
-        assert_eq!(session_key("hush"), wanted);
+        let expected = "a5faa1515d2370156bc8ea94a785f8e6764debc7baed92bad32fe953b1c347c7";
+        assert_eq!(session_key("hush"), expected);
     }
 
     #[test]
     fn sealed_data_opens_only_with_its_key_and_purpose() {
         let random = SystemRandom::shared();
         let vault = Vault::new(["one"], "c");
-        let sealed = vault.encrypt("p", b"secret", &random).unwrap();
-        assert_ne!(sealed, vault.encrypt("p", b"secret", &random).unwrap());
-        assert_eq!(vault.open("p", &sealed).unwrap(), b"secret");
+        let encrypted = vault.encrypt("p", b"secret", &random).unwrap();
+        assert_ne!(encrypted, vault.encrypt("p", b"secret", &random).unwrap());
+        assert_eq!(vault.open("p", &encrypted).unwrap(), b"secret");
         let rotated = Vault::new(["two", "one"], "c");
-        assert_eq!(rotated.open("p", &sealed).unwrap(), b"secret");
+        assert_eq!(rotated.open("p", &encrypted).unwrap(), b"secret");
         for (vault, purpose) in [
             (&vault, "q"),
             (&Vault::new(["two"], "c"), "p"),
             (&Vault::new(["one"], "other"), "p"),
         ] {
-            assert_eq!(vault.open(purpose, &sealed), None);
+            assert_eq!(vault.open(purpose, &encrypted), None);
         }
-        let mut changed = URL_SAFE_NO_PAD.decode(&sealed).unwrap();
+        let mut changed = URL_SAFE_NO_PAD.decode(&encrypted).unwrap();
         *changed.last_mut().unwrap() ^= 1;
         assert_eq!(vault.open("p", &URL_SAFE_NO_PAD.encode(changed)), None);
-        for text in ["", "a", "%%", &sealed[..20]] {
+        for text in ["", "a", "%%", &encrypted[..20]] {
             assert_eq!(vault.open("p", text), None, "{text}");
         }
     }

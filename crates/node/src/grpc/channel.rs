@@ -158,6 +158,6 @@ pub fn channel(
         }
     });
     let channel = endpoint.connect_with_connector_lazy(connector);
-    let say_cluster = AddClusterId::new(identity.clone());
-    Ok(InterceptedService::new(channel, say_cluster))
+    let add_cluster_id = AddClusterId::new(identity.clone());
+    Ok(InterceptedService::new(channel, add_cluster_id))
 }

@@ -41,12 +41,12 @@ pub enum ClusterIdError {
     #[error("`{0}` is not a cluster id")]
     Malformed(String),
     /// This node belongs to another cluster already.
-    #[error("this node belongs to cluster `{known}`, not `{given}`")]
+    #[error("this node belongs to cluster `{known}`, not `{received}`")]
     Other {
         /// The cluster that this node belongs to.
         known: String,
         /// The id that was rejected.
-        given: String,
+        received: String,
     },
 }
 
@@ -74,7 +74,7 @@ impl ClusterIdentity {
             known if known == id => Ok(()),
             known => Err(ClusterIdError::Other {
                 known: known.to_str().unwrap_or_default().to_owned(),
-                given: id.to_owned(),
+                received: id.to_owned(),
             }),
         }
     }
@@ -199,7 +199,7 @@ impl<S> CheckClusterId<S> {
         if let Some(peer) = request.extensions().get::<Peer>() {
             let path = request.uri().path();
             access::check(&peer.caller, path).map_err(|rejection| {
-                warn!(peer = %peer.addr, rejection, "a call was refused");
+                warn!(peer = %peer.addr, rejection, "a call was rejected");
                 Status::permission_denied(rejection)
             })?;
         }

@@ -5,23 +5,23 @@
 //! `proto/src/status.rs`. This module itself returns a code only for an exceeded deadline, a peer
 //! of another cluster and a caller without permission.
 
+mod batching;
 mod channel;
 mod claim;
 mod cluster;
-mod gathered;
 mod retry;
 mod server;
 
 use std::future::Future;
 use std::time::Duration;
 
+pub use batching::BatchingStream;
 pub use channel::{ChannelError, ChannelOptions, ClusterChannel, channel};
 pub use claim::check_claim;
 pub use cluster::{
     AddClusterId, CLUSTER_ID_HEADER, CheckClusterId, CheckClusterIdLayer, ClusterIdError,
     ClusterIdentity,
 };
-pub use gathered::BatchingStream;
 pub use retry::{Backoff, retry};
 pub use server::{ClusterRouter, ClusterServer, ServeError, ServerOptions, serve, server};
 use tonic::Status;
@@ -39,7 +39,7 @@ pub async fn with_deadline<T>(
     match tokio::time::timeout(limit, call).await {
         Ok(response) => response.map_err(with_root_cause),
         Err(_) => Err(Status::deadline_exceeded(format!(
-            "no answer within {} ms",
+            "no response within {} ms",
             limit.as_millis()
         ))),
     }
@@ -307,7 +307,7 @@ mod tests {
             .await
             .expect_err("late");
         assert_eq!(status.code(), Code::DeadlineExceeded);
-        assert_eq!(status.message(), "no answer within 1 ms");
+        assert_eq!(status.message(), "no response within 1 ms");
     }
 
     #[tokio::test]

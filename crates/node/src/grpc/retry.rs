@@ -102,24 +102,24 @@ mod tests {
             attempts: 3,
         };
         let random = SeededRandom::new(1);
-        for (responses, wanted, calls) in [
+        for (responses, expected, calls) in [
             (vec![Err("again"), Ok(1)], Ok(1), 2),
             (vec![Err("again"); 5], Err("again"), 3),
             (vec![Err("final"), Ok(1)], Err("final"), 1),
         ] {
-            let mut made = 0;
-            let answer = retry(
+            let mut created = 0;
+            let response = retry(
                 &backoff,
                 &random,
                 |error| *error == "again",
                 || {
-                    made += 1;
-                    let answer: Result<i32, &str> = responses[made - 1];
-                    async move { answer }
+                    created += 1;
+                    let response: Result<i32, &str> = responses[created - 1];
+                    async move { response }
                 },
             )
             .await;
-            assert_eq!((answer, made), (wanted, calls));
+            assert_eq!((response, created), (expected, calls));
         }
     }
 }

@@ -106,10 +106,10 @@ pub fn check_claim(caller: &Caller, role: NodeRole, id: u64) -> Result<(), Strin
 }
 
 fn allowed(service: &str, method: &str) -> &'static [CallerKind] {
-    let find = |wanted: &str| {
+    let find = |expected: &str| {
         TABLE
             .iter()
-            .find(|(name, own, _)| *name == service && *own == wanted)
+            .find(|(name, own, _)| *name == service && *own == expected)
             .map(|(.., who)| *who)
     };
     find(method).or_else(|| find("*")).unwrap_or_default()

@@ -18,7 +18,7 @@ use time::OffsetDateTime;
 
 use super::credentials::{CaBundle, Credentials, CredentialsError, KeyPem};
 use super::name::NodeName;
-use super::refusal::fingerprint;
+use super::rejection::fingerprint;
 
 /// The time between the start of a certificate's validity and its signing. The clocks of machines
 /// differ.
@@ -42,7 +42,7 @@ pub enum AuthorityError {
     #[error("the request for a certificate cannot be read: {0}")]
     Request(String),
     /// The library returned an error.
-    #[error("the certificate cannot be made: {0}")]
+    #[error("the certificate cannot be created: {0}")]
     Sign(String),
 }
 

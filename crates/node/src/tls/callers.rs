@@ -63,10 +63,10 @@ fn eviction_candidate<T>(handshakes: &[(IpAddr, T)]) -> Option<usize> {
     for (caller, _) in handshakes {
         *counts.entry(*caller).or_default() += 1;
     }
-    let (most, count) = counts.into_iter().max_by_key(|(_, count)| *count)?;
+    let (max, count) = counts.into_iter().max_by_key(|(_, count)| *count)?;
     let mut callers = handshakes.iter().map(|(caller, _)| *caller);
     callers
-        .position(|caller| caller == most)
+        .position(|caller| caller == max)
         .filter(|_| count > SHARE)
 }
 
@@ -147,18 +147,18 @@ mod tests {
     #[tokio::test]
     async fn a_guest_may_say_little_and_not_stay_and_gives_its_place_back() {
         let places = Arc::new(Semaphore::new(1));
-        for (said, limit, expected) in [
+        for (output, limit, expected) in [
             (20_000, GUEST_LIMIT, GUEST_BYTES),
             (0, Duration::from_millis(1), 0),
         ] {
             let place = Arc::clone(&places).try_acquire_owned().unwrap();
             let (mut client, server) = tokio::io::duplex(1 << 20);
             let mut guest = joining_connection(server, (ip(1), 1).into(), place, limit);
-            client.write_all(&vec![0u8; said]).await.unwrap();
-            let mut heard = Vec::new();
+            client.write_all(&vec![0u8; output]).await.unwrap();
+            let mut received = Vec::new();
             // The client's end is still open.
-            guest.read_to_end(&mut heard).await.unwrap();
-            assert_eq!(heard.len() as u64, expected);
+            guest.read_to_end(&mut received).await.unwrap();
+            assert_eq!(received.len() as u64, expected);
             assert_eq!(places.available_permits(), 0);
         }
         assert_eq!(places.available_permits(), 1);

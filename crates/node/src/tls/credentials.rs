@@ -10,10 +10,10 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use super::life::Validity;
 use super::name::{NameError, NodeName};
 use super::options::TlsFiles;
-use super::refusal::fingerprint;
+use super::rejection::fingerprint;
+use super::validity::Validity;
 use crate::data_dir::write_atomic;
 
 /// The maximum number of CAs that are trusted at a time: two while one is rotated, and some more

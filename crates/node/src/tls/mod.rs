@@ -7,12 +7,12 @@
 //! | `options` | the `[tls]` section |
 //! | `credentials` | certificates and keys in files |
 //! | `authority` | a CA that signs |
-//! | `verify`, `refusal` | the check of a certificate, and the reasons to reject it |
+//! | `verify`, `rejection` | the check of a certificate, and the reasons to reject it |
 //! | `access` | the calls that each role may make |
 //! | `configs`, `net` | the settings of rustls; TLS on top of any [`crate::net::Net`] |
 //! | `callers` | the limits for callers before they have proved their identity |
 //! | `plain` | plaintext, and the mistake that only one side speaks TLS |
-//! | `life` | the time at which a certificate is renewed |
+//! | `validity` | the time at which a certificate is renewed |
 //! | `loopback` | TLS for programs on a loopback device, which is not for nodes |
 //!
 //! A certificate is checked when a connection is established. An open connection stays open when
@@ -25,14 +25,14 @@ mod authority;
 mod callers;
 mod configs;
 mod credentials;
-mod life;
 mod loopback;
 mod metrics;
 mod name;
 mod net;
 mod options;
 pub(crate) mod plain;
-mod refusal;
+mod rejection;
+mod validity;
 mod verify;
 
 use std::fmt;
@@ -44,16 +44,16 @@ use arc_swap::ArcSwap;
 pub use authority::{AuthorityError, CertificateAuthority, CertificateSigningRequest};
 use configs::RustlsConfigs;
 pub use credentials::{CaBundle, Credentials, CredentialsError, KeyPem};
-pub use life::Validity;
 pub use loopback::LoopbackTls;
 pub use name::{NameError, NodeName, NodeRole};
 pub use net::joining_net;
 use net::{PeerErrorLog, TlsNet};
 pub use options::{TlsFiles, TlsMode, TlsOptions};
 use plain::PlainNet;
-pub use refusal::{CertificateRejection, fingerprint, rfc3339};
+pub use rejection::{CertificateRejection, fingerprint, rfc3339};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
+pub use validity::Validity;
 pub use verify::{Trust, Verifier};
 
 use crate::clock::SharedClock;
@@ -72,10 +72,10 @@ pub enum TlsError {
     )]
     Credentials(#[source] CredentialsError),
     /// The certificate belongs to another node.
-    #[error("the certificate is of {found}, and this node is {wanted}")]
+    #[error("the certificate is of {found}, and this node is {expected}")]
     Foreign {
         /// The name of this node.
-        wanted: Box<NodeName>,
+        expected: Box<NodeName>,
         /// The name in the certificate.
         found: Box<NodeName>,
     },
@@ -153,7 +153,9 @@ impl Tls {
     pub fn open(
         options: &TlsOptions,
         data_dir: Option<&Path>,
-        (cluster, role, id): (&str, NodeRole, u64),
+        cluster: &str,
+        role: NodeRole,
+        id: u64,
         clock: &SharedClock,
     ) -> Result<Self, TlsError> {
         if !options.is_on(data_dir) {
@@ -310,7 +312,7 @@ impl TlsInner {
                 rfc3339(validity.not_after_ms),
             );
             let way_back = recovery_instructions(&self.name);
-            error!(node = %self.name, from, until, "this node's certificate is not valid now: other nodes will refuse it; {way_back}");
+            error!(node = %self.name, from, until, "this node's certificate is not valid now: other nodes will reject it; {way_back}");
         }
     }
 }
@@ -340,7 +342,7 @@ impl LoadedCredentials {
         let credentials = Credentials::load(files).map_err(TlsError::Credentials)?;
         if credentials.name != *name {
             return Err(TlsError::Foreign {
-                wanted: Box::new(name.clone()),
+                expected: Box::new(name.clone()),
                 found: Box::new(credentials.name),
             });
         }
@@ -355,10 +357,10 @@ fn recovery_instructions(name: &NodeName) -> String {
     let (role, id) = (name.role, name.id);
     match role {
         NodeRole::Controller | NodeRole::Operator => {
-            format!("make another in its place: hearth ca issue --role {role} --id {id}")
+            format!("create a replacement: hearth ca issue --role {role} --id {id}")
         }
         NodeRole::Worker | NodeRole::Gateway => format!(
-            "once controllers answer, take its node.pem away and give it a token: hearth token create --role {role} --id {id}"
+            "once controllers respond, remove its node.pem and give it a token: hearth token create --role {role} --id {id}"
         ),
     }
 }
@@ -437,7 +439,7 @@ mod tests {
                 dir,
                 ..TlsOptions::default()
             };
-            let tls = Tls::open(&options, None, ("c", role, 1), &self.clock()).unwrap();
+            let tls = Tls::open(&options, None, "c", role, 1, &self.clock()).unwrap();
             (tls, files)
         }
     }
@@ -705,7 +707,7 @@ mod tests {
             dir: files.ca.parent().unwrap().to_owned(),
             ..TlsOptions::default()
         };
-        let open = |id| Tls::open(&options, None, ("c", NodeRole::Worker, id), &world.clock());
+        let open = |id| Tls::open(&options, None, "c", NodeRole::Worker, id, &world.clock());
         assert!(open(1).unwrap().is_on());
         let error = open(2).expect_err("another worker's").to_string();
         assert!(error.contains("hearth://c/worker/1"), "{error}");

@@ -21,7 +21,7 @@ use super::callers::{GUEST_LIMIT, GUESTS_MAX, Handshakes, joining_connection};
 use super::configs::{self, ALPN_JOIN};
 use super::credentials::name_and_validity;
 use super::name::NodeRole;
-use super::refusal::explain;
+use super::rejection::explain;
 use super::verify::{Trust, Verifier};
 use super::{TlsError, TlsInner};
 use crate::clock::SharedClock;
@@ -277,7 +277,7 @@ async fn handshake(tls: &TlsInner, stream: NetStream, guests: Arc<Semaphore>) ->
     let start = match (&mut hello).await {
         Ok(start) => start,
         Err(error) => {
-            tls.refused(addr, &error);
+            tls.log_rejection(addr, &error);
             if let Some(stream) = hello.take_io() {
                 linger(stream).await;
             }
@@ -303,7 +303,7 @@ async fn handshake(tls: &TlsInner, stream: NetStream, guests: Arc<Semaphore>) ->
             Some(NetStream::new(stream, addr).with_caller(caller))
         }
         Err((error, stream)) => {
-            tls.refused(addr, &error);
+            tls.log_rejection(addr, &error);
             linger(stream).await;
             None
         }
@@ -337,10 +337,10 @@ pub(super) struct PeerErrorLog {
 impl PeerErrorLog {
     fn is_new(&self, peer: &str, reason: &str, now_ms: u64) -> bool {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let said = last
+        let output = last
             .get(peer)
             .is_some_and(|(text, at)| text == reason && now_ms < at + COMPLAINT_EVERY_MS);
-        if said {
+        if output {
             return false;
         }
         if last.len() >= COMPLAINTS_MAX {
@@ -361,13 +361,13 @@ impl TlsInner {
         }
     }
 
-    fn refused(&self, peer: SocketAddr, error: &io::Error) {
+    fn log_rejection(&self, peer: SocketAddr, error: &io::Error) {
         if is_probe(error) {
             return;
         }
         let reason = explain(error, &self.name.to_string());
         // The port is left out, because a caller's port changes with each connection.
-        self.complain(&peer.ip().to_string(), &reason, "a caller was refused");
+        self.complain(&peer.ip().to_string(), &reason, "a caller was rejected");
     }
 }
 

@@ -23,7 +23,7 @@ const HANDSHAKE: u8 = 22;
 pub(crate) fn is_tls(first: u8) -> Option<io::Error> {
     let text = match first {
         ALERT => {
-            "the peer speaks TLS: a command needs the operator's certificate (--tls-dir, made by `hearth ca issue --role operator`), a node one \
+            "the peer speaks TLS: a command needs the operator's certificate (--tls-dir, created by `hearth ca issue --role operator`), a node one \
              of its own or a join token ([tls])"
         }
         HANDSHAKE => {
@@ -63,7 +63,7 @@ pub(crate) struct LoggedOnce(AtomicBool);
 impl LoggedOnce {
     pub(crate) fn log(&self, peer: SocketAddr, reason: &io::Error) {
         if !self.0.swap(true, Ordering::Relaxed) {
-            warn!(%peer, %reason, "a caller was refused");
+            warn!(%peer, %reason, "a caller was rejected");
         }
     }
 }

@@ -16,7 +16,7 @@ use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyUsage, anchor_from_tru
 
 use super::credentials::{CaBundle, CredentialsError, name_and_validity};
 use super::name::{NodeName, NodeRole};
-use super::refusal::{CertificateRejection, fingerprint};
+use super::rejection::{CertificateRejection, fingerprint};
 
 /// The CAs that a node trusts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,8 +93,8 @@ impl Verifier {
             });
         }
         match self.role {
-            Some(wanted) if wanted != found.role => {
-                Err(CertificateRejection::WrongRole { wanted, found })
+            Some(expected) if expected != found.role => {
+                Err(CertificateRejection::WrongRole { expected, found })
             }
             _ => Ok(found),
         }
@@ -310,7 +310,7 @@ mod tests {
                 own.issue("a", Worker, NOW),
                 Some(Controller),
                 Err(CertificateRejection::WrongRole {
-                    wanted: Controller,
+                    expected: Controller,
                     found: worker,
                 }),
             ),
@@ -320,8 +320,13 @@ mod tests {
                 Err(CertificateRejection::UnknownCa),
             ),
         ];
-        for (shown, role, wanted) in table {
-            assert_eq!(check(&own.verifier(role), &shown), wanted, "{}", shown.name);
+        for (shown, role, expected) in table {
+            assert_eq!(
+                check(&own.verifier(role), &shown),
+                expected,
+                "{}",
+                shown.name
+            );
         }
     }
 

@@ -25,7 +25,7 @@ const MISSING_TTL_MS: u64 = 200;
 /// The pause before a function that exists is queried again. A request that needs the state waits
 /// for the next response. So a flood of invocations of one function that is pending for minutes
 /// costs the controllers 20 reads a second.
-const ASKED_PAUSE_MS: u64 = 50;
+const REQUERY_PAUSE_MS: u64 = 50;
 /// How long an invocation waits to learn whether a function is still pending. After that the
 /// catalog's state applies, so such invocations do not crowd out others while the controllers are
 /// unavailable.
@@ -38,12 +38,12 @@ type SharedLookup = Shared<BoxFuture<'static, Result<Arc<FunctionRecord>, Error>
 
 #[derive(Debug)]
 enum LookupState {
-    Asking(SharedLookup),
+    InFlight(SharedLookup),
     Missing {
         until: MonotonicMs,
     },
     /// The function existed, and is not queried again before this time.
-    Asked {
+    Completed {
         until: MonotonicMs,
     },
 }
@@ -121,13 +121,13 @@ impl FunctionLookup {
         is_known: bool,
     ) -> Result<Arc<FunctionRecord>, Error> {
         let missing = || not_found(function, &self.catalog.region);
-        let asking = self.shared_query(key, now, is_known).ok_or_else(missing)?;
+        let pending_query = self.shared_query(key, now, is_known).ok_or_else(missing)?;
         let waiting = LookupWaiter {
             lookups: self,
             key,
-            asking: Some(asking.clone()),
+            pending_query: Some(pending_query.clone()),
         };
-        let found = asking.await;
+        let found = pending_query.await;
         waiting.on_response(&found);
         found.map_err(|error| {
             if error.code == ErrorCode::NotFound {
@@ -148,17 +148,17 @@ impl FunctionLookup {
     ) -> Option<SharedLookup> {
         let mut slots = self.slots();
         let pause_ms = match slots.get(key) {
-            Some(LookupState::Asking(asking)) => return Some(asking.clone()),
+            Some(LookupState::InFlight(pending_query)) => return Some(pending_query.clone()),
             Some(LookupState::Missing { until }) if now < *until && !is_known => return None,
-            Some(LookupState::Asked { until }) => until.since(now),
+            Some(LookupState::Completed { until }) => until.since(now),
             Some(LookupState::Missing { .. }) | None => 0,
         };
-        let asking = self.ask_after(pause_ms, key);
-        make_room(&mut slots, now);
+        let pending_query = self.query_after(pause_ms, key);
+        evict_slots(&mut slots, now);
         if slots.len() < KEYS_MAX {
-            slots.insert(key.clone(), LookupState::Asking(asking.clone()));
+            slots.insert(key.clone(), LookupState::InFlight(pending_query.clone()));
         }
-        Some(asking)
+        Some(pending_query)
     }
 
     /// Finds the function of an event, like [`Self::find`]. The event was accepted because the
@@ -171,7 +171,7 @@ impl FunctionLookup {
         let key = FunctionKey::new(&function.account, &function.name);
         match self.find_in_catalog(&key, function) {
             Some(record) => Ok(record),
-            None => self.ask(&key).await,
+            None => self.start_query(&key).await,
         }
     }
 
@@ -179,7 +179,7 @@ impl FunctionLookup {
     /// current state.
     pub async fn refresh(&self, key: &FunctionKey) {
         // If there is no response, the next catalog update delivers the state.
-        drop(self.ask(key).await);
+        drop(self.start_query(key).await);
     }
 
     /// Returns the function if the catalog has it with the named version or alias.
@@ -198,26 +198,26 @@ impl FunctionLookup {
         self.slots().remove(key);
     }
 
-    fn ask_after(&self, pause_ms: u64, key: &FunctionKey) -> SharedLookup {
-        let asking = self.ask(key);
+    fn query_after(&self, pause_ms: u64, key: &FunctionKey) -> SharedLookup {
+        let pending_query = self.start_query(key);
         if pause_ms == 0 {
-            return asking;
+            return pending_query;
         }
         let later = async move {
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-            asking.await
+            pending_query.await
         };
         later.boxed().shared()
     }
 
-    fn ask(&self, key: &FunctionKey) -> SharedLookup {
+    fn start_query(&self, key: &FunctionKey) -> SharedLookup {
         let (catalog, controllers) = (Arc::clone(&self.catalog), Arc::clone(&self.controllers));
         let request = ControlRequest::GetFunction {
             account: key.account.clone(),
             name: key.name.clone(),
         };
         let key = key.clone();
-        let ask = async move {
+        let start_query = async move {
             let before = catalog.find(&key);
             match controllers.execute(&request).await? {
                 ControlReply::Function(function) => {
@@ -225,17 +225,20 @@ impl FunctionLookup {
                     // The catalog may have received a newer state or a deletion meanwhile. The next
                     // response shows whether that concerns this function.
                     catalog.find(&key).ok_or_else(|| {
-                        let text = "The function was deleted or made anew just now. Try again.";
+                        let text = "The function was deleted or recreated just now. Try again.";
                         Error::new(ErrorCode::Unavailable, text)
                     })
                 }
                 other => Err(Error::new(
                     ErrorCode::Internal,
-                    format!("a controller answered GetFunction with {}", other.variant()),
+                    format!(
+                        "a controller responded to GetFunction with {}",
+                        other.variant()
+                    ),
                 )),
             }
         };
-        ask.boxed().shared()
+        start_query.boxed().shared()
     }
 }
 
@@ -245,21 +248,23 @@ struct LookupWaiter<'a> {
     lookups: &'a FunctionLookup,
     key: &'a FunctionKey,
     /// The query. Present until drop.
-    asking: Option<SharedLookup>,
+    pending_query: Option<SharedLookup>,
 }
 
 impl LookupWaiter<'_> {
     fn on_response(&self, found: &Result<Arc<FunctionRecord>, Error>) {
         let now = MonotonicMs(self.lookups.clock.monotonic_ms());
         let mut slots = self.lookups.slots();
-        let is_current = match (slots.get(self.key), &self.asking) {
-            (Some(LookupState::Asking(current)), Some(asking)) => current.ptr_eq(asking),
+        let is_current = match (slots.get(self.key), &self.pending_query) {
+            (Some(LookupState::InFlight(current)), Some(pending_query)) => {
+                current.ptr_eq(pending_query)
+            }
             _ => false,
         };
         if is_current {
             let next = match found {
-                Ok(_) => Some(LookupState::Asked {
-                    until: now.plus(ASKED_PAUSE_MS),
+                Ok(_) => Some(LookupState::Completed {
+                    until: now.plus(REQUERY_PAUSE_MS),
                 }),
                 Err(error) if error.code == ErrorCode::NotFound => Some(LookupState::Missing {
                     until: now.plus(MISSING_TTL_MS),
@@ -279,10 +284,10 @@ impl Drop for LookupWaiter<'_> {
         let mut slots = self.lookups.slots();
         // This happens under the lock, so that exactly one of two requests that leave at the same
         // time is the last.
-        self.asking = None;
+        self.pending_query = None;
         let is_left = match slots.get(self.key) {
-            Some(LookupState::Asking(asking)) => asking.strong_count() == Some(1),
-            Some(LookupState::Missing { .. } | LookupState::Asked { .. }) | None => false,
+            Some(LookupState::InFlight(pending_query)) => pending_query.strong_count() == Some(1),
+            Some(LookupState::Missing { .. } | LookupState::Completed { .. }) | None => false,
         };
         if is_left {
             slots.remove(self.key);
@@ -290,11 +295,11 @@ impl Drop for LookupWaiter<'_> {
     }
 }
 
-fn make_room(slots: &mut HashMap<FunctionKey, LookupState>, now: MonotonicMs) {
+fn evict_slots(slots: &mut HashMap<FunctionKey, LookupState>, now: MonotonicMs) {
     if slots.len() >= KEYS_MAX {
         slots.retain(|_, slot| match slot {
-            LookupState::Asking(asking) => asking.peek().is_none(),
-            LookupState::Missing { until } | LookupState::Asked { until } => now < *until,
+            LookupState::InFlight(pending_query) => pending_query.peek().is_none(),
+            LookupState::Missing { until } | LookupState::Completed { until } => now < *until,
         });
     }
 }
@@ -312,11 +317,11 @@ mod tests {
 
     /// Creates lookups with a controller that never responds.
     fn lookups(clock: &SharedClock) -> FunctionLookup {
-        let seams = NodeEnv::system();
-        let dialer = Dialer::new(Arc::clone(&seams.net), ClusterIdentity::unknown());
+        let node_env = NodeEnv::system();
+        let dialer = Dialer::new(Arc::clone(&node_env.net), ClusterIdentity::unknown());
         let addrs = ["127.0.0.1:1".to_owned()];
         let timeout = Duration::from_secs(60);
-        let controllers = ControllerClient::new(&addrs, &dialer, &seams, timeout).unwrap();
+        let controllers = ControllerClient::new(&addrs, &dialer, &node_env, timeout).unwrap();
         let catalog = Arc::new(Catalog::new("us-east-1".into()));
         FunctionLookup::new(&catalog, &Arc::new(controllers), clock)
     }
@@ -343,8 +348,8 @@ mod tests {
             clock.advance_ms(1_000);
             Err(Error::new(ErrorCode::NotFound, "no such function"))
         };
-        let asking = LookupState::Asking(slow.boxed().shared());
-        lookups.slots().insert(key.clone(), asking);
+        let pending_query = LookupState::InFlight(slow.boxed().shared());
+        lookups.slots().insert(key.clone(), pending_query);
         assert!(lookups.find(&function, MonotonicMs(0)).await.is_err());
         let slots = lookups.slots();
         assert!(
@@ -369,8 +374,8 @@ mod tests {
         let found = lookups.find(&function, MonotonicMs(0)).now_or_never();
         assert!(found.is_none(), "a controller is asked");
         let away = async { Err(Error::new(ErrorCode::Unavailable, "no leader")) };
-        let asking = LookupState::Asking(away.boxed().shared());
-        lookups.slots().insert(key, asking);
+        let pending_query = LookupState::InFlight(away.boxed().shared());
+        lookups.slots().insert(key, pending_query);
         let found = lookups.find(&function, MonotonicMs(0)).await.unwrap();
         assert!(found.is_pending(None));
     }

@@ -33,7 +33,7 @@ impl DocumentVersion {
 enum UpdateSource<'a> {
     Stream,
     /// A response, with the record that was known when the query was sent.
-    Answer(Option<&'a Arc<FunctionRecord>>),
+    Response(Option<&'a Arc<FunctionRecord>>),
 }
 
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ impl CatalogSlot {
             (Ordering::Greater, _) | (Ordering::Equal, UpdateSource::Stream) => true,
             // A response contains all that was known when the query was sent. It may lack newer
             // changes.
-            (Ordering::Equal, UpdateSource::Answer(before)) => {
+            (Ordering::Equal, UpdateSource::Response(before)) => {
                 before.is_some_and(|before| Arc::ptr_eq(before, known))
             }
             (Ordering::Less, _) => false,
@@ -100,7 +100,7 @@ impl Catalog {
     ) -> bool {
         let key = FunctionKey::new(&function.account, &function.name);
         let touched = self.functions.update(&key, |map| {
-            self.apply_if_newer(map, key.clone(), function, UpdateSource::Answer(before))
+            self.apply_if_newer(map, key.clone(), function, UpdateSource::Response(before))
         });
         let is_taken = touched.is_some();
         self.index_urls(touched.unwrap_or_default());

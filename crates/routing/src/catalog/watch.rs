@@ -6,9 +6,9 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearth_core::behind::ControllerFailover;
 use hearth_core::function::Function;
 use hearth_core::ids::{Incarnation, MonotonicMs, NodeId};
+use hearth_core::staleness::ControllerFailover;
 use hearth_kit::{Mirror, Update};
 use hearth_node::health::Health;
 use hearth_proto::convert::decode_function;
@@ -110,7 +110,7 @@ pub(crate) async fn run(watching: CatalogWatcher, token: CancellationToken) {
                 is_known = true;
             }
             Err(status) => {
-                debug!(%status, "the catalog stream ended");
+                debug!(%status, "the catalog stream closed");
                 backoff = (backoff * 2).min(BACKOFF_MAX);
             }
         }
@@ -154,7 +154,7 @@ impl CatalogWatcher {
             let update = match next.map_err(silent).flatten() {
                 Ok(Some(update)) => update,
                 Ok(None) if was_complete => return Ok(()),
-                Ok(None) => return Err(Status::unavailable("the controller ended the watch")),
+                Ok(None) => return Err(Status::unavailable("the controller closed the watch")),
                 Err(_) if was_complete => return Ok(()),
                 Err(status) => return Err(status),
             };

@@ -62,7 +62,7 @@ struct CapacityQueries {
     /// The queries in flight, at most one for each queue with waiting invocations.
     questions: HashMap<CapacityQuery, SharedCapacityQuery>,
     /// The limits known to be reached, regardless of which function asked.
-    refused: HashMap<PoolScope, CachedRejection>,
+    rejections: HashMap<PoolScope, CachedRejection>,
 }
 
 impl CapacityQueries {
@@ -74,13 +74,13 @@ impl CapacityQueries {
         now: MonotonicMs,
         begin: impl FnOnce() -> SharedCapacityQuery,
     ) -> Result<SharedCapacityQuery, String> {
-        if let Some(rejection) = self.refused.get(&question.place)
+        if let Some(rejection) = self.rejections.get(&question.place)
             && now < rejection.until
         {
             return Err(rejection.reason.clone());
         }
-        let asking = self.questions.entry(question.clone());
-        Ok(asking.or_insert_with(begin).clone())
+        let requesting = self.questions.entry(question.clone());
+        Ok(requesting.or_insert_with(begin).clone())
     }
 
     /// Applies the leader's response. Only the first of the requests that share a query has an
@@ -88,21 +88,21 @@ impl CapacityQueries {
     fn on_response(
         &mut self,
         question: CapacityQuery,
-        asking: &SharedCapacityQuery,
+        requesting: &SharedCapacityQuery,
         outcome: &CapacityOutcome,
         now: MonotonicMs,
     ) {
         let current = self.questions.get(&question);
-        if !current.is_some_and(|current| current.ptr_eq(asking)) {
+        if !current.is_some_and(|current| current.ptr_eq(requesting)) {
             return;
         }
         self.questions.remove(&question);
         if let CapacityOutcome::AtLimit { reason } = outcome {
-            if self.refused.len() >= POOLS_MAX {
-                self.refused.retain(|_, rejection| now < rejection.until);
+            if self.rejections.len() >= POOLS_MAX {
+                self.rejections.retain(|_, rejection| now < rejection.until);
             }
             let (reason, until) = (reason.clone(), now.plus(REJECTION_TTL_MS));
-            self.refused
+            self.rejections
                 .insert(question.place, CachedRejection { reason, until });
         }
     }
@@ -113,7 +113,7 @@ impl CapacityQueries {
 pub(crate) struct CapacityClient {
     controllers: Arc<ControllerClient>,
     clock: SharedClock,
-    asked: Mutex<CapacityQueries>,
+    queries: Mutex<CapacityQueries>,
 }
 
 impl CapacityClient {
@@ -121,19 +121,19 @@ impl CapacityClient {
         Self {
             controllers,
             clock,
-            asked: Mutex::default(),
+            queries: Mutex::default(),
         }
     }
 
-    fn asked(&self) -> MutexGuard<'_, CapacityQueries> {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+    fn queries(&self) -> MutexGuard<'_, CapacityQueries> {
+        self.queries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn now(&self) -> MonotonicMs {
         MonotonicMs(self.clock.monotonic_ms())
     }
 
-    pub(super) async fn ask(
+    pub(super) async fn request(
         &self,
         gateway: NodeId,
         version: &VersionKey,
@@ -147,17 +147,18 @@ impl CapacityClient {
         };
         let now = self.now();
         let joined = self
-            .asked()
+            .queries()
             .join(&question, now, || self.begin(gateway, version, need));
-        let asking = match joined {
-            Ok(asking) => asking,
+        let requesting = match joined {
+            Ok(requesting) => requesting,
             Err(reason) => return CapacityOutcome::AtLimit { reason },
         };
-        let outcome = asking.clone().await;
+        let outcome = requesting.clone().await;
         // Uses the time of the response, not of the query, so a slow leader's response is cached as
         // long as a fast one's.
         let now = self.now();
-        self.asked().on_response(question, &asking, &outcome, now);
+        self.queries()
+            .on_response(question, &requesting, &outcome, now);
         outcome
     }
 
@@ -178,13 +179,13 @@ impl CapacityClient {
             ejected: need.ejected.iter().map(|id| id.0).collect(),
         };
         let controllers = Arc::clone(&self.controllers);
-        let asking = async move {
+        let requesting = async move {
             match controllers.need_capacity(request).await {
                 Ok(reply) => outcome(reply),
                 Err(_) => CapacityOutcome::Unreachable,
             }
         };
-        asking.boxed().shared()
+        requesting.boxed().shared()
     }
 }
 
@@ -230,7 +231,7 @@ mod tests {
         }
     }
 
-    fn answer(outcome: CapacityOutcome) -> SharedCapacityQuery {
+    fn completed_query(outcome: CapacityOutcome) -> SharedCapacityQuery {
         std::future::ready(outcome).boxed().shared()
     }
 
@@ -244,58 +245,64 @@ mod tests {
         );
         let mut request = CapacityQueries::default();
         let first = request
-            .join(&missing, NOW, || answer(CapacityOutcome::NotFound))
+            .join(&missing, NOW, || completed_query(CapacityOutcome::NotFound))
             .unwrap();
         let again = request
-            .join(&missing, NOW, || answer(CapacityOutcome::NoWorker))
+            .join(&missing, NOW, || completed_query(CapacityOutcome::NoWorker))
             .unwrap();
         assert!(again.ptr_eq(&first), "asked once");
         let second = request
-            .join(&large, NOW, || answer(CapacityOutcome::NoWorker))
+            .join(&large, NOW, || completed_query(CapacityOutcome::NoWorker))
             .unwrap();
         let third = request
-            .join(&small, NOW, || answer(CapacityOutcome::NoWorker))
+            .join(&small, NOW, || completed_query(CapacityOutcome::NoWorker))
             .unwrap();
         assert!(!second.ptr_eq(&first) && !third.ptr_eq(&second));
         request.on_response(missing.clone(), &first, &CapacityOutcome::NotFound, NOW);
         assert!(
             request
-                .join(&large, NOW, || answer(CapacityOutcome::NoWorker))
+                .join(&large, NOW, || completed_query(CapacityOutcome::NoWorker))
                 .is_ok()
         );
         let reason = "Reason".to_owned();
         request.on_response(large, &second, &CapacityOutcome::AtLimit { reason }, NOW);
         for question in [&missing, &small] {
-            let rejected = request.join(question, NOW, || answer(CapacityOutcome::NoWorker));
+            let rejected =
+                request.join(question, NOW, || completed_query(CapacityOutcome::NoWorker));
             assert_eq!(rejected.unwrap_err(), "Reason");
         }
         let later = NOW.plus(REJECTION_TTL_MS);
         assert!(
             request
-                .join(&missing, later, || answer(CapacityOutcome::NoWorker))
+                .join(&missing, later, || completed_query(
+                    CapacityOutcome::NoWorker
+                ))
                 .is_ok()
         );
     }
 
     #[tokio::test]
     async fn a_rejection_is_remembered_from_the_response_on_however_long_that_took() {
-        let seams = NodeEnv::system();
-        let dialer = Dialer::new(Arc::clone(&seams.net), ClusterIdentity::unknown());
+        let node_env = NodeEnv::system();
+        let dialer = Dialer::new(Arc::clone(&node_env.net), ClusterIdentity::unknown());
         let controllers =
-            ControllerClient::new(&[], &dialer, &seams, Duration::from_secs(1)).unwrap();
+            ControllerClient::new(&[], &dialer, &node_env, Duration::from_secs(1)).unwrap();
         let clock = Arc::new(ManualClock::new(0));
         let capacity = CapacityClient::new(Arc::new(controllers), clock.clone());
         let rejection = CapacityOutcome::AtLimit {
             reason: "Reason".to_owned(),
         };
-        let said = rejection.clone();
+        let response = rejection.clone();
         let slow = async move {
             clock.advance_ms(2 * REJECTION_TTL_MS);
-            said
+            response
         };
         let first = question("f", 128);
-        let asking = slow.boxed().shared();
-        capacity.asked().questions.insert(first.clone(), asking);
+        let requesting = slow.boxed().shared();
+        capacity
+            .queries()
+            .questions
+            .insert(first.clone(), requesting);
         // There is no controller, so a further query to the leader would fail.
         for question in [first, question("g", 128)] {
             let need = PermitRequest {
@@ -307,7 +314,7 @@ mod tests {
                 ejected: Vec::new(),
                 free: BTreeSet::new(),
             };
-            let outcome = capacity.ask(NodeId(9), &question.version, need).await;
+            let outcome = capacity.request(NodeId(9), &question.version, need).await;
             assert_eq!(outcome, rejection);
         }
     }

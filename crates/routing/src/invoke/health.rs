@@ -20,7 +20,7 @@ const EVERY: Duration = Duration::from_millis(50);
 /// A check delayed by this many milliseconds shows that this gateway itself was paused or starved.
 /// Worker responses are then waiting in the gateway's own queues, so it evaluates no worker until
 /// it has read them.
-const OWN_HICCUP_MS: u64 = 150;
+const LOCAL_STALL_MS: u64 = 150;
 
 impl Invoker {
     /// Checks the health of the workers until the gateway shuts down.
@@ -36,14 +36,14 @@ impl Invoker {
             }
             self.drop_unlisted();
             let now = self.now();
-            if now.since(last) < OWN_HICCUP_MS {
-                self.judge_workers(&mut records, now);
+            if now.since(last) < LOCAL_STALL_MS {
+                self.evaluate_workers(&mut records, now);
             }
             last = now;
         }
     }
 
-    fn judge_workers(&self, records: &mut HashMap<NodeId, HealthRecord>, now: MonotonicMs) {
+    fn evaluate_workers(&self, records: &mut HashMap<NodeId, HealthRecord>, now: MonotonicMs) {
         let workers = self.workers.load();
         let by_id: HashMap<NodeId, &Arc<Worker>> =
             workers.iter().map(|worker| (worker.id, worker)).collect();

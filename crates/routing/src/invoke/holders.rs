@@ -12,8 +12,8 @@ use super::worker::Worker;
 
 /// The maximum number of permit holders, and of other workers, that a queue considers at a time. A
 /// cold start needs far fewer to find a good worker. A different subset is considered each time.
-const HOLDERS_LOOKED_AT: usize = 48;
-const OTHERS_LOOKED_AT: usize = 24;
+const HOLDERS_EXAMINED: usize = 48;
+const OTHERS_EXAMINED: usize = 24;
 
 type ById = BTreeMap<NodeId, Arc<Worker>>;
 
@@ -76,17 +76,17 @@ impl PermitHolders {
         turn: u64,
     ) -> Vec<Arc<Worker>> {
         let mut nearby = Vec::new();
-        if all.len() > HOLDERS_LOOKED_AT + OTHERS_LOOKED_AT {
+        if all.len() > HOLDERS_EXAMINED + OTHERS_EXAMINED {
             let known = self.pools();
             for holders in pools.iter().filter_map(|pool| known.get(pool)) {
                 let first = index_for_turn(turn, holders.len());
                 let around = holders.values().cycle().skip(first);
-                let looked_at = holders.len().min(HOLDERS_LOOKED_AT);
-                nearby.extend(around.take(looked_at).cloned());
+                let examined = holders.len().min(HOLDERS_EXAMINED);
+                nearby.extend(around.take(examined).cloned());
             }
             drop(known);
             let around = all.iter().cycle().skip(index_for_turn(turn, all.len()));
-            nearby.extend(around.take(OTHERS_LOOKED_AT).cloned());
+            nearby.extend(around.take(OTHERS_EXAMINED).cloned());
         } else {
             nearby.extend_from_slice(all);
         }
@@ -136,7 +136,7 @@ mod tests {
         let (holders, all, pool) = (PermitHolders::default(), workers(1_000), pools().on_demand);
         holders.on_gained(&pool, &all[899]);
         let nearby = holders.candidates(&pools(), &all, 7);
-        assert_eq!((nearby.len(), nearby[0].id.0), (1 + OTHERS_LOOKED_AT, 900));
+        assert_eq!((nearby.len(), nearby[0].id.0), (1 + OTHERS_EXAMINED, 900));
         assert_eq!(nearby[1].id.0, 8);
         assert_eq!(ids(&holders.for_pools(&pools())), [900]);
         holders.on_lost([pool.clone()], &workers(900)[899]);
@@ -146,15 +146,12 @@ mod tests {
             "another life"
         );
         holders.on_lost([pool.clone()], &all[899]);
-        assert_eq!(
-            holders.candidates(&pools(), &all, 7).len(),
-            OTHERS_LOOKED_AT
-        );
+        assert_eq!(holders.candidates(&pools(), &all, 7).len(), OTHERS_EXAMINED);
         for worker in &all {
             holders.on_gained(&pool, worker);
         }
         let nearby = holders.candidates(&pools(), &all, 999);
-        assert_eq!(nearby.len(), HOLDERS_LOOKED_AT + OTHERS_LOOKED_AT);
+        assert_eq!(nearby.len(), HOLDERS_EXAMINED + OTHERS_EXAMINED);
         assert_eq!(ids(&nearby)[..2], [1_000, 1]);
     }
 }

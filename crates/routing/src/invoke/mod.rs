@@ -146,7 +146,7 @@ pub enum InvokeError {
     Lost,
     /// No response arrived within the function's timeout and the platform's allowance. The function
     /// may have run.
-    #[error("no answer in time")]
+    #[error("no response in time")]
     NoResponse,
 }
 
@@ -174,7 +174,7 @@ pub struct Invoker {
 #[derive(Debug)]
 pub(crate) struct InvokerDeps {
     pub(crate) node_id: NodeId,
-    pub(crate) seams: NodeEnv,
+    pub(crate) node_env: NodeEnv,
     pub(crate) dialer: Dialer,
     pub(crate) shutdown: Shutdown,
     pub(crate) health: Health,
@@ -206,11 +206,14 @@ impl Invoker {
     }
 
     pub(crate) fn now(&self) -> MonotonicMs {
-        MonotonicMs(self.parts.seams.clock.monotonic_ms())
+        MonotonicMs(self.parts.node_env.clock.monotonic_ms())
     }
 
     fn draws(&self) -> [u64; 2] {
-        [self.parts.seams.random.u64(), self.parts.seams.random.u64()]
+        [
+            self.parts.node_env.random.u64(),
+            self.parts.node_env.random.u64(),
+        ]
     }
 
     fn queue(&self, key: &VersionKey) -> Arc<VersionQueue> {
@@ -281,7 +284,7 @@ impl Invoker {
     }
 
     fn count_throttle(&self, call: &InvokeCall) {
-        let unix_ms = self.parts.seams.clock.unix_ms();
+        let unix_ms = self.parts.node_env.clock.unix_ms();
         self.parts.metrics.throttled(&call.entry, unix_ms);
     }
 
@@ -306,7 +309,7 @@ impl Invoker {
             tried.push(worker);
             if self.now() >= deadline {
                 // No invocation waits for permits after its deadline.
-                attempts.leader_asked = NEED_CAPACITY_MAX;
+                attempts.leader_requests = NEED_CAPACITY_MAX;
             }
             let other = queue.acquire_elsewhere(&tried, self.now(), self.draws());
             match after_failure(failure, attempts, other.is_some()) {
@@ -328,12 +331,12 @@ impl Invoker {
                     tried.clear();
                     drop(other);
                     // The queue asks the leader, unless a sandbox with a permit is known.
-                    let responses = queue.answers.load(Ordering::Relaxed);
+                    let responses = queue.responses.load(Ordering::Relaxed);
                     slot = self.acquire(&queue, call, true, deadline).await?;
-                    let has_answered = queue.answers.load(Ordering::Relaxed) != responses;
+                    let has_responded = queue.responses.load(Ordering::Relaxed) != responses;
                     attempts = AttemptCounts {
                         workers_tried: 0,
-                        leader_asked: attempts.leader_asked + u32::from(has_answered),
+                        leader_requests: attempts.leader_requests + u32::from(has_responded),
                         ..attempts
                     };
                 }

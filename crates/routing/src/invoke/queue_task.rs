@@ -43,7 +43,7 @@ impl Invoker {
         self.parts
             .shutdown
             .spawn("queue of waiting invocations", async move {
-                invoker.look_after(&queue, &traceparent).await;
+                invoker.supervise(&queue, &traceparent).await;
                 let mut active = invoker.active();
                 // A new invocation may have started the next task meanwhile, for this queue or for
                 // its replacement.
@@ -54,7 +54,7 @@ impl Invoker {
             });
     }
 
-    async fn look_after(self: &Arc<Self>, queue: &Arc<VersionQueue>, traceparent: &str) {
+    async fn supervise(self: &Arc<Self>, queue: &Arc<VersionQueue>, traceparent: &str) {
         loop {
             let serving = self.parts.catalog.serving(&queue.key);
             let is_serving = serving.is_some_and(|entry| entry.key == *queue.key.without_tenant());
@@ -67,14 +67,14 @@ impl Invoker {
             }
             let Some(plan) = self.plan(queue) else { return };
             for (worker, count) in plan.starts {
-                self.parts.metrics.starts_asked.inc_by(u64::from(count));
+                self.parts.metrics.starts_requested.inc_by(u64::from(count));
                 worker.start_sandboxes(&queue.key, count, traceparent);
             }
             if let Some(mut need) = plan.need
-                && !queue.asking.swap(true, Ordering::AcqRel)
+                && !queue.requesting.swap(true, Ordering::AcqRel)
             {
                 need.add_unusable_workers(&self.workers.load_full(), self.now());
-                self.ask_leader(queue, need);
+                self.request_from_leader(queue, need);
             }
             tokio::select! {
                 () = queue.changed.notified() => {}
@@ -93,13 +93,13 @@ impl Invoker {
     }
 
     fn plan(&self, queue: &Arc<VersionQueue>) -> Option<QueuePlan> {
-        let (workers, turn) = (self.workers.load_full(), self.parts.seams.random.u64());
+        let (workers, turn) = (self.workers.load_full(), self.parts.node_env.random.u64());
         let workers = queue.allowed(workers);
         let nearby = self.holders.candidates(&queue.pools(), &workers, turn);
         queue.plan(&workers, &nearby, self.now())
     }
 
-    fn ask_leader(self: &Arc<Self>, queue: &Arc<VersionQueue>, need: PermitRequest) {
+    fn request_from_leader(self: &Arc<Self>, queue: &Arc<VersionQueue>, need: PermitRequest) {
         let (invoker, queue) = (Arc::clone(self), Arc::clone(queue));
         self.parts
             .shutdown
@@ -109,7 +109,7 @@ impl Invoker {
                 if let Some(pause) = pause {
                     tokio::time::sleep(pause).await;
                 }
-                queue.asking.store(false, Ordering::Release);
+                queue.requesting.store(false, Ordering::Release);
                 queue.changed.notify_one();
             });
     }
@@ -118,13 +118,13 @@ impl Invoker {
     /// request.
     async fn request_permits(&self, queue: &VersionQueue, need: PermitRequest) -> Option<Duration> {
         let pool = Arc::clone(&need.pool);
-        let asking = self
+        let requesting = self
             .parts
             .capacity
-            .ask(self.parts.node_id, &queue.key, need);
-        let outcome = asking.await;
+            .request(self.parts.node_id, &queue.key, need);
+        let outcome = requesting.await;
         if outcome != CapacityOutcome::Unreachable {
-            queue.answers.fetch_add(1, Ordering::Relaxed);
+            queue.responses.fetch_add(1, Ordering::Relaxed);
         }
         match outcome {
             CapacityOutcome::Granted(workers) => {
@@ -162,12 +162,10 @@ impl Invoker {
     pub(super) fn refresh(&self, version: &VersionKey) {
         let lookups = Arc::clone(&self.parts.lookups);
         let function = FunctionKey::new(&version.account, &version.function);
-        self.parts
-            .shutdown
-            .spawn("function asked for anew", async move {
-                // If there is no response, the query is repeated as long as invocations wait.
-                let _ = tokio::time::timeout(REFRESH_TIMEOUT, lookups.refresh(&function)).await;
-            });
+        self.parts.shutdown.spawn("function lookup", async move {
+            // If there is no response, the query is repeated as long as invocations wait.
+            let _ = tokio::time::timeout(REFRESH_TIMEOUT, lookups.refresh(&function)).await;
+        });
     }
 
     /// Wakes the queues after a change on a worker, because the change may help waiting

@@ -281,8 +281,8 @@ impl Quotas {
         quota.set(units, &limits);
         let named = (function.account.clone(), function.name.clone());
         let scale_out = Arc::clone(known.functions.entry(named).or_default());
-        let most = u64::from(limits.scale_out);
-        scale_out.0.count.store(most, Relaxed);
+        let max = u64::from(limits.scale_out);
+        scale_out.0.count.store(max, Relaxed);
         VersionSettings {
             pools: Arc::new(pools),
             place: None,
@@ -311,8 +311,8 @@ impl Quotas {
             quota.set(units, &limits);
         }
         for scale_out in known.functions.values() {
-            let most = u64::from(limits.scale_out);
-            scale_out.0.count.store(most, Relaxed);
+            let max = u64::from(limits.scale_out);
+            scale_out.0.count.store(max, Relaxed);
         }
     }
 
@@ -443,11 +443,11 @@ mod tests {
     #[test]
     fn unused_quotas_are_removed() {
         let quotas = Quotas::default();
-        let kept = quotas.terms(&reserved(1), Version::Latest, 128);
+        let retained = quotas.terms(&reserved(1), Version::Latest, 128);
         drop(quotas.terms(&function("gone", 1), Version::Latest, 128));
         quotas.sweep();
         let known = quotas.known();
         assert_eq!((known.pools.len(), known.functions.len()), (1, 1));
-        drop(kept);
+        drop(retained);
     }
 }

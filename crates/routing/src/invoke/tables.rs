@@ -27,7 +27,7 @@ pub(crate) struct PoolSlot {
     /// Whether the worker reported that it has no permit left, and has not reported since.
     exhausted: AtomicBool,
     /// The number of this gateway's invocations that the worker accepted or may have accepted.
-    own: AtomicU64,
+    local: AtomicU64,
     others: Mutex<RemoteCountTracker>,
 }
 
@@ -59,26 +59,26 @@ impl PoolSlot {
     /// Counts an invocation that was sent.
     pub(crate) fn on_sent(&self) {
         self.in_flight.fetch_add(1, Relaxed);
-        self.own.fetch_add(1, Relaxed);
+        self.local.fetch_add(1, Relaxed);
     }
 
     /// Records that the worker did not admit an invocation that was sent.
     pub(crate) fn on_not_admitted(&self) {
         let _ = self
-            .own
+            .local
             .fetch_update(Relaxed, Relaxed, |n| n.checked_sub(1));
     }
 
     /// Applies the total number of invocations that the worker has admitted. Returns how many new
     /// ones came from other gateways.
     pub(crate) fn on_admitted(&self, admitted: u64) -> u64 {
-        let own = self.own.load(Relaxed);
+        let local = self.local.load(Relaxed);
         let mut others = self.others.lock().unwrap_or_else(PoisonError::into_inner);
-        others.on_report(admitted, own)
+        others.on_report(admitted, local)
     }
 
     /// Records that an invocation completed or was rejected.
-    pub(crate) fn on_ended(&self) {
+    pub(crate) fn on_completed(&self) {
         decrement(&self.in_flight);
     }
 
@@ -130,7 +130,7 @@ struct InFlightCounts {
     /// All invocations: the reported number, updated by this gateway's own since.
     all: AtomicU32,
     /// This gateway's invocations.
-    own: AtomicU32,
+    local: AtomicU32,
 }
 
 /// The pools in which a worker has gained or lost permits.
@@ -291,13 +291,13 @@ impl WorkerTables {
     /// Counts an invocation that was sent.
     pub(crate) fn on_sent(&self) {
         self.in_flight.all.fetch_add(1, Relaxed);
-        self.in_flight.own.fetch_add(1, Relaxed);
+        self.in_flight.local.fetch_add(1, Relaxed);
     }
 
     /// Records that an invocation completed, was rejected or was abandoned.
-    pub(crate) fn on_ended(&self) {
+    pub(crate) fn on_completed(&self) {
         decrement(&self.in_flight.all);
-        decrement(&self.in_flight.own);
+        decrement(&self.in_flight.local);
     }
 
     /// Records a requested sandbox. Its memory is no longer available to others.
@@ -381,8 +381,8 @@ impl WorkerTables {
         self.in_flight.all.load(Relaxed)
     }
 
-    pub(crate) fn own_in_flight(&self) -> u32 {
-        self.in_flight.own.load(Relaxed)
+    pub(crate) fn local_in_flight(&self) -> u32 {
+        self.in_flight.local.load(Relaxed)
     }
 
     /// Returns the worker's capacity for cold starts.
@@ -465,8 +465,8 @@ mod tests {
         assert_eq!(tables.permits_free(&pools()), 0);
         tables.on_report(report(3, 1, false));
         assert_eq!(tables.permits_free(&pools()), 2);
-        slot.on_ended();
-        slot.on_ended();
+        slot.on_completed();
+        slot.on_completed();
         assert_eq!(
             tables.permits_free(&pools()),
             3,
@@ -491,7 +491,7 @@ mod tests {
         (0..3).for_each(|_| slot.on_sent());
         tables.on_granted(&pool());
         assert_eq!(tables.permits_free(&pools()), 1);
-        (0..3).for_each(|_| slot.on_ended());
+        (0..3).for_each(|_| slot.on_completed());
         assert_eq!(tables.permits_free(&pools()), 3);
     }
 
@@ -501,8 +501,8 @@ mod tests {
         tables.on_report(report(1, 0, true));
         tables.on_start_requested(600);
         tables.on_start_requested(600);
-        let room = tables.start_capacity(NodeId(1), false);
-        assert_eq!((room.free_memory_mib, room.start_budget), (0, 0));
-        assert_eq!(room.idle_memory_mib, 100, "idle ones give way for 200");
+        let capacity = tables.start_capacity(NodeId(1), false);
+        assert_eq!((capacity.free_memory_mib, capacity.start_budget), (0, 0));
+        assert_eq!(capacity.idle_memory_mib, 100, "idle ones give way for 200");
     }
 }

@@ -67,7 +67,7 @@ struct PendingInvocation {
 }
 
 impl PendingInvocation {
-    fn answer(self, result: Result<WorkerReply, AttemptFailure>) {
+    fn respond(self, result: Result<WorkerReply, AttemptFailure>) {
         // A caller that has left needs no response.
         let _ = self.reply.send(result);
     }
@@ -81,7 +81,7 @@ pub(crate) struct Worker {
     incarnation: AtomicU64,
     /// The incarnation in the last report. After a restart, the report may arrive before or after
     /// the updates of the catalog.
-    heard: AtomicU64,
+    reported_incarnation: AtomicU64,
     pub(crate) addr: String,
     /// The labels of this incarnation.
     pub(crate) labels: Labels,
@@ -89,7 +89,7 @@ pub(crate) struct Worker {
     pub(crate) outbox: Arc<Outbox>,
     in_flight: Mutex<HashMap<u64, PendingInvocation>>,
     next_id: AtomicU64,
-    answers: Mutex<ResponseStats>,
+    response_stats: Mutex<ResponseStats>,
     /// Whether the worker has sent its last frame on this stream.
     is_closing: AtomicBool,
 }
@@ -99,14 +99,14 @@ impl Worker {
         Self {
             id,
             incarnation: AtomicU64::new(incarnation.0),
-            heard: AtomicU64::new(incarnation.0),
+            reported_incarnation: AtomicU64::new(incarnation.0),
             addr,
             labels: Labels::new(),
             tables: WorkerTables::default(),
             outbox: Arc::default(),
             in_flight: Mutex::default(),
             next_id: AtomicU64::new(1),
-            answers: Mutex::new(ResponseStats::new(MonotonicMs(0))),
+            response_stats: Mutex::new(ResponseStats::new(MonotonicMs(0))),
             is_closing: AtomicBool::new(false),
         }
     }
@@ -123,13 +123,13 @@ impl Worker {
 
     /// Records the incarnation in a report.
     pub(super) fn on_incarnation(&self, incarnation: Incarnation) {
-        self.heard.store(incarnation.0, Relaxed);
+        self.reported_incarnation.store(incarnation.0, Relaxed);
     }
 
     /// Adopts the incarnation that the catalog lists at the same address. Returns whether the
     /// existing stream, with its invocations, belongs to that incarnation.
     pub(super) fn adopt_incarnation(&self, named: Incarnation) -> bool {
-        let is_known = [&self.incarnation, &self.heard]
+        let is_known = [&self.incarnation, &self.reported_incarnation]
             .iter()
             .any(|life| life.load(Relaxed) == named.0);
         if is_known {
@@ -140,7 +140,9 @@ impl Worker {
 
     /// Returns the record of the worker's responses on its stream.
     pub(super) fn response_tracker(&self) -> MutexGuard<'_, ResponseStats> {
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.response_stats
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn in_flight(&self) -> MutexGuard<'_, HashMap<u64, PendingInvocation>> {
@@ -205,16 +207,16 @@ impl Worker {
     /// Removes an invocation from the table, and frees its slot in the tables.
     fn take(&self, id: u64) -> Option<PendingInvocation> {
         let pending = self.in_flight().remove(&id)?;
-        self.tables.on_ended();
+        self.tables.on_completed();
         if let Some(pool) = &pending.pool {
-            pool.on_ended();
+            pool.on_completed();
         }
         Some(pending)
     }
 
     /// Handles the rejection of an invocation that was not started.
     pub(super) fn on_rejected(self: &Arc<Self>, rejected: &pb::Refused, now: MonotonicMs) {
-        let failure = refusal(rejected.reason());
+        let failure = rejection_error(rejected.reason());
         let Some(pending) = self.take(rejected.id) else {
             return;
         };
@@ -228,8 +230,8 @@ impl Worker {
             idle: rejected.idle,
             received: rejected.received,
         };
-        pending.queue.on_ended(self, free, now);
-        pending.answer(Err(failure));
+        pending.queue.on_completed(self, free, now);
+        pending.respond(Err(failure));
     }
 
     /// Handles the outcome of an invocation: the whole response or its first chunk.
@@ -244,7 +246,7 @@ impl Worker {
             }
             pending.queue.on_response(self, free(&response), now);
             let payload = std::mem::take(&mut response.payload);
-            pending.answer(Ok(reply(response, payload)));
+            pending.respond(Ok(reply(response, payload)));
             return;
         }
         if let Some(pending) = self.in_flight().get_mut(&id) {
@@ -280,12 +282,12 @@ impl Worker {
         };
         let Some(head) = pending.head.take() else {
             self.outbox.cancel(chunk.id);
-            pending.answer(Err(AttemptFailure::LostAfterTaken));
+            pending.respond(Err(AttemptFailure::LostAfterTaken));
             return;
         };
         pending.queue.on_response(self, free(&head), now);
         let body = std::mem::take(&mut pending.body).freeze();
-        pending.answer(Ok(reply(head, body)));
+        pending.respond(Ok(reply(head, body)));
     }
 
     /// Handles a part of a streamed response.
@@ -343,7 +345,7 @@ impl Worker {
         }
         let withdrawn = self.untaken().into_iter().filter_map(|id| {
             let pending = self.withdraw(id)?;
-            pending.answer(Err(AttemptFailure::LostBeforeTaken));
+            pending.respond(Err(AttemptFailure::LostBeforeTaken));
             Some(())
         });
         withdrawn.count()
@@ -373,7 +375,7 @@ impl Worker {
 
     fn fail(&self, id: u64, failure: AttemptFailure) {
         if let Some(pending) = self.take(id) {
-            pending.answer(Err(failure));
+            pending.respond(Err(failure));
         }
     }
 
@@ -388,14 +390,14 @@ impl Worker {
     /// stream gracefully.
     pub(super) fn on_lost(&self) {
         let unsent = self.outbox.close();
-        let not_begun: HashSet<u64> = if self.is_closing.swap(false, AcqRel) {
+        let not_started: HashSet<u64> = if self.is_closing.swap(false, AcqRel) {
             self.untaken().into_iter().collect()
         } else {
             HashSet::new()
         };
         let lost: Vec<u64> = self.in_flight().keys().copied().collect();
         for id in lost {
-            let failure = if unsent.contains(&id) || not_begun.contains(&id) {
+            let failure = if unsent.contains(&id) || not_started.contains(&id) {
                 AttemptFailure::LostBeforeTaken
             } else {
                 AttemptFailure::LostAfterTaken
@@ -420,7 +422,7 @@ fn reply(head: pb::Response, payload: Bytes) -> WorkerReply {
     }
 }
 
-fn refusal(reason: pb::refused::Reason) -> AttemptFailure {
+fn rejection_error(reason: pb::refused::Reason) -> AttemptFailure {
     use pb::refused::Reason;
     match reason {
         Reason::NoPermit => AttemptFailure::NoPermit,

@@ -82,7 +82,7 @@ impl Invoker {
         };
         let is_heard =
             worker.tables.is_connected() && worker.tables.health() != WorkerHealth::Ejected;
-        if is_heard && worker.tables.own_in_flight() > 0 {
+        if is_heard && worker.tables.local_in_flight() > 0 {
             worker.tables.set_draining(true);
             worker.tables.set_listed(false);
         } else {
@@ -94,7 +94,7 @@ impl Invoker {
     /// gateway.
     pub(super) fn drop_unlisted(&self) {
         for worker in self.workers.load().iter() {
-            if !worker.tables.is_listed() && worker.tables.own_in_flight() == 0 {
+            if !worker.tables.is_listed() && worker.tables.local_in_flight() == 0 {
                 self.remove_worker(worker.id);
             }
         }
@@ -204,20 +204,20 @@ mod tests {
         invoker_with(NodeEnv::system())
     }
 
-    fn invoker_with(seams: NodeEnv) -> Arc<Invoker> {
-        let health = Health::new(Arc::clone(&seams.clock));
-        let dialer = Dialer::new(Arc::clone(&seams.net), ClusterIdentity::unknown());
+    fn invoker_with(node_env: NodeEnv) -> Arc<Invoker> {
+        let health = Health::new(Arc::clone(&node_env.clock));
+        let dialer = Dialer::new(Arc::clone(&node_env.net), ClusterIdentity::unknown());
         let timeout = Duration::from_secs(1);
-        let controllers = ControllerClient::new(&[], &dialer, &seams, timeout).unwrap();
+        let controllers = ControllerClient::new(&[], &dialer, &node_env, timeout).unwrap();
         let (controllers, catalog) = (
             Arc::new(controllers),
             Arc::new(Catalog::new("us-east-1".into())),
         );
-        let lookups = FunctionLookup::new(&catalog, &controllers, &seams.clock);
-        let capacity = CapacityClient::new(controllers, Arc::clone(&seams.clock));
+        let lookups = FunctionLookup::new(&catalog, &controllers, &node_env.clock);
+        let capacity = CapacityClient::new(controllers, Arc::clone(&node_env.clock));
         Arc::new(Invoker::new(InvokerDeps {
             node_id: NodeId(9),
-            seams,
+            node_env,
             dialer,
             shutdown: Shutdown::new(health.clone()),
             health,

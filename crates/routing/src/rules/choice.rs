@@ -13,7 +13,7 @@ pub(crate) struct Candidate {
     /// since.
     pub(crate) idle: u32,
     /// Invocations of any function that this gateway has in flight there.
-    pub(crate) in_flight_own: u32,
+    pub(crate) in_flight_local: u32,
     /// All invocations in flight there, as reported.
     pub(crate) reported_load: u32,
     /// Free permits of the pool, as reported.
@@ -31,14 +31,14 @@ impl Candidate {
     /// not the later ones. So the larger number is the better estimate, and nothing is counted
     /// twice.
     fn load(&self) -> u32 {
-        self.reported_load.max(self.in_flight_own)
+        self.reported_load.max(self.in_flight_local)
     }
 
     /// Whether the gateway may choose the worker.
     pub(crate) fn is_usable(&self, now: MonotonicMs, stale_after_ms: u64) -> bool {
         let is_trusted = match self.health {
             WorkerHealth::Healthy => true,
-            WorkerHealth::Probing => self.in_flight_own == 0,
+            WorkerHealth::Probing => self.in_flight_local == 0,
             WorkerHealth::Ejected => false,
         };
         is_trusted
@@ -97,7 +97,7 @@ mod tests {
         Candidate {
             worker: NodeId(id),
             idle: 1,
-            in_flight_own: 0,
+            in_flight_local: 0,
             reported_load: load,
             permits_free: 1,
             draining: false,
@@ -132,7 +132,7 @@ mod tests {
             },
             Candidate {
                 health: WorkerHealth::Probing,
-                in_flight_own: 1,
+                in_flight_local: 1,
                 ..candidate(1, 0)
             },
         ];
@@ -152,7 +152,7 @@ mod tests {
             assert_eq!(pick(&[busy, idle], draws), Some(2));
         }
         busy.reported_load = 0;
-        busy.in_flight_own = 7;
+        busy.in_flight_local = 7;
         assert_eq!(pick(&[busy, idle], [0, 0]), Some(2), "own load counts too");
     }
 

@@ -9,7 +9,7 @@ use hearth_core::ids::MonotonicMs;
 pub(crate) const HEDGE_AFTER_MS: u64 = 300;
 
 /// The maximum number of controllers queried at a time, so that slow ones are not flooded.
-pub(crate) const ASKED_MAX: usize = 3;
+pub(crate) const CONCURRENT_MAX: usize = 3;
 
 /// The time for which an unresponsive controller is tried last, milliseconds.
 const AVOIDED_MS: u64 = 5_000;

@@ -94,18 +94,18 @@ impl<const WINDOW_MS: u64> ServiceRate<WINDOW_MS> {
 /// the loss of the last sandbox, one request must be able to ask for another.
 pub(crate) fn max_waiting(under_way: u32, served_per_second: u64, wait_ms: u64) -> usize {
     let in_time = served_per_second.saturating_mul(wait_ms) / 1_000;
-    let most = in_time.max(u64::from(under_way)).max(1);
-    usize::try_from(most).unwrap_or(usize::MAX)
+    let max = in_time.max(u64::from(under_way)).max(1);
+    usize::try_from(max).unwrap_or(usize::MAX)
 }
 
 /// Returns the number of requests that can be served within `left_ms`. Without a measured
 /// throughput there is no limit, since no request is known to be too late.
 pub(crate) fn servable_in_time(served_per_second: u64, left_ms: u64) -> usize {
-    let most = match served_per_second {
+    let max = match served_per_second {
         0 => u64::MAX,
         rate => rate.saturating_mul(left_ms) / 1_000,
     };
-    usize::try_from(most).unwrap_or(usize::MAX)
+    usize::try_from(max).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]

@@ -80,7 +80,7 @@ mod tests {
 
     use super::*;
 
-    fn room(id: u64, free_memory_mib: u64) -> StartCapacity {
+    fn with_free_memory(id: u64, free_memory_mib: u64) -> StartCapacity {
         StartCapacity {
             worker: NodeId(id),
             free_memory_mib,
@@ -109,40 +109,64 @@ mod tests {
         };
         let table = [
             ("nobody", vec![], None),
-            ("most memory", vec![room(1, 2_048), room(2, 8_192)], Some(2)),
-            ("too little memory", vec![room(1, 127)], None),
-            ("exactly enough", vec![room(1, 128)], Some(1)),
-            ("idle ones give way", vec![idle(room(1, 64), 64)], Some(1)),
-            ("not enough gives way", vec![idle(room(1, 64), 63)], None),
+            (
+                "most memory",
+                vec![with_free_memory(1, 2_048), with_free_memory(2, 8_192)],
+                Some(2),
+            ),
+            ("too little memory", vec![with_free_memory(1, 127)], None),
+            ("exactly enough", vec![with_free_memory(1, 128)], Some(1)),
+            (
+                "idle ones give way",
+                vec![idle(with_free_memory(1, 64), 64)],
+                Some(1),
+            ),
+            (
+                "not enough gives way",
+                vec![idle(with_free_memory(1, 64), 63)],
+                None,
+            ),
             (
                 "none gives way without need",
-                vec![idle(room(1, 127), 8_192), room(2, 128)],
+                vec![
+                    idle(with_free_memory(1, 127), 8_192),
+                    with_free_memory(2, 128),
+                ],
                 Some(2),
             ),
             (
                 "no start budget",
-                vec![budget(room(1, 8_192), 0), room(2, 1_024)],
+                vec![
+                    budget(with_free_memory(1, 8_192), 0),
+                    with_free_memory(2, 1_024),
+                ],
                 Some(2),
             ),
-            ("draining", vec![draining(room(1, 8_192))], None),
+            ("draining", vec![draining(with_free_memory(1, 8_192))], None),
             (
                 "code at hand on a tie",
-                vec![room(1, 8_200), cached(room(2, 8_192))],
+                vec![
+                    with_free_memory(1, 8_200),
+                    cached(with_free_memory(2, 8_192)),
+                ],
                 Some(2),
             ),
             (
                 "code is not worth a full host",
-                vec![room(1, 8_192), cached(room(2, 512))],
+                vec![with_free_memory(1, 8_192), cached(with_free_memory(2, 512))],
                 Some(1),
             ),
             (
                 "budget on a tie",
-                vec![budget(room(1, 1_024), 1), room(2, 1_024)],
+                vec![
+                    budget(with_free_memory(1, 1_024), 1),
+                    with_free_memory(2, 1_024),
+                ],
                 Some(2),
             ),
             (
                 "lowest id at last",
-                vec![room(2, 1_024), room(1, 1_024)],
+                vec![with_free_memory(2, 1_024), with_free_memory(1, 1_024)],
                 Some(1),
             ),
         ];
@@ -155,25 +179,33 @@ mod tests {
     fn workers_whose_disks_stall_are_spared_as_long_as_another_has_memory() {
         let stalls = |id| StartCapacity {
             disk_stalls: true,
-            ..room(id, 8_192)
+            ..with_free_memory(id, 8_192)
         };
         let slow = StartCapacity {
             start_budget: 0,
-            ..room(3, 128)
+            ..with_free_memory(3, 128)
         };
         let leaving = StartCapacity {
             draining: true,
-            ..room(3, 8_192)
+            ..with_free_memory(3, 8_192)
         };
         let table = [
-            ("none stalls", vec![room(1, 128), room(3, 128)], vec![]),
+            (
+                "none stalls",
+                vec![with_free_memory(1, 128), with_free_memory(3, 128)],
+                vec![],
+            ),
             (
                 "another has room",
-                vec![stalls(1), room(3, 128)],
+                vec![stalls(1), with_free_memory(3, 128)],
                 vec![NodeId(1)],
             ),
             ("or will have soon", vec![stalls(1), slow], vec![NodeId(1)]),
-            ("another is full", vec![stalls(1), room(3, 127)], vec![]),
+            (
+                "another is full",
+                vec![stalls(1), with_free_memory(3, 127)],
+                vec![],
+            ),
             ("another drains", vec![stalls(1), leaving], vec![]),
             ("all stall", vec![stalls(1), stalls(2)], vec![]),
         ];
@@ -187,7 +219,7 @@ mod tests {
         fn order_of_candidates_does_not_matter(
             memories in prop::collection::vec(0_u64..4_096, 1..10), turn in 0_usize..10,
         ) {
-            let mut rooms: Vec<StartCapacity> = (0..).zip(&memories).map(|(id, m)| room(id, *m)).collect();
+            let mut rooms: Vec<StartCapacity> = (0..).zip(&memories).map(|(id, m)| with_free_memory(id, *m)).collect();
             let before = place(&rooms, 256);
             let turn = turn % rooms.len();
             rooms.rotate_left(turn);

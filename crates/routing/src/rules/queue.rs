@@ -162,10 +162,10 @@ impl SandboxDemand {
     /// Returns the number of sandboxes to start now: one for each waiting invocation without a
     /// starting sandbox, as AWS does. Busy and starting sandboxes together stay within the limit.
     /// Busy sandboxes are not awaited, since it is unknown when they will finish.
-    pub(crate) fn starts_wanted(&self) -> u32 {
+    pub(crate) fn starts_needed(&self) -> u32 {
         let under_way = self.busy.saturating_add(self.starting);
-        let room = self.limit.saturating_sub(under_way);
-        self.queued.saturating_sub(self.starting).min(room)
+        let capacity = self.limit.saturating_sub(under_way);
+        self.queued.saturating_sub(self.starting).min(capacity)
     }
 }
 
@@ -204,19 +204,19 @@ pub(crate) fn may_run_more(busy: u32, saturated_cpus: u32) -> bool {
 
 /// Minimum time between two checks of a queue with waiting requests, milliseconds. It applies while
 /// there are few such queues.
-const LOOK_AGAIN_MS: u64 = 20;
+const CHECK_INTERVAL_MIN_MS: u64 = 20;
 /// Maximum time between two checks, milliseconds.
-const LOOK_AGAIN_MAX_MS: u64 = 200;
+const CHECK_INTERVAL_MAX_MS: u64 = 200;
 /// Target for the checks of all queues together, per second. A check costs about 30 us if there are
 /// many workers. Mostly, an event wakes the queue before its check.
-const LOOKS_PER_S: u64 = 2_000;
+const CHECKS_PER_S: u64 = 2_000;
 
 /// Returns the time until a queue is checked without an event, milliseconds. `queues` is the number
 /// of queues with waiting requests.
 pub(crate) fn poll_interval_ms(queues: usize) -> u64 {
     let queues = u64::try_from(queues).unwrap_or(u64::MAX);
-    let wanted = queues.saturating_mul(1_000) / LOOKS_PER_S;
-    wanted.clamp(LOOK_AGAIN_MS, LOOK_AGAIN_MAX_MS)
+    let expected = queues.saturating_mul(1_000) / CHECKS_PER_S;
+    expected.clamp(CHECK_INTERVAL_MIN_MS, CHECK_INTERVAL_MAX_MS)
 }
 
 #[cfg(test)]
@@ -227,8 +227,8 @@ mod tests {
 
     #[test]
     fn many_lines_are_looked_at_more_seldom() {
-        for (queues, wanted) in [(0, 20), (40, 20), (100, 50), (400, 200), (9_000, 200)] {
-            assert_eq!(poll_interval_ms(queues), wanted, "{queues}");
+        for (queues, expected) in [(0, 20), (40, 20), (100, 50), (400, 200), (9_000, 200)] {
+            assert_eq!(poll_interval_ms(queues), expected, "{queues}");
         }
     }
 
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn starts_wanted_table() {
+    fn starts_needed_table() {
         let demand = |queued, starting, busy, limit| SandboxDemand {
             queued,
             starting,
@@ -278,7 +278,7 @@ mod tests {
             (demand(5, 0, u32::MAX, u32::MAX), 0),
         ];
         for (demand, expected) in table {
-            assert_eq!(demand.starts_wanted(), expected, "{demand:?}");
+            assert_eq!(demand.starts_needed(), expected, "{demand:?}");
         }
     }
 

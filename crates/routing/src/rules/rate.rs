@@ -65,10 +65,9 @@ impl Rate {
     /// Counts `n` units that others took already. The debt is limited to one burst: a wrong count
     /// is forgotten after two.
     pub(crate) fn charge(&self, full_at: Nanos, now: Nanos, n: u64) -> Nanos {
-        let most = now.saturating_add(self.span().saturating_mul(2));
+        let max = now.saturating_add(self.span().saturating_mul(2));
         // An older debt stays in full.
-        self.charge_unbounded(full_at, now, n)
-            .min(most.max(full_at))
+        self.charge_unbounded(full_at, now, n).min(max.max(full_at))
     }
 
     /// Refunds `n` units that were taken but not used.

@@ -40,7 +40,7 @@ pub(crate) struct AttemptCounts {
     /// Workers tried since the last request to the leader.
     pub(crate) workers_tried: u32,
     /// Number of requests to the leader.
-    pub(crate) leader_asked: u32,
+    pub(crate) leader_requests: u32,
     /// Number of times the invocation returned to the queue.
     pub(crate) waits: u32,
 }
@@ -83,7 +83,7 @@ pub(crate) fn after_failure(
         RetryDecision::NextCandidate
     } else if !lacks_permit && attempts.waits < WAITS_MAX {
         RetryDecision::WaitAgain
-    } else if lacks_permit && attempts.leader_asked < NEED_CAPACITY_MAX {
+    } else if lacks_permit && attempts.leader_requests < NEED_CAPACITY_MAX {
         RetryDecision::NeedCapacity
     } else {
         RetryDecision::GiveUp { throttled }
@@ -103,10 +103,10 @@ mod tests {
         AttemptFailure::LostAfterTaken,
     ];
 
-    fn attempts(workers_tried: u32, leader_asked: u32) -> AttemptCounts {
+    fn attempts(workers_tried: u32, leader_requests: u32) -> AttemptCounts {
         AttemptCounts {
             workers_tried,
-            leader_asked,
+            leader_requests,
             waits: 0,
         }
     }
@@ -172,7 +172,7 @@ mod tests {
                     RetryDecision::NeedCapacity => {
                         a = AttemptCounts {
                             workers_tried: 0,
-                            leader_asked: a.leader_asked + 1,
+                            leader_requests: a.leader_requests + 1,
                             ..a
                         };
                         false

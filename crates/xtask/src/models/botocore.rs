@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, bail};
 
-const ASK_PYTHON: &str = "import botocore, os; print(os.path.dirname(botocore.__file__))";
+const PYTHON_QUERY: &str = "import botocore, os; print(os.path.dirname(botocore.__file__))";
 
 /// Returns the package's directory: the argument, $HEARTH_BOTOCORE, or the package that python3
 /// imports.
@@ -18,11 +18,11 @@ pub(crate) fn find(argument: Option<PathBuf>, root: &Path) -> anyhow::Result<Pat
     }
     let interpreters = [root.join(".venv/bin/python3"), PathBuf::from("python3")];
     for python in interpreters {
-        let Ok(output) = Command::new(&python).args(["-c", ASK_PYTHON]).output() else {
+        let Ok(output) = Command::new(&python).args(["-c", PYTHON_QUERY]).output() else {
             continue;
         };
         if output.status.success() {
-            let path = String::from_utf8(output.stdout).context("python's answer")?;
+            let path = String::from_utf8(output.stdout).context("python's output")?;
             return Ok(PathBuf::from(path.trim()));
         }
     }

@@ -31,15 +31,15 @@ pub(crate) fn implemented_operations(model: &ModelFile) -> OperationNames {
 /// Removes the members of all operations except the wanted ones, and the shapes that nothing uses.
 pub(crate) fn retain_operations(
     model: &mut ModelFile,
-    wanted: &OperationNames,
+    expected: &OperationNames,
 ) -> anyhow::Result<()> {
-    let unknown: Vec<_> = wanted
+    let unknown: Vec<_> = expected
         .iter()
         .filter(|name| !model.operations.contains_key(*name))
         .collect();
     ensure!(unknown.is_empty(), "the model has no {unknown:?}");
     for (name, operation) in &mut model.operations {
-        if !wanted.contains(name) {
+        if !expected.contains(name) {
             operation.input = None;
             operation.output = None;
             operation.errors.clear();

@@ -61,7 +61,7 @@ pub(in crate::http) struct FormRequest<'a> {
     pub(in crate::http) client: Client<'a>,
     pub(in crate::http) head: &'a Parts,
     pub(in crate::http) bucket: &'a str,
-    pub(in crate::http) asked: RequestInfo,
+    pub(in crate::http) request_info: RequestInfo,
 }
 
 impl FormRequest<'_> {
@@ -70,7 +70,7 @@ impl FormRequest<'_> {
         &self,
         boundary: String,
         body: &mut Incoming,
-        seen: &mut AuditRecord,
+        audit: &mut AuditRecord,
     ) -> Result<Response<Body>, ApiError> {
         let app = self.app;
         let unauthenticated = app.admission.unauthenticated.empty_share();
@@ -91,8 +91,8 @@ impl FormRequest<'_> {
         let cx = match app.auth.form_signer(&fields, app.unix_ms())? {
             Some(mut caller) => {
                 caller.source = Some(self.client.ip);
-                seen.set_caller(&caller);
-                platform::context(app, &caller, self.asked.clone())
+                audit.set_caller(&caller);
+                platform::context(app, &caller, self.request_info.clone())
             }
             None => {
                 let client = AnonymousClient {
@@ -100,7 +100,7 @@ impl FormRequest<'_> {
                     head: self.head,
                     bucket: self.bucket,
                 };
-                client.context(app, self.asked.clone()).await?
+                client.context(app, self.request_info.clone()).await?
             }
         };
         let sizes = fields.check_policy(app.unix_ms())?;
@@ -141,7 +141,7 @@ impl FormRequest<'_> {
             .unwrap_or_default()
             .to_owned();
         let folder = self.head.uri.path().trim_end_matches('/');
-        let mut location = format!("{}{folder}/{}", self.asked.origin, encoded_key(key));
+        let mut location = format!("{}{folder}/{}", self.request_info.origin, encoded_key(key));
         let redirect = fields
             .get("success_action_redirect")
             .or_else(|| fields.get("redirect"));

@@ -67,8 +67,7 @@ impl AnonymousClient<'_> {
                 "Request specific response headers cannot be used for anonymous GET requests.";
             return Err(ApiError::new(ErrorCode::new("InvalidRequest", 400), text));
         }
-        let mut facts =
-            ConditionContext::for_any_request(caller.source, (&cx.region, app.unix_ms()));
+        let mut facts = ConditionContext::for_any_request(caller.source, &cx.region, app.unix_ms());
         facts.add("aws:principaltype", "Anonymous");
         for key in ["aws:principalaccount", "aws:userid"] {
             facts.add(key, "anonymous");

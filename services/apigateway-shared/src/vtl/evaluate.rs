@@ -83,7 +83,7 @@ impl Renderer<'_> {
                 break;
             }
             let next = self.step(&value, step);
-            value = next.map_err(|fault| fault.at(reference.at))?;
+            value = next.map_err(|error| error.at(reference.at))?;
         }
         Ok(value)
     }

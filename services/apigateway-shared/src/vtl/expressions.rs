@@ -84,7 +84,7 @@ impl Parser<'_, '_> {
     }
 
     pub(super) fn expression(&mut self) -> Result<Expression, VtlError> {
-        self.depth = deeper(self.depth).map_err(|fault| fault.at(self.at()))?;
+        self.depth = deeper(self.depth).map_err(|error| error.at(self.at()))?;
         let expression = self.chain(0)?;
         self.depth -= 1;
         Ok(expression)
@@ -141,7 +141,7 @@ impl Parser<'_, '_> {
     /// Parses a value without operators. Velocity allows no others as arguments and in lists.
     pub(super) fn operand(&mut self) -> Result<Expression, VtlError> {
         self.cursor.skip_spaces();
-        self.depth = deeper(self.depth).map_err(|fault| fault.at(self.at()))?;
+        self.depth = deeper(self.depth).map_err(|error| error.at(self.at()))?;
         let operand = match self.cursor.peek() {
             Some('$') => self.reference()?.map(Expression::Reference),
             Some(quote @ ('"' | '\'')) => Some(self.quoted(quote)?),

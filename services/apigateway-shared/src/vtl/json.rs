@@ -26,7 +26,7 @@ struct Reader<'h, 't> {
 }
 
 impl Reader<'_, '_> {
-    fn fault(&self) -> VtlError {
+    fn syntax_error(&self) -> VtlError {
         let place = self.cursor.at();
         let text = match self.cursor.peek() {
             Some(c) => format!("The JSON has an unexpected character ({c}) at byte {place}"),
@@ -46,7 +46,7 @@ impl Reader<'_, '_> {
                 let text = self.quoted()?;
                 self.heap.new_text(&text)
             }
-            Some(':' | '}' | ']') => Err(self.fault()),
+            Some(':' | '}' | ']') => Err(self.syntax_error()),
             _ => plain(self.heap, self.cursor.take(|c| !ends.contains(&c))),
         }
     }
@@ -57,7 +57,7 @@ impl Reader<'_, '_> {
         loop {
             self.skip_commas();
             match self.cursor.peek() {
-                None => return Err(self.fault()),
+                None => return Err(self.syntax_error()),
                 Some(']') => break,
                 Some(_) => {
                     self.heap.spend_entries(1)?;
@@ -76,14 +76,14 @@ impl Reader<'_, '_> {
         loop {
             self.skip_commas();
             let key = match self.cursor.peek() {
-                None => return Err(self.fault()),
+                None => return Err(self.syntax_error()),
                 Some('}') => break,
                 Some('"' | '\'') => self.quoted()?,
                 Some(_) => self.cursor.take(|c| c != ':').trim().to_owned(),
             };
             self.cursor.skip_spaces();
             if !self.cursor.eat(":") {
-                return Err(self.fault());
+                return Err(self.syntax_error());
             }
             let value = self.value(&[',', '}'], depth)?;
             self.heap.spend_entries(1)?;
@@ -112,7 +112,7 @@ impl Reader<'_, '_> {
                 text.push_str(plain);
             }
             match self.cursor.next() {
-                None => return Err(self.fault()),
+                None => return Err(self.syntax_error()),
                 Some('\\') => units.extend(self.escape()?),
                 Some(_) => break,
             }
@@ -123,7 +123,7 @@ impl Reader<'_, '_> {
 
     /// Parses the rest of an escape as a UTF-16 code unit. An unknown escape yields nothing.
     fn escape(&mut self) -> Result<Option<u16>, VtlError> {
-        let escaped = self.cursor.next().ok_or_else(|| self.fault())?;
+        let escaped = self.cursor.next().ok_or_else(|| self.syntax_error())?;
         let code = match escaped {
             'b' => 8,
             't' => 9,
@@ -134,7 +134,7 @@ impl Reader<'_, '_> {
             'u' => {
                 let hex = self.cursor.rest().get(..4);
                 let code = hex.and_then(|hex| u16::from_str_radix(hex, 16).ok());
-                let code = code.ok_or_else(|| self.fault())?;
+                let code = code.ok_or_else(|| self.syntax_error())?;
                 self.cursor.skip(4);
                 code
             }

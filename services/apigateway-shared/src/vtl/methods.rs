@@ -21,11 +21,11 @@ pub(super) fn call(
     }
     match on {
         Value::Text(text) => strings::call(heap, text, name, arguments),
-        Value::List(list) => match ask_list(heap, *list, name, arguments)? {
+        Value::List(list) => match query_list(heap, *list, name, arguments)? {
             Some(value) => Ok(value),
             None => change_list(heap, *list, name, arguments),
         },
-        Value::Map(map) => match ask_map(heap, *map, name, arguments)? {
+        Value::Map(map) => match query_map(heap, *map, name, arguments)? {
             Some(value) => Ok(value),
             None => change_map(heap, *map, name, arguments),
         },
@@ -64,7 +64,8 @@ pub(super) fn index(heap: &Heap, on: &Value, index: &Value) -> Result<Value, Vtl
             let items = &heap[*list].items;
             let place = resolve_index(*position, items.len());
             let item = place.and_then(|place| items.get(place));
-            item.cloned().ok_or_else(|| outside(*position, items.len()))
+            item.cloned()
+                .ok_or_else(|| out_of_bounds(*position, items.len()))
         }
         (Value::Map(map), key) => {
             let value = heap[*map].entries.get(&heap.key(key)?);
@@ -87,7 +88,7 @@ pub(super) fn set_index(
             let length = items.len();
             let place = resolve_index(*position, length);
             let item = place.and_then(|place| items.get_mut(place));
-            *item.ok_or_else(|| outside(*position, length))? = value;
+            *item.ok_or_else(|| out_of_bounds(*position, length))? = value;
         }
         (Value::Map(map), key) => {
             let key = heap.key(key)?;
@@ -115,23 +116,23 @@ fn resolve_index(position: i128, length: usize) -> Option<usize> {
     usize::try_from(from_start).ok()
 }
 
-fn outside(position: i128, length: usize) -> VtlError {
+fn out_of_bounds(position: i128, length: usize) -> VtlError {
     VtlError::new(format!(
         "Index {position} out of bounds for length {length}"
     ))
 }
 
 /// Returns the position of the first equal item.
-fn find(heap: &Heap, items: &[Value], wanted: &Value) -> Result<Option<usize>, VtlError> {
+fn find(heap: &Heap, items: &[Value], requested: &Value) -> Result<Option<usize>, VtlError> {
     for (i, item) in items.iter().enumerate() {
-        if heap.is_equal(item, wanted)? {
+        if heap.is_equal(item, requested)? {
             return Ok(Some(i));
         }
     }
     Ok(None)
 }
 
-fn ask_list(
+fn query_list(
     heap: &mut Heap,
     list: ListId,
     name: &str,
@@ -145,7 +146,7 @@ fn ask_list(
         ("get", [Value::Int(position)]) => {
             let place = usize::try_from(*position).ok();
             let item = place.and_then(|place| items.get(place)).cloned();
-            item.ok_or_else(|| outside(*position, items.len()))?
+            item.ok_or_else(|| out_of_bounds(*position, items.len()))?
         }
         ("contains", [item]) => Value::Bool(find(heap, items, item)?.is_some()),
         ("containsAll", [Value::List(others)]) => {
@@ -164,7 +165,9 @@ fn ask_list(
         ("subList", [Value::Int(from), Value::Int(to)]) => {
             let bounds = usize::try_from(*from).ok().zip(usize::try_from(*to).ok());
             let part = bounds.and_then(|(from, to)| items.get(from..to));
-            let part = part.ok_or_else(|| outside(*to, items.len()))?.to_vec();
+            let part = part
+                .ok_or_else(|| out_of_bounds(*to, items.len()))?
+                .to_vec();
             heap.new_list(part)?
         }
         _ => return Ok(None),
@@ -181,7 +184,7 @@ fn change_list(
     let bounded = |position: &i128, length: usize| {
         let place = usize::try_from(*position).ok();
         let place = place.filter(|place| *place < length);
-        place.ok_or_else(|| outside(*position, length))
+        place.ok_or_else(|| out_of_bounds(*position, length))
     };
     Ok(match (name, arguments) {
         ("add", [item]) => {
@@ -227,7 +230,7 @@ fn change_list(
     })
 }
 
-fn ask_map(
+fn query_map(
     heap: &mut Heap,
     map: MapId,
     name: &str,

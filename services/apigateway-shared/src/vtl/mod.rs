@@ -123,7 +123,7 @@ impl Template {
         let mut macros = BTreeMap::new();
         let nodes = parse::template(text, &mut macros, None);
         Ok(Self {
-            nodes: nodes.map_err(|fault| fault.locate(text))?,
+            nodes: nodes.map_err(|error| error.locate(text))?,
             text: text.to_owned(),
             macros,
         })
@@ -142,7 +142,7 @@ impl Template {
     ) -> Result<RenderOutput, TemplateError> {
         let heap = Heap::new(work, memory_limit(request.body.len()));
         render::template(&self.nodes, &self.macros, request, heap)
-            .map_err(|fault| fault.locate(&self.text))
+            .map_err(|error| error.locate(&self.text))
     }
 }
 
@@ -631,7 +631,7 @@ mod tests {
             ("#if(true)a", "error: Expected #end at line 1, column 11"),
             (
                 "a#end",
-                "error: A directive ends a block that was not begun at line 1, column 6",
+                "error: A directive ends a block that was not opened at line 1, column 6",
             ),
             ("é${x", "error: Expected '}' at line 1, column 5"),
             (
@@ -684,8 +684,8 @@ mod tests {
         let body = "a".repeat(100_000);
         let dropped = "#foreach($i in [1..150])#set($s = $input.body + $i)#end$s.length()";
         assert_eq!(render(dropped, &body), "100003");
-        let kept = "#set($l = [])#foreach($i in [1..150])$l.add($input.body.concat('b'))#end";
-        assert!(render(kept, &body).contains("too much memory"));
+        let retained = "#set($l = [])#foreach($i in [1..150])$l.add($input.body.concat('b'))#end";
+        assert!(render(retained, &body).contains("too much memory"));
     }
 
     #[test]

@@ -68,7 +68,7 @@ impl Parser<'_, '_> {
         match ending {
             BlockTerminator::Text => Ok(nodes),
             BlockTerminator::End | BlockTerminator::Else | BlockTerminator::ElseIf => {
-                Err(self.error_at_cursor("A directive ends a block that was not begun"))
+                Err(self.error_at_cursor("A directive ends a block that was not opened"))
             }
         }
     }
@@ -92,7 +92,7 @@ impl Parser<'_, '_> {
     }
 
     fn block(&mut self) -> Result<(Block, BlockTerminator), VtlError> {
-        self.depth = deeper(self.depth).map_err(|fault| fault.at(self.at()))?;
+        self.depth = deeper(self.depth).map_err(|error| error.at(self.at()))?;
         let mut nodes = Vec::new();
         let ending = loop {
             if self.eat_set() {

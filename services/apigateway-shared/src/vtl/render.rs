@@ -91,7 +91,7 @@ pub(super) fn template(
     };
     let mut text = String::new();
     let end = render.block(nodes, &mut text);
-    end.map_err(|fault| fault.at(render.at))?;
+    end.map_err(|error| error.at(render.at))?;
     let overrides = Overrides {
         request: member(&render.heap, context, "requestOverride")?,
         response: member(&render.heap, context, "responseOverride")?,

@@ -69,7 +69,7 @@ fn query_method(text: &str, name: &str, arguments: &[Value]) -> Result<Option<Va
         ("lastIndexOf", [Value::Text(part)]) => place(text.rfind(&**part)),
         ("charAt", [Value::Int(position)]) => {
             let found = byte_offset(text, *position).and_then(|byte| text[byte..].chars().next());
-            let found = found.ok_or_else(|| outside(*position, text))?;
+            let found = found.ok_or_else(|| out_of_bounds(*position, text))?;
             Value::text(found.encode_utf8(&mut [0; 4]))
         }
         _ => return Ok(None),
@@ -89,13 +89,15 @@ fn transform_method(
         ("toUpperCase", []) => text.to_uppercase(),
         ("concat", [Value::Text(other)]) => format!("{text}{other}"),
         ("substring" | "subSequence", [Value::Int(from)]) => {
-            let from = byte_offset(text, *from).ok_or_else(|| outside(*from, text))?;
+            let from = byte_offset(text, *from).ok_or_else(|| out_of_bounds(*from, text))?;
             text[from..].to_owned()
         }
         ("substring" | "subSequence", [Value::Int(from), Value::Int(to)]) => {
-            let start = byte_offset(text, *from).ok_or_else(|| outside(*from, text))?;
-            let end = byte_offset(text, *to).ok_or_else(|| outside(*to, text))?;
-            let part = text.get(start..end).ok_or_else(|| outside(*from, text))?;
+            let start = byte_offset(text, *from).ok_or_else(|| out_of_bounds(*from, text))?;
+            let end = byte_offset(text, *to).ok_or_else(|| out_of_bounds(*to, text))?;
+            let part = text
+                .get(start..end)
+                .ok_or_else(|| out_of_bounds(*from, text))?;
             part.to_owned()
         }
         ("replace", [Value::Text(old), Value::Text(new)]) => {
@@ -237,7 +239,7 @@ fn byte_offset(text: &str, position: i128) -> Option<usize> {
     (before >= position).then_some(text.len())
 }
 
-fn outside(position: i128, text: &str) -> VtlError {
+fn out_of_bounds(position: i128, text: &str) -> VtlError {
     let length = units(text);
     VtlError::new(format!(
         "Index {position} out of bounds for length {length}"

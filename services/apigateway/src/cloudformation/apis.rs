@@ -27,7 +27,7 @@ struct SimpleResourceType {
     /// The noun in the operations: `Resource`.
     noun: &'static str,
     /// The response member that holds the id.
-    answer: &'static str,
+    id_member: &'static str,
     /// The request member that holds the id in later calls.
     id: &'static str,
     /// Whether the resource belongs to an API.
@@ -37,10 +37,10 @@ struct SimpleResourceType {
 /// Defines a simple resource type from its name, noun, response id member, request id member,
 /// whether it belongs to an API, and attributes.
 macro_rules! part {
-    ($name:literal, $noun:literal, $answer:literal, $id:literal, $is_of_api:literal, $attributes:expr) => {{
+    ($name:literal, $noun:literal, $id_member:literal, $id:literal, $is_of_api:literal, $attributes:expr) => {{
         const PART: SimpleResourceType = SimpleResourceType {
             noun: $noun,
-            answer: $answer,
+            id_member: $id_member,
             id: $id,
             is_of_api: $is_of_api,
         };
@@ -216,7 +216,7 @@ async fn create(
             Value::Object(input),
         )
         .await?;
-    let id = member(&response, part.answer);
+    let id = member(&response, part.id_member);
     let mut handle = json!({ part.id: id });
     if part.is_of_api {
         handle["RestApiId"] = job.text("RestApiId").into();
@@ -277,17 +277,17 @@ async fn rest_api(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> 
         });
         job.call(SERVICE, "PutRestApi", input).await?;
         // Explicit properties override the document. The media types of both are merged.
-        let own = job
+        let configured = job
             .properties
             .iter()
             .map(|(name, value)| (name.as_str(), value.clone()));
         let is_setting = |name: &str| {
             !OF_IMPORTS.contains(&name) && !["BinaryMediaTypes", "Tags"].contains(&name)
         };
-        let own: Vec<_> = own
-            .filter(|(name, _)| is_setting(name) && job.given.contains_key(*name))
+        let configured: Vec<_> = configured
+            .filter(|(name, _)| is_setting(name) && job.unresolved.contains_key(*name))
             .collect();
-        patches::apply(job, "RestApi", json!({ "RestApiId": id }), &own).await?;
+        patches::apply(job, "RestApi", json!({ "RestApiId": id }), &configured).await?;
     }
     let input = json!({ "RestApiId": id, "Limit": 500 });
     let resources = job.call(SERVICE, "GetResources", input).await?;
@@ -326,10 +326,10 @@ async fn bare_api(job: &ResourceJob<'_>, name: &str) -> Result<String, CallError
             for body in ["Body", "BodyS3Location", "Parameters"] {
                 input.remove(body);
             }
-            let made = job
+            let created = job
                 .call(SERVICE, "CreateRestApi", Value::Object(input))
                 .await?;
-            Ok(member(&made, "id"))
+            Ok(member(&created, "id"))
         }
         Some(before) => {
             let mut desired = patches::changed(job, &OF_IMPORTS);

@@ -151,15 +151,15 @@ async fn read_api(job: &ResourceJob<'_>) -> Result<Value, CallError> {
             .cloned()
     };
     let mut found = json!({ "BinaryMediaTypes": items(&api["binaryMediaTypes"]).filter_map(media_type).collect::<Value>() });
-    if let Some(wanted) = job.property("Policy") {
+    if let Some(desired) = job.property("Policy") {
         // The service escapes the policy, and completes the short form of its resources.
         let arn = job.cx.arn("execute-api", job.id()) + "/";
         let short = |policy: &str| document(&policy.replace(&arn, "execute-api:/"));
         let escaped = text(&api["policy"]);
         let actual =
             short(&hearth_core::json::from_str(&format!("\"{escaped}\"")).unwrap_or(escaped));
-        found["Policy"] = if is_equivalent(&short(&text(wanted)), &actual) {
-            wanted.clone()
+        found["Policy"] = if is_equivalent(&short(&text(desired)), &actual) {
+            desired.clone()
         } else {
             actual
         };

@@ -96,11 +96,11 @@ async fn describe_stage(job: &ResourceJob<'_>) -> Result<(), CallError> {
     let description = job.property("StageDescription").unwrap_or(&Value::Null);
     let mut desired = Vec::from(OF_STAGES.map(|name| (name, description[name].clone())));
     // The description itself has the settings of all methods.
-    let own = description["MethodSettings"]
+    let configured = description["MethodSettings"]
         .as_array()
         .into_iter()
         .flatten();
-    let methods = std::iter::once(description).chain(own).cloned();
+    let methods = std::iter::once(description).chain(configured).cloned();
     desired.push(("MethodSettings", methods.collect()));
     if job.before.is_none() {
         desired.retain(|(_, value)| !value.is_null());

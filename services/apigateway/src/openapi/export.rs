@@ -363,12 +363,12 @@ impl OpenApiExporter<'_> {
             .get("authorizationScopes")
             .cloned()
             .unwrap_or_else(|| json!([]));
-        let own = authorizer.and_then(|authorizer| authorizer.text("name"));
-        let own = own.map(|name| json!({ name: scopes }));
+        let configured = authorizer.and_then(|authorizer| authorizer.text("name"));
+        let configured = configured.map(|name| json!({ name: scopes }));
         let key = method
             .is("apiKeyRequired")
             .then(|| json!({ "api_key": [] }));
-        let all: Vec<Value> = own.into_iter().chain(key).collect();
+        let all: Vec<Value> = configured.into_iter().chain(key).collect();
         if !all.is_empty() {
             operation.set("security", all);
         }

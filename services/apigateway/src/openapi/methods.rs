@@ -40,7 +40,7 @@ impl OpenApiImporter<'_> {
                 "httpMethod": name, "operationName": operation["operationId"],
             }));
             self.authorize(operation, &mut method, definition, known);
-            self.request((api, resource), (item, operation), &mut method, definition);
+            self.request(api, resource, item, operation, &mut method, definition);
             let validator = operation.get("x-amazon-apigateway-request-validator");
             let validator = validator
                 .or_else(|| self.document.get("x-amazon-apigateway-request-validator"))
@@ -68,8 +68,10 @@ impl OpenApiImporter<'_> {
     /// Sets the parameters and the models of a method's requests.
     fn request(
         &self,
-        (api, resource): (&str, &str),
-        (item, operation): (&Value, &Value),
+        api: &str,
+        resource: &str,
+        item: &Value,
+        operation: &Value,
         method: &mut Entity,
         definition: &mut Definition,
     ) {
@@ -118,9 +120,12 @@ impl OpenApiImporter<'_> {
 
     /// Returns the content types of an operation in a Swagger document.
     fn types(&self, operation: &Value, member: &str) -> Vec<String> {
-        let own = operation.get(member).or_else(|| self.document.get(member));
-        let own = own.and_then(Value::as_array).into_iter().flatten();
-        let mut types: Vec<String> = own.filter_map(Value::as_str).map(str::to_owned).collect();
+        let configured = operation.get(member).or_else(|| self.document.get(member));
+        let configured = configured.and_then(Value::as_array).into_iter().flatten();
+        let mut types: Vec<String> = configured
+            .filter_map(Value::as_str)
+            .map(str::to_owned)
+            .collect();
         if types.is_empty() {
             types.push(JSON.to_owned());
         }

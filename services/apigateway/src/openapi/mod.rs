@@ -269,7 +269,7 @@ impl OpenApiImporter<'_> {
             };
             let of = |member: &str| match &request[member] {
                 Value::Null => json!({}),
-                given => given.clone(),
+                provided => provided.clone(),
             };
             let response = json!({
                 "statusCode": status, "responseParameters": of("responseParameters"),
@@ -295,8 +295,8 @@ impl OpenApiImporter<'_> {
             variable.map(str::to_owned).or(path)
         };
         let mut of_servers = servers.into_iter().flatten().filter_map(of_server);
-        let own = self.document["basePath"].as_str().map(str::to_owned);
-        let base = own.or_else(|| of_servers.next()).unwrap_or_default();
+        let configured = self.document["basePath"].as_str().map(str::to_owned);
+        let base = configured.or_else(|| of_servers.next()).unwrap_or_default();
         let base = base.trim_matches('/');
         let base = match mode {
             "prepend" => base,

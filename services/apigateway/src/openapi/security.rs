@@ -93,9 +93,9 @@ impl OpenApiImporter<'_> {
                 method.set("apiKeyRequired", is_key || method.is("apiKeyRequired"));
             }
         }
-        let own = operation["x-amazon-apigateway-auth"]["type"].as_str();
-        let own = own.map(str::to_ascii_uppercase);
-        if let Some(kind @ ("NONE" | "AWS_IAM")) = own.as_deref() {
+        let configured = operation["x-amazon-apigateway-auth"]["type"].as_str();
+        let configured = configured.map(str::to_ascii_uppercase);
+        if let Some(kind @ ("NONE" | "AWS_IAM")) = configured.as_deref() {
             method.set("authorizationType", kind);
             method.set("authorizerId", Value::Null);
         }

@@ -9,9 +9,9 @@ use crate::documents::{Definition, MemberMap, PartKind, text};
 
 /// Returns members under the names of OpenAPI's extensions.
 fn renamed(from: &MemberMap, names: &[(&str, &str)]) -> Map<String, Value> {
-    let members = names.iter().filter_map(|(theirs, ours)| {
-        let value = from.get(*ours)?;
-        Some(((*theirs).to_owned(), value.clone()))
+    let members = names.iter().filter_map(|(openapi_name, member_name)| {
+        let value = from.get(*member_name)?;
+        Some(((*openapi_name).to_owned(), value.clone()))
     });
     members.collect()
 }
@@ -41,7 +41,10 @@ pub(super) fn document(api: &MemberMap, definition: &Definition, is_whole: bool)
             .insert(method, operation);
     }
     document["paths"] = json!(paths);
-    let schemes: Map<_, _> = definition.all(PartKind::Authorizer).map(scheme).collect();
+    let schemes: Map<_, _> = definition
+        .all(PartKind::Authorizer)
+        .map(|(_, authorizer)| scheme(authorizer))
+        .collect();
     if !schemes.is_empty() && is_whole {
         document["components"] = json!({"securitySchemes": schemes});
     }
@@ -110,7 +113,7 @@ fn operation(route: &MemberMap, definition: &Definition, is_whole: bool) -> Valu
     operation.into()
 }
 
-fn scheme((_, authorizer): (&String, &MemberMap)) -> (String, Value) {
+fn scheme(authorizer: &MemberMap) -> (String, Value) {
     let name = text(authorizer, "Name").unwrap_or_default().to_owned();
     let mut extension = renamed(authorizer, &AUTHORIZER);
     if let Some(Value::Array(sources)) = extension.get("identitySource") {

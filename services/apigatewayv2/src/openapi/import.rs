@@ -7,8 +7,8 @@ use hearth_kit::Error;
 use serde_json::{Map, Value, json};
 
 use super::{AUTHORIZER, CORS, INTEGRATION};
-use crate::answers::bad_request;
 use crate::documents::{Definition, MemberMap, PartKind, text};
+use crate::responses::bad_request;
 use crate::rules;
 
 /// An API parsed from a document.
@@ -50,8 +50,7 @@ pub(super) fn read(
     for (path, operations) in paths {
         for (method, operation) in operations.as_object().into_iter().flatten() {
             if let Some(key) = key(&prefix, path, method, operation) {
-                let part = (key, operation);
-                route(document, &schemes, part, &mut imported, &mut id)?;
+                route(document, &schemes, key, operation, &mut imported, &mut id)?;
             }
         }
     }
@@ -60,14 +59,17 @@ pub(super) fn read(
 
 /// Returns members under AWS's names.
 fn renamed(from: &Value, names: &[(&str, &str)]) -> MemberMap {
-    let members = names.iter().filter_map(|(theirs, ours)| {
-        let value = from.get(theirs).filter(|value| !value.is_null())?;
+    let members = names.iter().filter_map(|(openapi_name, member_name)| {
+        let value = from.get(openapi_name).filter(|value| !value.is_null())?;
         // YAML reads an unquoted version such as `2.0` as a number.
-        let value = match value.as_f64().filter(|_| ours.ends_with("FormatVersion")) {
+        let value = match value
+            .as_f64()
+            .filter(|_| member_name.ends_with("FormatVersion"))
+        {
             Some(version) => format!("{version:.1}").into(),
             None => value.clone(),
         };
-        Some(((*ours).to_owned(), value))
+        Some(((*member_name).to_owned(), value))
     });
     members.collect()
 }
@@ -174,10 +176,10 @@ fn authorizers(
         }
         let kind = if is_jwt { "JWT" } else { "REQUEST" };
         part.insert("AuthorizerType".to_owned(), kind.into());
-        let made = add(imported, PartKind::Authorizer, part, id())?;
+        let created = add(imported, PartKind::Authorizer, part, id())?;
         schemes.insert(
             name.clone(),
-            (if is_jwt { "JWT" } else { "CUSTOM" }, Some(made)),
+            (if is_jwt { "JWT" } else { "CUSTOM" }, Some(created)),
         );
     }
     Ok(schemes)
@@ -200,7 +202,8 @@ fn add(
 fn route(
     document: &Value,
     schemes: &SecuritySchemes,
-    (key, operation): (String, &Value),
+    key: String,
+    operation: &Value,
     imported: &mut ImportedApi,
     id: &mut impl FnMut() -> String,
 ) -> Result<(), Error> {
@@ -262,8 +265,8 @@ fn integration(
     rules::apply_defaults(PartKind::Integration, &mut part, false);
     let mut others = imported.definition.all(PartKind::Integration);
     let is_same = |other: &MemberMap| {
-        let own = other.iter().filter(|(name, _)| *name != "IntegrationId");
-        own.eq(part.iter())
+        let other_members = other.iter().filter(|(name, _)| *name != "IntegrationId");
+        other_members.eq(part.iter())
     };
     if let Some((known, _)) = others.find(|(_, other)| is_same(other)) {
         return Ok(Some(known.clone()));

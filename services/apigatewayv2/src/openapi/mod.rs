@@ -9,10 +9,10 @@ use hearth_core::bounded::yaml::{self, Dialect};
 use hearth_kit::{Context, Error, HandlerFuture, StoredDocument, too_many_writers};
 use serde_json::{Value, json};
 
-use crate::answers::{bad_request, build_response, not_found};
 use crate::apis;
 use crate::change::{ApiUpdate, id};
 use crate::documents::{Api, Definition, Deployment, MemberMap, Stage, text};
+use crate::responses::{bad_request, build_response, not_found};
 
 /// The members of extensions, from their names in OpenAPI to those of AWS's API.
 const AUTHORIZER: [(&str, &str); 7] = [
@@ -119,13 +119,13 @@ pub(crate) fn reimport<'a>(
             if changing.is_websocket() {
                 return Err(bad_request("Import is supported only for HTTP APIs"));
             }
-            let own = &mut changing.api.value.0;
+            let api_members = &mut changing.api.value.0;
             // Members that the document does not name are unset, as with a new API.
             for member in ["CorsConfiguration", "Description", "Version"] {
-                own.remove(member);
+                api_members.remove(member);
             }
-            own.extend(imported.api.clone());
-            let tags = own.remove("Tags");
+            api_members.extend(imported.api.clone());
+            let tags = api_members.remove("Tags");
             crate::apis::TAGS.add(
                 &mut changing.api.tags,
                 crate::documents::pairs(tags.as_ref()),

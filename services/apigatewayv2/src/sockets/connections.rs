@@ -21,10 +21,10 @@ use http::{Method, Request, Response, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::answers::format_timestamp;
 use crate::change::id;
-use crate::front::address::RequestTarget;
-use crate::front::error_response;
+use crate::frontend::address::RequestTarget;
+use crate::frontend::error_response;
+use crate::responses::format_timestamp;
 use crate::settings::Settings;
 
 /// The path prefix of connections, after the stage.

@@ -8,8 +8,8 @@ use hearth_kit::Context;
 use serde_json::{Map, Value, json};
 
 use super::connections::Connection;
-use crate::front::asked::{ClientIdentity, RoutedRequest};
-use crate::front::event;
+use crate::frontend::event;
+use crate::frontend::request::{ClientIdentity, RoutedRequest};
 
 /// Returns the members of the context that all events have.
 fn context(
@@ -43,7 +43,7 @@ fn context(
 /// Returns the event of `$connect`, with the headers and the query of the request.
 pub(super) fn connect(request: &RoutedRequest<'_>, connection: &Connection) -> Value {
     let mut event = event::payload_v1(request);
-    let id = &request.cx.asked.id;
+    let id = &request.cx.request.id;
     event["requestContext"] = context(request.cx, connection, "$connect", "CONNECT", id);
     event["isBase64Encoded"] = false.into();
     if let Value::Object(members) = &mut event {

@@ -3,11 +3,11 @@
 //!
 //! - `connections` has the open connections, and the operations by which functions reach them.
 //! - `event` is the function's input.
-//! - `mapped` has the integrations with templates.
+//! - `mapped_integration` has the integrations with templates.
 
 pub(crate) mod connections;
 mod event;
-pub(crate) mod mapped;
+pub(crate) mod mapped_integration;
 
 use std::sync::Arc;
 
@@ -24,11 +24,11 @@ use serde_json::{Value, json};
 
 use self::connections::Connection;
 use crate::documents::Stage;
-use crate::front::address::RequestTarget;
-use crate::front::asked::{ClientIdentity, RoutedRequest};
-use crate::front::integration::call_function;
-use crate::front::mapping::{expand, part_of_body};
-use crate::front::{authorizer, error_response, program_of};
+use crate::frontend::address::RequestTarget;
+use crate::frontend::integration::call_function;
+use crate::frontend::mapping::{expand, part_of_body};
+use crate::frontend::request::{ClientIdentity, RoutedRequest};
+use crate::frontend::{authorizer, error_response, program_of};
 use crate::program::{CompiledDeployment, Integration, Route, RouteAuthorization};
 use crate::settings::StageView;
 
@@ -88,7 +88,7 @@ async fn connect(
         connection.authorizer = event::authorizer(&request.client);
         if let Some(integration) = &route.integration {
             let event = event::connect(&request, &connection);
-            match run(cx, &connection, &stage, (route, integration), event).await {
+            match run(cx, &connection, &stage, route, integration, event).await {
                 Ok(reply) if reply.head.status.is_success() => {
                     if let Some(protocol) = reply.head.headers.get(SEC_WEBSOCKET_PROTOCOL) {
                         let headers = accepted.headers_mut();
@@ -152,7 +152,7 @@ async fn serve_connection(cx: Context, connection: Connection, socket: Socket) {
     {
         let event = event::disconnect(cx, connection);
         // "API Gateway makes its best effort to deliver the $disconnect event".
-        let _ = run(cx, connection, stage, (route, integration), event).await;
+        let _ = run(cx, connection, stage, route, integration, event).await;
     }
 }
 
@@ -188,8 +188,10 @@ async fn on_message(cx: &Context, connection: &Connection, message: Message) -> 
     let Some(key) = key else {
         return rejected("Internal server error");
     };
-    let own = |key: &str| !["$connect", "$disconnect"].contains(&key);
-    let named = program.find_by_key(&key).filter(|route| own(&route.key));
+    let is_message_route = |key: &str| !["$connect", "$disconnect"].contains(&key);
+    let named = program
+        .find_by_key(&key)
+        .filter(|route| is_message_route(&route.key));
     let route = named.or_else(|| program.find_by_key("$default"));
     // Only `$connect` can authorize a client. Earlier releases stored authorizers for other routes
     // too.
@@ -203,7 +205,7 @@ async fn on_message(cx: &Context, connection: &Connection, message: Message) -> 
         return rejected("Internal server error");
     };
     let event = event::message(cx, connection, &route.key, &request_id, &body, is_binary);
-    match run(cx, connection, &stage, (route, integration), event).await {
+    match run(cx, connection, &stage, route, integration, event).await {
         Err(IntegrationFailure) => rejected("Internal server error"),
         Ok(reply) if route.has_response && !reply.body.is_empty() => {
             let text = String::from_utf8(reply.body.to_vec());
@@ -221,14 +223,15 @@ async fn run(
     cx: &Context,
     connection: &Connection,
     stage: &StageView,
-    route: (&Route, &Integration),
+    route: &Route,
+    integration: &Integration,
     event: Value,
 ) -> Result<ProxyResponse, IntegrationFailure> {
     let log = stage.access_log.as_ref();
     let log = log.map(|log| (log, event["requestContext"].clone()));
-    let answered = ask(cx, connection, stage, route, event).await;
+    let result = run_integration(cx, connection, stage, route, integration, event).await;
     if let Some(((destination, format), mut context)) = log {
-        let status = answered
+        let status = result
             .as_ref()
             .map_or(500, |reply| reply.head.status.as_u16());
         context["status"] = status.into();
@@ -237,14 +240,15 @@ async fn run(
         cx.part::<AccessLogs>()
             .add(cx, destination, &stream, None, line);
     }
-    answered
+    result
 }
 
-async fn ask(
+async fn run_integration(
     cx: &Context,
     connection: &Connection,
     stage: &StageView,
-    (route, integration): (&Route, &Integration),
+    route: &Route,
+    integration: &Integration,
     event: Value,
 ) -> Result<ProxyResponse, IntegrationFailure> {
     let variable = |name: &str| {
@@ -256,7 +260,7 @@ async fn ask(
     let source_arn = cx.arn("execute-api", &place);
     if let Some(mapped) = &integration.mapped {
         let variables = stage.variables.iter();
-        let message = mapped::Message {
+        let message = mapped_integration::Message {
             cx,
             api: &connection.api.id,
             source_arn,
@@ -265,8 +269,8 @@ async fn ask(
                 .map(|(name, value)| (name.clone(), value.as_str().into()))
                 .collect(),
         };
-        let answered = message.call_endpoint(integration, uri, mapped).await;
-        return answered.ok_or(IntegrationFailure);
+        let result = message.call_endpoint(integration, uri, mapped).await;
+        return result.ok_or(IntegrationFailure);
     }
     if integration.kind == "HTTP_PROXY" {
         let body = event["body"].as_str().unwrap_or_default().to_owned();
@@ -289,12 +293,7 @@ async fn ask(
         return Ok(reply);
     }
     let credentials = integration.credentials.as_deref();
-    let payload = call_function(
-        cx,
-        (&uri, credentials),
-        &source_arn,
-        event.to_string().into(),
-    );
+    let payload = call_function(cx, &uri, credentials, &source_arn, event.to_string().into());
     let payload = payload.await.ok_or(IntegrationFailure)?;
     ProxyResponse::from_payload_v1(&payload, "application/json").map_err(|_| IntegrationFailure)
 }
@@ -375,12 +374,12 @@ mod tests {
             .header("host", "127.0.0.1:9100");
         let request = request.body(Bytes::from_static(body.as_bytes())).unwrap();
         let (parts, body) = request.into_parts();
-        let front = crate::front::front();
+        let frontend = crate::frontend::http_frontend();
         assert!(
-            (front.owner)(cluster.cx.platform.mirror(), &parts).is_some(),
+            (frontend.owner)(cluster.cx.platform.mirror(), &parts).is_some(),
             "{path}"
         );
-        (front.serve)(&cluster.cx, Request::from_parts(parts, body)).await
+        (frontend.serve)(&cluster.cx, Request::from_parts(parts, body)).await
     }
 
     #[test]
@@ -415,7 +414,7 @@ mod tests {
             client.send(text(r#"{"action":"quiet"}"#)).await.unwrap();
             client.send(text("no JSON")).await.unwrap();
             let Some(Message::Text(rejected)) = received.next().await else {
-                panic!("a message without a route is refused");
+                panic!("a message without a route is rejected");
             };
             assert!(rejected.contains(r#""message":"Forbidden""#), "{rejected}");
             let near = format!("/_aws/execute-api/{id}/prod/@connections/{connection}");
@@ -509,7 +508,7 @@ mod tests {
 
     /// Non-proxy integrations map both the message and the response with templates.
     #[test]
-    fn messages_and_answers_are_mapped() {
+    fn messages_and_responses_are_mapped() {
         let cluster = Cluster::new();
         cluster.memory.function(FUNCTION, |payload| {
             let event: Value = serde_json::from_slice(payload).unwrap();

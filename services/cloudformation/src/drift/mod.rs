@@ -99,11 +99,12 @@ impl Resource {
 fn remove_shared(expected: &Value, actual: &mut Value, owners: &BTreeSet<String>) {
     for (property, key) in SHARED {
         let name = |entry: &Value| text(entry.get(key).unwrap_or(entry));
-        let own: Vec<String> = hearth_kit::cloudformation::items(&expected[property])
+        let declared: Vec<String> = hearth_kit::cloudformation::items(&expected[property])
             .map(name)
             .collect();
         if let Some(Value::Array(entries)) = actual.get_mut(property) {
-            entries.retain(|entry| own.contains(&name(entry)) || !owners.contains(&name(entry)));
+            entries
+                .retain(|entry| declared.contains(&name(entry)) || !owners.contains(&name(entry)));
         }
     }
 }
@@ -165,12 +166,12 @@ impl DriftChecker {
                 logical_id: name,
                 kind: &resource.kind,
                 token: &resource.token,
-                given: properties.clone(),
+                unresolved: properties.clone(),
                 properties,
                 changed: BTreeSet::new(),
                 before: Some(physical),
                 may_exist: false,
-                begun: Mutex::default(),
+                partial: Mutex::default(),
             };
             Ok::<_, CallError>((kind.expected_state(&job), kind.actual_state(&job).await?))
         };
@@ -428,8 +429,8 @@ pub(crate) async fn describe_stack_resource_drifts(
         .and_then(|count| usize::try_from(count).ok());
     let prefix = format!("{}/", stack.unique());
     let take = |found: StoredDocument<Resource>| {
-        let is_wanted = statuses.is_empty() || statuses.contains(&found.value.drift_status().0);
-        describe(&stack, found.name[prefix.len()..].to_owned(), found.value).filter(|_| is_wanted)
+        let is_selected = statuses.is_empty() || statuses.contains(&found.value.drift_status().0);
+        describe(&stack, found.name[prefix.len()..].to_owned(), found.value).filter(|_| is_selected)
     };
     let (drifts, next_token) = cx.list(&prefix, after, limit.unwrap_or(PAGE), take).await?;
     Ok(DescribeStackResourceDriftsOutput {

@@ -26,13 +26,13 @@ pub(super) fn remove_references(expected: &mut Value, actual: &mut Value) {
         let mut absent = Value::Null;
         let other = others.find(|(key, _)| key.eq_ignore_ascii_case(name));
         let other = other.map_or(&mut absent, |(_, other)| other);
-        let is_kept = value.is_object() && other.is_object();
-        if is_kept {
+        let is_retained = value.is_object() && other.is_object();
+        if is_retained {
             remove_references(value, other);
         } else {
             other.take();
         }
-        is_kept
+        is_retained
     });
 }
 

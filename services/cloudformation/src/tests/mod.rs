@@ -90,7 +90,7 @@ fn template(name: &str, value: &str, more: &str) -> String {
 }
 
 #[test]
-fn a_stack_is_made_changed_and_deleted() {
+fn a_stack_is_created_changed_and_deleted() {
     block_on(async {
         let (_, cx) = platform();
         call(
@@ -189,7 +189,7 @@ fn a_failure_leaves_what_was_there_before() {
 
 /// Starts an operation, kills its gateway before transaction number `cut`, and lets another gateway
 /// resume it. Returns the stack's status.
-async fn interrupted(cx: &Context, (operation, input): (&str, Value), cut: usize) -> String {
+async fn interrupted(cx: &Context, operation: &str, input: Value, cut: usize) -> String {
     let stacks = call(cx, "DescribeStacks", json!({})).await;
     call(cx, operation, input).await;
     let dying = crate::work::work(cx.clone());
@@ -230,18 +230,24 @@ fn another_gateway_goes_on_at_any_step() {
                 let found = cx.call("apigatewayv2", "GetApis", json!({})).await.unwrap();
                 found["Items"].as_array().map_or(0, Vec::len)
             };
-            let create = ("CreateStack", stack(template("one", "1", API)));
-            assert_eq!(interrupted(&cx, create, cut).await, "CREATE_COMPLETE");
+            assert_eq!(
+                interrupted(&cx, "CreateStack", stack(template("one", "1", API)), cut).await,
+                "CREATE_COMPLETE"
+            );
             assert_eq!((version("one").await, version("two").await), (1, 1));
             assert_eq!(apis().await, 1, "cut {cut}");
 
-            let update = ("UpdateStack", stack(template("uno", "2", API)));
-            assert_eq!(interrupted(&cx, update, cut).await, "UPDATE_COMPLETE");
+            assert_eq!(
+                interrupted(&cx, "UpdateStack", stack(template("uno", "2", API)), cut).await,
+                "UPDATE_COMPLETE"
+            );
             assert_eq!((version("one").await, version("uno").await), (0, 1));
             assert_eq!(parameter(&cx, "two").await.as_deref(), Some("uno!"));
 
-            let delete = ("DeleteStack", json!({ "StackName": "s" }));
-            assert_eq!(interrupted(&cx, delete, cut).await, "DELETE_COMPLETE");
+            assert_eq!(
+                interrupted(&cx, "DeleteStack", json!({ "StackName": "s" }), cut).await,
+                "DELETE_COMPLETE"
+            );
             assert_eq!((version("uno").await, version("two").await), (0, 0));
             assert_eq!(apis().await, 0, "cut {cut}");
             assert_eq!(settle(&cx, "s").await, "GONE");

@@ -35,7 +35,7 @@ fn platform() -> (Context, Requests) {
             let response = json!({ "Status": "SUCCESS", "PhysicalResourceId": "x", "RequestId": event["RequestId"], "Data": event["ResourceProperties"] });
             let request = Request::put(text(&event["ResponseURL"]));
             let request = request.body(Bytes::from(response.to_string())).unwrap();
-            assert!((signals::FRONT.serve)(cx, request).await.status().is_success());
+            assert!((signals::FRONTEND.serve)(cx, request).await.status().is_success());
             Ok(SerializedOutput::default())
         })
     });
@@ -125,10 +125,10 @@ fn a_custom_resource_gets_a_secret_that_is_not_stored() {
             physical.attributes["Password"], "hunter2",
             "the function got it"
         );
-        let kept = json!(physical.handle).to_string();
+        let retained = json!(physical.handle).to_string();
         assert!(
-            kept.contains("{{resolve:ssm:secret}}") && !kept.contains("hunter2"),
-            "{kept}"
+            retained.contains("{{resolve:ssm:secret}}") && !retained.contains("hunter2"),
+            "{retained}"
         );
     });
 }
@@ -271,8 +271,8 @@ fn a_change_set_that_imports_existing_resources_names_them() {
             let template = json!({ "Resources": { "P": { "Type": "AWS::SSM::Parameter", "Properties": properties } } });
             let input = json!({ "StackName": "s", "ChangeSetName": "c", "ChangeSetType": "CREATE",
                 "ImportExistingResources": true, "TemplateBody": template.to_string() });
-            let made = cx.call("cloudformation", "CreateChangeSet", input).await;
-            match made {
+            let created = cx.call("cloudformation", "CreateChangeSet", input).await;
+            match created {
                 Ok(_) => assert!(is_free, "{name}"),
                 Err(failure) => {
                     let text = failure.message;

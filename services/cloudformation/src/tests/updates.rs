@@ -41,7 +41,7 @@ fn broken(after: &str) -> Value {
 
 #[test]
 fn conditional_policies_are_evaluated() {
-    for (stage, is_kept) in [("prod", true), ("test", false)] {
+    for (stage, is_retained) in [("prod", true), ("test", false)] {
         block_on(async {
             let (_, cx) = platform();
             let template = |name: &str| {
@@ -62,7 +62,7 @@ fn conditional_policies_are_evaluated() {
             for name in ["old", "new"] {
                 assert_eq!(
                     parameter(&cx, name).await.is_some(),
-                    is_kept,
+                    is_retained,
                     "{stage} {name}"
                 );
             }

@@ -66,13 +66,13 @@ async fn members(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     Ok(physical(id.as_str(), json!({ "Id": id }), handle))
 }
 
-/// Removes the users that the resource had added, except those `kept` in its current group.
-async fn leave(job: &ResourceJob<'_>, kept: &BTreeSet<String>) -> Result<(), CallError> {
+/// Removes the users that the resource had added, except those `retained` in its current group.
+async fn leave(job: &ResourceJob<'_>, retained: &BTreeSet<String>) -> Result<(), CallError> {
     for handle in job.before.into_iter().flat_map(PhysicalResource::handles) {
         let group = handle.get("GroupName").map(text);
         let users = handle.get("Users").and_then(Value::as_array);
         for user in users.into_iter().flatten() {
-            if group != job.text("GroupName") || !kept.contains(&text(user)) {
+            if group != job.text("GroupName") || !retained.contains(&text(user)) {
                 let input = json!({ "GroupName": group, "UserName": user });
                 job.remove("iam", "RemoveUserFromGroup", input).await?;
             }

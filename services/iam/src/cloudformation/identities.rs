@@ -116,7 +116,7 @@ async fn create(job: &ResourceJob<'_>, noun: &str) -> Result<PhysicalResource, C
             job.call(SERVICE, &format!("Get{noun}"), json!({ member_name: name }))
                 .await?
         }
-        made => made?,
+        created => created?,
     };
     let found = found
         .get(noun)
@@ -124,10 +124,10 @@ async fn create(job: &ResourceJob<'_>, noun: &str) -> Result<PhysicalResource, C
         .cloned()
         .unwrap_or_default();
     let attributes = json!({ "Arn": member(&found, "Arn"), "RoleId": member(&found, "RoleId") });
-    let made = physical(name, attributes, Value::Null);
-    job.record_partial(&made);
-    grant(job, noun, &made.id).await?;
-    Ok(made)
+    let created = physical(name, attributes, Value::Null);
+    job.record_partial(&created);
+    grant(job, noun, &created.id).await?;
+    Ok(created)
 }
 
 async fn update(job: &ResourceJob<'_>, noun: &str) -> Result<PhysicalResource, CallError> {
@@ -286,15 +286,15 @@ fn holders(handle: &Map<String, Value>) -> Vec<(String, String)> {
 }
 
 /// Deletes the inline policies that the resource had, except those with its current name on the
-/// identities `kept`.
+/// identities `retained`.
 async fn remove_inline_policies(
     job: &ResourceJob<'_>,
-    kept: &BTreeSet<(String, String)>,
+    retained: &BTreeSet<(String, String)>,
 ) -> Result<(), CallError> {
     for handle in job.before.into_iter().flat_map(PhysicalResource::handles) {
         let name = handle.get("PolicyName").map(text);
         for identity @ (noun, id) in &holders(handle) {
-            if name != job.text("PolicyName") || !kept.contains(identity) {
+            if name != job.text("PolicyName") || !retained.contains(identity) {
                 let input = json!({ name_of(noun): id, "PolicyName": name });
                 job.remove(SERVICE, &format!("Delete{noun}Policy"), input)
                     .await?;
@@ -344,10 +344,13 @@ async fn attach(
     Ok(())
 }
 
-async fn detach(job: &ResourceJob<'_>, kept: &BTreeSet<(String, String)>) -> Result<(), CallError> {
+async fn detach(
+    job: &ResourceJob<'_>,
+    retained: &BTreeSet<(String, String)>,
+) -> Result<(), CallError> {
     let handles = job.before.into_iter().flat_map(PhysicalResource::handles);
     let had: BTreeSet<(String, String)> = handles.flat_map(holders).collect();
-    for (noun, id) in had.difference(kept) {
+    for (noun, id) in had.difference(retained) {
         let input = json!({ name_of(noun): id, "PolicyArn": job.id() });
         job.remove(SERVICE, &format!("Detach{noun}Policy"), input)
             .await?;
@@ -391,10 +394,11 @@ async fn new_version(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallErro
     let identities = identities(job);
     attach(job, job.id(), &identities).await?;
     detach(job, &identities).await?;
-    let mut made = job.before.cloned().unwrap_or_default();
-    made.handle
+    let mut created = job.before.cloned().unwrap_or_default();
+    created
+        .handle
         .insert("Identities".to_owned(), json!(identities));
-    Ok(made)
+    Ok(created)
 }
 
 async fn delete_managed(job: &ResourceJob<'_>) -> Result<(), CallError> {
@@ -429,15 +433,15 @@ async fn access_key(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError
         .and_then(Value::as_object)
         .cloned()
         .unwrap_or_default();
-    let made = physical(
+    let created = physical(
         member(&found, "AccessKeyId"),
         json!({ "SecretAccessKey": member(&found, "SecretAccessKey") }),
         json!({ "UserName": user }),
     );
     if job.text("Status").as_deref() == Some("Inactive") {
-        job.record_partial(&made);
-        let input = json!({ "UserName": user, "AccessKeyId": made.id, "Status": "Inactive" });
+        job.record_partial(&created);
+        let input = json!({ "UserName": user, "AccessKeyId": created.id, "Status": "Inactive" });
         job.call(SERVICE, "UpdateAccessKey", input).await?;
     }
-    Ok(made)
+    Ok(created)
 }

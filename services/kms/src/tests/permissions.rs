@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn policies_and_grants_decide_about_users() {
     let mut client = Client::new();
-    let own = account("1");
+    let own_account = account("1");
     let id = client.key(json!({}));
     let encrypt = json!({
         "KeyId": id, "Plaintext": encoded(b"a"), "EncryptionContext": {"team": "a"},
@@ -15,18 +15,18 @@ fn policies_and_grants_decide_about_users() {
         "KeyId": id, "GranteePrincipal": alice, "Operations": ["Encrypt", "RetireGrant"],
         "Constraints": {"EncryptionContextSubset": {"team": "a"}}, "Name": "one",
     });
-    let made = client.ok("CreateGrant", grant.clone());
+    let created = client.ok("CreateGrant", grant.clone());
     let again = client.ok("CreateGrant", grant);
-    assert_eq!(made, again);
+    assert_eq!(created, again);
 
     // The default policy delegates to IAM, where the user has no permissions.
-    client.become_user(&own, "bob");
+    client.become_user(&own_account, "bob");
     assert!(
         client
-            .refused("Encrypt", encrypt.clone())
+            .rejected("Encrypt", encrypt.clone())
             .starts_with("AccessDeniedException: ")
     );
-    client.become_user(&own, "alice");
+    client.become_user(&own_account, "alice");
     let blob = client.ok("Encrypt", encrypt.clone())["CiphertextBlob"].clone();
     let mut other = encrypt.clone();
     other["EncryptionContext"]["team"] = "b".into();
@@ -39,16 +39,16 @@ fn policies_and_grants_decide_about_users() {
         ("DescribeKey", json!({"KeyId": id})),
         ("CreateKey", json!({})),
     ] {
-        let rejected = client.refused(operation, input);
+        let rejected = client.rejected(operation, input);
         assert!(
             rejected.starts_with("AccessDeniedException: "),
             "{operation}: {rejected}"
         );
     }
-    client.ok("RetireGrant", json!({"GrantToken": made["GrantToken"]}));
+    client.ok("RetireGrant", json!({"GrantToken": created["GrantToken"]}));
     assert!(
         client
-            .refused("Encrypt", encrypt)
+            .rejected("Encrypt", encrypt)
             .starts_with("AccessDeniedException: ")
     );
 }
@@ -68,7 +68,7 @@ fn another_account_needs_the_policy_of_the_key() {
     let policy = json!({"Version": "2012-10-17", "Statement": statements}).to_string();
 
     client.become_caller(Caller::root(account("2")));
-    let rejected = client.refused("Encrypt", encrypt.clone());
+    let rejected = client.rejected("Encrypt", encrypt.clone());
     assert!(
         rejected.starts_with("AccessDeniedException: "),
         "{rejected}"
@@ -96,7 +96,7 @@ fn a_grantee_grants_only_operations_of_its_own_grant() {
     client.ok("CreateGrant", grant("alice", "Decrypt"));
     client.become_user(&account("1"), "alice");
     client.ok("CreateGrant", grant("bob", "Decrypt"));
-    let rejected = client.refused("CreateGrant", grant("alice", "Encrypt"));
+    let rejected = client.rejected("CreateGrant", grant("alice", "Encrypt"));
     assert!(
         rejected.starts_with("AccessDeniedException: "),
         "{rejected}"
@@ -104,12 +104,12 @@ fn a_grantee_grants_only_operations_of_its_own_grant() {
 }
 
 #[test]
-fn another_account_makes_no_keys_of_services() {
+fn another_account_creates_no_keys_of_services() {
     let mut client = Client::new();
     let owner = client.cx.clone();
     client.become_caller(Caller::root(account("2")));
     let alias = "arn:aws:kms:us-east-1:111111111111:alias/aws/ssm";
-    let rejected = client.refused("DescribeKey", json!({"KeyId": alias}));
+    let rejected = client.rejected("DescribeKey", json!({"KeyId": alias}));
     assert!(rejected.starts_with("NotFoundException: "), "{rejected}");
     client.cx = owner;
     assert_eq!(client.ok("ListKeys", json!({}))["Keys"], json!([]));

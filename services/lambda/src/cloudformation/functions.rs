@@ -17,9 +17,9 @@ use super::cfnresponse;
 
 const SERVICE: &str = "lambda";
 /// The polling interval while a function is being prepared.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum number of polls: ten minutes.
-const LOOKS_MAX: u32 = 12_000;
+const POLLS_MAX: u32 = 12_000;
 /// The properties of a function that have operations of their own, or belong to its code.
 const APART: [&str; 6] = [
     "Code",
@@ -109,7 +109,7 @@ pub(super) const TYPES: &[ResourceHandlers] = &[
             service: "lambda",
             noun: "CodeSigningConfig",
             id: "CodeSigningConfigArn",
-            answer: "CodeSigningConfig.CodeSigningConfigArn",
+            id_member: "CodeSigningConfig.CodeSigningConfigArn",
             path: &[]
         },
         ["CodeSigningConfigArn", "CodeSigningConfigId"]
@@ -185,7 +185,7 @@ async fn create_function(job: &ResourceJob<'_>) -> Result<PhysicalResource, Call
     {
         // The step already ran, and its gateway died afterwards.
         Err(failure) if failure.is_already_exists() && job.is_own("FunctionName") => {}
-        made => drop(made?),
+        created => drop(created?),
     }
     job.record_partial(&physical(name.as_str(), Value::Null, Value::Null));
     let arn = wait_until_ready(job, &name).await?;
@@ -255,7 +255,7 @@ fn complete_logging(logging: &mut Map<String, Value>, function: &str, is_durable
 /// Waits until a function is ready, and returns its ARN.
 async fn wait_until_ready(job: &ResourceJob<'_>, name: &str) -> Result<String, CallError> {
     let input = json!({ "FunctionName": name });
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..POLLS_MAX {
         let found = job
             .call(SERVICE, "GetFunctionConfiguration", input.clone())
             .await?;
@@ -270,7 +270,7 @@ async fn wait_until_ready(job: &ResourceJob<'_>, name: &str) -> Result<String, C
         if state != "Pending" && update != "InProgress" {
             return Ok(member(&found, "FunctionArn"));
         }
-        job.cx.platform.wait(LOOK_EVERY).await;
+        job.cx.platform.wait(POLL_INTERVAL).await;
     }
     Err(CallError::new(
         "NotStabilized",
@@ -330,12 +330,12 @@ async fn provision(job: &ResourceJob<'_>, name: &str, qualifier: &str) -> Result
     input["ProvisionedConcurrentExecutions"] = config["ProvisionedConcurrentExecutions"].clone();
     job.call(SERVICE, "PutProvisionedConcurrencyConfig", input.clone())
         .await?;
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..POLLS_MAX {
         let found = job
             .call(SERVICE, "GetProvisionedConcurrencyConfig", input.clone())
             .await?;
         match member(&found, "Status").as_str() {
-            "IN_PROGRESS" => job.cx.platform.wait(LOOK_EVERY).await,
+            "IN_PROGRESS" => job.cx.platform.wait(POLL_INTERVAL).await,
             "FAILED" => {
                 return Err(CallError::new(
                     "NotStabilized",
@@ -391,7 +391,7 @@ async fn add_permission(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallE
     {
         // The id is random, so the existing statement must be from this step.
         Err(failure) if failure.is_already_exists() => {}
-        made => drop(made?),
+        created => drop(created?),
     }
     let handle = json!({ "FunctionName": job.text("FunctionName") });
     Ok(physical(id.as_str(), json!({ "Id": id }), handle))

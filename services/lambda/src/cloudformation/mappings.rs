@@ -14,13 +14,13 @@ const ROW: CrudResource = CrudResource {
     service: "lambda",
     noun: "EventSourceMapping",
     id: "UUID",
-    answer: "UUID",
+    id_member: "UUID",
     path: &[],
 };
 /// The polling interval for a mapping.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum number of polls: ten seconds. A transition takes a quarter of a second.
-const LOOKS_MAX: u32 = 200;
+const POLLS_MAX: u32 = 200;
 
 pub(super) const TYPES: &[ResourceHandlers] = &[ResourceHandlers {
     name: "AWS::Lambda::EventSourceMapping",
@@ -57,13 +57,13 @@ async fn update(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
 /// Waits for a state transition to complete. The mapping exists, so the stack keeps it even if
 /// every poll fails.
 async fn wait_until_stable(job: &ResourceJob<'_>, mapping: PhysicalResource) -> PhysicalResource {
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..POLLS_MAX {
         let input = json!({ "UUID": mapping.id });
         match job.call(ROW.service, "GetEventSourceMapping", input).await {
             Ok(found) if !matches!(&*member(&found, "State"), "Enabled" | "Disabled") => {}
             Ok(_) | Err(_) => break,
         }
-        job.cx.platform.wait(LOOK_EVERY).await;
+        job.cx.platform.wait(POLL_INTERVAL).await;
     }
     mapping
 }

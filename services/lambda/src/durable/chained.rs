@@ -22,7 +22,7 @@ use crate::part::lambda;
 
 /// The initial polling delay for an operation whose checkpoint has not been committed yet, in
 /// milliseconds. Each further delay grows by the same amount.
-const LOOK_MS: u64 = 200;
+const POLL_INTERVAL_MS: u64 = 200;
 
 /// The outcome of a chained invocation.
 pub(super) struct ChainedOutcome {
@@ -69,7 +69,7 @@ pub(super) async fn run_chained_invocation(
     let Some(operation) = state.find(id) else {
         let next = token(&head).map(|token| self::job(&token, id));
         return Ok(if head.ended.is_none() && next.as_deref() == own {
-            let pause = LOOK_MS.saturating_mul(u64::from(job.turns.max(1)));
+            let pause = POLL_INTERVAL_MS.saturating_mul(u64::from(job.turns.max(1)));
             TurnOutcome::Again(cx.platform.unix_ms().saturating_add(pause))
         } else {
             // The checkpoint was rejected, and its token is no longer valid.

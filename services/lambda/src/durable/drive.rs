@@ -22,7 +22,7 @@ use super::jobs::{Job, JobKind, TurnOutcome};
 use super::names::{arn, token};
 use super::state::{Operation, State, Status, error};
 use super::status_events::send_status;
-use super::{chained, shown, store};
+use super::{chained, responses, store};
 use crate::ErrorObject;
 use crate::errors::api_error;
 use crate::events::NewEvent;
@@ -61,14 +61,14 @@ async fn drive(cx: &Context, job: &Job) -> Result<TurnOutcome, ApiError> {
             }
             NextStep::Invoke { run, changed } => {
                 let is_first = draft.head.pages == 1;
-                let begun = async {
+                let started = async {
                     if is_first {
                         send_status(cx, &draft.head).await;
                     }
                 };
-                let (output, ()) = join(invoke(cx, &draft, &run, changed), begun).await;
+                let (output, ()) = join(invoke(cx, &draft, &run, changed), started).await;
                 let release = |draft: &mut ExecutionDraft, now| {
-                    draft.release((&job.id, &run), output.clone(), now);
+                    draft.release(&job.id, &run, output.clone(), now);
                     Ok(())
                 };
                 store::change(cx, &job.key, release).await?;
@@ -92,7 +92,8 @@ pub(super) fn page(
     arn: &str,
     state: &State,
     from: usize,
-    (count, bytes): (usize, usize),
+    count: usize,
+    bytes: usize,
 ) -> (Vec<crate::Operation>, Option<usize>) {
     let size = |one: &Operation| 512 + one.payload.as_ref().map_or(0, String::len);
     let (mut page, mut taken) = (Vec::new(), 0);
@@ -101,7 +102,7 @@ pub(super) fn page(
         if page.len() >= count || taken > bytes {
             return (page, Some(place));
         }
-        page.push(shown::operation(arn, operation));
+        page.push(responses::operation(arn, operation));
     }
     (page, None)
 }
@@ -128,7 +129,7 @@ fn in_milliseconds(value: &mut Value) {
 
 fn event(cx: &Context, draft: &ExecutionDraft, changed: Vec<String>) -> Option<Bytes> {
     let arn = arn(cx, &draft.head.facts);
-    let (operations, next) = page(&arn, &draft.state, 0, (usize::MAX, EVENT_MAX));
+    let (operations, next) = page(&arn, &draft.state, 0, usize::MAX, EVENT_MAX);
     let mut operations = serde_json::to_value(operations).ok()?;
     in_milliseconds(&mut operations);
     let next = next.map_or_else(String::new, |next| next.to_string());
@@ -313,6 +314,6 @@ async fn to_destinations(cx: &Context, draft: &ExecutionDraft) -> Result<(), Api
     };
     let outcome = outcome(&draft.head, &draft.state);
     let events = &lambda(cx).events;
-    let ended = events.notify_execution_completed(event, UnixMs(facts.started), outcome);
-    ended.await.map_err(api_error)
+    let completed = events.notify_execution_completed(event, UnixMs(facts.started), outcome);
+    completed.await.map_err(api_error)
 }

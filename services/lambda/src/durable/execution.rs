@@ -135,7 +135,7 @@ impl ExecutionRecord {
             Status::Started if self.pause.is_none() => "RUNNING",
             Status::Started if self.run.is_some() => "PAUSING",
             Status::Started => "PAUSED",
-            status => return super::shown::name(status),
+            status => return super::responses::name(status),
         };
         Some(name.to_owned())
     }
@@ -145,7 +145,7 @@ impl ExecutionRecord {
     pub(super) fn is_orphaned(&self, now: u64) -> bool {
         let is_owed = !self.job.is_empty() && self.facts.receiver != ResultReceiver::Nobody;
         let since = match self.ended {
-            Some(ended) => is_owed.then_some(ended),
+            Some(completed) => is_owed.then_some(completed),
             None => self.run.is_none().then_some(self.times.due),
         };
         since.is_some_and(|since| since.saturating_add(FORGOTTEN_MS) <= now)
@@ -421,25 +421,26 @@ impl ExecutionDraft {
     /// Records the result of an invocation, unless another one has replaced it.
     pub(super) fn release(
         &mut self,
-        (job, run): (&str, &str),
+        job: &str,
+        run: &str,
         output: DurableInvocationResult,
         now: u64,
     ) {
         if self.head.ended.is_some() {
             return;
         }
-        let Some(ended) = self.head.run.take_if(|own| own.id == run) else {
+        let Some(completed) = self.head.run.take_if(|own| own.id == run) else {
             return;
         };
         self.push(Entry {
-            time: Some(ended.since),
+            time: Some(completed.since),
             error: match &output {
                 DurableInvocationResult::Broken(error) => Some(error.clone()),
                 _ => None,
             },
             ..Entry::new(now, run, EntryEvent::Invoked)
         });
-        let (most, error, pause) = match output {
+        let (max, error, pause) = match output {
             DurableInvocationResult::Succeeded(payload) => {
                 let entry = Entry {
                     payload,
@@ -466,7 +467,7 @@ impl ExecutionDraft {
             }
         };
         self.head.failures += 1;
-        if self.head.failures < most {
+        if self.head.failures < max {
             self.head.next = Some(now.saturating_add(pause));
             return;
         }

@@ -11,7 +11,7 @@ use super::drive::page;
 use super::execution::{ExecutionDraft, ExecutionRecord};
 use super::jobs::{JobKind, send, wake, wake_for};
 use super::names::{ExecutionRef, arn, callback, function_arn, invalid_callback, token};
-use super::shown::{self, HistoryBuilder};
+use super::responses::{self, HistoryBuilder};
 use super::state::{Entry, EntryEvent, OperationKind, Status, error};
 use super::{chained, pause, store, updates};
 use crate::errors::from_kit_error;
@@ -136,7 +136,7 @@ pub(crate) async fn checkpoint(
     let arn = arn(cx, &draft.head.facts);
     let goes_on = draft.head.pause.is_none();
     let changed = draft.state.changed(before).filter(|_| goes_on);
-    let operations = changed.map(|one| shown::operation(&arn, one)).collect();
+    let operations = changed.map(|one| responses::operation(&arn, one)).collect();
     Ok(CheckpointDurableExecutionResponse {
         checkpoint_token: token(&draft.head).filter(|_| goes_on),
         new_execution_state: Some(CheckpointUpdatedExecutionState {
@@ -158,8 +158,7 @@ pub(crate) async fn state(
     let from = parse_marker(input.marker.as_deref())?;
     let state = store::state(cx, &head).await?;
     let arn = arn(cx, &head.facts);
-    let size = (page_size(input.max_items), STATE_MAX);
-    let (operations, next) = page(&arn, &state, from, size);
+    let (operations, next) = page(&arn, &state, from, page_size(input.max_items), STATE_MAX);
     Ok(GetDurableExecutionStateResponse {
         operations: Some(operations),
         next_marker: next.map(|next| next.to_string()),
@@ -259,10 +258,11 @@ pub(crate) async fn list(
         at.and_then(|at| u64::try_from(at.0.unix_timestamp_nanos() / 1_000_000).ok())
     };
     let (after, before) = (millis(input.started_after), millis(input.started_before));
-    let is_wanted = |head: &ExecutionRecord| {
+    let is_requested = |head: &ExecutionRecord| {
         let facts = &head.facts;
-        let is_version =
-            |wanted: &String| *wanted == facts.version || facts.qualifier.as_ref() == Some(wanted);
+        let is_version = |requested: &String| {
+            *requested == facts.version || facts.qualifier.as_ref() == Some(requested)
+        };
         let name = input.durable_execution_name.as_ref();
         let statuses = input.statuses.as_ref();
         qualifier.as_ref().is_none_or(is_version)
@@ -274,7 +274,7 @@ pub(crate) async fn list(
     let prefix = store::key(function.name.as_str(), "");
     let visit = |found: StoredDocument<ExecutionRecord>| {
         let head = found.value;
-        if is_wanted(&head) {
+        if is_requested(&head) {
             let key = format!("{:020}/{}", head.facts.started, head.facts.name);
             page.push(key, summary(cx, &head));
         }

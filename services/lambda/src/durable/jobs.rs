@@ -100,8 +100,8 @@ pub(super) async fn send(
         payload,
         delay: Duration::ZERO,
     };
-    let kept = cx.platform.messages().append(message).await;
-    kept.map_err(api_error)
+    let retained = cx.platform.messages().append(message).await;
+    retained.map_err(api_error)
 }
 
 /// Processes jobs until the gateway exits.
@@ -119,8 +119,8 @@ pub(super) async fn work(cx: &Context) {
 async fn serve(cx: &Context, group: u32) {
     let mut jobs = FuturesUnordered::new();
     loop {
-        let room = JOBS.saturating_sub(jobs.len());
-        let mut leasing = pin!(next(cx, group, room).fuse());
+        let available = JOBS.saturating_sub(jobs.len());
+        let mut leasing = pin!(next(cx, group, available).fuse());
         let leased = loop {
             select! {
                 leased = leasing => break leased,
@@ -132,22 +132,22 @@ async fn serve(cx: &Context, group: u32) {
 }
 
 /// Leases the next jobs. There may be none.
-async fn next(cx: &Context, group: u32, room: usize) -> Vec<QueueLease> {
-    if room == 0 {
+async fn next(cx: &Context, group: u32, available: usize) -> Vec<QueueLease> {
+    if available == 0 {
         cx.platform.wait(PAUSE).await;
         return Vec::new();
     }
-    let wanted = LeaseRequest {
+    let requested = LeaseRequest {
         from: LeaseSource::Group {
             number: group,
             kind: KIND.to_owned(),
             skip: Default::default(),
         },
-        count: u32::try_from(room).unwrap_or(u32::MAX),
+        count: u32::try_from(available).unwrap_or(u32::MAX),
         lease: LEASE,
         wait: WAIT,
     };
-    match cx.platform.messages().lease(wanted).await {
+    match cx.platform.messages().lease(requested).await {
         Ok(leased) => leased,
         Err(_) => {
             cx.platform.wait(PAUSE).await;
@@ -159,9 +159,9 @@ async fn next(cx: &Context, group: u32, room: usize) -> Vec<QueueLease> {
 /// Runs one turn of a job and reports the outcome to the log.
 async fn turn(cx: &Context, leased: QueueLease) {
     let message = &leased.message;
-    let own = cx.in_account(&message.target.account);
+    let account_cx = cx.in_account(&message.target.account);
     let Ok(work) = message.details.read() else {
-        let _ = change(cx, &leased, ended()).await;
+        let _ = change(cx, &leased, completed()).await;
         return;
     };
     let job = Job {
@@ -172,13 +172,13 @@ async fn turn(cx: &Context, leased: QueueLease) {
         turns: message.progress.attempts,
     };
     let held = pin!(renew_lease(cx, &leased));
-    let turn = match select(pin!(run_turn(&own, &job)), held).await {
+    let turn = match select(pin!(run_turn(&account_cx, &job)), held).await {
         Either::Left((turn, _)) => turn,
         // Another gateway has the job.
         Either::Right(_) => return,
     };
     let step = match turn {
-        TurnOutcome::Done => ended(),
+        TurnOutcome::Done => completed(),
         TurnOutcome::Again(at) => MessageStep::Return {
             due: UnixMs(at),
             counts: true,
@@ -189,7 +189,7 @@ async fn turn(cx: &Context, leased: QueueLease) {
     let _ = change(cx, &leased, step).await;
 }
 
-fn ended() -> MessageStep {
+fn completed() -> MessageStep {
     MessageStep::End {
         end: MessageOutcome::Dropped,
         failed: false,

@@ -7,7 +7,7 @@
 //! - `store`: an execution is a document and a journal, and a checkpoint is one transaction;
 //! - `jobs`, `drive`, `chained`: log messages wake executions when they are due;
 //! - `start`: the entry points, and waiting for a result;
-//! - `handlers`, `shown`, `names`: the operations of the API;
+//! - `handlers`, `responses`, `names`: the operations of the API;
 //! - `status_events`: events about changes of the status.
 
 mod chained;
@@ -17,7 +17,7 @@ pub(crate) mod handlers;
 mod jobs;
 mod names;
 pub(crate) mod pause;
-mod shown;
+mod responses;
 mod start;
 mod state;
 mod status_events;
@@ -66,10 +66,10 @@ pub(crate) async fn run_maintenance(cx: &Context) -> Result<(), ApiError> {
     let mut due = Vec::new();
     let visit = |found: StoredDocument<ExecutionRecord>| {
         let head = &found.value;
-        let kept_ms = u64::from(head.facts.retention_days) * DAY_MS;
+        let retention_ms = u64::from(head.facts.retention_days) * DAY_MS;
         let is_old = head
             .ended
-            .is_some_and(|at| at.saturating_add(kept_ms) <= now);
+            .is_some_and(|at| at.saturating_add(retention_ms) <= now);
         if is_old || head.is_orphaned(now) {
             due.push((found, is_old));
         }
@@ -102,7 +102,7 @@ mod tests {
         DurableInvocationResult, ExecutionDraft, ExecutionInfo, NextStep, Pause, ResultReceiver,
     };
     use super::names::{callback, callback_id};
-    use super::shown::HistoryBuilder;
+    use super::responses::HistoryBuilder;
     use super::state::{Entry, EntryEvent, Status, error};
     use super::updates;
     use crate::OperationUpdate;
@@ -153,7 +153,7 @@ mod tests {
                 panic!("nothing to do");
             };
             self.checkpoint(updates).unwrap();
-            self.draft.release(("job", &run), output, self.now);
+            self.draft.release("job", &run, output, self.now);
             changed
         }
 
@@ -313,13 +313,15 @@ mod tests {
         };
         assert_ne!(super::names::token(&bench.draft.head), token);
         bench.draft.release(
-            ("job", &lost),
+            "job",
+            &lost,
             DurableInvocationResult::Succeeded(None),
             bench.now,
         );
         assert_eq!(bench.draft.head.ended, None);
         bench.draft.release(
-            ("job", &run),
+            "job",
+            &run,
             DurableInvocationResult::Succeeded(None),
             bench.now,
         );
@@ -330,9 +332,9 @@ mod tests {
     fn an_execution_ends_after_its_failures_or_its_time() {
         let broken = || DurableInvocationResult::Broken(error("E", "broken"));
         let idle = || DurableInvocationResult::Pending;
-        for (output, most) in [(broken as fn() -> DurableInvocationResult, 5), (idle, 3)] {
+        for (output, max) in [(broken as fn() -> DurableInvocationResult, 5), (idle, 3)] {
             let mut bench = TestExecution::new();
-            for _ in 0..most {
+            for _ in 0..max {
                 assert_eq!(bench.draft.head.ended, None);
                 bench.invoke(json!([]), output());
                 bench.now += 5_000;
@@ -366,10 +368,9 @@ mod tests {
         };
         assert_eq!(forgotten_at(&mut bench), None, "the log has its job");
         bench.checkpoint(start).unwrap();
-        let job = ("job", run.as_str());
         bench
             .draft
-            .release(job, DurableInvocationResult::Pending, bench.now);
+            .release("job", &run, DurableInvocationResult::Pending, bench.now);
         assert_eq!(forgotten_at(&mut bench), Some(260), "it waits");
         bench.now += 10_000;
         let closed = Entry::new(bench.now, "c", EntryEvent::To(Status::Succeeded));
@@ -483,9 +484,9 @@ mod tests {
                 update("CONTEXT", "c", "SUCCEED", end),
             ]);
             bench.checkpoint(updates).unwrap();
-            let shown = bench.draft.state.replayed().into_iter();
+            let output = bench.draft.state.replayed().into_iter();
             assert_eq!(
-                shown.map(|one| one.id.as_str()).collect::<Vec<_>>(),
+                output.map(|one| one.id.as_str()).collect::<Vec<_>>(),
                 expected
             );
         }

@@ -25,8 +25,8 @@ use crate::part::LambdaComponents;
 /// The longest wait for an execution: "Synchronous invocations are limited to 15 minutes".
 const SYNC_MAX_S: u32 = 900;
 /// The initial and the maximum interval when polling for completion.
-const LOOK_FIRST: Duration = Duration::from_millis(10);
-const LOOK_MAX: Duration = Duration::from_millis(500);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 /// Runs an invocation for a client. For an execution, its ARN is returned with the outcome.
 ///
@@ -48,8 +48,8 @@ pub async fn invoke(
         .start(&call, ExecutionStart { name, is_event })
         .await;
     let arn = started.map_err(of_start)?;
-    let ended = executions.end(&arn).await;
-    let outcome = ended.map_err(|error| invoke_error(error, &call.invoked_arn))?;
+    let completed = executions.end(&arn).await;
+    let outcome = completed.map_err(|error| invoke_error(error, &call.invoked_arn))?;
     Ok((outcome, Some(arn)))
 }
 
@@ -174,8 +174,8 @@ impl DurableExecutions for Executions {
             ResultReceiver::Nobody
         };
         let name = start.name;
-        let begun = begin(&cx, call, StartParams { name, receiver }).await;
-        begun.map_err(|error| {
+        let started = begin(&cx, call, StartParams { name, receiver }).await;
+        started.map_err(|error| {
             let code = match error.code() {
                 code if code == codes::DURABLE_EXECUTION_ALREADY_STARTED => {
                     ErrorCode::AlreadyExists
@@ -190,10 +190,10 @@ impl DurableExecutions for Executions {
         let cx = self.of(arn).ok_or(InvokeError::Deleted)?;
         let named = ExecutionRef::read(&cx, arn).map_err(|_| InvokeError::Deleted)?;
         let until = cx.platform.unix_ms() + u64::from(SYNC_MAX_S) * 1_000;
-        let mut pause = LOOK_FIRST;
+        let mut pause = POLL_INTERVAL_MIN;
         while cx.platform.unix_ms() < until {
             cx.platform.wait(pause).await;
-            pause = (pause * 3 / 2).min(LOOK_MAX);
+            pause = (pause * 3 / 2).min(POLL_INTERVAL_MAX);
             let head = match head(&cx, &named.key).await {
                 Ok(Some(head)) => head.value,
                 Ok(None) => return Err(InvokeError::Deleted),

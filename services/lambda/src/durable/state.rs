@@ -276,7 +276,7 @@ impl State {
     /// children don't include child operation details since they don't need to be replayed."
     pub(super) fn replayed(&self) -> Vec<&Operation> {
         let mut closed: BTreeSet<&str> = BTreeSet::new();
-        let mut shown = Vec::new();
+        let mut output = Vec::new();
         for operation in &self.operations {
             let parent = operation.about.parent.as_deref();
             let is_hidden = parent.is_some_and(|parent| closed.contains(parent));
@@ -285,10 +285,10 @@ impl State {
                 closed.insert(&operation.id);
             }
             if !is_hidden {
-                shown.push(operation);
+                output.push(operation);
             }
         }
-        shown
+        output
     }
 }
 

@@ -296,7 +296,7 @@ async fn put_page(
     let page = if content.len() <= PAGE_MAX {
         Page::Whole(entries.to_vec())
     } else {
-        let random = &lambda(cx).seams.random;
+        let random = &lambda(cx).node_env.random;
         let key = Secret(hex::encode(random.bytes(KEY_BYTES)));
         let content = Vault::new([&*key.0], "").encrypt(Page::KIND, &content, random);
         let content = content.ok_or_else(|| ApiError::new(codes::SERVICE, UNREADABLE))?;

@@ -29,7 +29,7 @@ const PROBE_MAX_MS: u64 = 30_000;
 const LIMIT_MAX: u32 = 4_096;
 
 /// Time for which a limit is kept after the last event, since throttled events come back.
-const KEPT_MS: u64 = 600_000;
+const RETENTION_MS: u64 = 600_000;
 
 /// How much of a dispatcher's capacity is free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,7 +78,7 @@ struct FunctionFlow {
 
 #[derive(Clone, Debug)]
 struct AdaptiveLimit {
-    most: u32,
+    max: u32,
     /// Successes while the limit held back further events.
     successes: u32,
     /// Size of the next increase.
@@ -89,9 +89,9 @@ struct AdaptiveLimit {
 }
 
 impl AdaptiveLimit {
-    fn new(most: u32, now: MonotonicMs) -> Self {
+    fn new(max: u32, now: MonotonicMs) -> Self {
         Self {
-            most,
+            max,
             successes: 0,
             step: 1,
             probe_at: now.plus(PROBE_MS),
@@ -100,7 +100,7 @@ impl AdaptiveLimit {
     }
 
     fn raise(&mut self, now: MonotonicMs) {
-        self.most = self.most.saturating_add(self.step);
+        self.max = self.max.saturating_add(self.step);
         self.successes = 0;
         if self.step > 1 {
             // The previous increase did not overshoot.
@@ -114,18 +114,18 @@ impl AdaptiveLimit {
 impl FunctionFlow {
     /// Returns the number of events that use capacity.
     fn held(&self) -> u32 {
-        let begun = self.running.saturating_add(self.ending);
-        self.waiting.saturating_add(begun)
+        let started = self.running.saturating_add(self.ending);
+        self.waiting.saturating_add(started)
     }
 
     fn may_run(&mut self, now: MonotonicMs) -> bool {
         let Some(limit) = &mut self.limit else {
             return true;
         };
-        if self.running >= limit.most && now >= limit.probe_at {
+        if self.running >= limit.max && now >= limit.probe_at {
             limit.raise(now);
         }
-        self.running < limit.most
+        self.running < limit.max
     }
 
     /// Records that an event completed. `before` is the number that were running, including this
@@ -141,7 +141,7 @@ impl FunctionFlow {
             // If no events are waiting, a success says nothing about the limit.
             AttemptOutcome::Succeeded | AttemptOutcome::FunctionError => {
                 self.rest.shorten();
-                let is_bound = |limit: &AdaptiveLimit| before >= limit.most || self.waiting > 0;
+                let is_bound = |limit: &AdaptiveLimit| before >= limit.max || self.waiting > 0;
                 if self.limit.as_ref().is_some_and(is_bound) {
                     self.on_run(now);
                 }
@@ -159,13 +159,13 @@ impl FunctionFlow {
             limit.probe_after_ms.saturating_mul(2).min(PROBE_MAX_MS)
         });
         // Events that started together are throttled together, and count once.
-        let is_new = known.is_none_or(|limit| limit.step > 1 || limit.most > runs);
+        let is_new = known.is_none_or(|limit| limit.step > 1 || limit.max > runs);
         let probe_after_ms = match known {
             Some(limit) if !is_new => limit.probe_after_ms,
             _ => after_ms,
         };
         self.limit = Some(AdaptiveLimit {
-            most: known.map_or(runs, |limit| limit.most.min(runs)),
+            max: known.map_or(runs, |limit| limit.max.min(runs)),
             successes: 0,
             step: 1,
             probe_at: now.plus(probe_after_ms),
@@ -179,10 +179,10 @@ impl FunctionFlow {
         };
         limit.successes += 1;
         let rounds = if limit.step == 1 { ROUNDS } else { 1 };
-        if limit.successes >= limit.most.saturating_mul(rounds) {
+        if limit.successes >= limit.max.saturating_mul(rounds) {
             limit.raise(now);
         }
-        if limit.most > LIMIT_MAX {
+        if limit.max > LIMIT_MAX {
             self.limit = None;
         }
     }
@@ -202,7 +202,7 @@ impl AdaptiveLimits {
     pub(crate) fn arrive(&mut self, function: &FunctionKey, now: MonotonicMs) {
         let flow = self.flows.entry(function.clone());
         let flow = flow.or_insert_with(|| FunctionFlow {
-            limit: self.first.map(|most| AdaptiveLimit::new(most, now)),
+            limit: self.first.map(|max| AdaptiveLimit::new(max, now)),
             ..FunctionFlow::default()
         });
         flow.waiting += 1;
@@ -245,8 +245,8 @@ impl AdaptiveLimits {
         if let Some(end) = end {
             flow.on_end(end, before, now);
         }
-        let most = flow.limit.as_ref().map_or(u32::MAX, |limit| limit.most);
-        most.saturating_sub(flow.running).min(flow.waiting)
+        let max = flow.limit.as_ref().map_or(u32::MAX, |limit| limit.max);
+        max.saturating_sub(flow.running).min(flow.waiting)
     }
 
     /// Records that a completed event still uses capacity, until [`Self::end_notifying`].
@@ -269,39 +269,39 @@ impl AdaptiveLimits {
         self.flows.retain(|_, flow| {
             flow.rest.end(now);
             let is_idle = flow.held() == 0;
-            let is_kept = flow.limit.is_some() && now.since(flow.seen) < KEPT_MS;
-            !is_idle || is_kept
+            let is_retained = flow.limit.is_some() && now.since(flow.seen) < RETENTION_MS;
+            !is_idle || is_retained
         });
     }
 
-    /// Returns up to `most` functions that should get no more leases. If capacity is scarce, these
+    /// Returns up to `max` functions that should get no more leases. If capacity is scarce, these
     /// are all limited functions with waiting events. The last free capacity is withheld from a
     /// function that holds most of the used capacity, even if it has no limit: its events may take
     /// minutes, and so may sending their records.
     pub(crate) fn saturated_functions(
         &self,
         space: FreeCapacity,
-        most: usize,
+        max: usize,
     ) -> BTreeSet<FunctionKey> {
         let is_scarce = space < FreeCapacity::Ample;
         let taken = self.flows.values().map(FunctionFlow::held);
         let half = taken.fold(0, u32::saturating_add) / 2;
         let is_full = |flow: &FunctionFlow| {
-            let has_most = space == FreeCapacity::Last && flow.held() > half;
+            let is_at_limit = space == FreeCapacity::Last && flow.held() > half;
             let Some(limit) = &flow.limit else {
-                return has_most;
+                return is_at_limit;
             };
             // As many events may wait as are running. They supply work until the log is polled
             // again.
-            let has_enough = flow.waiting >= limit.most;
-            let is_busy = flow.waiting > 0 || flow.running >= limit.most;
-            has_most || has_enough || is_scarce && is_busy || flow.rest.is_on()
+            let has_enough = flow.waiting >= limit.max;
+            let is_busy = flow.waiting > 0 || flow.running >= limit.max;
+            is_at_limit || has_enough || is_scarce && is_busy || flow.rest.is_on()
         };
         let full = self.flows.iter().filter(|(_, flow)| is_full(flow));
         let mut full: Vec<_> = full.collect();
         full.sort_by_key(|(_, flow)| Reverse(flow.held()));
         let functions = full.into_iter().map(|(function, _)| function.clone());
-        functions.take(most).collect()
+        functions.take(max).collect()
     }
 
     /// Whether leased events may have to wait. Then few are leased at a time, since each waits with
@@ -309,7 +309,7 @@ impl AdaptiveLimits {
     pub(crate) fn is_limited(&self) -> bool {
         self.flows.values().any(|flow| {
             let limit = flow.limit.as_ref();
-            limit.is_some_and(|limit| flow.waiting > 0 || flow.running >= limit.most)
+            limit.is_some_and(|limit| flow.waiting > 0 || flow.running >= limit.max)
         })
     }
 }
@@ -337,21 +337,21 @@ mod tests {
     ) -> (u32, u32) {
         let (mut ran, mut throttled) = (0, 0);
         for _ in 0..rounds {
-            let mut begun = 0_u32;
-            while begun < 64 && limits.begin(function, NOW) {
-                begun += 1;
+            let mut started = 0_u32;
+            while started < 64 && limits.begin(function, NOW) {
+                started += 1;
             }
-            let over = begun.saturating_sub(capacity);
+            let over = started.saturating_sub(capacity);
             for _ in 0..over {
                 limits.end(function, Some(AttemptOutcome::Throttled), NOW);
             }
-            for _ in over..begun {
+            for _ in over..started {
                 limits.end(function, Some(AttemptOutcome::Succeeded), NOW);
             }
-            for _ in 0..begun {
+            for _ in 0..started {
                 limits.arrive(function, NOW);
             }
-            (ran, throttled) = (ran + begun - over, throttled + over);
+            (ran, throttled) = (ran + started - over, throttled + over);
         }
         (ran, throttled)
     }
@@ -395,16 +395,16 @@ mod tests {
         limits.end(&f, Some(AttemptOutcome::SystemError), NOW);
         // No event completes, and nothing indicates that a higher limit is too high.
         let running = |at_ms: u64, limits: &mut AdaptiveLimits| {
-            let mut begun = 0_u32;
+            let mut started = 0_u32;
             while limits.begin(&f, MonotonicMs(at_ms)) {
-                begun += 1;
+                started += 1;
             }
-            begun
+            started
         };
-        let begun: Vec<u32> = [0, 999, 1_000, 2_000, 3_000, 4_000]
+        let started: Vec<u32> = [0, 999, 1_000, 2_000, 3_000, 4_000]
             .map(|at_ms| running(at_ms, &mut limits))
             .into();
-        assert_eq!(begun, [1, 0, 1, 2, 4, 8]);
+        assert_eq!(started, [1, 0, 1, 2, 4, 8]);
     }
 
     #[test]
@@ -534,11 +534,11 @@ mod tests {
         let (mut limits, f) = (AdaptiveLimits::default(), key("f"));
         limits.arrive(&f, NOW);
         assert!(limits.begin(&f, NOW));
-        limits.sweep(MonotonicMs(KEPT_MS));
+        limits.sweep(MonotonicMs(RETENTION_MS));
         assert_eq!(limits.end(&f, Some(AttemptOutcome::Throttled), NOW), 0);
-        limits.sweep(MonotonicMs(KEPT_MS - 1));
+        limits.sweep(MonotonicMs(RETENTION_MS - 1));
         assert_eq!(limits.flows.len(), 1);
-        limits.sweep(MonotonicMs(KEPT_MS));
+        limits.sweep(MonotonicMs(RETENTION_MS));
         assert!(limits.flows.is_empty());
         limits.arrive(&f, NOW);
         limits.leave(&f);

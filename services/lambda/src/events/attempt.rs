@@ -50,7 +50,7 @@ pub(super) async fn attempt(
             },
         };
     run_slot.end(Some(end));
-    let [.., high, low] = events.functions.seams.random.u64().to_be_bytes();
+    let [.., high, low] = events.functions.node_env.random.u64().to_be_bytes();
     let jitter = u16::from_be_bytes([high, low]);
     let now = time.at(events.functions.now());
     let decision = after_attempt(end, &entry.progress, &rules, now, jitter);
@@ -61,7 +61,7 @@ pub(super) async fn attempt(
         request_id = entry.request_id,
         ?end,
         ?decision,
-        "an attempt of an event ended"
+        "an event attempt completed"
     );
     let mut change = settle(events, event, found.ok(), decision, outcome).await;
     if let MessageStep::Return { reason, .. } = &mut change.step {

@@ -80,16 +80,16 @@ async fn with_controller<F: Future<Output = ()>>(case: impl FnOnce(GatewayLogs) 
         ..hearth_controller::Options::default()
     };
     options.messages.groups = 1;
-    let seams = NodeEnv::system();
-    let controller = hearth_controller::start(options, seams.clone());
+    let node_env = NodeEnv::system();
+    let controller = hearth_controller::start(options, node_env.clone());
     let controller = controller.await.unwrap();
     let log = async |gateway| {
         let dialer = Dialer::new(
-            Arc::clone(&seams.net),
+            Arc::clone(&node_env.net),
             ClusterIdentity::known(CLUSTER).unwrap(),
         );
         let addrs = [controller.addr.to_string()];
-        let controllers = ControllerClient::new(&addrs, &dialer, &seams, TIMEOUT).unwrap();
+        let controllers = ControllerClient::new(&addrs, &dialer, &node_env, TIMEOUT).unwrap();
         let log = MessageLog::new(Arc::new(controllers), NodeId(gateway), TIMEOUT);
         let group = log::groups(&log).await.unwrap().remove(0);
         TestLog { log, group }
@@ -138,7 +138,7 @@ fn want(count: u32, lease: Duration, wait: Duration) -> LeaseQuery {
 
 /// Returns the next due event, which must arrive.
 async fn next(log: &TestLog, lease: Duration) -> LeasedEvent {
-    let begun = tokio::time::timeout(WAIT, async {
+    let started = tokio::time::timeout(WAIT, async {
         loop {
             let leased = log.lease(want(1, lease, SHORT)).await.unwrap();
             if let Some(event) = leased.into_iter().next() {
@@ -146,7 +146,7 @@ async fn next(log: &TestLog, lease: Duration) -> LeasedEvent {
             }
         }
     });
-    begun.await.expect("an event is due")
+    started.await.expect("an event is due")
 }
 
 /// Whether the log has nothing to lease for a moment.

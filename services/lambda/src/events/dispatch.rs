@@ -99,9 +99,9 @@ impl DispatchCapacity {
         FreeCapacity::from_free(slots, self.total).min(FreeCapacity::from_free(memory, MEMORY_KIB))
     }
 
-    /// Returns at most `most` permits. Waits for the first one, and takes more if they are
+    /// Returns at most `max` permits. Waits for the first one, and takes more if they are
     /// available.
-    async fn acquire_permits(&self, most: usize) -> Vec<AttemptPermit> {
+    async fn acquire_permits(&self, max: usize) -> Vec<AttemptPermit> {
         // All permits held at this moment belong to events.
         let is_short = self.free_capacity(&[]) == FreeCapacity::Last;
         self.is_short.store(is_short, Relaxed);
@@ -109,11 +109,11 @@ impl DispatchCapacity {
         let memory = Arc::clone(&self.memory)
             .acquire_many_owned(LARGEST_KIB)
             .await;
-        let mut places = Vec::with_capacity(most);
+        let mut places = Vec::with_capacity(max);
         let (mut slot, mut memory) = (slots.ok(), memory.ok());
         while let (Some(_slot), Some(kib)) = (slot, memory) {
             places.push(AttemptPermit { _slot, memory: kib });
-            if places.len() == most {
+            if places.len() == max {
                 break;
             }
             slot = Arc::clone(&self.slots).try_acquire_owned().ok();
@@ -139,7 +139,7 @@ impl DispatchCapacity {
 /// again. The log can skip only a limited number of functions. More functions may be at their
 /// limits, and for a long time. Their waiting events must not use up all capacity.
 async fn run_slot(
-    room: &DispatchCapacity,
+    capacity: &DispatchCapacity,
     run_slots: &Arc<RunSlots>,
     function: &FunctionKey,
     clock: &SharedClock,
@@ -149,14 +149,14 @@ async fn run_slot(
         biased;
         () = stop.cancelled() => Err(0),
         run_slot = run_slots.acquire(function, clock) => Ok(run_slot),
-        () = room.wait_until_needed() => Err(ROOM_MADE_MS),
+        () = capacity.wait_until_needed() => Err(ROOM_MADE_MS),
     }
 }
 
 /// Dispatches events until `stop`. Each group of the log has its own dispatcher, and all share the
 /// capacity.
 pub(crate) async fn run(events: Arc<EventRunner>, stop: CancellationToken) {
-    let room = Arc::new(DispatchCapacity::new(events.options.max_in_flight));
+    let capacity = Arc::new(DispatchCapacity::new(events.options.max_in_flight));
     let run_slots = Arc::new(RunSlots::default());
     let groups = loop {
         tokio::select! {
@@ -169,13 +169,13 @@ pub(crate) async fn run(events: Arc<EventRunner>, stop: CancellationToken) {
         tokio::time::sleep(PAUSE).await;
     };
     let dispatchers = groups.into_iter().map(|log| {
-        let (room, run_slots) = (Arc::clone(&room), Arc::clone(&run_slots));
+        let (capacity, run_slots) = (Arc::clone(&capacity), Arc::clone(&run_slots));
         let running = Arc::default();
         let dispatcher = Dispatcher {
             events: Arc::clone(&events),
             log,
             running,
-            room,
+            capacity,
             run_slots,
         };
         dispatcher.run(stop.clone())
@@ -188,7 +188,7 @@ struct Dispatcher {
     events: Arc<EventRunner>,
     log: Arc<dyn EventGroup>,
     running: Arc<ActiveLeases>,
-    room: Arc<DispatchCapacity>,
+    capacity: Arc<DispatchCapacity>,
     run_slots: Arc<RunSlots>,
 }
 
@@ -198,7 +198,7 @@ impl Dispatcher {
         let (settlements, queue) = mpsc::channel(SETTLEMENTS);
         let settling = settle::run(Arc::clone(log), Arc::clone(running), queue, stop.clone());
         // Leases are not renewed after `stop`: the last attempts finish before their leases expire.
-        let clock = self.events.functions.seams.clock.clone();
+        let clock = self.events.functions.node_env.clock.clone();
         let renewing = settle::renew(Arc::clone(log), Arc::clone(running), clock, stop.clone());
         tokio::join!(settling, renewing, self.poll(settlements, stop));
     }
@@ -206,16 +206,16 @@ impl Dispatcher {
     async fn poll(&self, settlements: mpsc::Sender<MessageChange>, stop: CancellationToken) {
         let mut attempts = JoinSet::new();
         let end = CancellationToken::new();
-        let mut most = FEW;
+        let mut max = FEW;
         loop {
             // Removes the attempts that have finished.
             while attempts.try_join_next().is_some() {}
             let taken = tokio::select! {
                 () = stop.cancelled() => break,
-                taken = self.lease_due_events(most) => taken,
+                taken = self.lease_due_events(max) => taken,
             };
             // While no events arrive, each group holds little capacity.
-            most = if taken.len() < most { FEW } else { BATCH };
+            max = if taken.len() < max { FEW } else { BATCH };
             for (event, place) in taken {
                 let attempt = self.attempt(event, place, &settlements, &stop, &end);
                 attempts.spawn(attempt);
@@ -225,7 +225,7 @@ impl Dispatcher {
             let left = attempts.len();
             debug!(
                 left,
-                "attempts of events are stopped, because the gateway ends"
+                "attempts of events are stopped, because the gateway is shutting down"
             );
             end.cancel();
             finish_within(&mut attempts, GIVING_BACK).await;
@@ -243,7 +243,7 @@ impl Dispatcher {
         end: &CancellationToken,
     ) -> impl Future<Output = ()> + Send + 'static {
         let (events, settlements) = (Arc::clone(&self.events), settlements.clone());
-        let (room, run_slots) = (Arc::clone(&self.room), Arc::clone(&self.run_slots));
+        let (capacity, run_slots) = (Arc::clone(&self.capacity), Arc::clone(&self.run_slots));
         let (stop, end) = (stop.clone(), end.clone());
         let time = LogTime::from_lease(&event.entry.phase, events.functions.now());
         let attempting = self
@@ -253,10 +253,10 @@ impl Dispatcher {
             let _place = place;
             let function = &event.entry.function;
             let run_slot = run_slot(
-                &room,
+                &capacity,
                 &run_slots,
                 function,
-                &events.functions.seams.clock,
+                &events.functions.node_env.clock,
                 &stop,
             )
             .await;
@@ -283,11 +283,11 @@ impl Dispatcher {
         }
     }
 
-    /// Leases at most `most` due events, and returns each with its permit.
-    async fn lease_due_events(&self, most: usize) -> Vec<(LeasedEvent, AttemptPermit)> {
+    /// Leases at most `max` due events, and returns each with its permit.
+    async fn lease_due_events(&self, max: usize) -> Vec<(LeasedEvent, AttemptPermit)> {
         let Self {
             events,
-            room,
+            capacity,
             run_slots,
             ..
         } = self;
@@ -295,12 +295,12 @@ impl Dispatcher {
             tokio::time::sleep(PAUSE).await;
             return Vec::new();
         }
-        let most = if run_slots.are_limited() { FEW } else { most };
-        let places = room.acquire_permits(most).await;
+        let max = if run_slots.are_limited() { FEW } else { max };
+        let places = capacity.acquire_permits(max).await;
         let skip =
-            run_slots.saturated_functions(room.free_capacity(&places), events.functions.now());
+            run_slots.saturated_functions(capacity.free_capacity(&places), events.functions.now());
         // Other groups may have events for these permits.
-        let is_wanted_elsewhere = !skip.is_empty() || room.is_short.load(Relaxed);
+        let is_wanted_elsewhere = !skip.is_empty() || capacity.is_short.load(Relaxed);
         let want = LeaseQuery {
             count: u32::try_from(places.len()).unwrap_or(u32::MAX),
             lease: LEASE,
@@ -351,7 +351,7 @@ fn settlement_on_shutdown(
     events.metrics.destination_failures.inc();
     warn!(
         request_id,
-        "the gateway ended before an event's destinations were notified"
+        "the gateway exited before an event's destinations were notified"
     );
     let step = decision.step();
     MessageChange { lease, step }
@@ -378,16 +378,16 @@ mod tests {
 
     #[tokio::test]
     async fn places_that_no_event_has_yet_are_free() {
-        let room = DispatchCapacity::new(32);
-        let places = room.acquire_permits(BATCH).await;
+        let capacity = DispatchCapacity::new(32);
+        let places = capacity.acquire_permits(BATCH).await;
         assert_eq!(places.len(), 32);
-        assert_eq!(room.free_capacity(&places), FreeCapacity::Ample);
-        assert_eq!(room.free_capacity(&[]), FreeCapacity::Last);
+        assert_eq!(capacity.free_capacity(&places), FreeCapacity::Ample);
+        assert_eq!(capacity.free_capacity(&[]), FreeCapacity::Last);
     }
 
     #[tokio::test]
     async fn an_event_that_waits_for_its_turn_makes_room_when_there_is_none() {
-        let (room, run_slots) = (DispatchCapacity::new(2), Arc::new(RunSlots::default()));
+        let (capacity, run_slots) = (DispatchCapacity::new(2), Arc::new(RunSlots::default()));
         let clock: SharedClock = Arc::new(ManualClock::new(0));
         let stop = CancellationToken::new();
         let f = FunctionKey {
@@ -400,11 +400,11 @@ mod tests {
             .acquire(&f, &clock)
             .await
             .finish(AttemptOutcome::Throttled);
-        let _taken = room.acquire_permits(BATCH).await;
-        assert!(!room.is_short.load(Relaxed), "all was free");
-        let mut next = Box::pin(room.acquire_permits(BATCH));
+        let _taken = capacity.acquire_permits(BATCH).await;
+        assert!(!capacity.is_short.load(Relaxed), "all was free");
+        let mut next = Box::pin(capacity.acquire_permits(BATCH));
         assert!(futures::poll!(&mut next).is_pending());
-        let waiting = run_slot(&room, &run_slots, &f, &clock, &stop);
+        let waiting = run_slot(&capacity, &run_slots, &f, &clock, &stop);
         let waited = tokio::time::timeout(WAIT, waiting).await;
         assert_eq!(waited.unwrap().err(), Some(ROOM_MADE_MS));
     }

@@ -56,7 +56,7 @@ pub struct Response<'a> {
 }
 
 /// Status of every function response, failed or not: "Function errors are HTTP 200".
-const ANSWERED: u16 = 200;
+const STATUS_OK: u16 = 200;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -95,8 +95,8 @@ impl Invocation<'_> {
     /// and the whole response if there was none.
     pub fn record(&self) -> Result<String> {
         let response = self.response.as_ref();
-        let answered = response.map(|r| embedded(r.payload)).transpose()?;
-        self.record_with(Some(embedded(self.payload)?), answered)
+        let response_result = response.map(|r| embedded(r.payload)).transpose()?;
+        self.record_with(Some(embedded(self.payload)?), response_result)
     }
 
     /// Returns the record without the event and the response. "If the combined size of the function
@@ -122,7 +122,7 @@ impl Invocation<'_> {
             },
             request_payload,
             response_context: self.response.as_ref().map(|response| ResponseContext {
-                status_code: ANSWERED,
+                status_code: STATUS_OK,
                 executed_version: response.executed_version,
                 function_error: response.function_error,
             }),
@@ -152,9 +152,9 @@ fn unwritable(error: &serde_json::Error) -> Error {
 /// Returns a text that queues and topics accept, with a placeholder for each character that they
 /// reject: "#x9 | #xA | #xD | #x20 to #xD7FF | #xE000 to #xFFFD | #x10000 to #x10FFFF" are allowed.
 pub fn sanitize_for_message(text: &str) -> Cow<'_, str> {
-    let is_refused = |c: char| matches!(c, '\0'..='\u{8}' | '\u{b}' | '\u{c}' | '\u{e}'..='\u{1f}' | '\u{fffe}' | '\u{ffff}');
-    if text.contains(is_refused) {
-        Cow::Owned(text.replace(is_refused, "\u{fffd}"))
+    let is_rejected = |c: char| matches!(c, '\0'..='\u{8}' | '\u{b}' | '\u{c}' | '\u{e}'..='\u{1f}' | '\u{fffe}' | '\u{ffff}');
+    if text.contains(is_rejected) {
+        Cow::Owned(text.replace(is_rejected, "\u{fffd}"))
     } else {
         Cow::Borrowed(text)
     }
@@ -207,7 +207,7 @@ impl DeadLetter {
             // A runtime may report a failure in any form.
             Err(_) => String::from_utf8_lossy(response).into_owned(),
         };
-        Self::new(request_id, ANSWERED, &message)
+        Self::new(request_id, STATUS_OK, &message)
     }
 
     /// Returns the dead letter of an event that failed without running its function. It has the
@@ -215,13 +215,17 @@ impl DeadLetter {
     pub fn new(request_id: &str, error_code: u16, message: &str) -> Self {
         let message = sanitize_for_message(first_kb(message));
         // A placeholder may be longer than the character that it replaces.
-        let kept = first_kb(&message);
+        let retained = first_kb(&message);
         // Queues reject attributes with an empty value.
-        let kept = if kept.is_empty() { "Unknown" } else { kept };
+        let retained = if retained.is_empty() {
+            "Unknown"
+        } else {
+            retained
+        };
         Self {
             request_id: request_id.to_owned(),
             error_code,
-            error_message: kept.to_owned(),
+            error_message: retained.to_owned(),
         }
     }
 
@@ -307,8 +311,8 @@ mod tests {
                 head("ZeroReservedConcurrency", 0) + "}",
             ),
         ];
-        for (invocation, wanted) in table {
-            assert_eq!(invocation.record().as_deref(), Ok(wanted.as_str()));
+        for (invocation, expected) in table {
+            assert_eq!(invocation.record().as_deref(), Ok(expected.as_str()));
         }
     }
 
@@ -318,10 +322,10 @@ mod tests {
         let invocation = invocation(CompletionCondition::RetriesExhausted, failed);
         let head = head("RetriesExhausted", 3);
         let (context, _) = head.split_once(r#","requestPayload""#).unwrap();
-        let wanted = format!(
+        let expected = format!(
             r#"{context},"responseContext":{{"statusCode":200,"executedVersion":"$LATEST","functionError":"Unhandled"}}}}"#
         );
-        assert_eq!(invocation.record_without_payloads(), Ok(wanted));
+        assert_eq!(invocation.record_without_payloads(), Ok(expected));
     }
 
     #[test]
@@ -342,30 +346,30 @@ mod tests {
             (b"{} {}", r#""{} {}""#),
             (b"\xff", "\"\u{fffd}\""),
         ];
-        for (payload, wanted) in table {
+        for (payload, expected) in table {
             let json = embedded(payload).expect("text can be written");
-            assert_eq!(json.get(), wanted);
+            assert_eq!(json.get(), expected);
         }
     }
 
     #[test]
     fn attributes_of_dead_letters_are_as_aws_sends_them() {
-        let shown =
+        let output =
             |letter: DeadLetter| letter.attributes().map(|a| (a.name, a.data_type, a.value));
-        let wanted = |code: &str, message: &str| {
+        let expected = |code: &str, message: &str| {
             [
                 ("RequestID", "String", "r".to_owned()),
                 ("ErrorCode", "Number", code.to_owned()),
                 ("ErrorMessage", "String", message.to_owned()),
             ]
         };
-        let of = |response: &[u8]| shown(DeadLetter::from_function_error("r", response));
+        let of = |response: &[u8]| output(DeadLetter::from_function_error("r", response));
         let reply = br#"{"errorMessage":"Test exception","errorType":"Exception"}"#;
-        assert_eq!(of(reply), wanted("200", "Test exception"));
-        assert_eq!(of(b"\"as it likes\""), wanted("200", "\"as it likes\""));
-        assert_eq!(of(b""), wanted("200", "Unknown"));
+        assert_eq!(of(reply), expected("200", "Test exception"));
+        assert_eq!(of(b"\"as it likes\""), expected("200", "\"as it likes\""));
+        assert_eq!(of(b""), expected("200", "Unknown"));
         let throttled = DeadLetter::new("r", 429, "Rate Exceeded.");
-        assert_eq!(shown(throttled), wanted("429", "Rate Exceeded."));
+        assert_eq!(output(throttled), expected("429", "Rate Exceeded."));
     }
 
     #[test]

@@ -27,7 +27,7 @@ pub struct TokenIssuer {
 
 impl TokenIssuer {
     /// Creates the token issuer, or returns `None` if no issuer is configured.
-    pub fn new(issuer: &str, secret: &str, (cluster_id, region): (&str, &str)) -> Option<Self> {
+    pub fn new(issuer: &str, secret: &str, cluster_id: &str, region: &str) -> Option<Self> {
         (!issuer.is_empty()).then(|| Self {
             key: IdentityKey::new(secret, cluster_id),
             issuer: issuer.to_owned(),
@@ -41,11 +41,13 @@ impl TokenIssuer {
     pub(crate) fn token(
         &self,
         directory: &Directory,
-        whose: (&AccountId, &FunctionName),
+        account: &AccountId,
+        function: &FunctionName,
         role: &str,
-        (id, now): (String, UnixMs),
+        id: String,
+        now: UnixMs,
     ) -> Option<String> {
-        let (owner, key) = role_key_from_arn(role).filter(|(owner, _)| owner == whose.0)?;
+        let (owner, key) = role_key_from_arn(role).filter(|(owner, _)| owner == account)?;
         let record = directory.find(&owner, &key)?;
         let trust = record.trust.as_ref()?;
         if record.entity.arn(&owner) != role || !trust.trusts_service(LAMBDA_SERVICE, role, None) {
@@ -56,8 +58,16 @@ impl TokenIssuer {
             audiences: &self.audiences,
             region: &self.region,
         };
-        let life = (now, UnixMs(now.0 + LIFE_MS));
-        let claims = Claims::for_function(parameters, whose, &record.entity, id, life);
+        let until = UnixMs(now.0 + LIFE_MS);
+        let claims = Claims::for_function(
+            parameters,
+            account,
+            function,
+            &record.entity,
+            id,
+            now,
+            until,
+        );
         self.key.sign(&claims)
     }
 }
@@ -66,10 +76,16 @@ impl EventRunner {
     /// Creates an identity token for a function that runs with this role. Returns `None` if this
     /// gateway has no issuer.
     pub fn identity(&self, function: &FunctionKey, role: &str) -> Option<String> {
-        let owner = (&function.account, &function.function);
-        let seams = &self.functions.seams;
-        let given = (seams.random.uuid(), UnixMs(seams.clock.unix_ms()));
+        let node_env = &self.functions.node_env;
+        let (id, now) = (node_env.random.uuid(), UnixMs(node_env.clock.unix_ms()));
         let token_issuer = self.token_issuer.as_ref()?;
-        token_issuer.token(&self.directory, owner, role, given)
+        token_issuer.token(
+            &self.directory,
+            &function.account,
+            &function.function,
+            role,
+            id,
+            now,
+        )
     }
 }

@@ -87,7 +87,7 @@ pub(crate) async fn groups(log: &MessageLog) -> Result<Vec<Arc<dyn EventGroup>>>
 impl EventLog for MessageLog {
     async fn append(&self, event: NewEvent) -> Result<()> {
         let mut details = event.details;
-        let trace_id = lineage::kept(&details.trace_id).len();
+        let trace_id = lineage::stored_header(&details.trace_id).len();
         details.trace_id.truncate(trace_id);
         let details = JsonBody::from_value(&details);
         let message = OutgoingMessage {
@@ -104,7 +104,7 @@ impl EventLog for MessageLog {
 #[async_trait]
 impl EventGroup for LogGroup {
     async fn lease(&self, want: LeaseQuery) -> Result<Vec<LeasedEvent>> {
-        let wanted = LeaseRequest {
+        let requested = LeaseRequest {
             from: LeaseSource::Group {
                 number: self.number,
                 kind: FUNCTIONS.to_owned(),
@@ -114,7 +114,7 @@ impl EventGroup for LogGroup {
             lease: want.lease,
             wait: want.wait,
         };
-        let leased = self.log.lease(wanted).await?.into_iter().map(|leased| {
+        let leased = self.log.lease(requested).await?.into_iter().map(|leased| {
             Ok(LeasedEvent {
                 lease: leased.message.lease_id(),
                 entry: leased.message.try_into()?,

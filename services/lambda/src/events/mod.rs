@@ -1,6 +1,6 @@
 //! Event (asynchronous) invocations. A client's event is in the message log when the client gets
 //! the 202 response. Any gateway leases the event from there and runs it on the shared invoke path.
-//! The rules of `hearth_core::events` govern retries. When the event completes, the gateway
+//! The rules in `retry` govern retries. When the event completes, the gateway
 //! notifies the function's destinations.
 //!
 //! - `log`: the message log as gateways see it, and the log of the controllers; `log_time`: its
@@ -179,12 +179,14 @@ impl EventRunner {
         let function = event.function.clone();
         self.log.append(event).await?;
         self.metrics.accepted.inc();
-        let (functions, named) = (
-            &self.functions,
-            (&function.account, function.function.as_str()),
-        );
+        let functions = &self.functions;
         let metrics = &functions.metrics;
-        metrics.count("AsyncEventsReceived", named, functions.unix_ms());
+        metrics.count(
+            "AsyncEventsReceived",
+            &function.account,
+            function.function.as_str(),
+            functions.unix_ms(),
+        );
         Ok(())
     }
 

@@ -109,15 +109,15 @@ pub(super) async fn notify_all(
     drop(outcome);
     if let Some((arn, records)) = records {
         let result = send_to_destination(events, &sender, ending, arn, records).await;
-        said(events, ending, arn, result);
+        message_of(events, ending, arn, result);
     }
     if let Some((arn, letter)) = letter {
         let result = to_dead_letters(events, &sender, ending, arn, letter).await;
-        said(events, ending, arn, result);
+        message_of(events, ending, arn, result);
     }
 }
 
-fn said(
+fn message_of(
     events: &EventRunner,
     ending: &EventCompletion<'_>,
     arn: &str,
@@ -128,10 +128,15 @@ fn said(
     };
     events.metrics.destination_failures.inc();
     let entry = &ending.event.entry;
-    let named = (&entry.function.account, entry.function.function.as_str());
+    let (account, function) = (&entry.function.account, entry.function.function.as_str());
     let functions = &events.functions;
     let metrics = &functions.metrics;
-    metrics.count("DestinationDeliveryFailures", named, functions.unix_ms());
+    metrics.count(
+        "DestinationDeliveryFailures",
+        account,
+        function,
+        functions.unix_ms(),
+    );
     warn!(
         %error,
         arn,
@@ -179,11 +184,11 @@ fn record_with_payloads(
         return None;
     }
     // The request contains a second copy of the record.
-    let room = memory.try_hold(account, 2 * record.len());
-    if room.is_none() {
+    let reservation = memory.try_hold(account, 2 * record.len());
+    if reservation.is_none() {
         info!(arn, %account, "a record is sent without its payloads, because too many records wait");
     }
-    Some((room?, record))
+    Some((reservation?, record))
 }
 
 /// Sends the record. If the destination does not accept the full record, it is sent without its
@@ -242,7 +247,7 @@ async fn send(
                 .await?;
         }
         Some("s3") => {
-            let random = events.functions.seams.random.uuid();
+            let random = events.functions.node_env.random.uuid();
             let key = object_key(&entry.function.function, ending.at, &random);
             services
                 .put_object(sender, arn, &key, record.into())
@@ -302,7 +307,7 @@ async fn send_to_function(
     let record_of = events.functions.lookups.find_for_event(&function).await?;
     let target = record_of.find(
         function.qualifier.as_ref(),
-        events.functions.seams.random.u64(),
+        events.functions.node_env.random.u64(),
     );
     let target = target.ok_or_else(|| not_found(&function, &scope.region))?;
     let trace_id = propagated_trace_id(ending);
@@ -314,7 +319,7 @@ async fn send_to_function(
     let tenant = tenant.filter(|_| target.isolates_tenants);
     tenant::check(target.isolates_tenants, tenant.as_ref())?;
     let event = NewEvent {
-        request_id: events.functions.seams.random.uuid(),
+        request_id: events.functions.node_env.random.uuid(),
         function: FunctionKey {
             account: function.account,
             function: function.name,
@@ -448,8 +453,8 @@ mod tests {
             ("bucket", None),
             ("", None),
         ];
-        for (arn, wanted) in table {
-            assert_eq!(service_of(arn), wanted, "{arn}");
+        for (arn, requested) in table {
+            assert_eq!(service_of(arn), requested, "{arn}");
         }
     }
 }

@@ -345,7 +345,7 @@ mod tests {
             ("and just not", 2, 90_000, 1, 29_999, retry_at(89_999, true)),
             ("both: the attempts count", 0, 60_000, 1, 99_000, exhausted),
         ];
-        for (name, retries, age_ms, attempts, now, wanted) in table {
+        for (name, retries, age_ms, attempts, now, requested) in table {
             let decision = after_attempt(
                 AttemptOutcome::FunctionError,
                 &progress(attempts, 0),
@@ -353,7 +353,7 @@ mod tests {
                 UnixMs(now),
                 9,
             );
-            assert_eq!(decision, wanted, "{name}");
+            assert_eq!(decision, requested, "{name}");
         }
     }
 
@@ -381,7 +381,7 @@ mod tests {
                 deliver(CompletionCondition::EventAgeExceeded, false),
             ),
         ];
-        for (name, retryable_failures, now, jitter, wanted) in table {
+        for (name, retryable_failures, now, jitter, requested) in table {
             for end in [AttemptOutcome::Throttled, AttemptOutcome::SystemError] {
                 let decision = after_attempt(
                     end,
@@ -390,7 +390,7 @@ mod tests {
                     UnixMs(now),
                     jitter,
                 );
-                assert_eq!(decision, wanted, "{name}");
+                assert_eq!(decision, requested, "{name}");
             }
         }
     }
@@ -413,8 +413,8 @@ mod tests {
             ),
             (AttemptOutcome::FunctionDeleted, EventDecision::Drop),
         ];
-        for (end, wanted) in table {
-            assert_eq!(decide(end), wanted);
+        for (end, requested) in table {
+            assert_eq!(decide(end), requested);
         }
     }
 

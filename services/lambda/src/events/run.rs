@@ -48,7 +48,7 @@ pub(crate) async fn find(
     })?;
     let version = record.find(
         function.qualifier.as_ref(),
-        events.functions.seams.random.u64(),
+        events.functions.node_env.random.u64(),
     );
     let version = version.ok_or(AttemptOutcome::FunctionDeleted)?;
     Ok(ResolvedFunction { record, version })

@@ -39,17 +39,17 @@ pub(crate) struct RunSlot {
     run_slots: Arc<RunSlots>,
     clock: SharedClock,
     function: FunctionKey,
-    is_begun: bool,
+    is_started: bool,
     /// Whether the run slot was released to other events while its own event still holds capacity.
-    is_ended: bool,
+    is_completed: bool,
 }
 
 impl RunSlot {
     /// Ends the run slot with this result, or with an unknown result, and releases it to other
     /// events. The event holds its capacity until drop.
     pub(super) fn end(&mut self, end: Option<AttemptOutcome>) {
-        if std::mem::take(&mut self.is_begun) {
-            self.is_ended = true;
+        if std::mem::take(&mut self.is_started) {
+            self.is_completed = true;
             self.run_slots
                 .state()
                 .limits
@@ -67,7 +67,7 @@ impl RunSlot {
     /// Releases the run slot because the function did not accept the event. Other events may have
     /// this run slot, and the event waits for another one. Without a run slot nothing changes.
     pub(crate) fn release_rejected(&mut self, end: AttemptOutcome) {
-        if std::mem::take(&mut self.is_begun) {
+        if std::mem::take(&mut self.is_started) {
             let now = now(&self.clock);
             self.run_slots.end(&self.function, Some((Some(end), now)));
             self.run_slots.state().limits.arrive(&self.function, now);
@@ -76,11 +76,11 @@ impl RunSlot {
 
     /// Waits until the run slot is granted.
     pub(crate) async fn wait(&mut self) {
-        while !self.is_begun {
+        while !self.is_started {
             let notify = {
                 let mut state = self.run_slots.state();
                 if state.limits.begin(&self.function, now(&self.clock)) {
-                    self.is_begun = true;
+                    self.is_started = true;
                     return;
                 }
                 Arc::clone(state.waiting.entry(self.function.clone()).or_default())
@@ -94,11 +94,11 @@ impl RunSlot {
 
 impl Drop for RunSlot {
     fn drop(&mut self) {
-        if self.is_ended {
+        if self.is_completed {
             self.run_slots.state().limits.end_notifying(&self.function);
             return;
         }
-        let end = self.is_begun.then(|| (None, now(&self.clock)));
+        let end = self.is_started.then(|| (None, now(&self.clock)));
         self.run_slots.end(&self.function, end);
     }
 }
@@ -129,8 +129,8 @@ impl RunSlots {
             run_slots: Arc::clone(self),
             clock: Arc::clone(clock),
             function: function.clone(),
-            is_begun: false,
-            is_ended: false,
+            is_started: false,
+            is_completed: false,
         };
         run_slot.wait().await;
         run_slot

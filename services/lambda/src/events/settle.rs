@@ -236,7 +236,7 @@ pub(super) mod tests {
             self.0.load(Relaxed)
         }
 
-        fn answer(&self) -> Result<()> {
+        fn result(&self) -> Result<()> {
             if self.remaining_failures() == 0 {
                 return Ok(());
             }
@@ -248,18 +248,18 @@ pub(super) mod tests {
     #[async_trait]
     impl EventLog for UnavailableLog {
         async fn append(&self, _event: NewEvent) -> Result<()> {
-            self.answer()
+            self.result()
         }
     }
 
     #[async_trait]
     impl EventGroup for UnavailableLog {
         async fn lease(&self, _want: LeaseQuery) -> Result<Vec<LeasedEvent>> {
-            self.answer().map(|()| Vec::new())
+            self.result().map(|()| Vec::new())
         }
 
         async fn change(&self, changes: &[MessageChange]) -> Result<Vec<bool>> {
-            self.answer().map(|()| vec![true; changes.len()])
+            self.result().map(|()| vec![true; changes.len()])
         }
     }
 

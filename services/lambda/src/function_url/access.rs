@@ -53,8 +53,7 @@ pub fn may_call(
     let may = |action: &str| {
         let resource = url.function.arn(rules.region);
         let Some(caller) = caller else {
-            let wanted = (action, resource.as_str());
-            return Ok(allows_anonymous(url, wanted, &context, rules));
+            return Ok(allows_anonymous(url, action, &resource, &context, rules));
         };
         let access = AccessRequest {
             action,
@@ -86,12 +85,12 @@ pub fn may_call(
 /// Whether the function's policy allows the action to an unsigned request.
 fn allows_anonymous(
     url: &FunctionUrlEntry,
-    (action, resource): (&str, &str),
+    action: &str,
+    resource: &str,
     context: &[(&str, &str)],
     rules: &AuthorizationInputs<'_>,
 ) -> bool {
-    let facts =
-        ConditionContext::for_any_request(Some(rules.source), (rules.region, rules.unix_ms));
+    let facts = ConditionContext::for_any_request(Some(rules.source), rules.region, rules.unix_ms);
     let mut all = facts.context();
     all.extend_from_slice(context);
     let request = Request {
@@ -128,10 +127,10 @@ mod tests {
 
     /// Returns a URL of `f` with a policy of these statements. Each has an action, a principal, an
     /// auth type, and the condition on calls through a URL.
-    fn url(auth: UrlAuth, said: &[(&str, &str, Option<&str>, Option<bool>)]) -> FunctionUrlEntry {
-        let arn = hearth_gateway::testing::function("f", 1).arn_named(None, REGION);
-        let statements = said.iter().enumerate().map(|(n, said)| {
-            let (action, principal, url_auth_type, invoked_via_url) = *said;
+    fn url(auth: UrlAuth, fields: &[(&str, &str, Option<&str>, Option<bool>)]) -> FunctionUrlEntry {
+        let arn = crate::testing::function("f", 1).arn_named(None, REGION);
+        let statements = fields.iter().enumerate().map(|(n, fields)| {
+            let (action, principal, url_auth_type, invoked_via_url) = *fields;
             let permission = Permission {
                 statement_id: n.to_string(),
                 action: action.into(),
@@ -146,7 +145,7 @@ mod tests {
     }
 
     fn url_with(auth: UrlAuth, policy: Policy) -> FunctionUrlEntry {
-        let mut function = hearth_gateway::testing::function("f", 1);
+        let mut function = crate::testing::function("f", 1);
         function.attached.policies.insert(LATEST, policy);
         let config = UrlConfig {
             id: "a".into(),
@@ -166,7 +165,7 @@ mod tests {
     fn everybody_may_call_what_a_statement_about_everybody_lets() {
         let both = |url: &FunctionUrlEntry| [false, true].map(|both| may(url, None, both));
         let public = (CALL_URL, "*", Some("NONE"), None);
-        for (said, expected) in [
+        for (fields, expected) in [
             (vec![], [false, false]),
             (vec![public], [true, false]),
             (vec![public, (INVOKE, "*", None, Some(true))], [true, true]),
@@ -179,7 +178,7 @@ mod tests {
                 [false, false],
             ),
         ] {
-            assert_eq!(both(&url(UrlAuth::None, &said)), expected, "{said:?}");
+            assert_eq!(both(&url(UrlAuth::None, &fields)), expected, "{fields:?}");
         }
     }
 
@@ -227,7 +226,7 @@ mod tests {
 
     #[test]
     fn conditions_know_where_unauthenticated_clients_and_other_accounts_call_from() {
-        let arn = hearth_gateway::testing::function("f", 1).arn_named(None, REGION);
+        let arn = crate::testing::function("f", 1).arn_named(None, REGION);
         let other = Caller {
             source: Some([192, 0, 2, 1].into()),
             ..Caller::root("210987654321".parse().unwrap())

@@ -83,7 +83,11 @@ fn split_port(host: &str) -> (&str, Option<u16>) {
 mod tests {
     use super::*;
 
-    fn asked(host: &str, path: &str, domain: &str) -> Option<(String, String, Option<u16>)> {
+    fn parse_request(
+        host: &str,
+        path: &str,
+        domain: &str,
+    ) -> Option<(String, String, Option<u16>)> {
         let uri: Uri = path.parse().unwrap();
         let found = from_request(&uri, host, "eu-west-1", domain)?;
         Some((found.id, found.path, found.port))
@@ -106,12 +110,12 @@ mod tests {
             ("", "", false),
             ("ab.lambda-ürl.eu-west-1.x", "", false),
         ] {
-            let found = asked(host, "/a/b", domain);
+            let found = parse_request(host, "/a/b", domain);
             let expected = expected.then(|| ("ab".to_owned(), "/a/b".to_owned(), None));
             assert_eq!(found, expected, "{host}");
         }
         let (_, path, port) =
-            asked("ab.lambda-url.eu-west-1.x:9100", "/_hearth/url/cd/", "").unwrap();
+            parse_request("ab.lambda-url.eu-west-1.x:9100", "/_hearth/url/cd/", "").unwrap();
         assert_eq!((path.as_str(), port), ("/_hearth/url/cd/", Some(9100)));
     }
 
@@ -124,11 +128,11 @@ mod tests {
             ("/2015-03-31/functions", None),
             ("/", None),
         ] {
-            let found = asked("127.0.0.1:9100", path, "on.aws");
+            let found = parse_request("127.0.0.1:9100", path, "on.aws");
             let expected = expected.map(|path| ("ab".to_owned(), path.to_owned(), Some(9100)));
             assert_eq!(found, expected, "{path}");
         }
-        let (_, path, _) = asked("ab.lambda-url.eu-west-1.x", "*", "").unwrap();
+        let (_, path, _) = parse_request("ab.lambda-url.eu-west-1.x", "*", "").unwrap();
         assert_eq!(path, "/");
     }
 }

@@ -15,7 +15,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 /// Returns the response headers for a preflight, if the request is one.
 pub fn preflight(cors: &Cors, method: &Method, request: &HeaderMap) -> Option<HeaderMap> {
-    let wanted = request.get(ACCESS_CONTROL_REQUEST_METHOD)?;
+    let requested = request.get(ACCESS_CONTROL_REQUEST_METHOD)?;
     if method != Method::OPTIONS || !request.contains_key(ORIGIN) {
         return None;
     }
@@ -24,7 +24,7 @@ pub fn preflight(cors: &Cors, method: &Method, request: &HeaderMap) -> Option<He
         return Some(response);
     }
     let wanted_headers = request.get(ACCESS_CONTROL_REQUEST_HEADERS);
-    let methods = named_or_all(cors, cors.methods.as_deref(), Some(wanted));
+    let methods = named_or_all(cors, cors.methods.as_deref(), Some(requested));
     let headers = named_or_all(cors, cors.headers.as_deref(), wanted_headers);
     put(&mut response, ACCESS_CONTROL_ALLOW_METHODS, methods);
     put(&mut response, ACCESS_CONTROL_ALLOW_HEADERS, headers);
@@ -60,8 +60,8 @@ fn add_origin(cors: &Cors, request: &HeaderMap, response: &mut HeaderMap) -> boo
 }
 
 fn vary(response: &mut HeaderMap) {
-    let mut said = response.get_all(VARY).iter();
-    if !said.any(|value| is_among(value, b"origin")) {
+    let mut vary = response.get_all(VARY).iter();
+    if !vary.any(|value| is_among(value, b"origin")) {
         response.append(VARY, HeaderValue::from_static("Origin"));
     }
 }
@@ -129,13 +129,13 @@ mod tests {
         pairs.collect()
     }
 
-    fn shown(headers: &HeaderMap) -> Vec<String> {
-        let mut shown: Vec<String> = headers
+    fn header_lines(headers: &HeaderMap) -> Vec<String> {
+        let mut lines: Vec<String> = headers
             .iter()
             .map(|(name, value)| format!("{name}: {}", value.to_str().unwrap()))
             .collect();
-        shown.sort();
-        shown
+        lines.sort();
+        lines
     }
 
     #[test]
@@ -146,7 +146,7 @@ mod tests {
         ];
         let response = preflight(&cors(), &Method::OPTIONS, &headers(&request)).unwrap();
         assert_eq!(
-            shown(&response),
+            header_lines(&response),
             [
                 "access-control-allow-credentials: true",
                 "access-control-allow-headers: content-type,x-a",
@@ -161,7 +161,7 @@ mod tests {
             ("access-control-request-method", "GET"),
         ];
         let response = preflight(&cors(), &Method::OPTIONS, &headers(&foreign)).unwrap();
-        assert_eq!(shown(&response), ["vary: Origin"]);
+        assert_eq!(header_lines(&response), ["vary: Origin"]);
     }
 
     #[test]
@@ -233,7 +233,7 @@ mod tests {
             &mut response,
         );
         assert_eq!(
-            shown(&response),
+            header_lines(&response),
             [
                 "access-control-allow-credentials: true",
                 "access-control-allow-origin: https://a.example",
@@ -244,7 +244,7 @@ mod tests {
         );
         let mut response = headers(&[("x-b", "1")]);
         apply(&cors(), &HeaderMap::new(), &mut response);
-        assert_eq!(shown(&response), ["x-b: 1"], "no browser asked");
+        assert_eq!(header_lines(&response), ["x-b: 1"], "no browser asked");
     }
 
     #[test]

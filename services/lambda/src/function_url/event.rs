@@ -109,19 +109,19 @@ struct HttpDescription<'a> {
 }
 
 /// Returns the event.
-pub fn document(asked: &UrlRequestInfo<'_>) -> Bytes {
-    let UrlRequestInfo { address, parts, .. } = asked;
+pub fn document(request: &UrlRequestInfo<'_>) -> Bytes {
+    let UrlRequestInfo { address, parts, .. } = request;
     let query = parts.uri.query().unwrap_or_default();
-    let (body, is_base64_encoded) = request::body(&parts.headers, asked.body);
+    let (body, is_base64_encoded) = request::body(&parts.headers, request.body);
     let event = Event {
         version: "2.0",
         route_key: DEFAULT,
         raw_path: &address.path,
         raw_query_string: query,
         cookies: request::cookies(&parts.headers),
-        headers: headers(asked),
+        headers: headers(request),
         query_string_parameters: request::parameters(query),
-        request_context: context(asked),
+        request_context: context(request),
         body,
         is_base64_encoded,
     };
@@ -129,13 +129,13 @@ pub fn document(asked: &UrlRequestInfo<'_>) -> Bytes {
     text.expect("maps with text as keys can be written").into()
 }
 
-fn context<'a>(asked: &UrlRequestInfo<'a>) -> EventRequestContext<'a> {
+fn context<'a>(request: &UrlRequestInfo<'a>) -> EventRequestContext<'a> {
     let UrlRequestInfo {
         address,
         parts,
         signer,
         ..
-    } = asked;
+    } = request;
     EventRequestContext {
         account_id: signer.map_or("anonymous", |signer| signer.caller.account.as_str()),
         api_id: &address.id,
@@ -147,14 +147,14 @@ fn context<'a>(asked: &UrlRequestInfo<'a>) -> EventRequestContext<'a> {
             method: parts.method.as_str(),
             path: request::decoded_path(&address.path),
             protocol: request::protocol(parts.version),
-            source_ip: asked.source.to_canonical().to_string(),
+            source_ip: request.source.to_canonical().to_string(),
             user_agent: request::joined(&parts.headers, &USER_AGENT),
         },
-        request_id: asked.request_id,
+        request_id: request.request_id,
         route_key: DEFAULT,
         stage: DEFAULT,
-        time: request::format_request_time(asked.unix_ms),
-        time_epoch: asked.unix_ms,
+        time: request::format_request_time(request.unix_ms),
+        time_epoch: request.unix_ms,
     }
 }
 
@@ -173,14 +173,14 @@ fn iam(signer: &Signer) -> IamAuthorizerInfo<'_> {
 
 /// Returns all headers but the verified signature, with the headers that an AWS proxy adds. Cookies
 /// are here as well as in their own member, because AWS's `lambdaurl` for Go reads them here.
-fn headers<'a>(asked: &UrlRequestInfo<'a>) -> BTreeMap<&'a str, String> {
+fn headers<'a>(request: &UrlRequestInfo<'a>) -> BTreeMap<&'a str, String> {
     let connection = Connection {
-        domain: &asked.address.domain,
-        port: asked.address.port,
-        source: asked.source,
+        domain: &request.address.domain,
+        port: request.address.port,
+        source: request.source,
     };
-    let verified = asked.signer.map(|_| AUTHORIZATION);
-    request::headers(&asked.parts.headers, connection, verified.as_slice())
+    let verified = request.signer.map(|_| AUTHORIZATION);
+    request::headers(&request.parts.headers, connection, verified.as_slice())
 }
 
 #[cfg(test)]

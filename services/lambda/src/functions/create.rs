@@ -68,16 +68,16 @@ pub(crate) async fn handle(
     } else {
         request
     };
-    let made = control_function(cx, &with_documents(request, plan), &function).await?;
+    let created = control_function(cx, &with_documents(request, plan), &function).await?;
     // AWS returns the published version, under the function's own ARN.
-    let version = match made.last_version {
+    let version = match created.last_version {
         0 => Version::Latest,
         number => Version::Number(number),
     };
     let region = &cx.region;
     keys::redact(
         cx,
-        documents::qualified_document(&made, version, region, None),
+        documents::qualified_document(&created, version, region, None),
     )
     .await
 }

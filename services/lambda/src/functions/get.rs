@@ -32,7 +32,7 @@ pub(crate) async fn function(
                 lambda(cx)
                     .code
                     .links
-                    .sign_url(&cx.asked.origin, &digest, cx.platform.unix_ms());
+                    .sign_url(&cx.request.origin, &digest, cx.platform.unix_ms());
             FunctionCodeLocation {
                 repository_type: Some("S3".to_owned()),
                 location: Some(location),
@@ -101,14 +101,14 @@ mod tests {
             reserved_concurrency: Some(0),
             ..crate::testing::function("f", 1)
         };
-        let shown = |qualifier: Option<&str>| {
+        let output = |qualifier: Option<&str>| {
             let qualifier: Option<Qualifier> = qualifier.map(|text| text.parse().unwrap());
             concurrency(&found, qualifier.as_ref())
         };
-        let reserved = shown(None).unwrap();
+        let reserved = output(None).unwrap();
         assert_eq!(reserved.reserved_concurrent_executions, Some(0));
         for qualifier in ["$LATEST", "1", "live"] {
-            assert!(shown(Some(qualifier)).is_none(), "{qualifier}");
+            assert!(output(Some(qualifier)).is_none(), "{qualifier}");
         }
     }
 }

@@ -33,8 +33,8 @@ pub(crate) async fn handle(
     if input.function_version.as_deref() == Some("ALL") {
         let (functions, more) = functions_from(cx, after.as_ref(), size).await?;
         let versions = functions.iter().flat_map(|function| {
-            let begun = after.as_ref().filter(|(name, _)| *name == function.name);
-            let version = begun.map(|(_, version)| *version);
+            let started = after.as_ref().filter(|(name, _)| *name == function.name);
+            let version = started.map(|(_, version)| *version);
             versions_after(function, version).map(move |version| (function, version))
         });
         let versions: Vec<(&Function, Version)> = versions.collect();
@@ -76,14 +76,14 @@ async fn functions_from(
     let Some((name, version)) = after else {
         return page_after(cx, None, size + 1).await;
     };
-    let begun = FunctionRef {
+    let started = FunctionRef {
         account: cx.account().clone(),
         name: name.clone(),
         qualifier: None,
     };
-    let begun = unless_deleted(read(cx, &begun).await)?;
-    let needed = needed(begun.as_ref(), *version, size);
-    let mut functions = Vec::from_iter(begun);
+    let started = unless_deleted(read(cx, &started).await)?;
+    let needed = needed(started.as_ref(), *version, size);
+    let mut functions = Vec::from_iter(started);
     if needed == 0 {
         return Ok((functions, false));
     }
@@ -94,8 +94,8 @@ async fn functions_from(
 
 /// Returns the number of functions that are needed after the one in which the previous page ended.
 /// Functions come with all their versions, which may take megabytes. Each has at least one version.
-fn needed(begun: Option<&Function>, after: Version, size: usize) -> usize {
-    let left = begun.map_or(0, |function| versions_after(function, Some(after)).count());
+fn needed(started: Option<&Function>, after: Version, size: usize) -> usize {
+    let left = started.map_or(0, |function| versions_after(function, Some(after)).count());
     (size + 1).saturating_sub(left)
 }
 
@@ -172,17 +172,17 @@ mod tests {
 
     #[test]
     fn no_further_functions_are_asked_for_when_the_versions_of_one_fill_the_page() {
-        let mut begun = function("f", 1);
+        let mut started = function("f", 1);
         for n in 1..=3 {
             let version = PublishedVersion {
-                snapshot: begun.latest.clone(),
+                snapshot: started.latest.clone(),
                 source: 1,
                 state: State::Active,
                 scaling: None,
             };
-            begun.versions.insert(n, version);
+            started.versions.insert(n, version);
         }
-        let needed = |after, size| needed(Some(&begun), after, size);
+        let needed = |after, size| needed(Some(&started), after, size);
         assert_eq!(needed(Version::Latest, 2), 0);
         assert_eq!(needed(Version::Latest, 3), 1, "is there another page?");
         assert_eq!(needed(Version::Number(3), 2), 3);

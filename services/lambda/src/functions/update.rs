@@ -12,7 +12,7 @@ use super::super::attached::check_shared;
 use super::super::code_source::{self, ArchiveMembers};
 use super::super::errors::unsupported;
 use super::super::resources::with_documents;
-use super::super::{configuration as configurations, documents, image, together};
+use super::super::{configuration as configurations, dependent_members, documents, image};
 use crate::control::{control_function, read};
 use crate::names::{function_named, owned, without_qualifier};
 use crate::part::lambda;
@@ -162,14 +162,14 @@ pub(crate) async fn configuration(
         let config = read(cx, &function).await?.latest.config;
         configurations::check_image_config(config.package_type)?;
     }
-    if together::wants_snapshots(input.snap_start.as_ref()) {
+    if dependent_members::wants_snapshots(input.snap_start.as_ref()) {
         check_shared(cx, &function, "SnapStart").await?;
     }
     configurations::check_timeout(input.timeout, lambda(cx).timeout_max_s)?;
     let mut patch = configurations::from_update_request(input)?;
-    if together::needs_cross_check(&patch) {
+    if dependent_members::needs_cross_check(&patch) {
         let config = read(cx, &function).await?.latest.config;
-        together::check_update(&config, &mut patch)?;
+        dependent_members::check_update(&config, &mut patch)?;
     }
     if let Some(role) = &patch.role {
         roles::check_role(cx, &function, role)?;

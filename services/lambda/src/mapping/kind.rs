@@ -171,9 +171,9 @@ impl SourceKind {
         let Some(config) = self.kafka_config() else {
             return;
         };
-        let mut said: serde_json::Map<String, Value> = members.get(config).unwrap_or_default();
-        said.entry("ConsumerGroupId").or_insert_with(|| json!(id));
-        members.put(config, Some(said));
+        let mut fields: serde_json::Map<String, Value> = members.get(config).unwrap_or_default();
+        fields.entry("ConsumerGroupId").or_insert_with(|| json!(id));
+        members.put(config, Some(fields));
     }
 
     /// Checks that this kind of source accepts the fields. The defaults must be set already.

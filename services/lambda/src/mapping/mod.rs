@@ -145,11 +145,11 @@ impl MappingRequestFields {
     /// [`ErrorCode::InvalidParameterValue`], with AWS's message.
     pub fn check_destinations(&self, kind: Option<SourceKind>) -> Result<()> {
         let destinations: Option<Value> = self.members.get(DESTINATIONS);
-        let is_refused = destinations.is_some_and(|to| {
+        let is_rejected = destinations.is_some_and(|to| {
             to.get("OnSuccess").is_some()
                 || kind.is_some_and(|kind| !kind.supports_failure_destination())
         });
-        if is_refused {
+        if is_rejected {
             return Err(invalid(
                 "Unsupported DestinationConfig parameter for given event source mapping type.",
             ));
@@ -208,21 +208,21 @@ impl Mapping {
     pub fn new(
         id: &str,
         function: &FunctionName,
-        said: &MappingRequestFields,
+        fields: &MappingRequestFields,
         at: UnixMs,
     ) -> Result<Self> {
-        let kind = said.check_new()?;
-        let mut members = kind.defaults().overridden_by(&said.members);
+        let kind = fields.check_new()?;
+        let mut members = kind.defaults().overridden_by(&fields.members);
         kind.name_group(&mut members, id);
-        let enabled = said.enabled.unwrap_or(true);
+        let enabled = fields.enabled.unwrap_or(true);
         Ok(Self {
             id: id.to_owned(),
             function: function.clone(),
-            qualifier: said
+            qualifier: fields
                 .function
                 .as_ref()
                 .and_then(|(_, qualifier)| qualifier.clone()),
-            source_arn: said.source_arn.clone(),
+            source_arn: fields.source_arn.clone(),
             enabled,
             members,
             last_modified: at,
@@ -232,21 +232,21 @@ impl Mapping {
     }
 
     /// Returns the mapping updated with the fields that were sent.
-    pub fn updated(&self, said: &MappingRequestFields, at: UnixMs) -> Result<Self> {
+    pub fn updated(&self, fields: &MappingRequestFields, at: UnixMs) -> Result<Self> {
         let kind = self.kind()?;
-        let mut members = self.members.clone().overridden_by(&said.members);
-        if said.members.has(ACCESS) {
+        let mut members = self.members.clone().overridden_by(&fields.members);
+        if fields.members.has(ACCESS) {
             keep_virtual_host(&mut members, &self.members);
         }
         kind.check(&members)?;
-        let (function, qualifier) = match &said.function {
+        let (function, qualifier) = match &fields.function {
             Some((function, qualifier)) => (function.clone(), qualifier.clone()),
             None => (self.function.clone(), self.qualifier.clone()),
         };
         let next = Self {
             function,
             qualifier,
-            enabled: said.enabled.unwrap_or(self.enabled),
+            enabled: fields.enabled.unwrap_or(self.enabled),
             members,
             last_modified: at,
             ..self.clone()
@@ -353,24 +353,24 @@ mod tests {
     const STREAM: &str = "arn:aws:kinesis:us-east-1:123456789012:stream/s";
     const TABLE: &str = "arn:aws:dynamodb:us-east-1:123456789012:table/t/stream/x";
 
-    fn said(arn: Option<&str>, members: Value) -> MappingRequestFields {
-        let mut said = MappingRequestFields {
+    fn request_fields(arn: Option<&str>, members: Value) -> MappingRequestFields {
+        let mut fields = MappingRequestFields {
             source_arn: arn.map(str::to_owned),
             ..MappingRequestFields::default()
         };
         for (name, value) in members.as_object().unwrap() {
-            said.members.put(name, Some(value));
+            fields.members.put(name, Some(value));
         }
-        said
+        fields
     }
 
-    fn made(arn: Option<&str>, members: Value) -> Result<Mapping> {
+    fn create_mapping(arn: Option<&str>, members: Value) -> Result<Mapping> {
         let function = "f".parse().unwrap();
-        Mapping::new(UUID, &function, &said(arn, members), UnixMs(1))
+        Mapping::new(UUID, &function, &request_fields(arn, members), UnixMs(1))
     }
 
-    fn refused(arn: Option<&str>, members: Value) -> String {
-        made(arn, members).unwrap_err().message
+    fn rejection_of(arn: Option<&str>, members: Value) -> String {
+        create_mapping(arn, members).unwrap_err().message
     }
 
     fn members(mapping: &Mapping) -> Value {
@@ -383,13 +383,13 @@ mod tests {
 
     #[test]
     fn missing_members_have_the_defaults_of_aws() {
-        let queue = made(Some(QUEUE), json!({})).unwrap();
+        let queue = create_mapping(Some(QUEUE), json!({})).unwrap();
         assert_eq!(
             members(&queue),
             json!({"BatchSize": 10, "MaximumBatchingWindowInSeconds": 0, "FunctionResponseTypes": []})
         );
         assert!(queue.enabled);
-        let stream = made(
+        let stream = create_mapping(
             Some(STREAM),
             json!({"StartingPosition": "LATEST", "BatchSize": 7}),
         )
@@ -406,7 +406,7 @@ mod tests {
             "SelfManagedEventSource": {"Endpoints": {"KAFKA_BOOTSTRAP_SERVERS": ["k:9092"]}},
             "SourceAccessConfigurations": [], "Topics": ["t"],
         });
-        let kafka = made(None, own).unwrap();
+        let kafka = create_mapping(None, own).unwrap();
         assert_eq!(
             members(&kafka)["SelfManagedKafkaEventSourceConfig"],
             json!({"ConsumerGroupId": UUID})
@@ -476,27 +476,31 @@ mod tests {
                 "Invalid filter pattern definition.",
             ),
         ] {
-            assert_eq!(refused(arn, members.clone()), text, "{arn:?} {members}");
+            assert_eq!(
+                rejection_of(arn, members.clone()),
+                text,
+                "{arn:?} {members}"
+            );
         }
-        assert!(made(Some(QUEUE), filter(r#"{"a":["b"]}"#)).is_ok());
+        assert!(create_mapping(Some(QUEUE), filter(r#"{"a":["b"]}"#)).is_ok());
         let larger = json!({"BatchSize": 11, "MaximumBatchingWindowInSeconds": 1});
-        assert!(made(Some(QUEUE), larger).is_ok());
+        assert!(create_mapping(Some(QUEUE), larger).is_ok());
     }
 
     #[test]
     fn an_update_changes_what_was_sent() {
-        let stream = made(Some(STREAM), json!({"StartingPosition": "LATEST"})).unwrap();
-        let mut update = said(None, json!({"BatchSize": 5}));
+        let stream = create_mapping(Some(STREAM), json!({"StartingPosition": "LATEST"})).unwrap();
+        let mut update = request_fields(None, json!({"BatchSize": 5}));
         update.enabled = Some(false);
         let updated = stream.updated(&update, UnixMs(2)).unwrap();
         assert_eq!(updated.members.get::<u32>("BatchSize"), Some(5));
         assert_eq!(updated.members.get::<i32>("MaximumRetryAttempts"), Some(-1));
         assert_eq!((updated.enabled, updated.last_modified), (false, UnixMs(2)));
         assert_eq!(updated.function, stream.function);
-        let queue = made(Some(QUEUE), json!({})).unwrap();
+        let queue = create_mapping(Some(QUEUE), json!({})).unwrap();
         assert!(
             queue
-                .updated(&said(None, json!({"BatchSize": 100})), UnixMs(2))
+                .updated(&request_fields(None, json!({"BatchSize": 100})), UnixMs(2))
                 .is_err()
         );
     }
@@ -505,9 +509,9 @@ mod tests {
     fn an_update_leaves_the_consumer_group() {
         let config = "AmazonManagedKafkaEventSourceConfig";
         let cluster = "arn:aws:kafka:us-east-1:123456789012:cluster/c/1";
-        let before = made(Some(cluster), json!({"Topics": ["t"]})).unwrap();
+        let before = create_mapping(Some(cluster), json!({"Topics": ["t"]})).unwrap();
         let update = |sent: Value| {
-            let mut update = said(None, json!({config: sent}));
+            let mut update = request_fields(None, json!({config: sent}));
             assert!(update.depends_on_source());
             update.keep_group(&before)?;
             let after = before.updated(&update, UnixMs(2))?;
@@ -531,14 +535,14 @@ mod tests {
                 .map(|e| e.message)
         };
         let rest = format!("Please update or delete the existing mapping with UUID {UUID}");
-        let queue = made(Some(QUEUE), json!({})).unwrap();
+        let queue = create_mapping(Some(QUEUE), json!({})).unwrap();
         assert_eq!(
             conflict(&queue, &queue).unwrap(),
             format!(
                 "An event source mapping with SQS arn (\" {QUEUE} \") and function (\" f \") already exists. {rest}"
             )
         );
-        let stream = made(Some(STREAM), json!({"StartingPosition": "LATEST"})).unwrap();
+        let stream = create_mapping(Some(STREAM), json!({"StartingPosition": "LATEST"})).unwrap();
         assert_eq!(
             conflict(&stream, &stream).unwrap(),
             format!(
@@ -556,7 +560,7 @@ mod tests {
                 "SelfManagedEventSource": {"Endpoints": {"KAFKA_BOOTSTRAP_SERVERS": ["k:9092"]}},
                 "SourceAccessConfigurations": [], "Topics": [topic],
             });
-            made(None, own).unwrap()
+            create_mapping(None, own).unwrap()
         };
         assert_eq!(conflict(&kafka("a"), &kafka("b")), None);
         assert_eq!(
@@ -612,14 +616,23 @@ mod tests {
 
     #[test]
     fn members_that_are_invalid_for_all_sources_are_rejected_first() {
-        let check = |members: Value| said(None, members).check_common().map_err(|e| e.message);
+        let check = |members: Value| {
+            request_fields(None, members)
+                .check_common()
+                .map_err(|e| e.message)
+        };
         let rule = "arn:aws:events:us-east-1:123456789012:rule/r";
-        let unknown = said(Some(rule), json!({})).check_common().unwrap_err();
+        let unknown = request_fields(Some(rule), json!({}))
+            .check_common()
+            .unwrap_err();
         assert_eq!(
             unknown.message,
             format!("Unrecognized event source. Unsupported source arn : {rule}")
         );
-        assert_eq!(said(Some(QUEUE), json!({})).check_common(), Ok(()));
+        assert_eq!(
+            request_fields(Some(QUEUE), json!({})).check_common(),
+            Ok(())
+        );
         for good in [
             json!({}),
             json!({"MaximumRecordAgeInSeconds": -1}),
@@ -641,7 +654,8 @@ mod tests {
             (QUEUE, json!({"OnSuccess": target})),
             (QUEUE, json!({"OnFailure": target})),
         ] {
-            let rejected = said(Some(arn), json!({"DestinationConfig": members})).check_common();
+            let rejected =
+                request_fields(Some(arn), json!({"DestinationConfig": members})).check_common();
             assert_eq!(rejected.unwrap_err().message, unsupported, "{arn}");
         }
         let nowhere = check(json!({"DestinationConfig": {"OnFailure": {}}})).unwrap_err();
@@ -654,7 +668,7 @@ mod tests {
         let check = |comparison: &Value| {
             let pattern = json!({"$or": [{"a": [1]}, {"body": {"b": ["c", comparison]}}]});
             let criteria = json!({"Filters": [{"Pattern": pattern.to_string()}]});
-            said(Some(QUEUE), json!({"FilterCriteria": criteria})).check_common()
+            request_fields(Some(QUEUE), json!({"FilterCriteria": criteria})).check_common()
         };
         for good in [
             json!({"prefix": "A"}),
@@ -683,22 +697,24 @@ mod tests {
         let login = |secret: &str| json!({"Type": "BASIC_AUTH", "URI": secret});
         let vpc = json!({"Type": "VPC_SUBNET", "URI": "subnet:s"});
         let access = json!({"SourceAccessConfigurations": [host, login("old"), vpc]});
-        let before = made(broker, access).unwrap();
+        let before = create_mapping(broker, access).unwrap();
         // Some logins have no secret. They still count.
         let access = json!({"SourceAccessConfigurations": [login("new"), {"Type": "IAM_AUTH"}]});
-        let after = before.updated(&said(None, access), UnixMs(2)).unwrap();
-        let wanted = [
+        let after = before
+            .updated(&request_fields(None, access), UnixMs(2))
+            .unwrap();
+        let expected = [
             ("BASIC_AUTH", "new"),
             ("IAM_AUTH", ""),
             ("VIRTUAL_HOST", "shop"),
         ];
-        let wanted = wanted.map(|(kind, value)| (kind.to_owned(), value.to_owned()));
-        assert_eq!(after.access(), wanted);
+        let expected = expected.map(|(kind, value)| (kind.to_owned(), value.to_owned()));
+        assert_eq!(after.access(), expected);
     }
 
     #[test]
     fn documents_are_whole_unless_one_says_so() {
-        let mut one = said(
+        let mut one = request_fields(
             None,
             json!({"DocumentDBEventSourceConfig": {"DatabaseName": "d"}}),
         );
@@ -709,8 +725,8 @@ mod tests {
             json!({"DatabaseName": "d", "FullDocument": "Default"})
         );
         assert!(one.members.has("MaximumBatchingWindowInSeconds"));
-        let mut other = said(Some(QUEUE), json!({}));
+        let mut other = request_fields(Some(QUEUE), json!({}));
         other.apply_documentdb_defaults();
-        assert_eq!(other, said(Some(QUEUE), json!({})));
+        assert_eq!(other, request_fields(Some(QUEUE), json!({})));
     }
 }

@@ -41,15 +41,15 @@ impl QueueRules {
     pub fn from_mapping(mapping: &Mapping) -> Self {
         let members = &mapping.members;
         let scaling: Value = members.get("ScalingConfig").unwrap_or_default();
-        let most = scaling["MaximumConcurrency"].as_u64();
-        let most = most.and_then(|most| usize::try_from(most).ok());
+        let max = scaling["MaximumConcurrency"].as_u64();
+        let max = max.and_then(|max| usize::try_from(max).ok());
         let types: Vec<String> = members.get("FunctionResponseTypes").unwrap_or_default();
         Self {
             batch_size: members.get("BatchSize").unwrap_or(10).max(1),
             window_s: members
                 .get("MaximumBatchingWindowInSeconds")
                 .unwrap_or_default(),
-            max_concurrency: most.unwrap_or(CONCURRENCY_DEFAULT).max(1),
+            max_concurrency: max.unwrap_or(CONCURRENCY_DEFAULT).max(1),
             keeps_order: matches!(mapping.kind(), Ok(SourceKind::Sqs { fifo: true })),
             reports_failures: types.iter().any(|kind| kind == "ReportBatchItemFailures"),
             filters: Filters::from_fields(members),
@@ -297,13 +297,13 @@ mod tests {
     #[test]
     fn a_record_is_as_functions_know_it() {
         let record: Value = serde_json::from_str(&event_record(&message("1", "hi"), ARN)).unwrap();
-        let wanted = json!({
+        let expected = json!({
             "messageId": "1", "receiptHandle": "r", "body": "hi", "md5OfBody": "m", "md5OfMessageAttributes": null,
             "attributes": {"ApproximateReceiveCount": "1"},
             "messageAttributes": {"a": {"stringValue": "x", "stringListValues": [], "binaryListValues": [], "dataType": "String"}},
             "eventSource": "aws:sqs", "eventSourceARN": ARN, "awsRegion": "eu-west-1",
         });
-        assert_eq!(record, wanted);
+        assert_eq!(record, expected);
     }
 
     fn waiting(window_s: u64) -> QueueRules {
@@ -319,7 +319,7 @@ mod tests {
 
     #[test]
     fn the_batching_window_leaves_time_for_a_run() {
-        for (window_s, hidden_s, timeout_s, wanted) in [
+        for (window_s, hidden_s, timeout_s, expected) in [
             (20, 120, 3, 20),
             (300, 30, 3, 25),
             (300, 30, 30, 1),
@@ -328,13 +328,13 @@ mod tests {
         ] {
             let hidden = Duration::from_secs(hidden_s);
             let window = waiting(window_s).window_within(hidden, timeout_s);
-            assert_eq!(window, wanted, "{window_s} {hidden_s} {timeout_s}");
+            assert_eq!(window, expected, "{window_s} {hidden_s} {timeout_s}");
         }
     }
 
     #[test]
     fn a_batch_waits_for_its_function_however_long_that_may_run() {
-        for (hidden_s, timeout_s, wanted) in [
+        for (hidden_s, timeout_s, expected) in [
             (180, 30, 150),
             (30, 3, 27),
             (30, 30, 15),
@@ -343,7 +343,7 @@ mod tests {
         ] {
             let hidden = Duration::from_secs(hidden_s);
             let latest = QueueRules::latest_start(hidden, timeout_s);
-            assert_eq!(latest.as_secs(), wanted, "{hidden_s} {timeout_s}");
+            assert_eq!(latest.as_secs(), expected, "{hidden_s} {timeout_s}");
         }
     }
 
@@ -358,10 +358,10 @@ mod tests {
             (2, SYNC_REQUEST_MAX_BYTES - 1, 0, Some((1, 5))),
             (2, SYNC_REQUEST_MAX_BYTES, 0, None),
         ];
-        for (messages, bytes, waited_ms, wanted) in table {
+        for (messages, bytes, waited_ms, expected) in table {
             assert_eq!(
                 rules.missing(messages, bytes, rules.window_s, waited_ms),
-                wanted,
+                expected,
                 "{messages} of {bytes} bytes after {waited_ms} ms"
             );
         }
@@ -405,7 +405,7 @@ mod tests {
                 true,
             ),
         ];
-        for (pattern, body, wanted) in table {
+        for (pattern, body, expected) in table {
             let mut members = ModelFields::default();
             members.put(
                 "FilterCriteria",
@@ -417,7 +417,7 @@ mod tests {
                 &Filters::from_fields(&members),
                 &event_record(&message, ARN),
             );
-            assert_eq!(passes, wanted, "{pattern} {body}");
+            assert_eq!(passes, expected, "{pattern} {body}");
         }
     }
 
@@ -481,9 +481,9 @@ mod tests {
             ("[1", &["1", "2"]),
             (r#""done""#, &["1", "2"]),
         ];
-        for (response, wanted) in table {
+        for (response, expected) in table {
             let found: Vec<&str> = failed(response.as_bytes(), &ids).into_iter().collect();
-            assert_eq!(found, wanted, "{response}");
+            assert_eq!(found, expected, "{response}");
         }
     }
 }

@@ -144,11 +144,11 @@ impl RabbitRules {
     /// `largest` is the size of the largest message in the last batch, if there was one. It is at
     /// least two for small messages, so that another message follows one that always fails.
     pub fn prefetch_count(&self, largest: Option<usize>) -> u16 {
-        let most = match largest {
+        let max = match largest {
             Some(bytes) => AHEAD_BYTES / bytes.max(1),
             None => AHEAD_FIRST,
         };
-        u16::try_from(most.clamp(1, self.batch_size.max(2))).unwrap_or(u16::MAX)
+        u16::try_from(max.clamp(1, self.batch_size.max(2))).unwrap_or(u16::MAX)
     }
 }
 
@@ -171,8 +171,8 @@ impl FailureBackoff {
             self.size = self.size.map(|size| size.saturating_mul(2));
             return 0;
         }
-        let (least, most) = FAILED_MS;
-        let pause_ms = least.saturating_mul(1 << self.count.min(20)).min(most);
+        let (least, max) = FAILED_MS;
+        let pause_ms = least.saturating_mul(1 << self.count.min(20)).min(max);
         self.count = self.count.saturating_add(1);
         self.size = Some((messages / 2).max(1));
         pause_ms
@@ -201,14 +201,14 @@ mod tests {
     const BROKER: &str = "arn:aws:mq:eu-west-1:123456789012:broker:pizza:b-1";
 
     fn rules(members: &Value) -> RabbitRules {
-        let mut said = MappingRequestFields {
+        let mut fields = MappingRequestFields {
             source_arn: Some(BROKER.to_owned()),
             ..MappingRequestFields::default()
         };
         for (name, value) in members.as_object().unwrap() {
-            said.members.put(name, Some(value));
+            fields.members.put(name, Some(value));
         }
-        let mapping = Mapping::new("id", &"f".parse().unwrap(), &said, UnixMs(1));
+        let mapping = Mapping::new("id", &"f".parse().unwrap(), &fields, UnixMs(1));
         RabbitRules::from_mapping(&mapping.unwrap())
     }
 
@@ -231,7 +231,7 @@ mod tests {
         assert_eq!((rules.batch_size, rules.wait_ms), (100, 500));
         let record = rules.record(&message(b"hi")).unwrap();
         let event: Value = serde_json::from_str(&rules.event(&[record])).unwrap();
-        let wanted = json!({
+        let expected = json!({
             "eventSource": "aws:rmq", "eventSourceArn": BROKER,
             "rmqMessagesByQueue": {"q::shop": [{
                 "basicProperties": {
@@ -243,7 +243,7 @@ mod tests {
                 "redelivered": true, "data": "aGk=",
             }]},
         });
-        assert_eq!(event, wanted);
+        assert_eq!(event, expected);
         assert_eq!(time(u64::MAX), Value::Null);
     }
 
@@ -252,9 +252,9 @@ mod tests {
         let criteria = json!({"Filters": [{"Pattern": r#"{"data":{"n":[1]}}"#}]});
         let rules = rules(&json!({"Queues": ["q"], "FilterCriteria": criteria}));
         assert_eq!(rules.virtual_host, "/");
-        for (data, wanted) in [(r#"{"n":1}"#, true), (r#"{"n":2}"#, false), ("text", false)] {
+        for (data, expected) in [(r#"{"n":1}"#, true), (r#"{"n":2}"#, false), ("text", false)] {
             let record = rules.record(&message(data.as_bytes()));
-            assert_eq!(record.is_some(), wanted, "{data}");
+            assert_eq!(record.is_some(), expected, "{data}");
         }
     }
 
@@ -277,7 +277,7 @@ mod tests {
             let pause = failures.on_batch(is_ok, failures.batch_size(&rules));
             seen.push((pause, failures.batch_size(&rules)));
         }
-        let wanted = [
+        let expected = [
             (500, 4),
             (1_000, 2),
             (2_000, 1),
@@ -286,6 +286,6 @@ mod tests {
             (0, 4),
             (0, 8),
         ];
-        assert_eq!(seen, wanted);
+        assert_eq!(seen, expected);
     }
 }

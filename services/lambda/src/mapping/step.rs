@@ -19,7 +19,7 @@ use super::Mapping;
 
 /// How long a transition is reported, the same as for a function: a client that polls right after a
 /// change sees it in progress.
-const SHOWN_MS: u64 = 250;
+const REPORT_INTERVAL_MS: u64 = 250;
 
 /// A state transition of a mapping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,8 +53,8 @@ impl Mapping {
     /// The transition that is still reported as in progress.
     pub fn transition_in_progress(&self, now: UnixMs) -> Option<MappingTransition> {
         // The clock of another gateway may be ahead.
-        let is_shown = now.0.abs_diff(self.last_modified.0) < SHOWN_MS;
-        self.last_step.filter(|_| is_shown)
+        let is_visible = now.0.abs_diff(self.last_modified.0) < REPORT_INTERVAL_MS;
+        self.last_step.filter(|_| is_visible)
     }
 
     /// Returns AWS's `State`.

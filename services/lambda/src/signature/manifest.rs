@@ -98,9 +98,9 @@ impl Manifest {
             let line = line?;
             if !line.is_empty() {
                 section.get_or_insert_default().add(&line)?;
-            } else if let Some(mut ended) = section.take() {
-                let name = ended.0.remove(NAME)?;
-                let before = manifest.files.insert(name, ended);
+            } else if let Some(mut completed) = section.take() {
+                let name = completed.0.remove(NAME)?;
+                let before = manifest.files.insert(name, completed);
                 if before.is_some() || manifest.files.len() > ZIP_ENTRIES_MAX {
                     return None;
                 }

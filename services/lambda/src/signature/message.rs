@@ -56,10 +56,10 @@ impl CmsMessage {
             CertificateChoices::Certificate(certificate) => Some(certificate),
             CertificateChoices::Other(_) => None,
         });
-        let (own, others): (Vec<_>, Vec<_>) = all.partition(|one| is_meant(&info.sid, one));
+        let (candidate, others): (Vec<_>, Vec<_>) = all.partition(|one| is_meant(&info.sid, one));
         let der = |certificate: &Certificate| certificate.to_der().ok().map(CertificateDer::from);
         let signer = Signer {
-            certificate: der(own.first()?)?,
+            certificate: der(candidate.first()?)?,
             others: others.into_iter().filter_map(der).collect(),
         };
         let info = info.clone();
@@ -79,8 +79,9 @@ fn is_meant(id: &SignerIdentifier, certificate: &Certificate) -> bool {
             (&id.issuer, &id.serial_number) == (body.issuer(), body.serial_number())
         }
         SignerIdentifier::SubjectKeyIdentifier(id) => {
-            let own = body.get_extension::<SubjectKeyIdentifier>();
-            own.is_ok_and(|own| own.is_some_and(|(_, own)| own == *id))
+            let candidate = body.get_extension::<SubjectKeyIdentifier>();
+            candidate
+                .is_ok_and(|candidate| candidate.is_some_and(|(_, candidate)| candidate == *id))
         }
     }
 }

@@ -178,10 +178,10 @@ fn digest(file: &mut impl Read, expected: &ExpectedDigest) -> Option<bool> {
     }
 }
 
-fn read(archive: &mut Archive<'_>, name: &str, most: u64) -> Option<Vec<u8>> {
+fn read(archive: &mut Archive<'_>, name: &str, max: u64) -> Option<Vec<u8>> {
     let file = archive.by_name(name).ok()?;
     let mut bytes = Vec::new();
-    let mut limited = file.take(most);
+    let mut limited = file.take(max);
     limited.read_to_end(&mut bytes).ok()?;
     (limited.limit() > 0).then_some(bytes)
 }
@@ -228,7 +228,7 @@ mod tests {
         Profiles::load(&named.iter().map(file).collect()).unwrap()
     }
 
-    fn judged(zip: &[u8], profiles: &Profiles, at_s: u64) -> Option<Signature> {
+    fn verified(zip: &[u8], profiles: &Profiles, at_s: u64) -> Option<Signature> {
         let mut archive = ZipArchive::new(Cursor::new(zip)).unwrap();
         let at = UnixTime::since_unix_epoch(Duration::from_secs(at_s));
         examine(&mut archive, profiles, at)
@@ -293,8 +293,8 @@ mod tests {
             // Without profiles no signature is accepted.
             (TEAM, &Profiles::default(), GOOD_S, None),
         ];
-        for (row, (zip, profiles, at_s, wanted)) in table.into_iter().enumerate() {
-            assert_eq!(judged(zip, profiles, at_s), wanted, "row {row}");
+        for (row, (zip, profiles, at_s, requested)) in table.into_iter().enumerate() {
+            assert_eq!(verified(zip, profiles, at_s), requested, "row {row}");
         }
     }
 
@@ -306,16 +306,16 @@ mod tests {
             None,
         );
         let team = profiles(&[("t", "team.pem")]);
-        assert_eq!(judged(&unsigned, &team, GOOD_S), None);
+        assert_eq!(verified(&unsigned, &team, GOOD_S), None);
         let deeper = changed(&unsigned, |_, bytes| Some(bytes), Some("META-INF/x/y.RSA"));
-        assert_eq!(judged(&deeper, &team, GOOD_S), None);
+        assert_eq!(verified(&deeper, &team, GOOD_S), None);
     }
 
     #[test]
     fn any_change_breaks_the_signature() {
         let all = profiles(&[("c", "ca.pem"), ("t", "team.pem")]);
         let same = changed(BOTH, |_, bytes| Some(bytes), None);
-        assert!(judged(&same, &all, GOOD_S).unwrap().profile().is_some());
+        assert!(verified(&same, &all, GOOD_S).unwrap().profile().is_some());
         let edited = |which: &'static str| {
             move |name: &str, mut bytes: Vec<u8>| {
                 if name.ends_with(which) {
@@ -335,17 +335,17 @@ mod tests {
             "MEMBER.EC",
         ] {
             let broken = changed(BOTH, edited(which), None);
-            let found = judged(&broken, &all, GOOD_S);
+            let found = verified(&broken, &all, GOOD_S);
             assert_eq!(found, Some(Signature::Broken), "{which}");
         }
         for name in ["evil.py", "META-INF/evil.py", "META-INF/evil/a.SF"] {
             let more = changed(BOTH, |_, bytes| Some(bytes), Some(name));
-            let found = judged(&more, &all, GOOD_S);
+            let found = verified(&more, &all, GOOD_S);
             assert_eq!(found, Some(Signature::Broken), "{name}");
         }
         for removed in ["META-INF/MANIFEST.MF", "META-INF/TEAM.SF"] {
             let less = changed(BOTH, |name, bytes| (name != removed).then_some(bytes), None);
-            let found = judged(&less, &all, GOOD_S);
+            let found = verified(&less, &all, GOOD_S);
             assert_eq!(found, Some(Signature::Broken), "{removed}");
         }
     }
@@ -360,16 +360,16 @@ mod tests {
             |name, bytes| (name != "app.py").then_some(bytes),
             None,
         );
-        assert_eq!(judged(&less, &all, GOOD_S), Some(Signature::Unknown));
+        assert_eq!(verified(&less, &all, GOOD_S), Some(Signature::Unknown));
         for name in ["OLD.SF", "old.sf", "OLD.DSA", "SIG-OLD"] {
             let name = format!("META-INF/{name}");
             let more = changed(BOTH, |_, bytes| Some(bytes), Some(&name));
-            let found = judged(&more, &all, GOOD_S);
+            let found = verified(&more, &all, GOOD_S);
             assert_eq!(found, Some(Signature::Unknown), "{name}");
             let edited = |name: &str, bytes: Vec<u8>| {
                 Some(if name == "app.py" { Vec::new() } else { bytes })
             };
-            let found = judged(&changed(&more, edited, None), &all, GOOD_S);
+            let found = verified(&changed(&more, edited, None), &all, GOOD_S);
             assert_eq!(found, Some(Signature::Broken), "{name}");
         }
     }
@@ -386,10 +386,10 @@ mod tests {
             Some(bytes)
         };
         let stale = changed(TEAM, edited, None);
-        assert_eq!(judged(&stale, &ca, GOOD_S), Some(Signature::Unknown));
+        assert_eq!(verified(&stale, &ca, GOOD_S), Some(Signature::Unknown));
         // An unreadable signature could be from any signer, and many signatures would take long.
         let odd = changed(MEMBER, |_, bytes| Some(bytes), Some("META-INF/ODD.RSA"));
-        assert_eq!(judged(&odd, &ca, GOOD_S), Some(Signature::Unknown));
+        assert_eq!(verified(&odd, &ca, GOOD_S), Some(Signature::Unknown));
         let mut many = MEMBER.to_vec();
         for n in 0..16 {
             many = changed(
@@ -398,7 +398,7 @@ mod tests {
                 Some(&format!("META-INF/{n}.EC")),
             );
         }
-        assert_eq!(judged(&many, &ca, GOOD_S), Some(Signature::Unknown));
+        assert_eq!(verified(&many, &ca, GOOD_S), Some(Signature::Unknown));
     }
 
     #[test]

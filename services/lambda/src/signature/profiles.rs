@@ -68,13 +68,13 @@ impl Profiles {
 
     /// Returns the result for a signature of this signer.
     pub(super) fn evaluate(&self, signer: &Signer, at: UnixTime) -> Signature {
-        let judged = self.0.iter().map(|profile| profile.judge(signer, at));
-        let judged: Vec<_> = judged.collect();
-        let by = judged.iter().filter_map(Signature::profile);
+        let verified = self.0.iter().map(|profile| profile.evaluate(signer, at));
+        let verified: Vec<_> = verified.collect();
+        let by = verified.iter().filter_map(Signature::profile);
         let by: Vec<String> = by.map(str::to_owned).collect();
         if !by.is_empty() {
             Signature::By(by)
-        } else if judged.contains(&Signature::Expired) {
+        } else if verified.contains(&Signature::Expired) {
             Signature::Expired
         } else {
             Signature::Unknown
@@ -83,7 +83,7 @@ impl Profiles {
 }
 
 impl Profile {
-    fn judge(&self, signer: &Signer, at: UnixTime) -> Signature {
+    fn evaluate(&self, signer: &Signer, at: UnixTime) -> Signature {
         let Some((from, until)) = Certificate::from_der(&signer.certificate).ok().map(times) else {
             return Signature::Unknown;
         };

@@ -141,17 +141,18 @@ mod tests {
     }
 
     fn mapping(arn: Option<&str>) -> Mapping {
-        let mut said = MappingRequestFields {
+        let mut fields = MappingRequestFields {
             source_arn: arn.map(str::to_owned),
             ..MappingRequestFields::default()
         };
         if arn.is_none() {
             let servers = json!({"Endpoints": {"KAFKA_BOOTSTRAP_SERVERS": ["a:1", "b:1"]}});
-            said.members.put("SelfManagedEventSource", Some(servers));
-            said.members
+            fields.members.put("SelfManagedEventSource", Some(servers));
+            fields
+                .members
                 .put("SourceAccessConfigurations", Some(json!([])));
         }
-        Mapping::new("id", &"f".parse().unwrap(), &said, UnixMs(1)).unwrap()
+        Mapping::new("id", &"f".parse().unwrap(), &fields, UnixMs(1)).unwrap()
     }
 
     fn brokers(addresses: &[(&str, &str)]) -> Brokers {
@@ -178,9 +179,9 @@ mod tests {
             ("pizza", "name"),
             (rabbit, "arn"),
         ];
-        for (count, wanted) in [(1, "any"), (2, "mq"), (3, "name"), (4, "arn")] {
+        for (count, requested) in [(1, "any"), (2, "mq"), (3, "name"), (4, "arn")] {
             let found = find(&brokers(&all[..count]), &mapping(Some(rabbit)));
-            assert_eq!(found.unwrap().address, wanted);
+            assert_eq!(found.unwrap().address, requested);
         }
         let named = brokers(&[("orders", "a:1"), ("pizza", "")]);
         let kafka = mapping(Some(kafka));

@@ -25,15 +25,15 @@ impl AsyncCounter {
         CounterGuard(Arc::clone(self))
     }
 
-    /// Adds one, as soon as the count is below `most`.
-    pub(super) async fn add_below(self: &Arc<Self>, most: usize) -> CounterGuard {
+    /// Adds one, as soon as the count is below `max`.
+    pub(super) async fn add_below(self: &Arc<Self>, max: usize) -> CounterGuard {
         loop {
-            self.wait_below(most).await;
+            self.wait_below(max).await;
             // Other tasks may have waited for the same unit.
             let is_added = self.0.send_if_modified(|count| {
-                let has_room = *count < most;
-                *count += usize::from(has_room);
-                has_room
+                let has_capacity = *count < max;
+                *count += usize::from(has_capacity);
+                has_capacity
             });
             if is_added {
                 return CounterGuard(Arc::clone(self));
@@ -41,11 +41,11 @@ impl AsyncCounter {
         }
     }
 
-    /// Waits until the count is below `most`.
-    pub(super) async fn wait_below(&self, most: usize) {
+    /// Waits until the count is below `max`.
+    pub(super) async fn wait_below(&self, max: usize) {
         let mut counts = self.0.subscribe();
         // The wait fails only without a sender, and `self` has the sender.
-        let _ = counts.wait_for(|count| *count < most).await;
+        let _ = counts.wait_for(|count| *count < max).await;
     }
 }
 

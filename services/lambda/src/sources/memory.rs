@@ -33,10 +33,10 @@ struct MemoryUsage {
 
 impl MemoryUsage {
     /// Whether an account may start a batch. `is_first` says that the reader has no other batch.
-    fn has_room(&self, account: &AccountId, is_first: bool) -> bool {
-        let most = if is_first { WITH_FIRST_KIB } else { ALL_KIB };
+    fn has_capacity(&self, account: &AccountId, is_first: bool) -> bool {
+        let max = if is_first { WITH_FIRST_KIB } else { ALL_KIB };
         let own = self.accounts.get(account).copied().unwrap_or_default();
-        let free = most.saturating_sub(self.all + BATCH_KIB);
+        let free = max.saturating_sub(self.all + BATCH_KIB);
         own + BATCH_KIB <= SHARE * free
     }
 
@@ -79,8 +79,8 @@ impl BatchMemoryBudget {
         loop {
             // This observes all memory that is released from here on.
             let freed = self.freed.notified();
-            if let Some(room) = self.try_take(account, is_first()) {
-                return room;
+            if let Some(reservation) = self.try_take(account, is_first()) {
+                return reservation;
             }
             freed.await;
         }
@@ -92,7 +92,7 @@ impl BatchMemoryBudget {
         is_first: bool,
     ) -> Option<MemoryReservation> {
         let mut taken = self.taken();
-        if !taken.has_room(account, is_first) {
+        if !taken.has_capacity(account, is_first) {
             return None;
         }
         taken.add(account, BATCH_KIB);
@@ -112,7 +112,7 @@ impl BatchMemoryBudget {
     ) -> Option<MemoryReservation> {
         let kib = bytes.div_ceil(1_024);
         let mut taken = self.taken();
-        if kib > BATCH_KIB && !taken.has_room(account, false) {
+        if kib > BATCH_KIB && !taken.has_capacity(account, false) {
             return None;
         }
         taken.add(account, kib);
@@ -180,9 +180,9 @@ mod tests {
         is_first: bool,
     ) -> Vec<MemoryReservation> {
         let mut rooms = Vec::new();
-        while let Some(mut room) = memory.try_take(account, is_first) {
-            room.fit(6 * MIB);
-            rooms.push(room);
+        while let Some(mut reservation) = memory.try_take(account, is_first) {
+            reservation.fit(6 * MIB);
+            rooms.push(reservation);
         }
         rooms
     }

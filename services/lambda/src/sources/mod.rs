@@ -53,9 +53,9 @@ use crate::mapping::{Mapping, Pipe, SourceKind};
 
 /// The interval between requests to the leader. If the leader does not hear from a gateway for four
 /// times as long, it reassigns the gateway's mappings to others.
-const ASK_EVERY: Duration = Duration::from_millis(500);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 /// The response timeout. It leaves enough time to try the next controller.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for running batches to finish when the gateway shuts down. Messages that are not
 /// processed by then are received again.
 const LAST: Duration = Duration::from_secs(4);
@@ -174,37 +174,40 @@ pub(crate) async fn run(events: Arc<EventRunner>, stop: CancellationToken) {
     loop {
         tokio::select! {
             () = stop.cancelled() => break,
-            () = tokio::time::sleep(ASK_EVERY) => {}
+            () = tokio::time::sleep(REFRESH_INTERVAL) => {}
         }
         let leaves = events.drain.is_draining();
-        match ask(&events, leaves).await {
+        match request_assignment(&events, leaves).await {
             Ok(reply) => readers.gateways = reply.gateways.into_iter().map(NodeId).collect(),
             // The readers continue without controllers.
             Err(status) => debug!(%status, "the readers of event sources are not known yet"),
         }
-        let own = if leaves {
+        let event_source = if leaves {
             Vec::new()
         } else {
             readers.assigned_sources(&events)
         };
-        readers.set_sources(&events, own);
+        readers.set_sources(&events, event_source);
     }
     readers.set_sources(&events, Vec::new());
     let last = async { while readers.tasks.join_next().await.is_some() {} };
     // Other gateways take over the mappings at once.
-    let ending = async { tokio::join!(ask(&events, true), last) };
+    let ending = async { tokio::join!(request_assignment(&events, true), last) };
     let _ = tokio::time::timeout(LAST, ending).await;
     readers.tasks.shutdown().await;
 }
 
-async fn ask(events: &EventRunner, leaves: bool) -> Result<pb::EventSourcesReply, Status> {
+async fn request_assignment(
+    events: &EventRunner,
+    leaves: bool,
+) -> Result<pb::EventSourcesReply, Status> {
     let request = pb::EventSourcesRequest {
         node_id: events.functions.invoker.node_id().0,
         leaves,
     };
     events
         .controllers
-        .poll_event_sources(request, ASK_TIMEOUT)
+        .poll_event_sources(request, REQUEST_TIMEOUT)
         .await
 }
 
@@ -256,9 +259,9 @@ impl Readers {
                 Some(known) if known.source == source => known,
                 Some(changed) => {
                     changed.stop.cancel();
-                    self.begin(events, source, changed.slots)
+                    self.begin(events, source.0, source.1, changed.slots)
                 }
-                None => self.begin(events, source, Arc::default()),
+                None => self.begin(events, source.0, source.1, Arc::default()),
             };
             self.reading.insert(id, reader);
         }
@@ -268,33 +271,34 @@ impl Readers {
     fn begin(
         &mut self,
         events: &Arc<EventRunner>,
-        source: (AccountId, Arc<EventSource>),
+        account: AccountId,
+        source: Arc<EventSource>,
         slots: Arc<AsyncCounter>,
     ) -> Reader {
         let stop = CancellationToken::new();
-        let (account, own) = &source;
-        let own: &EventSource = own;
-        let broker = broker(events, account, &own.mapping);
+        let source = (account, source);
+        let (account, event_source): (_, &EventSource) = (&source.0, &source.1);
+        let broker = broker(events, account, &event_source.mapping);
         let (events, account) = (Arc::clone(events), account.clone());
         let (memory, count) = (Arc::clone(&self.memory), Arc::clone(&slots));
-        match (own.mapping.kind(), broker) {
+        match (event_source.mapping.kind(), broker) {
             (Ok(SourceKind::Sqs { .. }), Ok(_)) => {
-                let reader = queue::Reader::new(events, account, own, memory, count);
+                let reader = queue::Reader::new(events, account, event_source, memory, count);
                 self.tasks.spawn(reader.run(stop.clone()));
             }
             #[cfg(feature = "brokers")]
             (Ok(SourceKind::Mq), Ok(Some(broker))) => {
-                let reader = rabbit::Reader::new(events, account, own, broker, memory);
+                let reader = rabbit::Reader::new(events, account, event_source, broker, memory);
                 self.tasks.spawn(reader.run(count, stop.clone()));
             }
             (_, Ok(broker)) => {
-                let reader = stream::Stream::new(events, account, own, broker, memory);
+                let reader = stream::Stream::new(events, account, event_source, broker, memory);
                 self.tasks.spawn(reader.run(count, stop.clone()));
             }
             // Mappings detect this reason themselves.
-            (_, Err(reason)) if own.pipe.is_some() => {
-                let receiver = EventReceiver::new(account, own);
-                let id = own.mapping.id.clone();
+            (_, Err(reason)) if event_source.pipe.is_some() => {
+                let receiver = EventReceiver::new(account, event_source);
+                let id = event_source.mapping.id.clone();
                 self.tasks.spawn(async move {
                     let problem = ShardProgress::result(None, Some(reason.to_string()));
                     let positions = PositionStore {
@@ -334,15 +338,15 @@ mod tests {
 
     #[test]
     fn a_reader_is_replaced_for_what_it_reads_and_not_for_the_steps_of_an_update() {
-        let mut said = MappingRequestFields {
+        let mut fields = MappingRequestFields {
             source_arn: Some("arn:aws:sqs:eu-west-1:123456789012:q".to_owned()),
             ..MappingRequestFields::default()
         };
-        let before = Mapping::new("id", &"f".parse().unwrap(), &said, UnixMs(1)).unwrap();
-        let same = before.updated(&said, UnixMs(2)).unwrap();
+        let before = Mapping::new("id", &"f".parse().unwrap(), &fields, UnixMs(1)).unwrap();
+        let same = before.updated(&fields, UnixMs(2)).unwrap();
         assert_eq!(mirrored(&before), mirrored(&same));
-        said.members.put("BatchSize", Some(3));
-        let other = before.updated(&said, UnixMs(2)).unwrap();
+        fields.members.put("BatchSize", Some(3));
+        let other = before.updated(&fields, UnixMs(2)).unwrap();
         assert_ne!(mirrored(&before), mirrored(&other));
     }
 }

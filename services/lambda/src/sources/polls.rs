@@ -7,7 +7,7 @@ use std::time::Duration;
 use hearth_aws_client::RECEIVED_MAX;
 
 /// The maximum number of receives. This many yield about a thousand batches a second.
-const MOST: usize = 20;
+const POLLS_MAX: usize = 20;
 /// Bounds of the pause after a failed request to the queue or the function.
 pub(super) const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -16,7 +16,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PollState {
     /// The maximum number of simultaneous receives.
-    pub(super) most: usize,
+    pub(super) max: usize,
     /// The pause after the next receive if it fails.
     pub(super) pause: Duration,
     /// The size of the last batch.
@@ -26,7 +26,7 @@ pub(super) struct PollState {
 impl Default for PollState {
     fn default() -> Self {
         Self {
-            most: 1,
+            max: 1,
             pause: PAUSE_MIN,
             bytes: 0,
         }
@@ -34,17 +34,17 @@ impl Default for PollState {
 }
 
 impl PollState {
-    /// Records a received batch. Its last receive returned `messages` messages, and `wanted` were
+    /// Records a received batch. Its last receive returned `messages` messages, and `requested` were
     /// requested. This shows whether the queue has more. The number of messages in the batch does
     /// not: a batch of thousands may end by its window or its size though the queue is full.
-    pub(super) fn on_batch(&mut self, messages: usize, wanted: usize, bytes: usize) {
-        let most = match messages {
+    pub(super) fn on_batch(&mut self, messages: usize, requested: usize, bytes: usize) {
+        let max = match messages {
             0 => 1,
-            some if some < wanted.min(RECEIVED_MAX) => self.most / 2,
-            _ => self.most * 2,
+            some if some < requested.min(RECEIVED_MAX) => self.max / 2,
+            _ => self.max * 2,
         };
         *self = Self {
-            most: most.clamp(1, MOST),
+            max: max.clamp(1, POLLS_MAX),
             pause: PAUSE_MIN,
             bytes,
         };
@@ -52,7 +52,7 @@ impl PollState {
 
     /// Records a failed receive and its pause. Receives that started together fail together.
     pub(super) fn on_failure(&mut self, pause: Duration) {
-        self.most = 1;
+        self.max = 1;
         self.pause = (pause * 2).min(PAUSE_MAX);
     }
 }
@@ -65,20 +65,20 @@ mod tests {
     fn full_batches_bring_more_receives_and_an_empty_queue_has_one() {
         let mut polls = PollState::default();
         let received = [10, 10, 10, 10, 10, 10, 9, 10, 0, 3];
-        let most = received.map(|messages| {
+        let max = received.map(|messages| {
             polls.on_batch(messages, 10, 1);
-            polls.most
+            polls.max
         });
-        assert_eq!(most, [2, 4, 8, 16, 20, 20, 10, 20, 1, 1]);
+        assert_eq!(max, [2, 4, 8, 16, 20, 20, 10, 20, 1, 1]);
     }
 
     #[test]
     fn a_full_queue_has_more_receives_whatever_the_size_of_batches() {
         let mut polls = PollState::default();
         // These batches are of 10,000 messages, which do not arrive within a window of one second.
-        for (messages, wanted, most) in [(10, 9_340, 2), (10, 9_220, 4), (7, 9_950, 2)] {
-            polls.on_batch(messages, wanted, 1);
-            assert_eq!(polls.most, most, "{messages} of {wanted}");
+        for (messages, requested, max) in [(10, 9_340, 2), (10, 9_220, 4), (7, 9_950, 2)] {
+            polls.on_batch(messages, requested, 1);
+            assert_eq!(polls.max, max, "{messages} of {requested}");
         }
     }
 
@@ -94,7 +94,7 @@ mod tests {
             pauses.push(pause.as_secs());
         }
         assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 60, 60]);
-        assert_eq!(polls.most, 1);
+        assert_eq!(polls.max, 1);
         polls.on_batch(0, 10, 0);
         assert_eq!(polls, PollState::default());
     }

@@ -35,14 +35,14 @@ pub(super) struct PositionStore<'a> {
 }
 
 impl PositionStore<'_> {
-    /// Stores the result of the last connection or batch, unless it is `shown` already. A result
+    /// Stores the result of the last connection or batch, unless it is `output` already. A result
     /// that cannot be stored is skipped, because the next one follows.
     pub(super) async fn store_result(
         &self,
-        shown: &mut Option<ShardProgress>,
+        output: &mut Option<ShardProgress>,
         result: ShardProgress,
     ) {
-        if shown.as_ref() == Some(&result) {
+        if output.as_ref() == Some(&result) {
             return;
         }
         let storing = async {
@@ -53,7 +53,7 @@ impl PositionStore<'_> {
         };
         let stored = tokio::time::timeout(SHOW_TIMEOUT, storing).await;
         if matches!(stored, Ok(Some(_))) {
-            *shown = Some(result);
+            *output = Some(result);
         }
     }
 
@@ -136,7 +136,7 @@ impl PositionStore<'_> {
 
 fn unexpected(reply: &ControlReply) -> Error {
     let text = format!(
-        "a controller answered another question: {}",
+        "a controller returned an unexpected response: {}",
         reply.variant()
     );
     Error::new(ErrorCode::Internal, text)

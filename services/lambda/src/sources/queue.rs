@@ -64,7 +64,7 @@ pub(super) struct Reader {
     run_slots: Arc<RunSlots>,
     /// The count of batches that the function did not accept and that wait for their next run
     /// slots.
-    refused: Arc<AsyncCounter>,
+    rejected: Arc<AsyncCounter>,
     /// The count of receives in flight.
     polling: Arc<AsyncCounter>,
     polls: Mutex<PollState>,
@@ -75,7 +75,7 @@ pub(super) struct Reader {
 #[derive(Debug)]
 struct BatchResources {
     _slot: CounterGuard,
-    room: MemoryReservation,
+    reservation: MemoryReservation,
 }
 
 /// The resources that are needed to receive one more batch.
@@ -124,7 +124,7 @@ impl Reader {
             memory,
             slots,
             run_slots: Arc::new(RunSlots::starting_with(FIRST)),
-            refused: Arc::default(),
+            rejected: Arc::default(),
             polling: Arc::default(),
             polls: Mutex::default(),
         }
@@ -156,26 +156,29 @@ impl Reader {
 
     /// Waits until one more batch may be received.
     async fn acquire_permit(&self) -> ReceivePermit {
-        let most = self.polls().most;
-        let poll = self.polling.add_below(most).await;
+        let max = self.polls().max;
+        let poll = self.polling.add_below(max).await;
         let slot = self.slots.add_below(self.rules.max_concurrency).await;
         let run_slot = next_slot(
             &self.run_slots,
-            &self.refused,
+            &self.rejected,
             &self.receiver.key,
-            &self.events.functions.seams.clock,
+            &self.events.functions.node_env.clock,
         )
         .await;
         // No other slot than that of this batch is taken.
         let is_first = || self.slots.current() <= 1;
-        let mut room = self.memory.take(&self.receiver.key.account, is_first).await;
+        let mut reservation = self.memory.take(&self.receiver.key.account, is_first).await;
         // The state is read only now, because other receives may have failed meanwhile.
         let polls = *self.polls();
-        room.reserve(polls.bytes);
+        reservation.reserve(polls.bytes);
         ReceivePermit {
             poll,
             pause: polls.pause,
-            held: BatchResources { _slot: slot, room },
+            held: BatchResources {
+                _slot: slot,
+                reservation,
+            },
             run_slot,
         }
     }
@@ -197,11 +200,11 @@ impl Reader {
                 return;
             }
         };
-        let ((messages, wanted), bytes) = (received.last, received.batch.bytes);
-        self.polls().on_batch(messages, wanted, bytes);
+        let ((messages, requested), bytes) = (received.last, received.batch.bytes);
+        self.polls().on_batch(messages, requested, bytes);
         drop(poll);
         if bytes > 0 {
-            held.room.fit(bytes);
+            held.reservation.fit(bytes);
             self.handle(&found, received, run_slot).await;
         }
     }
@@ -246,7 +249,8 @@ impl Reader {
             let role = found.role();
             let receiver = self.receiver.sender(&self.events, role);
             let services = &self.events.services;
-            let received = services.receive_from_queue(&receiver, &self.arn, next);
+            let (max_messages, wait) = next;
+            let received = services.receive_from_queue(&receiver, &self.arn, max_messages, wait);
             let received = match received.await {
                 Ok(received) => received,
                 Err(error) if is_first => return Err(error.into()),
@@ -353,7 +357,7 @@ impl Reader {
         let mut hidden = None;
         loop {
             let sent = OutgoingEvent {
-                request_id: self.events.functions.seams.random.uuid(),
+                request_id: self.events.functions.node_env.random.uuid(),
                 trace_id: trace_id.clone(),
                 event: event.clone(),
             };
@@ -369,7 +373,7 @@ impl Reader {
                     return (end, is_done);
                 }
                 (AttemptOutcome::Throttled | AttemptOutcome::SystemError, _) => {
-                    let _rejected = self.refused.add();
+                    let _rejected = self.rejected.add();
                     run_slot.release_rejected(end);
                     let hidden_for = match hidden {
                         Some(known) => known,

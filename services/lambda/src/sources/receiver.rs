@@ -148,7 +148,7 @@ impl EventReceiver {
                 let failed = outcome(Bytes::new(), "Unhandled");
                 (AttemptOutcome::FunctionError, Some(failed))
             }
-            PipeBatchOutcome::Refused => (AttemptOutcome::SystemError, None),
+            PipeBatchOutcome::Rejected => (AttemptOutcome::SystemError, None),
         }
     }
 }

@@ -31,7 +31,7 @@ pub enum PipeBatchOutcome {
     /// The enrichment or the target failed.
     Failed,
     /// The enrichment or the target could not be called. The same events may succeed later.
-    Refused,
+    Rejected,
 }
 
 /// The services of the gateway for readers of event sources.

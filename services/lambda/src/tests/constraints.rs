@@ -20,7 +20,7 @@ fn length_counts_characters() {
 #[test]
 fn raw_payload_s_presence_and_length_are_checked() {
     let members = json!({"FunctionName": "f"});
-    let (_, text) = refusal("InvokeAsync", &members);
+    let (_, text) = rejection_of("InvokeAsync", &members);
     assert!(text.contains("Value null at 'invokeArgs'"), "{text}");
     let members = json!({"CallbackId": "QUJD"});
     let operation = "SendDurableExecutionCallbackSuccess";
@@ -42,7 +42,7 @@ fn checked(operation: &str, named: &Value, payload_bytes: Option<usize>) -> Resu
     check(MODEL.operation(operation).unwrap(), &members)
 }
 
-fn refusal(operation: &str, members: &Value) -> (ErrorCode, String) {
+fn rejection_of(operation: &str, members: &Value) -> (ErrorCode, String) {
     let error = checked(operation, members, None).unwrap_err();
     (error.code(), error.message().to_owned())
 }
@@ -58,11 +58,11 @@ fn recorded_messages_are_reproduced() {
             .as_object_mut()
             .unwrap()
             .extend(extra.as_object().unwrap().clone());
-        refusal("CreateFunction", &members)
+        rejection_of("CreateFunction", &members)
     };
     let validation = |text: &str| (codes::VALIDATION, text.to_owned());
     assert_eq!(
-        refusal(
+        rejection_of(
             "CreateAlias",
             &json!({"FunctionName": "f", "Name": "a", "FunctionVersion": "1",
                     "RoutingConfig": {"AdditionalVersionWeights": {"2": 2}}}),
@@ -112,7 +112,7 @@ fn lambda_s_own_rules_are_invalid_parameter_values() {
     let code = codes::INVALID_PARAMETER_VALUE;
     let role = "arn:aws:iam::123456789012:role/r";
     let long = "f".repeat(65);
-    let (got, text) = refusal(
+    let (got, text) = rejection_of(
         "CreateFunction",
         &json!({"FunctionName": "f", "Role": role, "Code": {}, "Runtime": "cobol"}),
     );
@@ -132,17 +132,17 @@ fn lambda_s_own_rules_are_invalid_parameter_values() {
             "1 validation error detected: Value '{long}' at 'functionName' failed to satisfy \
              constraint: Member must have length less than or equal to 64"
         );
-        assert_eq!(refusal("CreateFunction", &members), (code, text));
+        assert_eq!(rejection_of("CreateFunction", &members), (code, text));
     }
     assert_eq!(
-        refusal(
+        rejection_of(
             "GetLayerVersion",
             &json!({"LayerName": "l", "VersionNumber": 0})
         ),
         (code, "Layer Version Cannot be less than 1".to_owned())
     );
     let stream = "arn:aws:kinesis:us-east-1:123456789012:stream/s";
-    let (got, text) = refusal(
+    let (got, text) = rejection_of(
         "CreateEventSourceMapping",
         &json!({"FunctionName": "f", "EventSourceArn": stream}),
     );

@@ -62,10 +62,10 @@ impl Query {
     pub(crate) fn parse(text: &str, is_ordered: bool) -> Result<Self, QuerySyntaxError> {
         let mut reader = QueryReader::new(text);
         let (mut commands, mut columns) = (Vec::new(), Vec::new());
-        let mut is_shown = false;
+        let mut is_visible = false;
         if !reader.rest().is_empty() {
             loop {
-                let command = command(&mut reader, &mut columns, &mut is_shown)?;
+                let command = command(&mut reader, &mut columns, &mut is_visible)?;
                 commands.push(command);
                 if reader.rest().is_empty() {
                     break;
@@ -125,8 +125,8 @@ fn order(commands: &mut Vec<Command>, is_ordered: bool) -> bool {
 }
 
 /// Adds fields to the result columns, unless `display` has fixed them.
-fn add<'n>(columns: &mut Vec<String>, is_shown: bool, names: impl Iterator<Item = &'n String>) {
-    for name in names.filter(|_| !is_shown) {
+fn add<'n>(columns: &mut Vec<String>, is_visible: bool, names: impl Iterator<Item = &'n String>) {
+    for name in names.filter(|_| !is_visible) {
         if !columns.contains(name) {
             columns.push(name.clone());
         }
@@ -137,17 +137,17 @@ fn add<'n>(columns: &mut Vec<String>, is_shown: bool, names: impl Iterator<Item 
 fn command(
     reader: &mut QueryReader<'_>,
     columns: &mut Vec<String>,
-    is_shown: &mut bool,
+    is_visible: &mut bool,
 ) -> Result<Command, QuerySyntaxError> {
     if reader.word("fields") {
         let named = list(reader, named)?;
-        add(columns, *is_shown, named.iter().map(|(name, _)| name));
+        add(columns, *is_visible, named.iter().map(|(name, _)| name));
         return Ok(Command::Fields(computed(named)));
     }
     if reader.word("display") {
         let named = list(reader, named)?;
         *columns = named.iter().map(|(name, _)| name.clone()).collect();
-        *is_shown = true;
+        *is_visible = true;
         return Ok(Command::Fields(computed(named)));
     }
     if reader.word("filter") || reader.word("filterIndex") {
@@ -159,7 +159,7 @@ fn command(
         if columns.is_empty() {
             columns.extend(DEFAULT.map(str::to_owned));
         }
-        add(columns, *is_shown, names.iter());
+        add(columns, *is_visible, names.iter());
         return Ok(Command::Parse(parse));
     }
     if reader.word("stats") {
@@ -167,7 +167,7 @@ fn command(
         let all = stats.by.iter().chain(&stats.results);
         *columns = all.map(|(name, _)| name.clone()).collect();
         reader.columns.clone_from(columns);
-        *is_shown = false;
+        *is_visible = false;
         return Ok(Command::Stats(stats));
     }
     if reader.word("sort") {

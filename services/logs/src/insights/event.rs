@@ -111,7 +111,7 @@ impl QueryRow {
 
     /// Returns the names of all fields of an event.
     fn names(&self) -> Vec<String> {
-        let own = OWN.iter().map(|name| (*name).to_owned());
+        let own = BUILT_IN_FIELDS.iter().map(|name| (*name).to_owned());
         let mut names: Vec<String> = own.filter(|name| !self.field(name).is_missing()).collect();
         if let Some(json) = self.json() {
             collect(json, "", &mut names);
@@ -132,7 +132,7 @@ pub(crate) fn fields(event: Event) -> Vec<(String, String)> {
 }
 
 /// The fields that the service itself adds to events.
-const OWN: [&str; 14] = [
+const BUILT_IN_FIELDS: [&str; 14] = [
     "@timestamp",
     "@ingestionTime",
     "@message",
@@ -267,7 +267,7 @@ fn megabytes(message: &str, name: &str) -> Option<Value<'static>> {
 mod tests {
     use super::*;
 
-    fn shown(message: &str, name: &str) -> String {
+    fn field_text(message: &str, name: &str) -> String {
         let row = QueryRow::of_event(Event {
             message: message.to_owned(),
             ..Event::default()
@@ -304,7 +304,7 @@ mod tests {
             (json, "status", "404"),
             ("START of it", "@type", ""),
         ] {
-            assert_eq!(shown(message, name), expected, "{name}");
+            assert_eq!(field_text(message, name), expected, "{name}");
         }
     }
 

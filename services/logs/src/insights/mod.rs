@@ -63,8 +63,8 @@ mod tests {
             }
         }
         let rows = run.finish().into_iter().map(|row| {
-            let shown = row.into_iter().filter(|(name, _)| name != "@ptr");
-            let values: Vec<String> = shown.map(|(_, value)| value.trim().to_owned()).collect();
+            let output = row.into_iter().filter(|(name, _)| name != "@ptr");
+            let values: Vec<String> = output.map(|(_, value)| value.trim().to_owned()).collect();
             values.join(" | ")
         });
         rows.collect()

@@ -433,7 +433,7 @@ impl<'a> QueryReader<'a> {
         if is_column && self.columns.iter().any(|column| column == text) {
             return Ok(Expression::Field(text.to_owned()));
         }
-        let is_fit = |(least, most): (usize, usize)| (least..=most).contains(&arguments.len());
+        let is_fit = |(least, max): (usize, usize)| (least..=max).contains(&arguments.len());
         if let Some(function) = call::find(name).filter(|one| is_fit(one.arguments)) {
             return Ok(Expression::Call(function, arguments));
         }

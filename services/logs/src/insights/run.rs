@@ -39,15 +39,15 @@ pub(crate) struct QueryRun {
     query: Query,
     states: Vec<CommandState>,
     results: Vec<ResultRow>,
-    most: usize,
+    limit: usize,
     now_ms: u64,
     memory: usize,
     matched: usize,
 }
 
 impl QueryRun {
-    /// Starts a run with at most `most` results.
-    pub(crate) fn new(query: Query, most: usize, now_ms: u64) -> Self {
+    /// Starts a run with at most `limit` results.
+    pub(crate) fn new(query: Query, limit: usize, now_ms: u64) -> Self {
         let state = |command: &Command| match command {
             Command::Fields(_) | Command::Filter(_) | Command::Parse(_) => CommandState::None,
             Command::Stats(_) => CommandState::Groups(HashMap::new()),
@@ -59,7 +59,7 @@ impl QueryRun {
             states: query.commands.iter().map(state).collect(),
             query,
             results: Vec::new(),
-            most: most.min(RESULTS_MAX),
+            limit: limit.min(RESULTS_MAX),
             now_ms,
             memory: 0,
             matched: 0,
@@ -74,7 +74,7 @@ impl QueryRun {
 
     /// Whether more events cannot change the results.
     pub(crate) fn is_done(&self) -> bool {
-        if self.results.len() >= self.most {
+        if self.results.len() >= self.limit {
             return true;
         }
         for state in &self.states {
@@ -198,13 +198,13 @@ impl QueryRun {
                 _ => {}
             }
         }
-        if self.results.len() < self.most {
-            let shown = self.query.show(&row);
-            let bytes = shown
+        if self.results.len() < self.limit {
+            let output = self.query.show(&row);
+            let bytes = output
                 .iter()
                 .map(|(name, value)| 50 + name.len() + value.len());
             self.memory += bytes.sum::<usize>();
-            self.results.push(shown);
+            self.results.push(output);
         }
         true
     }
@@ -226,11 +226,11 @@ impl Query {
     /// Returns the fields of a result. Fields without a value are left out.
     fn show(&self, row: &QueryRow) -> ResultRow {
         let pointer = self.has_events().then(|| "@ptr".to_owned());
-        let shown = self.columns.iter().chain(&pointer).filter_map(|name| {
+        let output = self.columns.iter().chain(&pointer).filter_map(|name| {
             let value = row.field(name);
             (!value.is_missing()).then(|| (name.clone(), value.formatted().into_owned()))
         });
-        shown.collect()
+        output.collect()
     }
 }
 

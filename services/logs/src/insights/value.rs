@@ -72,7 +72,7 @@ impl<'a> Value<'a> {
         match self {
             Self::Missing => Cow::Borrowed(""),
             Self::Number(number) => format_number(*number).into(),
-            Self::Time(ms) => shown_time(*ms).into(),
+            Self::Time(ms) => format_time(*ms).into(),
             Self::Text(text) => Cow::Borrowed(text),
         }
     }
@@ -156,7 +156,7 @@ pub(super) fn date(ms: f64) -> Option<OffsetDateTime> {
     OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).ok()
 }
 
-fn shown_time(ms: f64) -> String {
+fn format_time(ms: f64) -> String {
     let Some(at) = date(ms) else {
         return format_number(ms);
     };
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn values_are_shown_with_four_decimals_or_as_dates() {
-        for (value, shown) in [
+        for (value, output) in [
             (Value::Number(2.0), "2"),
             (Value::Number(1.0 / 3.0), "0.3333"),
             (Value::Number(-0.000_01), "0"),
@@ -217,7 +217,7 @@ mod tests {
             (Value::Time(1_700_000_000_123.0), "2023-11-14 22:13:20.123"),
             (Value::Missing, ""),
         ] {
-            assert_eq!(value.formatted(), shown);
+            assert_eq!(value.formatted(), output);
         }
     }
 

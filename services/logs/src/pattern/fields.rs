@@ -77,7 +77,7 @@ impl FieldsPattern {
         let last = self.last.as_ref().map_or(0, Vec::len);
         let value = |reference: &&str| {
             let name = reference.strip_prefix('$')?;
-            let at = self.names.iter().position(|own| own == name)?;
+            let at = self.names.iter().position(|candidate| candidate == name)?;
             if at >= self.first.len() {
                 let at = (values.len() + at).checked_sub(self.first.len() + last)?;
                 return values.get(at).map(|value| (*value).to_owned());
@@ -113,11 +113,11 @@ fn field<'a>(scanner: &mut Scanner<'a>) -> Result<(&'a str, FieldCondition), Pat
     }
     let mut name = None;
     let expression = Expression::parse(scanner, &mut |scanner| {
-        let own = scanner.take_while(is_of_name);
-        if own.is_empty() {
+        let candidate = scanner.take_while(is_of_name);
+        if candidate.is_empty() {
             return Err(scanner.unexpected());
         }
-        if *name.get_or_insert(own) != own {
+        if *name.get_or_insert(candidate) != candidate {
             return Err(scanner.expected("the same name in all conditions of a field"));
         }
         scanner.skip_blanks();

@@ -155,7 +155,10 @@ impl Pattern {
         match &self.0 {
             PatternKind::Terms(_) => false,
             PatternKind::Json(_) => Selector::read(reference).is_some(),
-            PatternKind::Fields(fields) => fields.references().iter().any(|own| own == reference),
+            PatternKind::Fields(fields) => fields
+                .references()
+                .iter()
+                .any(|candidate| candidate == reference),
         }
     }
 
@@ -227,7 +230,7 @@ mod tests {
     }
 
     #[track_caller]
-    fn refused(pattern: &str) -> PatternError {
+    fn parse_error(pattern: &str) -> PatternError {
         Pattern::parse(pattern).unwrap_err()
     }
 
@@ -317,13 +320,13 @@ mod tests {
             ("\"\"", "\"\""),
         ] {
             assert_eq!(
-                refused(pattern),
+                parse_error(pattern),
                 PatternError::Characters(character.to_owned()),
                 "{pattern}"
             );
         }
         assert_eq!(
-            refused("a:b").to_string(),
+            parse_error("a:b").to_string(),
             "Invalid character(s) in term ':'"
         );
         assert!(is("_a1é", "x_a1éy"));
@@ -359,7 +362,7 @@ mod tests {
             ("- a", "Invalid filter pattern: expected a term at ' a'"),
             ("?", "Invalid filter pattern: expected a term at ''"),
         ] {
-            assert_eq!(refused(pattern).to_string(), message, "{pattern}");
+            assert_eq!(parse_error(pattern).to_string(), message, "{pattern}");
         }
     }
 
@@ -367,20 +370,23 @@ mod tests {
     fn limits_are_those_of_the_model_and_ours() {
         assert!(Pattern::parse(&"é".repeat(PATTERN_MAX)).is_ok());
         assert!(matches!(
-            refused(&"é".repeat(PATTERN_MAX + 1)),
+            parse_error(&"é".repeat(PATTERN_MAX + 1)),
             PatternError::Violation(_)
         ));
         assert!(Pattern::parse(&"a ".repeat(TERMS_MAX)).is_ok());
         assert_eq!(
-            refused(&"a ".repeat(TERMS_MAX + 1)),
+            parse_error(&"a ".repeat(TERMS_MAX + 1)),
             PatternError::ManyTerms
         );
         assert!(Pattern::parse("%a% %b%").is_ok());
-        assert_eq!(refused("%a% %b% %c%"), PatternError::ManyRegexes);
-        assert_eq!(refused("[a=%x%, b=%y%, c=%z%]"), PatternError::ManyRegexes);
+        assert_eq!(parse_error("%a% %b% %c%"), PatternError::ManyRegexes);
+        assert_eq!(
+            parse_error("[a=%x%, b=%y%, c=%z%]"),
+            PatternError::ManyRegexes
+        );
         assert!(Pattern::parse(&format!("[{}]", "a,".repeat(TERMS_MAX - 1))).is_ok());
         assert_eq!(
-            refused(&format!("[{}]", "a,".repeat(TERMS_MAX))),
+            parse_error(&format!("[{}]", "a,".repeat(TERMS_MAX))),
             PatternError::ManyTerms
         );
     }

@@ -25,7 +25,7 @@ const SHARD: &str = "shardId-00000000000000000001-00000001";
 /// The difference between the sequence numbers of clients and those of the database.
 const OFFSET: i128 = 100_000_000_000_000_000_000;
 /// The time for which records are retained: "a maximum of 24 hours".
-const KEPT: Duration = Duration::from_hours(24);
+const RETENTION: Duration = Duration::from_hours(24);
 /// The maximum number of records that are deleted at a time. Writers wait for that long.
 const DELETED_MAX: usize = 1_000;
 /// The indexes that dynoxide's own queries need. Without them a write takes time proportional to
@@ -45,7 +45,7 @@ pub(super) fn create_indexes(file: &Path) -> rusqlite::Result<()> {
 /// Deletes the records that are too old.
 pub(super) fn trim(file: &Path, unix_ms: u64) -> rusqlite::Result<()> {
     let before = Duration::from_millis(unix_ms)
-        .saturating_sub(KEPT)
+        .saturating_sub(RETENTION)
         .as_secs();
     let before = i64::try_from(before).unwrap_or_default();
     let connection = Connection::open(file)?;
@@ -236,11 +236,11 @@ pub(super) fn records(database: &Database, mut input: GetRecordsRequest) -> Resu
 
 /// Changes a table. A stream that is enabled is not replaced by a new one.
 pub(super) fn update_table(database: &Database, input: UpdateTableRequest) -> Result<Value> {
-    if let Some(wanted) = &input.stream_specification
+    if let Some(requested) = &input.stream_specification
         && let Some(table) = database.get_table_metadata(&input.table_name)?
-        && table.stream_enabled == wanted.stream_enabled
+        && table.stream_enabled == requested.stream_enabled
     {
-        let problem = if wanted.stream_enabled {
+        let problem = if requested.stream_enabled {
             "Table already has an enabled stream"
         } else {
             "Table has no stream to disable"
@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     /// The response of an operation, or the error.
-    fn ask(
+    fn call(
         database: &Database,
         operation: &str,
         input: Value,
@@ -276,14 +276,14 @@ mod tests {
             specification["StreamViewType"] = json!("NEW_IMAGE");
         }
         let input = json!({ "TableName": "tab", "StreamSpecification": specification });
-        let response = ask(database, "UpdateTable", input)?;
+        let response = call(database, "UpdateTable", input)?;
         let arn = &response["TableDescription"]["LatestStreamArn"];
         Ok(arn.as_str().and_then(client_form).unwrap_or_default())
     }
 
     fn put(database: &Database, id: &str) {
         let item = json!({ "id": { "S": id } });
-        ask(
+        call(
             database,
             "PutItem",
             json!({ "TableName": "tab", "Item": item }),
@@ -296,10 +296,10 @@ mod tests {
         let input =
             json!({ "StreamArn": arn, "ShardId": SHARD, "ShardIteratorType": "TRIM_HORIZON" });
         let mut iterator =
-            ask(database, "GetShardIterator", input).unwrap()["ShardIterator"].clone();
+            call(database, "GetShardIterator", input).unwrap()["ShardIterator"].clone();
         let mut ids = Vec::new();
         for _ in 0..3 {
-            let page = ask(database, "GetRecords", json!({ "ShardIterator": iterator })).unwrap();
+            let page = call(database, "GetRecords", json!({ "ShardIterator": iterator })).unwrap();
             let records = page["Records"].as_array().unwrap().iter();
             let id = |one: &Value| {
                 one["dynamodb"]["Keys"]["id"]["S"]
@@ -328,7 +328,7 @@ mod tests {
             "KeySchema": [{ "AttributeName": "id", "KeyType": "HASH" }],
             "AttributeDefinitions": [{ "AttributeName": "id", "AttributeType": "S" }],
         });
-        ask(&database, "CreateTable", table).unwrap();
+        call(&database, "CreateTable", table).unwrap();
         assert!(
             stream(&database, false)
                 .unwrap_err()
@@ -341,12 +341,12 @@ mod tests {
         put(&database, "a");
         assert_eq!(read(&database, &first), (ids(&["a"]), true));
         let foreign = json!({ "StreamArn": first.replace(":000000000000:", ":210987654321:") });
-        let foreign = ask(&database, "DescribeStream", foreign).unwrap_err();
+        let foreign = call(&database, "DescribeStream", foreign).unwrap_err();
         assert!(foreign.contains("ResourceNotFoundException"), "{foreign}");
         stream(&database, false).unwrap();
         put(&database, "b");
         assert_eq!(read(&database, &first), (ids(&["a"]), false));
-        let described = ask(&database, "DescribeStream", json!({ "StreamArn": first })).unwrap();
+        let described = call(&database, "DescribeStream", json!({ "StreamArn": first })).unwrap();
         assert_eq!(described["StreamDescription"]["StreamStatus"], "DISABLED");
         // A stream that starts within the same millisecond has the same label.
         let second = loop {
@@ -358,7 +358,7 @@ mod tests {
         };
         put(&database, "c");
         assert_eq!(read(&database, &second), (ids(&["c"]), true));
-        let error = ask(&database, "DescribeStream", json!({ "StreamArn": first })).unwrap_err();
+        let error = call(&database, "DescribeStream", json!({ "StreamArn": first })).unwrap_err();
         assert!(error.contains("ResourceNotFoundException"), "{error}");
     }
 

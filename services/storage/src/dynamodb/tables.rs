@@ -93,14 +93,14 @@ pub(super) fn written(response: &impl Serialize) -> Result<Value> {
 
 /// Adds the members to the description of a table that exists.
 pub(super) fn complete(table: &mut Value) {
-    let made = table["CreationDateTime"].clone();
+    let created = table["CreationDateTime"].clone();
     let billing = table.get_mut("BillingModeSummary");
     let on_demand = billing.filter(|billing| billing["BillingMode"] == "PAY_PER_REQUEST");
     let (read, write) = match on_demand {
         Some(billing) => {
             let since = billing.as_object_mut().map(|billing| {
                 let name = "LastUpdateToPayPerRequestDateTime";
-                billing.entry(name).or_insert(made)
+                billing.entry(name).or_insert(created)
             });
             debug_assert!(since.is_some(), "the summary is an object");
             (json!(WARM.0), json!(WARM.1))

@@ -28,15 +28,15 @@ pub(super) fn find_consumer(
     request: &Request<'_>,
     stream: &Stream,
 ) -> Result<(String, i64), KinesisError> {
-    let asked = request.text("ConsumerARN");
+    let requested = request.text("ConsumerARN");
     let name = request.text("ConsumerName");
     let mut consumers = stream.consumers.iter();
-    let found = consumers.find(|(known, registered)| match asked {
-        Some(asked) => asked == arn(stream, known, **registered),
+    let found = consumers.find(|(known, registered)| match requested {
+        Some(requested) => requested == arn(stream, known, **registered),
         None => name == Some(known.as_str()),
     });
     let (name, registered) = found.ok_or_else(|| {
-        let (consumer, account) = (asked.or(name).unwrap_or_default(), request.account);
+        let (consumer, account) = (requested.or(name).unwrap_or_default(), request.account);
         missing(format!("Consumer {consumer}, account {account} not found."))
     })?;
     Ok((name.clone(), *registered))
@@ -49,11 +49,11 @@ pub(super) fn register(request: &Request<'_>) -> OperationResult {
         let (arn, account) = (&stream.arn, request.account);
         let text =
             format!("Consumer {name} under stream {arn} already exists for account {account}.");
-        return Err(KinesisError::Refused("ResourceInUseException", text));
+        return Err(KinesisError::Rejected("ResourceInUseException", text));
     }
     if stream.consumers.len() >= CONSUMERS_MAX {
         let text = format!("A stream has at most {CONSUMERS_MAX} consumers.");
-        return Err(KinesisError::Refused("LimitExceededException", text));
+        return Err(KinesisError::Rejected("LimitExceededException", text));
     }
     stream.consumers.insert(name.to_owned(), request.now);
     request.save(id, &stream)?;

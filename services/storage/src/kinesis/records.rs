@@ -108,12 +108,12 @@ pub(super) fn put_all(request: &Request<'_>) -> OperationResult {
 /// Returns an iterator for the records after a number.
 pub(super) fn iterator(request: &Request<'_>) -> OperationResult {
     let (stream_id, stream) = request.stream()?;
-    let wanted = request.required("ShardId")?;
-    let shard = stream.shards.iter().find(|shard| shard.id() == wanted);
+    let expected = request.required("ShardId")?;
+    let shard = stream.shards.iter().find(|shard| shard.id() == expected);
     let shard = shard.ok_or_else(|| {
         let (name, account) = (&stream.name, request.account);
         missing(format!(
-            "Shard {wanted} in stream {name} under account {account} does not exist"
+            "Shard {expected} in stream {name} under account {account} does not exist"
         ))
     })?;
     let after = match request.required("ShardIteratorType")? {
@@ -127,19 +127,19 @@ pub(super) fn iterator(request: &Request<'_>) -> OperationResult {
             before(request, stream_id, shard, at)?
         }
         kind @ ("AT_SEQUENCE_NUMBER" | "AFTER_SEQUENCE_NUMBER") => {
-            let asked = request.text("StartingSequenceNumber").unwrap_or_default();
-            let asked_number = number(asked).ok_or_else(|| {
+            let requested = request.text("StartingSequenceNumber").unwrap_or_default();
+            let requested_number = number(requested).ok_or_else(|| {
                 let (name, account) = (&stream.name, request.account);
                 invalid(format!(
-                    "StartingSequenceNumber {asked} used in GetShardIterator on shard {wanted} in stream {name} under account {account} is invalid."
+                    "StartingSequenceNumber {requested} used in GetShardIterator on shard {expected} in stream {name} under account {account} is invalid."
                 ))
             })?;
-            asked_number.saturating_sub(i64::from(kind == "AT_SEQUENCE_NUMBER"))
+            requested_number.saturating_sub(i64::from(kind == "AT_SEQUENCE_NUMBER"))
         }
         other => return Err(invalid(format!("Invalid ShardIteratorType: {other}"))),
     };
-    let place = (stream_id, shard.number, after.max(shard.after));
-    Ok(json!({ "ShardIterator": written(place, request.now) }))
+    let iterator = encode_iterator(stream_id, shard.number, after.max(shard.after), request.now);
+    Ok(json!({ "ShardIterator": iterator }))
 }
 
 /// Returns the number of the last record that came before a time in seconds.
@@ -156,7 +156,7 @@ fn before(
     Ok(found.unwrap_or(shard.after))
 }
 
-fn written((stream, shard, after): (i64, i64, i64), now: i64) -> String {
+fn encode_iterator(stream: i64, shard: i64, after: i64, now: i64) -> String {
     STANDARD.encode(format!("{stream}/{shard}/{after}/{now}"))
 }
 
@@ -174,14 +174,14 @@ pub(super) fn get(request: &Request<'_>) -> OperationResult {
 }
 
 /// Returns records and the next iterator. A closed shard ends with its last record.
-fn page(request: &Request<'_>, most_bytes: usize) -> OperationResult {
+fn page(request: &Request<'_>, max_bytes: usize) -> OperationResult {
     let iterator = request.required("ShardIterator")?;
-    let Some([stream_id, number, mut after, made]) = read(iterator) else {
+    let Some([stream_id, number, mut after, created]) = read(iterator) else {
         return Err(invalid("Invalid ShardIterator."));
     };
-    if request.now.saturating_sub(made) > ITERATOR_MS {
+    if request.now.saturating_sub(created) > ITERATOR_MS {
         let text = "Iterator expired. An iterator lives for 300000 milliseconds.";
-        return Err(KinesisError::Refused(
+        return Err(KinesisError::Rejected(
             "ExpiredIteratorException",
             text.to_owned(),
         ));
@@ -206,7 +206,7 @@ fn page(request: &Request<'_>, most_bytes: usize) -> OperationResult {
         let arrived: i64 = row.get(1)?;
         let data = row.get_ref(3)?.as_blob()?;
         bytes += data.len();
-        if records.len() == limit || (bytes > most_bytes && !records.is_empty()) {
+        if records.len() == limit || (bytes > max_bytes && !records.is_empty()) {
             (behind, is_all) = ((request.now - arrived).max(0), false);
             break;
         }
@@ -224,7 +224,8 @@ fn page(request: &Request<'_>, most_bytes: usize) -> OperationResult {
     if is_all && shard.is_none_or(|shard| shard.closed.is_some()) {
         response["ChildShards"] = children(&stream, number);
     } else {
-        response["NextShardIterator"] = written((stream_id, number, after), request.now).into();
+        response["NextShardIterator"] =
+            encode_iterator(stream_id, number, after, request.now).into();
     }
     Ok(response)
 }

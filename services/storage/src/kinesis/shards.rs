@@ -135,11 +135,7 @@ pub(super) fn split(shards: &mut Vec<Shard>, key: u128, moment: ReshardPoint) {
 }
 
 /// Merges two shards. Returns whether they are open and adjacent.
-pub(super) fn merge(
-    shards: &mut Vec<Shard>,
-    (one, other): (i64, i64),
-    moment: ReshardPoint,
-) -> bool {
+pub(super) fn merge(shards: &mut Vec<Shard>, one: i64, other: i64, moment: ReshardPoint) -> bool {
     let open = |number| {
         let mut open = shards.iter().filter(|shard| shard.closed.is_none());
         open.find(|shard| shard.number == number)
@@ -168,8 +164,8 @@ pub(super) fn scale(shards: &mut Vec<Shard>, count: usize, moment: ReshardPoint)
             && left.keys.1 < end
             && let Some(right) = find_by_hash_key(shards, left.keys.1 + 1)
         {
-            let pair = (left.number, right.number);
-            merge(shards, pair, moment);
+            let (one, other) = (left.number, right.number);
+            merge(shards, one, other, moment);
         }
     }
 }

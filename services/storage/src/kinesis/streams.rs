@@ -32,7 +32,7 @@ const METRICS: [&str; 7] = [
 ];
 
 fn exceeded(text: String) -> KinesisError {
-    KinesisError::Refused("LimitExceededException", text)
+    KinesisError::Rejected("LimitExceededException", text)
 }
 
 fn open_shards(stream: &Stream) -> usize {
@@ -62,7 +62,7 @@ pub(super) fn create(request: &Request<'_>) -> OperationResult {
     let (name, account) = (request.new_name("StreamName")?, request.account);
     if request.named(name)?.is_some() {
         let text = format!("Stream {name} under account {account} already exists.");
-        return Err(KinesisError::Refused("ResourceInUseException", text));
+        return Err(KinesisError::Rejected("ResourceInUseException", text));
     }
     let is_on_demand = is_on_demand(request);
     let count = match shard_count(request, "ShardCount")? {
@@ -95,7 +95,7 @@ pub(super) fn delete(request: &Request<'_>) -> OperationResult {
         let text = format!(
             "Stream {name} under account {account} has registered consumers. Deregister them, or set EnforceConsumerDeletion."
         );
-        return Err(KinesisError::Refused("ResourceInUseException", text));
+        return Err(KinesisError::Rejected("ResourceInUseException", text));
     }
     request
         .tx
@@ -167,8 +167,8 @@ pub(super) fn list_shards(request: &Request<'_>) -> OperationResult {
     let token = request.text("NextToken");
     // A token has the name of the stream and the last shard of the previous page.
     let read = token.and_then(|token| String::from_utf8(STANDARD.decode(token).ok()?).ok());
-    let begun = read.as_deref().and_then(|text| text.split_once('/'));
-    let (stream, after) = match (token, begun) {
+    let started = read.as_deref().and_then(|text| text.split_once('/'));
+    let (stream, after) = match (token, started) {
         (None, _) => (request.stream()?.1, request.text("ExclusiveStartShardId")),
         (Some(_), Some((name, after))) => {
             let found = request.named(name)?;
@@ -202,8 +202,8 @@ pub(super) fn list(request: &Request<'_>) -> OperationResult {
     let limit = request.limit("Limit", 100);
     let statement = "SELECT document FROM streams WHERE name > ?1 ORDER BY name LIMIT ?2";
     let mut select = request.tx.prepare(statement)?;
-    let most = i64::try_from(limit)? + 1;
-    let found = select.query_map(params![after.unwrap_or_default(), most], |row| {
+    let max = i64::try_from(limit)? + 1;
+    let found = select.query_map(params![after.unwrap_or_default(), max], |row| {
         row.get::<_, String>(0)
     })?;
     let mut streams = Vec::new();
@@ -319,7 +319,7 @@ pub(super) fn merge(request: &Request<'_>) -> OperationResult {
     reshard(request, |stream, moment| {
         let one = shard(request, stream, "ShardToMerge")?;
         let other = shard(request, stream, "AdjacentShardToMerge")?;
-        if shards::merge(&mut stream.shards, (one, other), moment) {
+        if shards::merge(&mut stream.shards, one, other, moment) {
             return Ok(());
         }
         let (name, account) = (&stream.name, request.account);
@@ -343,14 +343,14 @@ pub(super) fn set_mode(request: &Request<'_>) -> OperationResult {
 fn change_retention(request: &Request<'_>, is_longer: bool) -> OperationResult {
     change(request, |stream| {
         let hours = request.number("RetentionPeriodHours").unwrap_or_default();
-        let (least, most) = if is_longer {
+        let (least, max) = if is_longer {
             (stream.retention_hours, RETENTION.1)
         } else {
             (RETENTION.0, stream.retention_hours)
         };
-        if hours < least || hours > most {
+        if hours < least || hours > max {
             return Err(invalid(format!(
-                "Requested retention period ({hours} hours) must be between {least} and {most} hours."
+                "Requested retention period ({hours} hours) must be between {least} and {max} hours."
             )));
         }
         stream.retention_hours = hours;
@@ -386,11 +386,11 @@ fn set_metrics(
     work: impl FnOnce(&mut BTreeSet<String>, BTreeSet<String>),
 ) -> OperationResult {
     let (id, mut stream) = request.stream()?;
-    let asked = request.input.get("ShardLevelMetrics");
-    let asked = asked.and_then(Value::as_array).into_iter().flatten();
-    let asked: Vec<&str> = asked.filter_map(Value::as_str).collect();
+    let requested = request.input.get("ShardLevelMetrics");
+    let requested = requested.and_then(Value::as_array).into_iter().flatten();
+    let requested: Vec<&str> = requested.filter_map(Value::as_str).collect();
     let known = METRICS.iter();
-    let known = known.filter(|metric| asked.contains(metric) || asked.contains(&"ALL"));
+    let known = known.filter(|metric| requested.contains(metric) || requested.contains(&"ALL"));
     let before = stream.metrics.clone();
     work(
         &mut stream.metrics,
@@ -406,12 +406,12 @@ fn set_metrics(
 }
 
 pub(super) fn monitor(request: &Request<'_>) -> OperationResult {
-    set_metrics(request, |metrics, asked| metrics.extend(asked))
+    set_metrics(request, |metrics, requested| metrics.extend(requested))
 }
 
 pub(super) fn unmonitor(request: &Request<'_>) -> OperationResult {
-    set_metrics(request, |metrics, asked| {
-        metrics.retain(|metric| !asked.contains(metric));
+    set_metrics(request, |metrics, requested| {
+        metrics.retain(|metric| !requested.contains(metric));
     })
 }
 
@@ -462,14 +462,14 @@ const FORGET: &str = "DELETE FROM records WHERE id IN (
         WHERE found.stream NOT IN (SELECT id FROM streams) LIMIT ?1)";
 
 /// Deletes closed shards, old records and those of deleted streams. Returns the number of records.
-/// There may be more when it is `most`.
-pub(super) fn expire(request: &Request<'_>, most: usize) -> Result<usize, KinesisError> {
-    let mut deleted = request.tx.execute(FORGET, [i64::try_from(most)?])?;
+/// There may be more when it is `max`.
+pub(super) fn expire(request: &Request<'_>, max: usize) -> Result<usize, KinesisError> {
+    let mut deleted = request.tx.execute(FORGET, [i64::try_from(max)?])?;
     for (id, mut stream) in request.all()? {
         let before = request.now - stream.retention_hours * HOUR_MS;
         let statement = "DELETE FROM records WHERE id IN
             (SELECT id FROM records WHERE stream = ?1 AND arrived < ?2 LIMIT ?3)";
-        let left = i64::try_from(most - deleted)?;
+        let left = i64::try_from(max - deleted)?;
         deleted += request.tx.execute(statement, params![id, before, left])?;
         let count = stream.shards.len();
         let is_kept = |shard: &Shard| shard.closed.is_none_or(|closed| closed.at >= before);

@@ -180,7 +180,7 @@ pub(super) async fn list(
     store: &Arc<Store>,
     input: ListBucketsInput,
 ) -> S3Result<ListBucketsOutput> {
-    let most = usize::try_from(input.max_buckets.unwrap_or(10_000))
+    let max = usize::try_from(input.max_buckets.unwrap_or(10_000))
         .unwrap_or(0)
         .max(1);
     let prefix = input.prefix.clone().unwrap_or_default();
@@ -203,7 +203,7 @@ pub(super) async fn list(
             if !name.starts_with(&prefix) || !is_there {
                 continue;
             }
-            if buckets.len() == most {
+            if buckets.len() == max {
                 let last = buckets.last().and_then(|bucket| bucket.name.as_ref());
                 let last = last.map(|last| BASE64_URL_SAFE_NO_PAD.encode(last));
                 return Ok((buckets, last));

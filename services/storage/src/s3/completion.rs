@@ -9,13 +9,13 @@ use rusqlite::Transaction;
 use s3s::dto::*;
 use s3s::{S3Error, S3Result, s3_error};
 
-use super::customers::EncryptionInfo;
+use super::customer_keys::EncryptionInfo;
 use super::encryption::FileSecret;
 use super::error::{self, StoreError};
 use super::files::{ChecksumValue, DEFAULT_ALGORITHM, DeclaredDigests, DraftFile};
 use super::parts::{self, Part};
 use super::store::{FileChanges, Store};
-use super::uploads::{self, StoredPart, Upload};
+use super::uploads::{self, StoredPart, Upload, UploadRef};
 use super::versions::{self, ObjectEntry, WriteCondition};
 use super::{lifecycle, lists};
 
@@ -40,7 +40,7 @@ fn invalid_part(upload: &str, part: &CompletedPart) -> S3Error {
 }
 
 /// Checks the checksum that a client lists for a part.
-fn check_sum(upload: (&str, &Upload), part: &CompletedPart, stored: &StoredPart) -> S3Result<()> {
+fn check_sum(id: &str, upload: &Upload, part: &CompletedPart, stored: &StoredPart) -> S3Result<()> {
     let listed = Checksum {
         checksum_crc32: part.checksum_crc32.clone(),
         checksum_crc32c: part.checksum_crc32c.clone(),
@@ -54,8 +54,8 @@ fn check_sum(upload: (&str, &Upload), part: &CompletedPart, stored: &StoredPart)
     let Some((name, value)) = sums.next() else {
         return Ok(());
     };
-    if upload.1.algorithm.is_none() {
-        return Err(invalid_part(upload.0, part));
+    if upload.algorithm.is_none() {
+        return Err(invalid_part(id, part));
     }
     let known = stored.sum.as_ref();
     if known.is_some_and(|known| known.algorithm == name && known.value == *value) {
@@ -70,7 +70,8 @@ fn check_sum(upload: (&str, &Upload), part: &CompletedPart, stored: &StoredPart)
 
 /// Returns the parts that a client lists, in order.
 fn listed_parts<'s>(
-    upload: (&str, &Upload),
+    id: &str,
+    upload: &Upload,
     stored: &'s [StoredPart],
     listed: &[CompletedPart],
 ) -> S3Result<Vec<&'s StoredPart>> {
@@ -92,8 +93,8 @@ fn listed_parts<'s>(
         };
         let found = found
             .filter(is_same)
-            .ok_or_else(|| invalid_part(upload.0, part))?;
-        check_sum(upload, part, found)?;
+            .ok_or_else(|| invalid_part(id, part))?;
+        check_sum(id, upload, part, found)?;
         chosen.push(found);
     }
     let Some((_, all_but_last)) = chosen.split_last() else {
@@ -189,10 +190,10 @@ fn plan(
     size: Option<i64>,
     kind: Option<&ChecksumType>,
 ) -> Result<CompletionPlan, StoreError> {
-    let upload = uploads::find(tx, (bucket, key, id))?;
+    let upload = uploads::find(tx, bucket, key, id)?;
     check_kind(&upload, kind)?;
     let stored = uploads::parts(tx, id)?;
-    let chosen = listed_parts((id, &upload), &stored, listed)?;
+    let chosen = listed_parts(id, &upload, &stored, listed)?;
     let is_composite = upload.algorithm.is_some() && !upload.is_whole;
     let part = |part: &&StoredPart| Part {
         number: part.number,
@@ -224,16 +225,29 @@ fn plan(
     })
 }
 
+/// The object that results from joining the parts of an upload.
+struct JoinedObject {
+    draft: DraftFile,
+    entry: ObjectEntry,
+    parts: Vec<Part>,
+}
+
 /// Replaces an upload with its object. Returns the version and the expiration of the object.
 fn finish(
     store: &Store,
     tx: &Transaction<'_>,
     changes: &mut FileChanges,
-    (bucket, key, id): (&str, &str, &str),
+    upload: &UploadRef,
     condition: &WriteCondition,
-    (draft, entry, parts): (DraftFile, &ObjectEntry, &[Part]),
+    object: JoinedObject,
 ) -> Result<(Option<String>, Option<String>), StoreError> {
-    uploads::find(tx, (bucket, key, id))?;
+    let UploadRef { bucket, key, id } = upload;
+    let JoinedObject {
+        draft,
+        entry,
+        parts,
+    } = object;
+    uploads::find(tx, bucket, key, id)?;
     condition.check(versions::find(tx, bucket, key, None)?.as_ref())?;
     let is_late = "SELECT is_late FROM uploads WHERE id = ?";
     if tx.query_row(is_late, [id], |row| row.get(0))? {
@@ -241,10 +255,10 @@ fn finish(
     }
     uploads::remove_upload(tx, changes, id)?;
     let file = draft.name.clone();
-    changes.kept.push(draft);
-    let version = versions::add(store, tx, changes, bucket, key, Some(&file), entry)?;
-    parts::write(tx, parts)?;
-    let expiration = lifecycle::expiration(tx, bucket, (key, entry, store.now()))?;
+    changes.committed.push(draft);
+    let version = versions::add(store, tx, changes, bucket, key, Some(&file), &entry)?;
+    parts::write(tx, &parts)?;
+    let expiration = lifecycle::expiration(tx, bucket, key, &entry, store.now())?;
     Ok((version, expiration))
 }
 
@@ -256,16 +270,21 @@ pub(super) async fn complete(
     let listed = listed.unwrap_or_default();
     let condition = WriteCondition::new(input.if_match, input.if_none_match)?;
     let (size, kind) = (input.mpu_object_size, input.checksum_type);
-    let upload = (input.bucket.clone(), input.key.clone(), input.upload_id);
-    let (bucket, key, id) = upload.clone();
+    let upload = UploadRef {
+        bucket: input.bucket.clone(),
+        key: input.key.clone(),
+        id: input.upload_id,
+    };
+    let UploadRef { bucket, key, id } = upload.clone();
     let planned =
         store.run(move |_, tx, _| plan(tx, &bucket, &key, &id, &listed, size, kind.as_ref()));
     let planned = planned.await?;
     let (mut entry, parts, names) = (planned.entry, planned.parts, planned.files);
     // Other requests continue while the parts are joined.
-    let (files, sealed, algorithm) = (store.files.clone(), planned.secret, planned.algorithm);
+    let (files, encrypted, algorithm) = (store.files.clone(), planned.secret, planned.algorithm);
     let joined = blocking::run(move || {
-        let secret: Option<FileSecret> = sealed.and_then(|sealed| files.decrypt_secret(&sealed));
+        let secret: Option<FileSecret> =
+            encrypted.and_then(|encrypted| files.decrypt_secret(&encrypted));
         let of_whole = algorithm.as_deref().unwrap_or(DEFAULT_ALGORITHM);
         let joined = files.join(&names, of_whole, secret.as_ref())?;
         Ok::<_, S3Error>((joined.0, joined.1.filter(|_| algorithm.is_some())))
@@ -278,9 +297,12 @@ pub(super) async fn complete(
         entry.etag.clone(),
     );
     let completed = store.run(move |store, tx, changes| {
-        let (bucket, key, id) = &upload;
-        let object = (draft, &entry, parts.as_slice());
-        finish(store, tx, changes, (bucket, key, id), &condition, object)
+        let object = JoinedObject {
+            draft,
+            entry,
+            parts,
+        };
+        finish(store, tx, changes, &upload, &condition, object)
     });
     let (version_id, expiration) = completed.await?;
     Ok(CompleteMultipartUploadOutput {

@@ -79,7 +79,7 @@ impl ConfigurationRequest {
         })
     }
 
-    pub(super) async fn answer(
+    pub(super) async fn respond(
         self,
         store: &Arc<Store>,
         method: &Method,

@@ -18,7 +18,7 @@ use s3s::service::S3Service;
 use s3s::xml::{Deserialize as _, Deserializer};
 use s3s::{Body, HttpError};
 
-use super::answers::{RequestSubject, check_owner, take_headers};
+use super::responses::{RequestSubject, check_owner, take_headers};
 use super::store::Store;
 use super::{error, settings};
 
@@ -100,33 +100,33 @@ fn cors_headers(rules: &[CORSRule], request: &CorsRequest) -> Option<HeaderMap> 
         fits.then_some((rule, origin))
     })?;
     let mut headers = HeaderMap::new();
-    let mut tell = |name: HeaderName, value: String| {
+    let mut set_header = |name: HeaderName, value: String| {
         if let Ok(value) = HeaderValue::from_str(&value) {
             headers.insert(name, value);
         }
     };
     if origin == "*" {
-        tell(ACCESS_CONTROL_ALLOW_ORIGIN, "*".to_owned());
+        set_header(ACCESS_CONTROL_ALLOW_ORIGIN, "*".to_owned());
     } else {
-        tell(ACCESS_CONTROL_ALLOW_ORIGIN, request.origin.clone());
-        tell(ACCESS_CONTROL_ALLOW_CREDENTIALS, "true".to_owned());
+        set_header(ACCESS_CONTROL_ALLOW_ORIGIN, request.origin.clone());
+        set_header(ACCESS_CONTROL_ALLOW_CREDENTIALS, "true".to_owned());
     }
-    tell(
+    set_header(
         ACCESS_CONTROL_ALLOW_METHODS,
         rule.allowed_methods.join(", "),
     );
-    tell(
+    set_header(
         VARY,
         "Origin, Access-Control-Request-Headers, Access-Control-Request-Method".to_owned(),
     );
     if !request.headers.is_empty() {
-        tell(ACCESS_CONTROL_ALLOW_HEADERS, request.headers.join(", "));
+        set_header(ACCESS_CONTROL_ALLOW_HEADERS, request.headers.join(", "));
     }
     if let Some(exposed) = &rule.expose_headers {
-        tell(ACCESS_CONTROL_EXPOSE_HEADERS, exposed.join(", "));
+        set_header(ACCESS_CONTROL_EXPOSE_HEADERS, exposed.join(", "));
     }
     if let Some(seconds) = rule.max_age_seconds {
-        tell(ACCESS_CONTROL_MAX_AGE, seconds.to_string());
+        set_header(ACCESS_CONTROL_MAX_AGE, seconds.to_string());
     }
     Some(headers)
 }
@@ -149,24 +149,27 @@ impl Service<Request<Incoming>> for S3Frontend {
     type Future = BoxFuture<'static, Result<Self::Response, HttpError>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        let front = self.clone();
+        let frontend = self.clone();
         Box::pin(async move {
             let (mut parts, body) = request.into_parts();
             take_headers(&mut parts);
-            let (subject, id) = (RequestSubject::of(&parts), front.store.seams.random.uuid());
-            if let Err(rejected) = check_owner(&parts, &front.store.account) {
+            let (subject, id) = (
+                RequestSubject::of(&parts),
+                frontend.store.node_env.random.uuid(),
+            );
+            if let Err(rejected) = check_owner(&parts, &frontend.store.account) {
                 let rejected = rejected.to_http_response();
                 let rejected = rejected.map_err(|error| HttpError::new(Box::new(error)))?;
                 return Ok(subject.complete(rejected, &id));
             }
-            let Some(asked) = CorsRequest::of(&parts) else {
-                let reply = Service::call(&front.s3, Request::from_parts(parts, body)).await?;
+            let Some(requested) = CorsRequest::of(&parts) else {
+                let reply = Service::call(&frontend.s3, Request::from_parts(parts, body)).await?;
                 return Ok(subject.complete(reply, &id));
             };
-            let (is_preflight, method) = (asked.is_preflight, asked.method.clone());
-            let headers = front.headers(asked).await;
+            let (is_preflight, method) = (requested.is_preflight, requested.method.clone());
+            let headers = frontend.headers(requested).await;
             let mut response = match (is_preflight, &headers) {
-                (false, _) => Service::call(&front.s3, Request::from_parts(parts, body)).await?,
+                (false, _) => Service::call(&frontend.s3, Request::from_parts(parts, body)).await?,
                 (true, Some(_)) => Response::new(Body::empty()),
                 (true, None) => {
                     let text = "CORSResponse: This CORS request is not allowed. This is usually \

@@ -27,8 +27,10 @@ fn delete_one(
     store: &Store,
     tx: &Transaction<'_>,
     changes: &mut FileChanges,
-    (bucket, key): (&str, &str),
-    (version, is_bypassed): (Option<String>, bool),
+    bucket: &str,
+    key: &str,
+    version: Option<String>,
+    is_bypassed: bool,
 ) -> Result<DeletionOutcome, StoreError> {
     if let Some(version) = version {
         let found = versions::find(tx, bucket, key, Some(&version))?;
@@ -75,11 +77,16 @@ pub(super) async fn delete(
         let (bucket, key) = (&input.bucket, &input.key);
         buckets::check(tx, bucket)?;
         condition.check(versions::find(tx, bucket, key, input.version_id.as_deref())?.as_ref())?;
-        let version = (
+        let is_bypassed = input.bypass_governance_retention == Some(true);
+        delete_one(
+            store,
+            tx,
+            changes,
+            bucket,
+            key,
             input.version_id,
-            input.bypass_governance_retention == Some(true),
-        );
-        delete_one(store, tx, changes, (bucket, key), version)
+            is_bypassed,
+        )
     });
     let deleted = deleted.await?;
     Ok(DeleteObjectOutput {
@@ -119,11 +126,18 @@ pub(super) async fn delete_several(
         let (mut all, mut errors) = (Vec::new(), Vec::new());
         for object in wanted.objects {
             let (key, version_id) = (object.key, object.version_id);
-            let place = (input.bucket.as_str(), key.as_str());
-            let version = (version_id.clone(), is_bypassed);
-            let deleted = match delete_one(store, tx, &mut *changes, place, version) {
+            let version = version_id.clone();
+            let deleted = match delete_one(
+                store,
+                tx,
+                &mut *changes,
+                &input.bucket,
+                &key,
+                version,
+                is_bypassed,
+            ) {
                 Ok(deleted) => deleted,
-                Err(StoreError::Refused(rejected)) => {
+                Err(StoreError::Rejected(rejected)) => {
                     errors.push(deletion_error(&rejected, key, version_id));
                     continue;
                 }

@@ -52,12 +52,12 @@ impl FileSecret {
 
     /// Returns the secret encrypted, as a string that only the vault's keys can decrypt.
     pub(super) fn encrypted(&self, vault: &Vault, random: &SharedRandom) -> io::Result<String> {
-        let sealed = vault.encrypt(PURPOSE, &self.0, random);
-        sealed.ok_or_else(|| failed(Unspecified))
+        let encrypted = vault.encrypt(PURPOSE, &self.0, random);
+        encrypted.ok_or_else(|| failed(Unspecified))
     }
 
-    pub(super) fn open(vault: &Vault, sealed: &str) -> Option<Self> {
-        let secret = vault.open(PURPOSE, sealed)?;
+    pub(super) fn open(vault: &Vault, encrypted: &str) -> Option<Self> {
+        let secret = vault.open(PURPOSE, encrypted)?;
         Some(Self(secret.try_into().ok()?))
     }
 
@@ -111,7 +111,7 @@ impl FileEncryptor {
         })
     }
 
-    fn seal(&mut self, is_last: bool) -> io::Result<()> {
+    fn encrypt_chunk(&mut self, is_last: bool) -> io::Result<()> {
         let chunk = &mut self.bytes[self.ready..];
         let nonce = nonce(self.number, is_last);
         let tag = self
@@ -126,12 +126,12 @@ impl FileEncryptor {
     /// Adds content to the file.
     pub(super) fn add(&mut self, mut content: &[u8]) -> io::Result<()> {
         while !content.is_empty() {
-            let room = CHUNK_BYTES - (self.bytes.len() - self.ready);
-            if room == 0 {
-                self.seal(false)?;
+            let capacity = CHUNK_BYTES - (self.bytes.len() - self.ready);
+            if capacity == 0 {
+                self.encrypt_chunk(false)?;
                 continue;
             }
-            let (now, later) = content.split_at(room.min(content.len()));
+            let (now, later) = content.split_at(capacity.min(content.len()));
             self.bytes.extend_from_slice(now);
             content = later;
         }
@@ -140,7 +140,7 @@ impl FileEncryptor {
 
     /// Completes the last chunk.
     pub(super) fn finish(&mut self) -> io::Result<()> {
-        self.seal(true)
+        self.encrypt_chunk(true)
     }
 
     /// Returns the complete chunks that are to be written.
@@ -194,12 +194,14 @@ impl FileContent {
         let (first, behind) = (start / chunk, end.div_ceil(chunk));
         let all = self.size.div_ceil(chunk).max(1);
         let stored_end = (behind * stored).min(self.size + all * TAG_BYTES as u64);
-        let mut sealed = vec![0; length(stored_end - first * stored)?];
-        self.file.read_exact_at(&mut sealed, first * stored)?;
-        let mut content = Vec::with_capacity(sealed.len());
-        for (number, sealed) in (first..behind).zip(sealed.chunks_mut(CHUNK_BYTES + TAG_BYTES)) {
+        let mut encrypted = vec![0; length(stored_end - first * stored)?];
+        self.file.read_exact_at(&mut encrypted, first * stored)?;
+        let mut content = Vec::with_capacity(encrypted.len());
+        for (number, encrypted) in
+            (first..behind).zip(encrypted.chunks_mut(CHUNK_BYTES + TAG_BYTES))
+        {
             let nonce = nonce(number, number + 1 == all);
-            let opened = key.open_in_place(nonce, Aad::empty(), sealed);
+            let opened = key.open_in_place(nonce, Aad::empty(), encrypted);
             content.extend_from_slice(opened.map_err(failed)?);
         }
         content.drain(..length(start - first * chunk)?);
@@ -214,7 +216,7 @@ mod tests {
 
     use super::*;
 
-    fn sealed(secret: &FileSecret, name: &str, content: &[u8]) -> Vec<u8> {
+    fn encrypted(secret: &FileSecret, name: &str, content: &[u8]) -> Vec<u8> {
         let mut sealer = FileEncryptor::new(name, secret).unwrap();
         let mut stored = Vec::new();
         for piece in content.chunks(50_000) {
@@ -236,7 +238,7 @@ mod tests {
             let name = new_name(&random);
             let content: Vec<u8> = (0..size).map(|at| at.to_le_bytes()[0] ^ 7).collect();
             let path = dir.path().join(&name);
-            std::fs::write(&path, sealed(&secret, &name, &content)).unwrap();
+            std::fs::write(&path, encrypted(&secret, &name, &content)).unwrap();
             let file = FileContent::open(&path, &name, &secret).unwrap();
             assert_eq!(file.size, size as u64);
             assert!(file.read(0, file.size + 1).is_err());
@@ -257,7 +259,7 @@ mod tests {
         let random = SystemRandom::shared();
         let secret = FileSecret::new(&random);
         let (name, path) = (new_name(&random), dir.path().join("file"));
-        let stored = sealed(&secret, &name, &vec![1; 2 * CHUNK_BYTES]);
+        let stored = encrypted(&secret, &name, &vec![1; 2 * CHUNK_BYTES]);
         let chunk = CHUNK_BYTES + TAG_BYTES;
         let swapped = [&stored[chunk..], &stored[..chunk]].concat();
         let mut flipped = stored.clone();

@@ -45,7 +45,7 @@ pub(super) fn malformed_xml() -> S3Error {
 pub(super) enum StoreError {
     /// The response for the client.
     #[error("{0}")]
-    Refused(S3Error),
+    Rejected(S3Error),
     #[error("the index of the buckets")]
     Database(#[from] rusqlite::Error),
     #[error("a file of an object")]
@@ -56,7 +56,7 @@ pub(super) enum StoreError {
 
 impl From<S3Error> for StoreError {
     fn from(error: S3Error) -> Self {
-        Self::Refused(error)
+        Self::Rejected(error)
     }
 }
 
@@ -68,7 +68,7 @@ impl StoreError {
                 error.kind(),
                 io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
             ),
-            Self::Refused(_) | Self::Entry(_) => false,
+            Self::Rejected(_) | Self::Entry(_) => false,
         }
     }
 }
@@ -77,7 +77,7 @@ impl From<StoreError> for S3Error {
     fn from(error: StoreError) -> Self {
         let is_full = error.is_full_disk();
         match error {
-            StoreError::Refused(error) => error,
+            StoreError::Rejected(error) => error,
             _ if is_full => {
                 let code = S3ErrorCode::Custom("InsufficientStorage".into());
                 let text = "The disk of the server is full. Nothing was written.";

@@ -190,8 +190,8 @@ impl FileStore {
     }
 
     /// Decrypts a result of [`Self::sealed`].
-    pub(super) fn decrypt_secret(&self, sealed: &str) -> Option<FileSecret> {
-        FileSecret::open(&self.secret.vault(), sealed)
+    pub(super) fn decrypt_secret(&self, encrypted: &str) -> Option<FileSecret> {
+        FileSecret::open(&self.secret.vault(), encrypted)
     }
 
     /// Makes new file names survive a power loss.
@@ -222,10 +222,10 @@ impl FileStore {
     ) -> S3Result<WrittenFile> {
         declared.check_form()?;
         let (files, secret, sums) = (self.clone(), secret.cloned(), declared.hasher()?);
-        let begun = blocking::run(move || files.begin(secret.as_ref(), sums));
-        let (begun, content) = tokio::join!(begun, read_chunk(&mut body));
-        let begun = begun.map_err(S3Error::internal_error)?;
-        let (mut writing, mut content) = (begun.map_err(StoreError::from)?, content?);
+        let started = blocking::run(move || files.begin(secret.as_ref(), sums));
+        let (started, content) = tokio::join!(started, read_chunk(&mut body));
+        let started = started.map_err(S3Error::internal_error)?;
+        let (mut writing, mut content) = (started.map_err(StoreError::from)?, content?);
         while content.len() >= WRITE_BYTES {
             // More content arrives while this is written.
             let added = blocking::run(move || writing.add(&content));

@@ -61,7 +61,9 @@ fn expiry_time(rule: &LifecycleRule, modified_ms: i64) -> Option<i64> {
 /// Returns the earliest expiration of an object: the time and the id of the rule.
 fn earliest_expiration(
     rules: &[LifecycleRule],
-    (key, entry, modified): (&str, &ObjectEntry, i64),
+    key: &str,
+    entry: &ObjectEntry,
+    modified: i64,
 ) -> Option<(i64, String)> {
     let rules = rules.iter().filter(|rule| applies_to(rule, key, entry));
     let ends = rules.filter_map(|rule| {
@@ -83,9 +85,11 @@ fn rules(tx: &Transaction<'_>, bucket: &str) -> Result<LifecycleRules, StoreErro
 pub(super) fn expiration(
     tx: &Transaction<'_>,
     bucket: &str,
-    object: (&str, &ObjectEntry, i64),
+    key: &str,
+    entry: &ObjectEntry,
+    modified: i64,
 ) -> Result<Option<String>, StoreError> {
-    let Some((end, id)) = earliest_expiration(&rules(tx, bucket)?, object) else {
+    let Some((end, id)) = earliest_expiration(&rules(tx, bucket)?, key, entry, modified) else {
         return Ok(None);
     };
     let (end, id) = (archive::http_date(end), lists::encoded(&id));
@@ -118,17 +122,14 @@ mod tests {
         let rules = documents::lifecycle_rules(document.as_bytes()).unwrap();
         let mut entry = ObjectEntry::default();
         let noon = DAY_S * 1_000 / 2;
-        assert_eq!(earliest_expiration(&rules, ("k", &entry, noon)), None);
+        assert_eq!(earliest_expiration(&rules, "k", &entry, noon), None);
         entry.size = 21;
         let large = Some((4 * DAY_S, "large".to_owned()));
-        assert_eq!(earliest_expiration(&rules, ("k", &entry, noon)), large);
+        assert_eq!(earliest_expiration(&rules, "k", &entry, noon), large);
         let logs = Some((3 * DAY_S, "logs".to_owned()));
-        assert_eq!(earliest_expiration(&rules, ("logs/k", &entry, noon)), logs);
+        assert_eq!(earliest_expiration(&rules, "logs/k", &entry, noon), logs);
         entry.attributes.tags = [("a".to_owned(), "b".to_owned())].into();
         let tagged = Some((2 * DAY_S, "tagged".to_owned()));
-        assert_eq!(
-            earliest_expiration(&rules, ("logs/k", &entry, noon)),
-            tagged
-        );
+        assert_eq!(earliest_expiration(&rules, "logs/k", &entry, noon), tagged);
     }
 }

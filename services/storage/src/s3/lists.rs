@@ -104,10 +104,10 @@ pub(super) async fn objects(
         prefix: input.prefix.clone().unwrap_or_default(),
         delimiter: input.delimiter.clone(),
         after: input.marker.clone().unwrap_or_default(),
-        most: ListQuery::page_size(input.max_keys),
+        max_entries: ListQuery::page_size(input.max_keys),
         ..ListQuery::default()
     };
-    let most = wanted.most;
+    let max_entries = wanted.max_entries;
     let (page, headers) = page(store, input.bucket.clone(), wanted).await?;
     let encoding = Encoding(input.encoding_type);
     let delimiter = input.delimiter.filter(|delimiter| !delimiter.is_empty());
@@ -116,7 +116,7 @@ pub(super) async fn objects(
         name: Some(input.bucket),
         prefix: Some(encoding.of(input.prefix.unwrap_or_default())),
         marker: Some(encoding.of(input.marker.unwrap_or_default())),
-        max_keys: Some(most),
+        max_keys: Some(max_entries),
         is_truncated: Some(page.next.is_some()),
         // "This element is returned only if you have the delimiter request parameter specified."
         next_marker: page
@@ -155,10 +155,10 @@ pub(super) async fn objects_v2(
         prefix: input.prefix.clone().unwrap_or_default(),
         delimiter: input.delimiter.clone(),
         after,
-        most: ListQuery::page_size(input.max_keys),
+        max_entries: ListQuery::page_size(input.max_keys),
         ..ListQuery::default()
     };
-    let most = wanted.most;
+    let max_entries = wanted.max_entries;
     let (page, headers) = page(store, input.bucket.clone(), wanted).await?;
     let encoding = Encoding(input.encoding_type);
     let owner = input
@@ -168,7 +168,7 @@ pub(super) async fn objects_v2(
     let output = ListObjectsV2Output {
         name: Some(input.bucket),
         prefix: Some(encoding.of(input.prefix.unwrap_or_default())),
-        max_keys: Some(most),
+        max_keys: Some(max_entries),
         key_count: i32::try_from(page.versions.len() + page.prefixes.len()).ok(),
         // A page that starts at a token does not start at a key.
         start_after: input
@@ -229,10 +229,10 @@ pub(super) async fn all_versions(
         delimiter: input.delimiter.clone(),
         after,
         after_version,
-        most: ListQuery::page_size(input.max_keys),
+        max_entries: ListQuery::page_size(input.max_keys),
         has_versions: true,
     };
-    let most = wanted.most;
+    let max_entries = wanted.max_entries;
     let (page, _) = page(store, input.bucket.clone(), wanted).await?;
     let (encoding, owner) = (Encoding(input.encoding_type), Some(buckets::owner(store)));
     let (mut versions, mut markers) = (Vec::new(), Vec::new());
@@ -270,7 +270,7 @@ pub(super) async fn all_versions(
         delimiter: input.delimiter.map(|delimiter| encoding.of(delimiter)),
         is_truncated,
         key_marker: Some(encoding.of(input.key_marker.unwrap_or_default())),
-        max_keys: Some(most),
+        max_keys: Some(max_entries),
         name: Some(input.bucket),
         next_key_marker: next_key.map(|key| encoding.of(key)),
         next_version_id_marker: next_version.flatten(),

@@ -175,7 +175,9 @@ pub(super) fn apply_default_retention(
 /// Changes the lock of a version.
 async fn change(
     store: &Arc<Store>,
-    (bucket, key, id): (String, String, Option<String>),
+    bucket: String,
+    key: String,
+    id: Option<String>,
     change: impl FnOnce(&mut Lock, i64) -> S3Result<()> + Send + 'static,
 ) -> S3Result<()> {
     let changed = store.run(move |store, tx, _| {
@@ -192,7 +194,9 @@ async fn change(
 
 async fn find(
     store: &Arc<Store>,
-    (bucket, key, id): (String, String, Option<String>),
+    bucket: String,
+    key: String,
+    id: Option<String>,
 ) -> S3Result<Version> {
     let found = store.run(move |_, tx, _| {
         check_bucket(tx, &bucket)?;
@@ -210,7 +214,7 @@ pub(super) async fn retention(
     store: &Arc<Store>,
     input: GetObjectRetentionInput,
 ) -> S3Result<GetObjectRetentionOutput> {
-    let found = find(store, (input.bucket, input.key, input.version_id)).await?;
+    let found = find(store, input.bucket, input.key, input.version_id).await?;
     let lock = found.entry.lock;
     let retain_until_date = lock.until();
     let mode = Some(lock.mode.ok_or_else(unlocked)?.into());
@@ -235,17 +239,22 @@ pub(super) async fn put_retention(
         return Err(malformed_xml());
     }
     let is_bypassed = input.bypass_governance_retention == Some(true);
-    let place = (input.bucket, input.key, input.version_id);
-    let changed = change(store, place, move |lock, now_ms| {
-        if until.is_some_and(|until| until <= now_ms / 1_000) {
-            return Err(past());
-        }
-        let hold = lock.hold.clone();
-        let new = Lock { mode, until, hold };
-        lock.check_retention(&new, now_ms, is_bypassed)?;
-        *lock = new;
-        Ok(())
-    });
+    let changed = change(
+        store,
+        input.bucket,
+        input.key,
+        input.version_id,
+        move |lock, now_ms| {
+            if until.is_some_and(|until| until <= now_ms / 1_000) {
+                return Err(past());
+            }
+            let hold = lock.hold.clone();
+            let new = Lock { mode, until, hold };
+            lock.check_retention(&new, now_ms, is_bypassed)?;
+            *lock = new;
+            Ok(())
+        },
+    );
     changed.await?;
     Ok(PutObjectRetentionOutput::default())
 }
@@ -254,7 +263,7 @@ pub(super) async fn hold(
     store: &Arc<Store>,
     input: GetObjectLegalHoldInput,
 ) -> S3Result<GetObjectLegalHoldOutput> {
-    let found = find(store, (input.bucket, input.key, input.version_id)).await?;
+    let found = find(store, input.bucket, input.key, input.version_id).await?;
     let hold = found.entry.lock.hold.ok_or_else(unlocked)?;
     let status = Some(ObjectLockLegalHoldStatus::from(hold));
     Ok(GetObjectLegalHoldOutput {
@@ -269,11 +278,16 @@ pub(super) async fn put_hold(
     let status = input.legal_hold.and_then(|hold| hold.status);
     let status = status.filter(|status| HOLDS.contains(&status.as_str()));
     let status = status.ok_or_else(malformed_xml)?.as_str().to_owned();
-    let place = (input.bucket, input.key, input.version_id);
-    let changed = change(store, place, move |lock, _| {
-        lock.hold = Some(status);
-        Ok(())
-    });
+    let changed = change(
+        store,
+        input.bucket,
+        input.key,
+        input.version_id,
+        move |lock, _| {
+            lock.hold = Some(status);
+            Ok(())
+        },
+    );
     changed.await?;
     Ok(PutObjectLegalHoldOutput::default())
 }

@@ -1,18 +1,17 @@
 //! S3: buckets and objects in a directory. The crate s3s reads requests and writes responses; the
 //! table below names the handler of each operation.
 //! - `store` is the index, and `files` has the contents of objects, which `encryption` protects.
-//! - `requests` and `answers` have what the crate lacks on the wire, `cors` the request path.
+//! - `requests` and `responses` have what the crate lacks on the wire, `cors` the request path.
 //! - `settings` stores the documents of buckets, and `documents` validates them.
 //! - `versions` and `walk` read the index; the other modules are handlers.
 
 mod acls;
-mod answers;
 mod archive;
 mod buckets;
 mod completion;
 mod configurations;
 mod cors;
-mod customers;
+mod customer_keys;
 mod deletions;
 mod documents;
 mod encryption;
@@ -26,6 +25,7 @@ mod objects;
 mod parts;
 mod reading;
 mod requests;
+mod responses;
 mod settings;
 mod store;
 mod tags;
@@ -48,12 +48,13 @@ use self::store::Store;
 use crate::{Options, StartError};
 
 /// Opens the buckets of a directory, and returns the service that handles requests for them.
-pub(crate) async fn open(options: Options, seams: &NodeEnv) -> Result<S3Frontend, StartError> {
-    let (seams, names) = (seams.clone(), (options.region, options.account.clone()));
+pub(crate) async fn open(options: Options, node_env: &NodeEnv) -> Result<S3Frontend, StartError> {
+    let node_env = node_env.clone();
+    let (region, account) = (options.region, options.account.clone());
     let keys = options.sealing_keys;
     let opened = blocking::run(move || {
         let vault = Vault::new(keys.iter().map(|key| key.0.as_str()), "");
-        Store::open(&options.dir, &seams, &vault, names)
+        Store::open(&options.dir, &node_env, &vault, region, account)
     });
     let opened = opened.await;
     let opened = opened.map_err(|error| StartError::Database(error.to_string()))?;
@@ -73,17 +74,17 @@ struct Buckets(Arc<Store>);
 
 /// The result of a handler: an output, or an output with headers and a status.
 trait HandlerOutput<T> {
-    fn answer(self) -> S3Response<T>;
+    fn respond(self) -> S3Response<T>;
 }
 
 impl<T> HandlerOutput<T> for T {
-    fn answer(self) -> S3Response<T> {
+    fn respond(self) -> S3Response<T> {
         S3Response::new(self)
     }
 }
 
 impl<T> HandlerOutput<T> for S3Response<T> {
-    fn answer(self) -> Self {
+    fn respond(self) -> Self {
         self
     }
 }
@@ -96,7 +97,7 @@ macro_rules! operations {
                 &self,
                 request: S3Request<$Input>,
             ) -> S3Result<S3Response<$Output>> {
-                $handler(&self.0, request.input).await.map(HandlerOutput::answer)
+                $handler(&self.0, request.input).await.map(HandlerOutput::respond)
             })*
 
             /// The crate does not read the conditions of this operation.
@@ -171,9 +172,9 @@ mod tests {
     const BUCKET: &str = "bucket";
 
     fn open(dir: &Path) -> Arc<Store> {
-        let names = ("us-east-1".to_owned(), "000000000000".to_owned());
+        let (region, account) = ("us-east-1".to_owned(), "000000000000".to_owned());
         let vault = Vault::new(["key"], "");
-        Arc::new(Store::open(dir, &NodeEnv::system(), &vault, names).unwrap())
+        Arc::new(Store::open(dir, &NodeEnv::system(), &vault, region, account).unwrap())
     }
 
     async fn with_bucket(dir: &Path) -> Arc<Store> {
@@ -203,7 +204,7 @@ mod tests {
             .map_err(|error| error.code().as_str().to_owned())
     }
 
-    fn asked(key: &str) -> GetObjectInput {
+    fn get_input(key: &str) -> GetObjectInput {
         GetObjectInput {
             bucket: BUCKET.to_owned(),
             key: key.to_owned(),
@@ -212,7 +213,7 @@ mod tests {
     }
 
     async fn read(store: &Arc<Store>, key: &str) -> String {
-        text(reading::get(store, asked(key)).await.unwrap().output).await
+        text(reading::get(store, get_input(key)).await.unwrap().output).await
     }
 
     async fn text(output: GetObjectOutput) -> String {
@@ -241,14 +242,14 @@ mod tests {
             ("b", Some("/"), vec!["b/"]),
             ("none", None, vec![]),
         ] {
-            for most in 1..4 {
+            for max in 1..4 {
                 let (mut listed, mut after) = (Vec::new(), String::new());
                 loop {
                     let wanted = ListQuery {
                         prefix: prefix.to_owned(),
                         delimiter: delimiter.map(str::to_owned),
                         after,
-                        most,
+                        max_entries: max,
                         ..ListQuery::default()
                     };
                     let page = store
@@ -258,14 +259,14 @@ mod tests {
                     let mut entries = page.prefixes;
                     entries.extend(page.versions.into_iter().map(|(version, _)| version.key));
                     entries.sort();
-                    assert!(entries.len() <= usize::try_from(most).unwrap());
+                    assert!(entries.len() <= usize::try_from(max).unwrap());
                     listed.extend(entries);
                     match page.next {
                         Some((key, _)) => after = key,
                         None => break,
                     }
                 }
-                assert_eq!(listed, expected, "{prefix:?} {delimiter:?} {most}");
+                assert_eq!(listed, expected, "{prefix:?} {delimiter:?} {max}");
             }
         }
     }
@@ -318,7 +319,7 @@ mod tests {
         let older = "UPDATE versions SET file = 'plain'";
         let changed = store.run(move |_, tx, _| Ok(tx.execute(older, [])?));
         assert_eq!(changed.await.unwrap(), 1);
-        let mut found = reading::get(&store, asked("k")).await.unwrap().output;
+        let mut found = reading::get(&store, get_input("k")).await.unwrap().output;
         assert_eq!(found.server_side_encryption.take(), None);
         assert_eq!(text(found).await, "an older text");
     }
@@ -397,14 +398,14 @@ mod tests {
             ..CompleteMultipartUploadInput::default()
         };
         completion::complete(&store, input).await.unwrap();
-        let rejected = reading::get(&store, asked("k")).await.unwrap_err();
+        let rejected = reading::get(&store, get_input("k")).await.unwrap_err();
         assert_eq!(rejected.code().as_str(), "InvalidRequest");
         let input = GetObjectInput {
             sse_customer_algorithm,
             sse_customer_key,
             sse_customer_key_md5,
             part_number: Some(1),
-            ..asked("k")
+            ..get_input("k")
         };
         let found = reading::get(&store, input).await.unwrap().output;
         assert_eq!(found.parts_count, Some(1));

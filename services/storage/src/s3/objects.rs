@@ -5,7 +5,7 @@ use std::sync::Arc;
 use s3s::dto::*;
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
-use super::customers::{self, CustomerKey, EncryptionInfo, customer_key};
+use super::customer_keys::{self, CustomerKey, EncryptionInfo, customer_key};
 use super::files::{DeclaredDigests, DraftFile, WrittenFile};
 use super::reading::{self, ByteSelection, OpenedObject, ReadCondition};
 use super::store::Store;
@@ -101,17 +101,20 @@ type CommittedObject = (Option<String>, Option<String>);
 /// Commits a file as an object.
 async fn commit_object(
     store: &Arc<Store>,
-    (bucket, key): (String, String),
+    bucket: String,
+    key: String,
     condition: WriteCondition,
-    (draft, entry): (DraftFile, ObjectEntry),
+    written: WrittenFile,
+    rest: ObjectEntry,
 ) -> S3Result<CommittedObject> {
+    let (draft, entry) = with_entry(written, rest);
     let placed = store.run(move |store, tx, changes| {
         condition.check(versions::find(tx, &bucket, &key, None)?.as_ref())?;
         let file = draft.name.clone();
-        changes.kept.push(draft);
+        changes.committed.push(draft);
         let version = versions::add(store, tx, changes, &bucket, &key, Some(&file), &entry)?;
-        let object = (key.as_str(), &entry, store.now());
-        Ok((version, lifecycle::expiration(tx, &bucket, object)?))
+        let expiration = lifecycle::expiration(tx, &bucket, &key, &entry, store.now())?;
+        Ok((version, expiration))
     });
     placed.await
 }
@@ -123,7 +126,7 @@ pub(super) async fn put(
     let attributes = attributes!(input);
     let lock = lock!(store, input)?;
     let key = customer_key!(input)?;
-    customers::check_single_encryption(key.as_ref(), input.server_side_encryption.as_ref())?;
+    customer_keys::check_single_encryption(key.as_ref(), input.server_side_encryption.as_ref())?;
     let condition = WriteCondition::new(input.if_match.take(), input.if_none_match.take())?;
     if input.write_offset_bytes.is_some() {
         return Err(s3_error!(
@@ -135,7 +138,7 @@ pub(super) async fn put(
     store
         .run(move |_, tx, _| buckets::check(tx, &bucket))
         .await?;
-    let (secret, customer) = customers::new_secret(key.as_ref(), &store.seams.random)?;
+    let (secret, customer) = customer_keys::new_secret(key.as_ref(), &store.node_env.random)?;
     let shown = EncryptionInfo::new(customer.as_ref(), &attributes);
     let body = input.body.take().unwrap_or_else(empty);
     let written = store.files.write(body, declared!(input), secret.as_ref());
@@ -148,9 +151,8 @@ pub(super) async fn put(
         lock,
         ..ObjectEntry::default()
     };
-    let to = (input.bucket, input.key);
     let (version_id, expiration) =
-        commit_object(store, to, condition, with_entry(written, rest)).await?;
+        commit_object(store, input.bucket, input.key, condition, written, rest).await?;
     Ok(PutObjectOutput {
         e_tag,
         expiration,
@@ -207,8 +209,8 @@ pub(super) async fn find_source(
     condition: ReadCondition,
     key: Option<CustomerKey>,
 ) -> S3Result<OpenedObject> {
-    let selection = (ByteSelection::All, key);
-    let found = reading::find(store, source(from)?, condition, selection).await;
+    let (bucket, name, id) = source(from)?;
+    let found = reading::find(store, bucket, name, id, condition, ByteSelection::All, key).await;
     let found = found.map_err(|error| match error.code() {
         S3ErrorCode::NotModified => precondition_failed(),
         _ => error,
@@ -220,11 +222,11 @@ pub(super) async fn find_source(
 /// Extracts the source's customer-provided key from a copy request.
 macro_rules! source_key {
     ($input:expr) => {
-        $crate::s3::customers::CustomerKey::of((
+        $crate::s3::customer_keys::CustomerKey::from_headers(
             $input.copy_source_sse_customer_algorithm.take(),
             $input.copy_source_sse_customer_key.take(),
             $input.copy_source_sse_customer_key_md5.take(),
-        ))
+        )
     };
 }
 pub(super) use source_key;
@@ -266,7 +268,7 @@ pub(super) async fn copy(
     let own = attributes!(input);
     let lock = lock!(store, input)?;
     let (key, source_key) = (customer_key!(input)?, source_key!(input)?);
-    customers::check_single_encryption(key.as_ref(), input.server_side_encryption.as_ref())?;
+    customer_keys::check_single_encryption(key.as_ref(), input.server_side_encryption.as_ref())?;
     let directive = input.metadata_directive.as_ref();
     let is_changed = directive.is_some_and(|one| one.as_str() == MetadataDirective::REPLACE)
         || key.is_some()
@@ -291,7 +293,7 @@ pub(super) async fn copy(
         algorithm,
         ..DeclaredDigests::default()
     };
-    let (secret, customer) = customers::new_secret(key.as_ref(), &store.seams.random)?;
+    let (secret, customer) = customer_keys::new_secret(key.as_ref(), &store.node_env.random)?;
     let shown = EncryptionInfo::new(customer.as_ref(), &attributes);
     let written = store
         .files
@@ -299,14 +301,21 @@ pub(super) async fn copy(
     let written = written.await?;
     let e_tag = Some(ETag::Strong(hex::encode(written.md5)));
     let sum = written.sum.as_ref().map(Checksum::from).unwrap_or_default();
-    let to = (input.bucket, input.key);
     let rest = ObjectEntry {
         attributes,
         customer,
         lock,
         ..ObjectEntry::default()
     };
-    let placed = commit_object(store, to, write_condition, with_entry(written, rest)).await?;
+    let placed = commit_object(
+        store,
+        input.bucket,
+        input.key,
+        write_condition,
+        written,
+        rest,
+    )
+    .await?;
     let (version_id, expiration) = placed;
     Ok(CopyObjectOutput {
         copy_object_result: Some(CopyObjectResult {

@@ -12,7 +12,7 @@ use s3s::dto::{
 use s3s::{S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 
-use super::customers::customer_key;
+use super::customer_keys::customer_key;
 use super::error::{self, StoreError};
 use super::files::ChecksumValue;
 use super::reading::{self, ByteSelection, ReadCondition};
@@ -80,7 +80,7 @@ pub(super) fn range(
 }
 
 /// Returns a page of parts in response form. Only parts with checksums are described.
-fn page(parts: &[Part], most: Option<i32>, marker: Option<i32>) -> GetObjectAttributesParts {
+fn page(parts: &[Part], max: Option<i32>, marker: Option<i32>) -> GetObjectAttributesParts {
     let total_parts_count = i32::try_from(parts.len()).ok();
     if parts.iter().any(|part| part.sum.is_none()) {
         return GetObjectAttributesParts {
@@ -88,12 +88,10 @@ fn page(parts: &[Part], most: Option<i32>, marker: Option<i32>) -> GetObjectAttr
             ..GetObjectAttributesParts::default()
         };
     }
-    let most = most.unwrap_or(PAGE_MAX).clamp(0, PAGE_MAX);
+    let max = max.unwrap_or(PAGE_MAX).clamp(0, PAGE_MAX);
     let marker = marker.unwrap_or_default();
     let mut rest = parts.iter().filter(|part| part.number > marker);
-    let page = rest
-        .by_ref()
-        .take(usize::try_from(most).unwrap_or_default());
+    let page = rest.by_ref().take(usize::try_from(max).unwrap_or_default());
     let page = page.map(|part| {
         let sum = part.sum.as_ref().map(Checksum::from).unwrap_or_default();
         ObjectPart {
@@ -109,7 +107,7 @@ fn page(parts: &[Part], most: Option<i32>, marker: Option<i32>) -> GetObjectAttr
     let page: Vec<_> = page.collect();
     GetObjectAttributesParts {
         is_truncated: Some(rest.next().is_some()),
-        max_parts: Some(most),
+        max_parts: Some(max),
         next_part_number_marker: page.last().map_or(Some(0), |part| part.part_number),
         part_number_marker: Some(marker),
         parts: Some(page),
@@ -124,7 +122,7 @@ pub(super) async fn attributes_of(
     let wanted = input.object_attributes.iter();
     let wanted = wanted.flat_map(|one| one.as_str().split(','));
     let wanted: Vec<String> = wanted.map(|one| one.trim().to_owned()).collect();
-    let is_wanted = |name: &str| wanted.iter().any(|one| one == name);
+    let is_requested = |name: &str| wanted.iter().any(|one| one == name);
     if wanted.is_empty() {
         return Err(s3_error!(
             InvalidRequest,
@@ -132,9 +130,17 @@ pub(super) async fn attributes_of(
                 missing or empty"
         ));
     }
-    let selection = (ByteSelection::All, customer_key!(input)?);
-    let place = (input.bucket, input.key, input.version_id);
-    let found = reading::find(store, place, ReadCondition::default(), selection).await?;
+    let customer = customer_key!(input)?;
+    let found = reading::find(
+        store,
+        input.bucket,
+        input.key,
+        input.version_id,
+        ReadCondition::default(),
+        ByteSelection::All,
+        customer,
+    )
+    .await?;
     let (version, version_id) = (found.version, found.version_id);
     let (version, parts) = store
         .run(move |_, tx, _| {
@@ -145,7 +151,7 @@ pub(super) async fn attributes_of(
     let class = version.entry.attributes.storage_class.clone();
     let class = class.unwrap_or_else(|| StorageClass::STANDARD.to_owned());
     let (size, sum) = (version.entry.size, version.entry.sum.as_ref());
-    let sum = sum.filter(|_| is_wanted("Checksum")).map(|sum| {
+    let sum = sum.filter(|_| is_requested("Checksum")).map(|sum| {
         // Here the composite checksum omits the number of parts.
         let value = sum.value.split('-').next().unwrap_or_default().to_owned();
         let (algorithm, whole) = (sum.algorithm.clone(), Checksum::from(sum));
@@ -154,14 +160,16 @@ pub(super) async fn attributes_of(
             ..Checksum::from(&ChecksumValue { algorithm, value })
         }
     });
-    let has_parts = is_wanted("ObjectParts") && !parts.is_empty();
+    let has_parts = is_requested("ObjectParts") && !parts.is_empty();
     Ok(GetObjectAttributesOutput {
         checksum: sum,
-        e_tag: is_wanted("ETag").then(|| version.etag()),
+        e_tag: is_requested("ETag").then(|| version.etag()),
         last_modified: Some(timestamp(version.modified)),
         object_parts: has_parts.then(|| page(&parts, input.max_parts, input.part_number_marker)),
-        object_size: i64::try_from(size).ok().filter(|_| is_wanted("ObjectSize")),
-        storage_class: is_wanted("StorageClass").then(|| StorageClass::from(class)),
+        object_size: i64::try_from(size)
+            .ok()
+            .filter(|_| is_requested("ObjectSize")),
+        storage_class: is_requested("StorageClass").then(|| StorageClass::from(class)),
         version_id,
         ..GetObjectAttributesOutput::default()
     })

@@ -12,7 +12,7 @@ use rusqlite::Transaction;
 use s3s::dto::*;
 use s3s::{Body, S3Response, S3Result, s3_error};
 
-use super::customers::{self, CustomerKey, EncryptionInfo, customer_key};
+use super::customer_keys::{self, CustomerKey, EncryptionInfo, customer_key};
 use super::encryption::{self, FileContent, PIECE_BYTES};
 use super::error::{self, StoreError};
 use super::objects::precondition_failed;
@@ -117,13 +117,16 @@ pub(super) struct OpenedObject {
 /// Finds an object and opens its file.
 pub(super) async fn find(
     store: &Arc<Store>,
-    (bucket, key, id): (String, String, Option<String>),
+    bucket: String,
+    key: String,
+    id: Option<String>,
     condition: ReadCondition,
-    (selection, customer): (ByteSelection, Option<CustomerKey>),
+    selection: ByteSelection,
+    customer: Option<CustomerKey>,
 ) -> S3Result<OpenedObject> {
     let found = store.run(move |store, tx, _| {
         let version = versions::object(tx, &bucket, &key, id.as_deref())?;
-        let secret = customers::secret_of(version.entry.customer.as_ref(), customer.as_ref())?;
+        let secret = customer_keys::secret_of(version.entry.customer.as_ref(), customer.as_ref())?;
         condition.check(&version, &timestamp(store.now()))?;
         let (range, parts_count) = selection.find(tx, &version)?;
         let file = version.file.as_deref().unwrap_or_default();
@@ -131,10 +134,7 @@ pub(super) async fn find(
         let versioning = buckets::versioning(tx, &bucket)?;
         let expiration = match id {
             Some(_) => None,
-            None => {
-                let object = (key.as_str(), &version.entry, version.modified);
-                lifecycle::expiration(tx, &bucket, object)?
-            }
+            None => lifecycle::expiration(tx, &bucket, &key, &version.entry, version.modified)?,
         };
         Ok(OpenedObject {
             version_id: versioning.map(|_| version.version.clone()),
@@ -195,8 +195,16 @@ macro_rules! described {
         };
         let selection = ByteSelection::of(input.range, input.part_number)?;
         let has_sum = input.checksum_mode.is_some();
-        let place = (input.bucket, input.key, input.version_id);
-        let found = find($store, place, condition, (selection, customer)).await?;
+        let found = find(
+            $store,
+            input.bucket,
+            input.key,
+            input.version_id,
+            condition,
+            selection,
+            customer,
+        )
+        .await?;
         let (entry, shown) = (found.version.entry.clone(), found.shown());
         let (size, own) = (entry.size, entry.attributes);
         let (start, end) = (found.range.start, found.range.end);

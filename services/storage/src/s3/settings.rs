@@ -167,7 +167,7 @@ const KINDS: [SettingKind; 15] = [
 ];
 
 /// The kinds that AWS does not delete. A bucket with Object Lock has it permanently.
-const KEPT: [&str; 6] = [
+const UNDELETABLE: [&str; 6] = [
     "accelerate",
     LOGGING,
     "notification",
@@ -292,8 +292,10 @@ impl S3Route for SettingsRoute {
     }
 
     async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
-        if let Some(asked) = configurations::ConfigurationRequest::of(&request.uri) {
-            return asked.answer(&self.0, &request.method, request.input).await;
+        if let Some(requested) = configurations::ConfigurationRequest::of(&request.uri) {
+            return requested
+                .respond(&self.0, &request.method, request.input)
+                .await;
         }
         let (bucket, kind) =
             requested_setting(&request.uri).ok_or_else(|| s3_error!(InvalidURI))?;
@@ -329,7 +331,7 @@ impl SettingsRoute {
                 return Err(error::custom_error(code, StatusCode::NOT_FOUND, text));
             }
         };
-        let mut response = answer(StatusCode::OK, kind, Body::from(Bytes::from(document)));
+        let mut response = build_response(StatusCode::OK, kind, Body::from(Bytes::from(document)));
         let form = if kind.name == POLICY {
             "application/json"
         } else {
@@ -371,7 +373,7 @@ impl SettingsRoute {
             POLICY | TAGGING => StatusCode::NO_CONTENT,
             _ => StatusCode::OK,
         };
-        Ok(answer(status, kind, Body::empty()))
+        Ok(build_response(status, kind, Body::empty()))
     }
 
     async fn delete(
@@ -379,7 +381,7 @@ impl SettingsRoute {
         bucket: String,
         kind: &'static SettingKind,
     ) -> S3Result<S3Response<Body>> {
-        if KEPT.contains(&kind.name) {
+        if UNDELETABLE.contains(&kind.name) {
             return Err(versions::not_allowed().into());
         }
         let deleted = self.0.run(move |_, tx, _| {
@@ -387,11 +389,11 @@ impl SettingsRoute {
             delete(tx, &bucket, kind.name).map(drop)
         });
         deleted.await?;
-        Ok(answer(StatusCode::NO_CONTENT, kind, Body::empty()))
+        Ok(build_response(StatusCode::NO_CONTENT, kind, Body::empty()))
     }
 }
 
-fn answer(status: StatusCode, kind: &SettingKind, body: Body) -> S3Response<Body> {
+fn build_response(status: StatusCode, kind: &SettingKind, body: Body) -> S3Response<Body> {
     let mut response = S3Response::with_status(body, status);
     if kind.name == LIFECYCLE {
         response

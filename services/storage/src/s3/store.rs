@@ -58,7 +58,7 @@ pub(super) struct Store {
     /// Requests wait for it without a thread.
     index: Arc<Mutex<Connection>>,
     pub(super) files: FileStore,
-    pub(super) seams: NodeEnv,
+    pub(super) node_env: NodeEnv,
     pub(super) region: String,
     /// The account that owns all buckets.
     pub(super) account: String,
@@ -67,20 +67,24 @@ pub(super) struct Store {
 /// The files that a transaction adds and removes. Both happen after its commit.
 #[derive(Debug, Default)]
 pub(super) struct FileChanges {
-    pub(super) kept: Vec<DraftFile>,
+    pub(super) committed: Vec<DraftFile>,
     pub(super) removed: Vec<String>,
 }
 
 /// Returns the secret of the cluster's files. It is created on first start and stored in the index,
 /// encrypted with the vault's keys.
-fn secret(tx: &Transaction<'_>, vault: &Vault, seams: &NodeEnv) -> Result<FileSecret, StoreError> {
-    let Some(sealed) = settings::read(tx, SECRET.0, SECRET.1)? else {
-        let secret = FileSecret::new(&seams.random);
-        let sealed = secret.encrypted(vault, &seams.random)?;
-        settings::write(tx, SECRET.0, SECRET.1, sealed.as_bytes())?;
+fn secret(
+    tx: &Transaction<'_>,
+    vault: &Vault,
+    node_env: &NodeEnv,
+) -> Result<FileSecret, StoreError> {
+    let Some(encrypted) = settings::read(tx, SECRET.0, SECRET.1)? else {
+        let secret = FileSecret::new(&node_env.random);
+        let encrypted = secret.encrypted(vault, &node_env.random)?;
+        settings::write(tx, SECRET.0, SECRET.1, encrypted.as_bytes())?;
         return Ok(secret);
     };
-    let opened = FileSecret::open(vault, &String::from_utf8_lossy(&sealed));
+    let opened = FileSecret::open(vault, &String::from_utf8_lossy(&encrypted));
     let text = "the objects are encrypted, and the secret of the root credentials is another one \
         than at the first start: name the old secret in `old_keys` of the gateway's table `iam`";
     Ok(opened.ok_or_else(|| std::io::Error::other(text))?)
@@ -89,9 +93,10 @@ fn secret(tx: &Transaction<'_>, vault: &Vault, seams: &NodeEnv) -> Result<FileSe
 impl Store {
     pub(super) fn open(
         dir: &Path,
-        seams: &NodeEnv,
+        node_env: &NodeEnv,
         vault: &Vault,
-        (region, account): (String, String),
+        region: String,
+        account: String,
     ) -> Result<Self, StoreError> {
         std::fs::create_dir_all(dir)?;
         let mut index = Connection::open(dir.join("index.sqlite"))?;
@@ -111,7 +116,7 @@ impl Store {
             tx.execute_batch(THIRD_SCHEMA)?;
         }
         tx.execute_batch(SCHEMA)?;
-        let secret = secret(&tx, vault, seams)?;
+        let secret = secret(&tx, vault, node_env)?;
         tx.pragma_update(None, "user_version", SCHEMA_VERSION)?;
         tx.commit()?;
         let known: HashSet<String> = {
@@ -123,14 +128,14 @@ impl Store {
         };
         let files = FileStore::open(
             dir.join("objects"),
-            Arc::clone(&seams.random),
+            Arc::clone(&node_env.random),
             secret,
             &known,
         )?;
         Ok(Self {
             index: Arc::new(Mutex::new(index)),
             files,
-            seams: seams.clone(),
+            node_env: node_env.clone(),
             region,
             account,
         })
@@ -138,12 +143,12 @@ impl Store {
 
     /// Returns the time in milliseconds.
     pub(super) fn now(&self) -> i64 {
-        i64::try_from(self.seams.clock.unix_ms()).unwrap_or(i64::MAX)
+        i64::try_from(self.node_env.clock.unix_ms()).unwrap_or(i64::MAX)
     }
 
     /// Returns a new id for a version or an upload.
     pub(super) fn new_id(&self) -> String {
-        self.seams.random.uuid().replace('-', "")
+        self.node_env.random.uuid().replace('-', "")
     }
 
     /// Does the work in a transaction on a blocking thread. It continues even if the client
@@ -171,7 +176,7 @@ impl Store {
         tx.commit()?;
         // Deleting large files is slow, and other requests must be able to continue.
         drop(index);
-        changes.kept.into_iter().for_each(DraftFile::keep);
+        changes.committed.into_iter().for_each(DraftFile::keep);
         for name in &changes.removed {
             self.files.remove(name);
         }

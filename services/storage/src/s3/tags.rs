@@ -101,7 +101,9 @@ pub(super) fn of_document(tags: TagSet, is_of_bucket: bool) -> S3Result<Tags> {
 /// Replaces the tags of an object, and returns its version.
 async fn replace(
     store: &Arc<Store>,
-    (bucket, key, version): (String, String, Option<String>),
+    bucket: String,
+    key: String,
+    version: Option<String>,
     tags: Tags,
 ) -> S3Result<Option<String>> {
     let replaced = store.run(move |_, tx, _| {
@@ -122,7 +124,7 @@ pub(super) async fn put(
     input: PutObjectTaggingInput,
 ) -> S3Result<PutObjectTaggingOutput> {
     let tags = of_document(input.tagging.tag_set, false)?;
-    let version_id = replace(store, (input.bucket, input.key, input.version_id), tags).await?;
+    let version_id = replace(store, input.bucket, input.key, input.version_id, tags).await?;
     Ok(PutObjectTaggingOutput { version_id })
 }
 
@@ -130,8 +132,14 @@ pub(super) async fn delete(
     store: &Arc<Store>,
     input: DeleteObjectTaggingInput,
 ) -> S3Result<DeleteObjectTaggingOutput> {
-    let place = (input.bucket, input.key, input.version_id);
-    let version_id = replace(store, place, Tags::new()).await?;
+    let version_id = replace(
+        store,
+        input.bucket,
+        input.key,
+        input.version_id,
+        Tags::new(),
+    )
+    .await?;
     Ok(DeleteObjectTaggingOutput { version_id })
 }
 

@@ -34,10 +34,10 @@ pub(super) async fn of_parts(
         input.key.clone(),
         input.upload_id.clone(),
     );
-    let found = store.run(move |_, tx, _| Ok((find(tx, (&bucket, &key, &id))?, parts(tx, &id)?)));
+    let found = store.run(move |_, tx, _| Ok((find(tx, &bucket, &key, &id)?, parts(tx, &id)?)));
     let (upload, found) = found.await?;
     let after = input.part_number_marker.unwrap_or_default();
-    let most = input.max_parts.unwrap_or(LIST_MAX).clamp(0, LIST_MAX);
+    let max_entries = input.max_parts.unwrap_or(LIST_MAX).clamp(0, LIST_MAX);
     let rest = found.into_iter().filter(|part| part.number > after);
     let listed = rest.map(|part| {
         let sum = part.sum.as_ref().filter(|_| upload.algorithm.is_some());
@@ -55,7 +55,7 @@ pub(super) async fn of_parts(
         }
     });
     let mut listed: Vec<Part> = listed.collect();
-    let most_parts = usize::try_from(most).unwrap_or_default();
+    let most_parts = usize::try_from(max_entries).unwrap_or_default();
     let is_truncated = listed.len() > most_parts;
     listed.truncate(most_parts);
     Ok(ListPartsOutput {
@@ -63,7 +63,7 @@ pub(super) async fn of_parts(
         key: Some(input.key),
         upload_id: Some(input.upload_id),
         is_truncated: Some(is_truncated),
-        max_parts: Some(most),
+        max_parts: Some(max_entries),
         part_number_marker: Some(after),
         next_part_number_marker: listed.last().map_or(Some(0), |part| part.part_number),
         parts: Some(listed),
@@ -97,7 +97,10 @@ fn page(
         ORDER BY key, id";
     let mut query = tx.prepare_cached(query)?;
     let mut rows = query.query([bucket, &wanted.after])?;
-    let (mut page, most) = (Page::default(), usize::try_from(wanted.most).unwrap_or(0));
+    let (mut page, max_entries) = (
+        Page::default(),
+        usize::try_from(wanted.max_entries).unwrap_or(0),
+    );
     while let Some(row) = rows.next()? {
         let (key, id): (String, String) = (row.get(0)?, row.get(1)?);
         let is_before =
@@ -109,8 +112,8 @@ fn page(
         if is_before || is_listed || !key.starts_with(&wanted.prefix) {
             continue;
         }
-        if page.uploads.len() + page.prefixes.len() == most {
-            page.is_truncated = most > 0;
+        if page.uploads.len() + page.prefixes.len() == max_entries {
+            page.is_truncated = max_entries > 0;
             break;
         }
         if let Some(prefix) = prefix {
@@ -140,10 +143,10 @@ pub(super) async fn of_uploads(
         prefix: input.prefix.clone().unwrap_or_default(),
         delimiter: input.delimiter.clone(),
         after: input.key_marker.clone().unwrap_or_default(),
-        most: ListQuery::page_size(input.max_uploads),
+        max_entries: ListQuery::page_size(input.max_uploads),
         ..ListQuery::default()
     };
-    let most = wanted.most;
+    let max_entries = wanted.max_entries;
     let (bucket, marker) = (input.bucket.clone(), input.upload_id_marker.clone());
     let found = store.run(move |store, tx, _| {
         let marker = marker.as_deref().filter(|marker| !marker.is_empty());
@@ -159,7 +162,7 @@ pub(super) async fn of_uploads(
     Ok(ListMultipartUploadsOutput {
         bucket: Some(input.bucket),
         is_truncated: Some(found.is_truncated),
-        max_uploads: Some(most),
+        max_uploads: Some(max_entries),
         next_key_marker: Some(encoding.of(last.key.unwrap_or_default())),
         next_upload_id_marker: Some(last.upload_id.unwrap_or_default()),
         prefix: input.prefix.map(|prefix| encoding.of(prefix)),

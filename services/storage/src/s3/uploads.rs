@@ -9,7 +9,7 @@ use s3s::{S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 
 use super::buckets;
-use super::customers::{self, CustomerEncryption, EncryptionInfo, customer_key};
+use super::customer_keys::{self, CustomerEncryption, EncryptionInfo, customer_key};
 use super::error::{self, StoreError};
 use super::files::{ChecksumValue, DEFAULT_ALGORITHM, DeclaredDigests, WrittenFile};
 use super::locks::Lock;
@@ -64,10 +64,20 @@ impl Upload {
     }
 }
 
+/// Identifies a multipart upload.
+#[derive(Clone)]
+pub(super) struct UploadRef {
+    pub(super) bucket: String,
+    pub(super) key: String,
+    pub(super) id: String,
+}
+
 /// Checks that an upload exists, and returns it.
 pub(super) fn find(
     tx: &Transaction<'_>,
-    (bucket, key, id): (&str, &str, &str),
+    bucket: &str,
+    key: &str,
+    id: &str,
 ) -> Result<Upload, StoreError> {
     buckets::check(tx, bucket)?;
     let query = "SELECT attributes FROM uploads WHERE id = ? AND bucket = ? AND key = ?";
@@ -108,7 +118,7 @@ pub(super) async fn create(
     let attributes = attributes!(input);
     let lock = lock!(store, input)?;
     let key = customer_key!(input)?;
-    customers::check_single_encryption(key.as_ref(), input.server_side_encryption.as_ref())?;
+    customer_keys::check_single_encryption(key.as_ref(), input.server_side_encryption.as_ref())?;
     let algorithm = input.checksum_algorithm.as_ref();
     let algorithm = algorithm.map(|name| name.as_str().to_owned());
     let is_whole = match &input.checksum_type {
@@ -123,7 +133,7 @@ pub(super) async fn create(
         return Err(s3_error!(InvalidRequest, "{text}"));
     }
     check_kind(algorithm.as_deref(), input.checksum_type.as_ref())?;
-    let (secret, customer) = customers::new_secret(key.as_ref(), &store.seams.random)?;
+    let (secret, customer) = customer_keys::new_secret(key.as_ref(), &store.node_env.random)?;
     let secret = secret
         .map(|secret| store.files.encrypt_secret(&secret))
         .transpose();
@@ -169,13 +179,13 @@ pub(super) async fn create(
 /// Adds a written file to an upload. It replaces an earlier part with its number.
 async fn add(
     store: &Arc<Store>,
-    upload: (String, String, String),
+    upload: UploadRef,
     number: i32,
     written: WrittenFile,
 ) -> S3Result<()> {
     let added = store.run(move |store, tx, changes| {
-        let (bucket, key, id) = upload;
-        find(tx, (&bucket, &key, &id))?;
+        let UploadRef { bucket, key, id } = upload;
+        find(tx, &bucket, &key, &id)?;
         let replaced = "DELETE FROM parts WHERE upload = ? AND number = ? RETURNING file";
         let replaced = tx.query_row(replaced, params![id, number], |row| row.get(0));
         changes.removed.extend(replaced.optional()?);
@@ -194,27 +204,23 @@ async fn add(
             insert,
             params![id, number, store.now(), size, etag, written.draft.name, sum],
         )?;
-        changes.kept.push(written.draft);
+        changes.committed.push(written.draft);
         Ok(())
     });
     added.await
 }
 
 /// Checks a part's number before the body is read, and returns its upload.
-async fn upload_of(
-    store: &Arc<Store>,
-    upload: &(String, String, String),
-    number: i32,
-) -> S3Result<Upload> {
+async fn upload_of(store: &Arc<Store>, upload: &UploadRef, number: i32) -> S3Result<Upload> {
     if !(1..=PART_NUMBER_MAX).contains(&number) {
         return Err(s3_error!(
             InvalidArgument,
             "Part number must be an integer between 1 and 10000, inclusive"
         ));
     }
-    let (bucket, key, id) = upload.clone();
+    let UploadRef { bucket, key, id } = upload.clone();
     store
-        .run(move |_, tx, _| find(tx, (&bucket, &key, &id)))
+        .run(move |_, tx, _| find(tx, &bucket, &key, &id))
         .await
 }
 
@@ -240,15 +246,19 @@ pub(super) async fn put_part(
     let key = customer_key!(input)?;
     let body = input.body.take().unwrap_or_else(objects::empty);
     let mut declared = declared!(input);
-    let upload = (input.bucket, input.key, input.upload_id);
+    let upload = UploadRef {
+        bucket: input.bucket,
+        key: input.key,
+        id: input.upload_id,
+    };
     let found = upload_of(store, &upload, input.part_number).await?;
-    let secret = customers::secret_of_part(found.customer.as_ref(), key.as_ref())?;
+    let secret = customer_keys::secret_of_part(found.customer.as_ref(), key.as_ref())?;
     check_algorithm(&found, &declared)?;
     declared.algorithm = declared.algorithm.take().or(found.algorithm);
-    let is_wanted = declared.requested_algorithm().is_some();
+    let is_requested = declared.requested_algorithm().is_some();
     let written = store.files.write(body, declared, secret.as_ref()).await?;
     let e_tag = Some(ETag::Strong(hex::encode(written.md5)));
-    let sum = written.sum.as_ref().filter(|_| is_wanted);
+    let sum = written.sum.as_ref().filter(|_| is_requested);
     let sum = sum.map(Checksum::from).unwrap_or_default();
     let shown = EncryptionInfo::new(found.customer.as_ref(), &found.attributes);
     add(store, upload, input.part_number, written).await?;
@@ -300,9 +310,13 @@ pub(super) async fn copy_part(
     mut input: UploadPartCopyInput,
 ) -> S3Result<UploadPartCopyOutput> {
     let (key, source_key) = (customer_key!(input)?, source_key!(input)?);
-    let upload = (input.bucket, input.key, input.upload_id);
+    let upload = UploadRef {
+        bucket: input.bucket,
+        key: input.key,
+        id: input.upload_id,
+    };
     let into = upload_of(store, &upload, input.part_number).await?;
-    let secret = customers::secret_of_part(into.customer.as_ref(), key.as_ref())?;
+    let secret = customer_keys::secret_of_part(into.customer.as_ref(), key.as_ref())?;
     if let Some(range) = &input.copy_source_range {
         copied_range(range, u64::MAX)?;
     }
@@ -317,7 +331,7 @@ pub(super) async fn copy_part(
         found.range = copied_range(range, found.version.entry.size)?;
     }
     let copy_source_version_id = found.version_id.clone();
-    let is_wanted = into.algorithm.is_some();
+    let is_requested = into.algorithm.is_some();
     let declared = DeclaredDigests {
         algorithm: into.algorithm,
         ..DeclaredDigests::default()
@@ -327,7 +341,7 @@ pub(super) async fn copy_part(
         .write(found.content(), declared, secret.as_ref());
     let written = written.await?;
     let e_tag = Some(ETag::Strong(hex::encode(written.md5)));
-    let sum = written.sum.as_ref().filter(|_| is_wanted);
+    let sum = written.sum.as_ref().filter(|_| is_requested);
     let sum = sum.map(Checksum::from).unwrap_or_default();
     let shown = EncryptionInfo::new(into.customer.as_ref(), &into.attributes);
     add(store, upload, input.part_number, written).await?;
@@ -398,7 +412,7 @@ pub(super) async fn abort(
     input: AbortMultipartUploadInput,
 ) -> S3Result<AbortMultipartUploadOutput> {
     let aborted = store.run(move |_, tx, changes| {
-        find(tx, (&input.bucket, &input.key, &input.upload_id))?;
+        find(tx, &input.bucket, &input.key, &input.upload_id)?;
         remove_upload(tx, changes, &input.upload_id)
     });
     aborted.await?;

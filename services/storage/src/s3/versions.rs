@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
 use super::acls::{self, AclGrant};
-use super::customers::CustomerEncryption;
+use super::customer_keys::CustomerEncryption;
 use super::error::{self, StoreError};
 use super::files::ChecksumValue;
 use super::locks::{self, Lock};

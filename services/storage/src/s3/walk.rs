@@ -21,7 +21,7 @@ pub(super) struct ListQuery {
     pub(super) after: String,
     /// The list continues after this version of that key, by its id in the index.
     pub(super) after_version: Option<i64>,
-    pub(super) most: i32,
+    pub(super) max_entries: i32,
     /// Whether old versions and delete markers are listed, too.
     pub(super) has_versions: bool,
 }
@@ -37,8 +37,8 @@ pub(super) struct Page {
 }
 
 impl ListQuery {
-    pub(super) fn page_size(most: Option<i32>) -> i32 {
-        most.unwrap_or(PAGE_MAX).clamp(0, PAGE_MAX)
+    pub(super) fn page_size(max_entries: Option<i32>) -> i32 {
+        max_entries.unwrap_or(PAGE_MAX).clamp(0, PAGE_MAX)
     }
 
     /// Returns the common prefix that a key is grouped under.
@@ -57,8 +57,8 @@ pub(super) fn page(
     wanted: &ListQuery,
 ) -> Result<Page, StoreError> {
     let mut page = Page::default();
-    let most = usize::try_from(wanted.most).unwrap_or(0);
-    if most == 0 {
+    let max_entries = usize::try_from(wanted.max_entries).unwrap_or(0);
+    if max_entries == 0 {
         return Ok(page);
     }
     let query = format!(
@@ -90,7 +90,7 @@ pub(super) fn page(
             if is_hidden && !is_listed {
                 continue;
             }
-            if !is_listed && page.versions.len() + page.prefixes.len() == most {
+            if !is_listed && page.versions.len() + page.prefixes.len() == max_entries {
                 page.next = last;
                 return Ok(page);
             }

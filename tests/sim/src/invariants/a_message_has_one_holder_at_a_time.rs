@@ -14,16 +14,17 @@ const SLACK_MS: u64 = 4_000;
 pub fn on_receive(
     seen: &mut Observations,
     messages: &[(MessagePosition, String)],
-    (asked_ms, at_ms): (u64, u64),
+    requested_ms: u64,
+    at_ms: u64,
 ) {
     for (place, id) in messages {
         let message = seen.queued.entry(*place).or_default();
         let received = message.received.entry(id.clone()).or_default();
         let is_held = received.iter().any(|(request, at)| {
             let is_after = |request: u64, at: u64| at >= request + HIDDEN_MS - SLACK_MS;
-            !is_after(*request, at_ms) && !is_after(asked_ms, *at)
+            !is_after(*request, at_ms) && !is_after(requested_ms, *at)
         });
-        received.push((asked_ms, at_ms));
+        received.push((requested_ms, at_ms));
         if is_held {
             let detail = format!("{place:?} {received:?}");
             seen.violate("a message has one holder at a time", at_ms, &detail);
@@ -72,9 +73,9 @@ mod tests {
             };
             let messages = [(place, "sent".to_owned())];
             seen.queued.entry(place).or_default().is_accepted = is_accepted;
-            on_receive(&mut seen, &messages, (0, 100));
+            on_receive(&mut seen, &messages, 0, 100);
             on_delete(&mut seen, &messages[0]);
-            on_receive(&mut seen, &messages, (200, 300));
+            on_receive(&mut seen, &messages, 200, 300);
             assert_eq!(seen.broken.violations.len(), broken);
         }
     }
@@ -96,7 +97,7 @@ mod tests {
             ("sent", (10_100, 10_200), 1),
             ("sent", (20_000, 20_500), 1),
         ] {
-            on_receive(&mut seen, &[(place, id.to_owned())], times);
+            on_receive(&mut seen, &[(place, id.to_owned())], times.0, times.1);
             assert_eq!(seen.broken.violations.len(), broken, "{times:?}");
         }
         assert!(are_received(&seen));

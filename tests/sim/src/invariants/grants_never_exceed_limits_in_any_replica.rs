@@ -95,21 +95,21 @@ mod tests {
 
     #[test]
     fn a_sum_above_a_lowered_limit_may_only_fall() {
-        let mut looks = CheckHarness::default();
+        let mut checks = CheckHarness::default();
         for (index, (sum, limit)) in (1..).zip([(5, 5), (5, 2), (3, 2)]) {
-            assert_eq!(looks.at("c1", index, sum, limit), 0);
+            assert_eq!(checks.at("c1", index, sum, limit), 0);
         }
-        assert_eq!(looks.at("c1", 4, 4, 2), 1);
+        assert_eq!(checks.at("c1", 4, 4, 2), 1);
     }
 
     #[test]
     fn of_many_entries_the_highest_limit_on_the_way_counts() {
-        let mut looks = CheckHarness::default();
-        looks.at("c1", 10, 1, 1);
+        let mut checks = CheckHarness::default();
+        checks.at("c1", 10, 1, 1);
         for (applied, sum, limit) in [(10, 1, 1), (11, 1, 3), (12, 2, 3), (13, 2, 1)] {
-            assert_eq!(looks.at("c2", applied, sum, limit), 0);
+            assert_eq!(checks.at("c2", applied, sum, limit), 0);
         }
-        assert_eq!(looks.at("c1", 13, 2, 1), 0, "raised, used and lowered");
-        assert_eq!(looks.at("c1", 15, 3, 1), 1, "not raised on the way");
+        assert_eq!(checks.at("c1", 13, 2, 1), 0, "raised, used and lowered");
+        assert_eq!(checks.at("c1", 15, 3, 1), 1, "not raised on the way");
     }
 }

@@ -61,9 +61,9 @@ pub fn check(
     let count = running
         .filter(|r| r.function.0 == account && !reserved.contains(&r.function))
         .count();
-    let most = allowed.most();
-    if u64::try_from(count).unwrap_or(u64::MAX) > most {
-        let detail = format!("{account} has {count} of {most}: {allowed:?}");
+    let max = allowed.most();
+    if u64::try_from(count).unwrap_or(u64::MAX) > max {
+        let detail = format!("{account} has {count} of {max}: {allowed:?}");
         let promise =
             "in flight is never above the account limit by more than silent workers' share";
         seen.violate(promise, at_ms, &detail);

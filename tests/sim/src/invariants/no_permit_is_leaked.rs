@@ -6,15 +6,15 @@ use crate::ledger::{AccountFunction, Observations};
 
 /// Checks the peak that was reached while more was offered than the limit. A peak in `least..=most`
 /// is correct.
-pub fn check(seen: &mut Observations, key: &AccountFunction, least: u64, most: u64, at_ms: u64) {
+pub fn check(seen: &mut Observations, key: &AccountFunction, least: u64, max: u64, at_ms: u64) {
     let peak = seen.peaks.get(key).copied().unwrap_or(0);
     let peak = u64::try_from(peak).unwrap_or(u64::MAX);
     if peak < least {
         let detail = format!("{key:?} used {peak} of {least}");
         seen.violate("no permit is leaked", at_ms, &detail);
     }
-    if peak > most {
-        let detail = format!("{key:?} used {peak} of {most}");
+    if peak > max {
+        let detail = format!("{key:?} used {peak} of {max}");
         seen.violate("a healed cluster keeps limits", at_ms, &detail);
     }
 }

@@ -13,11 +13,11 @@ const PROMISE: &str = "no update of a document is lost";
 pub fn check(
     seen: &mut Observations,
     name: &str,
-    answered: &[ParameterUpdate],
+    responded: &[ParameterUpdate],
     last: Option<ParameterUpdate>,
     at_ms: u64,
 ) {
-    if let Err(detail) = fits(answered, last) {
+    if let Err(detail) = fits(responded, last) {
         seen.violate(PROMISE, at_ms, &format!("{name}: {detail}"));
     }
 }
@@ -27,14 +27,15 @@ fn fits(updates: &[ParameterUpdate], last: Option<ParameterUpdate>) -> Result<()
     for update in updates {
         if let Some(other) = versions.insert(update.version, update.number) {
             return Err(format!(
-                "{update:?} and update {other} made the same version"
+                "{update:?} and update {other} created the same version"
             ));
         }
     }
     let Some((newest, number)) = versions.last_key_value() else {
         return Ok(());
     };
-    let last = last.ok_or_else(|| format!("version {newest} was answered and nothing is there"))?;
+    let last =
+        last.ok_or_else(|| format!("version {newest} was acknowledged and nothing is there"))?;
     if last.version < *newest || (last.version == *newest && last.number != *number) {
         return Err(format!(
             "version {newest} is update {number}, and {last:?} is read"
@@ -58,7 +59,7 @@ mod tests {
         assert!(check(&[(1, 1), (3, 2)], Some((3, 2))));
         assert!(
             check(&[(1, 1), (3, 2)], Some((4, 9))),
-            "an update without an answer"
+            "an update without a response"
         );
         assert!(
             !check(&[(1, 1), (2, 2), (2, 3)], Some((2, 3))),

@@ -13,7 +13,7 @@ use std::{fmt, io};
 
 use hearth_controller::raft::storage::{Files, LogChange, LogEngine, LogKey, LogValues, Storage};
 
-use crate::chance::SimRng;
+use crate::rng::SimRng;
 
 /// One atomic write that is not on disk yet.
 #[derive(Clone)]
@@ -62,7 +62,7 @@ struct Database {
 }
 
 struct State {
-    chance: SimRng,
+    rng: SimRng,
     /// The maximum duration of a sync, in milliseconds.
     sync_max_ms: u64,
     /// The databases by directory.
@@ -77,7 +77,7 @@ impl State {
     /// Returns the content of a file after a crash.
     fn content_after_crash(&mut self, path: &Path) -> Option<Vec<u8>> {
         let (seen, durable) = (self.files.get(path), self.durable_files.get(path));
-        let is_there = seen == durable || self.chance.percent(50);
+        let is_there = seen == durable || self.rng.percent(50);
         if is_there { seen } else { durable }.cloned()
     }
 
@@ -86,7 +86,7 @@ impl State {
     fn torn(&mut self) -> Option<(PathBuf, Vec<u8>)> {
         let (path, whole) = self.files.last_key_value()?;
         let length = u64::try_from(whole.len()).unwrap_or(u64::MAX);
-        let cut = usize::try_from(self.chance.below(length)).unwrap_or(0);
+        let cut = usize::try_from(self.rng.below(length)).unwrap_or(0);
         Some((path.with_extension("tmp"), whole[..cut].to_vec()))
     }
 }
@@ -104,7 +104,7 @@ impl fmt::Debug for SimDisk {
 impl SimDisk {
     pub(crate) fn new(seed: u64, sync_max_ms: u64) -> Self {
         Self(Arc::new(Mutex::new(State {
-            chance: SimRng::new(seed),
+            rng: SimRng::new(seed),
             sync_max_ms,
             databases: BTreeMap::new(),
             files: BTreeMap::new(),
@@ -125,10 +125,10 @@ impl SimDisk {
         let state = &mut *self.state();
         for database in state.databases.values_mut() {
             let unsynced = std::mem::take(&mut database.unsynced);
-            let most = u64::try_from(unsynced.len()).unwrap_or(u64::MAX);
-            let kept = state.chance.below(most.saturating_add(1));
-            let kept = usize::try_from(kept).unwrap_or(0);
-            for write in unsynced.into_iter().take(kept) {
+            let max = u64::try_from(unsynced.len()).unwrap_or(u64::MAX);
+            let retained = state.rng.below(max.saturating_add(1));
+            let retained = usize::try_from(retained).unwrap_or(0);
+            for write in unsynced.into_iter().take(retained) {
                 database.durable.carry_out(write);
             }
             database.seen = database.durable.clone();
@@ -144,7 +144,7 @@ impl SimDisk {
             })
             .collect();
         state.files = left;
-        if state.chance.percent(30) {
+        if state.rng.percent(30) {
             let torn = state.torn();
             state.files.extend(torn);
         }
@@ -186,8 +186,8 @@ impl Storage for SimDisk {
 
     fn simulated_sync(&self) -> Option<Duration> {
         let mut state = self.state();
-        let most = state.sync_max_ms;
-        Some(Duration::from_millis(1 + state.chance.below(most)))
+        let max = state.sync_max_ms;
+        Some(Duration::from_millis(1 + state.rng.below(max)))
     }
 }
 
@@ -234,7 +234,7 @@ fn absent() -> io::Error {
 }
 
 impl Files for SimDisk {
-    fn make_dir(&self, _dir: &Path) -> io::Result<()> {
+    fn create_dir(&self, _dir: &Path) -> io::Result<()> {
         Ok(())
     }
 

@@ -5,10 +5,10 @@ use serde_json::{Value, json};
 
 use super::load::{Users, pause};
 use super::{client, now_ms};
-use crate::chance::SimRng;
 use crate::invariants::no_update_of_a_document_is_lost as promise;
 use crate::ledger::ParameterUpdate;
 use crate::plan::{ACCOUNTS, RunPlan};
+use crate::rng::SimRng;
 
 /// The parameters that are updated. They are few, so that updates conflict.
 const NAMES: [&str; 2] = ["/p/1", "/p/2"];
@@ -19,14 +19,14 @@ const AGAIN_MS: u64 = 250;
 
 /// Sends updates until the load is over.
 pub(super) async fn load(users: Users) {
-    let mut chance = SimRng::new(users.plan.seed ^ 0xD0C5);
+    let mut rng = SimRng::new(users.plan.seed ^ 0xD0C5);
     let mut number = 0;
     while !users.control.phase().is_load_over {
-        pause(chance.pause_ms(PAUSE_MS)).await;
-        let name = *chance.pick(&NAMES);
+        pause(rng.pause_ms(PAUSE_MS)).await;
+        let name = *rng.pick(&NAMES);
         for _ in 0..2 {
             number += 1;
-            let gateway = users.gateway(&mut chance);
+            let gateway = users.gateway(&mut rng);
             let users = users.clone();
             tokio::spawn(async move { update(&users, &gateway, name, number).await });
         }
@@ -53,16 +53,16 @@ pub(super) async fn read_back(users: &Users, until_ms: u64) -> bool {
     let gateways = RunPlan::names('g', users.plan.size.gateways);
     for name in NAMES {
         let body = json!({ "Name": name });
-        let (answered, found) = loop {
+        let (responded, found) = loop {
             // The responses are copied before the read: an update that is acknowledged during the
             // read may have happened after it.
-            let answered = users.ledger.seen().updates.get(name).cloned();
-            let Some(answered) = answered else {
+            let responded = users.ledger.seen().updates.get(name).cloned();
+            let Some(responded) = responded else {
                 break (Vec::new(), Value::Null);
             };
             let request = client::parameters(&gateways[0], ACCOUNTS[0], "GetParameter", &body);
             if let Some(response) = request.await.filter(|response| response.status < 500) {
-                break (answered, response.json());
+                break (responded, response.json());
             }
             if now_ms() > until_ms {
                 return false;
@@ -75,7 +75,7 @@ pub(super) async fn read_back(users: &Users, until_ms: u64) -> bool {
             .and_then(|text| text.parse().ok());
         let last = value.zip(parameter["Version"].as_u64());
         let last = last.map(|(number, version)| ParameterUpdate { number, version });
-        promise::check(&mut users.ledger.seen(), name, &answered, last, now_ms());
+        promise::check(&mut users.ledger.seen(), name, &responded, last, now_ms());
     }
     true
 }

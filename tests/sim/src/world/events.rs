@@ -3,20 +3,20 @@
 use super::load::{Users, pause};
 use super::script::{ScriptedAction, ScriptedEvent};
 use super::{client, now_ms};
-use crate::chance::SimRng;
 use crate::ledger::EventSent;
 use crate::plan::FunctionPlan;
+use crate::rng::SimRng;
 
 /// The mean pause between two event invocations, in milliseconds.
 const PAUSE_MS: u64 = 150;
 
 /// Sends event invocations until the load is over.
-pub(crate) async fn load(users: Users, mut chance: SimRng) {
+pub(crate) async fn load(users: Users, mut rng: SimRng) {
     while !users.control.phase().is_load_over {
-        pause(chance.pause_ms(PAUSE_MS)).await;
-        let function = chance.pick(&users.plan.load.functions).clone();
-        let work_ms = chance.below(users.plan.load.work_ms);
-        let gateway = users.gateway(&mut chance);
+        pause(rng.pause_ms(PAUSE_MS)).await;
+        let function = rng.pick(&users.plan.load.functions).clone();
+        let work_ms = rng.below(users.plan.load.work_ms);
+        let gateway = users.gateway(&mut rng);
         let users = users.clone();
         tokio::spawn(async move { send(&users, &gateway, &function, work_ms).await });
     }
@@ -45,7 +45,7 @@ async fn send(users: &Users, gateway: &str, function: &FunctionPlan, work_ms: u6
     let at = now_ms();
     let mut seen = users.ledger.seen();
     let status = response.map(|response| response.status);
-    seen.trace(at, &format!("event {nonce} answered {status:?}"));
+    seen.trace(at, &format!("event {nonce} returned {status:?}"));
     if status == Some(202)
         && let Some(sent) = seen.events.get_mut(&nonce)
     {

@@ -1,5 +1,5 @@
 //! The hosts of a run: real controllers, workers and gateways. Each starts as its executable would,
-//! on simulated seams.
+//! in a simulated `NodeEnv`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -85,8 +85,8 @@ impl Host {
         }
     }
 
-    /// Returns the seams for one run of the host.
-    fn seams(&self) -> NodeEnv {
+    /// Returns the `NodeEnv` for one run of the host.
+    fn node_env(&self) -> NodeEnv {
         let boot = self.boots.fetch_add(1, Ordering::Relaxed);
         NodeEnv {
             clock: Arc::clone(&self.clock) as _,
@@ -148,7 +148,7 @@ pub(crate) async fn controller(
     options.messages.groups = if plan.load.has_events { 3 } else { 1 };
     options.raft.snapshot_every = plan.log.snapshot_every;
     options.raft.keep_applied = plan.log.keep_applied;
-    let started = hearth_controller::start_on(options, host.seams(), Arc::new(disk)).await;
+    let started = hearth_controller::start_on(options, host.node_env(), Arc::new(disk)).await;
     let controller = match started {
         Ok(controller) => Arc::new(controller),
         Err(error) => {
@@ -204,7 +204,7 @@ pub(crate) async fn worker(host: Host, plan: Arc<RunPlan>, runtimes_dir: PathBuf
             ledger.clone(),
         ))
     });
-    match hearth_worker::start(options, host.seams(), Arc::new(driver)).await {
+    match hearth_worker::start(options, host.node_env(), Arc::new(driver)).await {
         Ok(worker) => {
             let _running = worker;
             std::future::pending().await
@@ -231,7 +231,7 @@ pub(crate) async fn gateway(host: Host, plan: Arc<RunPlan>) {
     };
     options.listen.set_port(GATEWAY_PORT);
     options.admin_listen.set_port(ADMIN_PORT);
-    match hearth_gateway::start(options, host.seams()).await {
+    match hearth_gateway::start(options, host.node_env()).await {
         Ok(gateway) => {
             let _running = gateway;
             std::future::pending().await
@@ -244,7 +244,7 @@ pub(crate) async fn gateway(host: Host, plan: Arc<RunPlan>) {
 }
 
 /// Creates the directory of the one runtime pack. The fake driver simulates its program.
-pub(crate) fn make_runtimes(dir: &Path) -> std::io::Result<()> {
+pub(crate) fn create_runtimes(dir: &Path) -> std::io::Result<()> {
     let pack = dir.join(RUNTIME);
     std::fs::create_dir_all(pack.join("root/var/task"))?;
     let manifest = format!("name = '{RUNTIME}'\nrecipe = '1'\nargv = ['/fake', '{{handler}}']\n");

@@ -5,10 +5,10 @@ use serde_json::json;
 use super::load::{Users, pause, record_write};
 use super::script::ScriptedAction;
 use super::{client, now_ms};
-use crate::chance::SimRng;
 use crate::invariants::in_flight_is_never_above_a_reserved_limit::DRAIN_MS;
 use crate::ledger::{AccountFunction, ValueWrite};
 use crate::plan::FunctionPlan;
+use crate::rng::SimRng;
 
 impl Users {
     pub(crate) fn note_limit(
@@ -32,48 +32,40 @@ impl Users {
     /// Changes a function's limit, one change at a time. After some changes the user waits until no
     /// event above the limit may run any more. Then the user sends more invocations than the limit
     /// allows.
-    pub(crate) async fn vary_limit(self, f: FunctionPlan, mut chance: SimRng) {
+    pub(crate) async fn vary_limit(self, f: FunctionPlan, mut rng: SimRng) {
         loop {
-            pause(chance.between(500, 4_000)).await;
+            pause(rng.between(500, 4_000)).await;
             if self.control.phase().is_load_over {
                 return;
             }
-            let limit = chance.between(1, 8);
-            let is_done = self.set_limit(&f, limit, &mut chance).await;
-            if is_done && chance.percent(30) {
+            let limit = rng.between(1, 8);
+            let is_done = self.set_limit(&f, limit, &mut rng).await;
+            if is_done && rng.percent(30) {
                 pause(DRAIN_MS).await;
                 if self.control.phase().is_load_over {
                     return;
                 }
-                self.offer(&f, limit + 3, &mut chance).await;
+                self.offer(&f, limit + 3, &mut rng).await;
             }
         }
     }
 
     /// Sends this number of invocations at the same time.
-    pub(crate) async fn offer(&self, f: &FunctionPlan, count: u64, chance: &mut SimRng) {
+    pub(crate) async fn offer(&self, f: &FunctionPlan, count: u64, rng: &mut SimRng) {
         let all = (0..count).map(|_| {
-            let mut chance = chance.fork();
-            async move {
-                self.invoke(f, 400, ScriptedAction::Answer, &mut chance)
-                    .await
-            }
+            let mut rng = rng.fork();
+            async move { self.invoke(f, 400, ScriptedAction::Answer, &mut rng).await }
         });
         futures::future::join_all(all).await;
     }
 
-    pub(crate) async fn set_limit(
-        &self,
-        f: &FunctionPlan,
-        limit: u64,
-        chance: &mut SimRng,
-    ) -> bool {
+    pub(crate) async fn set_limit(&self, f: &FunctionPlan, limit: u64, rng: &mut SimRng) -> bool {
         let key = (f.account.to_owned(), f.name.to_owned());
         let path = client::set_limit_path(f.name);
         let body = json!({"ReservedConcurrentExecutions": limit});
         let began = now_ms();
         self.note_limit(&key, limit, began, None);
-        match self.put_status(f.account, &path, &body, chance).await {
+        match self.put_status(f.account, &path, &body, rng).await {
             Some(200) => {
                 self.note_limit(&key, limit, began, Some(now_ms()));
                 true

@@ -9,14 +9,14 @@ use serde_json::{Value, json};
 use super::client::{self, ClientResponse};
 use super::now_ms;
 use super::script::{self, ScriptedAction, ScriptedEvent};
-use crate::chance::SimRng;
-use crate::history::{MetadataCall, MetadataRequest, MetadataResponse as Said};
+use crate::history::{MetadataCall, MetadataRequest, MetadataResponse as Response};
 use crate::invariants;
 use crate::invariants::a_2xx_ran_a_configuration_that_was_serving_during_the_call::FaultWindows;
 use crate::ledger::{
     AccountFunction, Invocation, InvocationOutcome, Ledger, ValueWrite, qualified,
 };
 use crate::plan::{ACCOUNTS, ALIAS, FunctionPlan, RunPlan};
+use crate::rng::SimRng;
 
 /// The functions that are never invoked: only their metadata is used.
 pub(crate) const NAMES: [&str; 3] = ["m1", "m2", NEVER_DELETED];
@@ -77,11 +77,11 @@ pub(crate) async fn pause(ms: u64) {
 impl Users {
     /// Runs the clients' host.
     pub(crate) async fn run(self) {
-        let mut chance = SimRng::new(self.plan.seed ^ 0xC11E);
+        let mut rng = SimRng::new(self.plan.seed ^ 0xC11E);
         self.set_up().await;
         self.control.phase().is_ready = true;
-        tokio::spawn(self.clone().invoke_load(chance.fork()));
-        tokio::spawn(self.clone().bursts(chance.fork()));
+        tokio::spawn(self.clone().invoke_load(rng.fork()));
+        tokio::spawn(self.clone().bursts(rng.fork()));
         if self.plan.load.has_events {
             let sending = super::events::load(self.clone(), SimRng::new(self.plan.seed ^ 0xE7E7));
             tokio::spawn(sending);
@@ -89,24 +89,24 @@ impl Users {
         if self.plan.load.has_queues {
             tokio::spawn(super::queues::load(self.clone()));
         }
-        tokio::spawn(self.clone().metadata_load(chance.fork()));
+        tokio::spawn(self.clone().metadata_load(rng.fork()));
         tokio::spawn(super::documents::load(self.clone()));
         for function in &self.plan.load.functions {
             if function.value_varies {
-                let varying = self.clone().vary_value(function.clone(), chance.fork());
+                let varying = self.clone().vary_value(function.clone(), rng.fork());
                 tokio::spawn(varying);
             }
             if function.is_aliased {
-                let varying = self.clone().vary_alias(function.clone(), chance.fork());
+                let varying = self.clone().vary_alias(function.clone(), rng.fork());
                 tokio::spawn(varying);
             }
             if function.is_aliased && !function.is_weighted {
                 let varying = self.clone();
-                let varying = varying.vary_provisioned(function.clone(), chance.fork());
+                let varying = varying.vary_provisioned(function.clone(), rng.fork());
                 tokio::spawn(varying);
             }
             if function.limit_varies {
-                let varying = self.clone().vary_limit(function.clone(), chance.fork());
+                let varying = self.clone().vary_limit(function.clone(), rng.fork());
                 tokio::spawn(varying);
             }
         }
@@ -116,28 +116,27 @@ impl Users {
         std::future::pending().await
     }
 
-    pub(crate) fn gateway(&self, chance: &mut SimRng) -> String {
-        chance
-            .pick(&RunPlan::names('g', self.plan.size.gateways))
+    pub(crate) fn gateway(&self, rng: &mut SimRng) -> String {
+        rng.pick(&RunPlan::names('g', self.plan.size.gateways))
             .clone()
     }
 
     /// Creates the functions, and waits until they are active.
     async fn set_up(&self) {
-        let mut chance = SimRng::new(self.plan.seed ^ 0x5E70);
+        let mut rng = SimRng::new(self.plan.seed ^ 0x5E70);
         let each = self.plan.load.functions.iter();
-        let each = each.map(|f| self.set_up_one(f, chance.fork()));
+        let each = each.map(|f| self.set_up_one(f, rng.fork()));
         futures::future::join_all(each).await;
     }
 
-    async fn set_up_one(&self, f: &FunctionPlan, mut chance: SimRng) {
+    async fn set_up_one(&self, f: &FunctionPlan, mut rng: SimRng) {
         let environment = client::environment(f.account, f.name, 1, f.init_ms);
         let body = client::creation(f.name, &environment, f.timeout_s, &self.zip);
         loop {
-            let gateway = self.gateway(&mut chance);
+            let gateway = self.gateway(&mut rng);
             let path = "/2015-03-31/functions";
-            let made = client::call(&gateway, f.account, "POST", path, &body).await;
-            if made.is_some_and(|a| matches!(a.status, 201 | 409)) {
+            let created = client::call(&gateway, f.account, "POST", path, &body).await;
+            if created.is_some_and(|a| matches!(a.status, 201 | 409)) {
                 break;
             }
             pause(200).await;
@@ -147,15 +146,15 @@ impl Users {
         if let Some(limit) = f.reserved {
             let body = json!({"ReservedConcurrentExecutions": limit});
             let path = client::set_limit_path(f.name);
-            while !self.put(f.account, &path, &body, &mut chance).await {
+            while !self.put(f.account, &path, &body, &mut rng).await {
                 pause(200).await;
             }
             self.note_limit(&key, limit, 0, Some(now_ms()));
         }
-        while f.is_aliased && self.move_alias(f, 1, None, &mut chance).await.is_none() {
+        while f.is_aliased && self.move_alias(f, 1, None, &mut rng).await.is_none() {
             pause(200).await;
         }
-        while !self.invoke(f, 1, ScriptedAction::Answer, &mut chance).await {
+        while !self.invoke(f, 1, ScriptedAction::Answer, &mut rng).await {
             pause(200).await;
         }
     }
@@ -165,9 +164,9 @@ impl Users {
         account: &str,
         path: &str,
         body: &Value,
-        chance: &mut SimRng,
+        rng: &mut SimRng,
     ) -> bool {
-        self.put_status(account, path, body, chance).await == Some(200)
+        self.put_status(account, path, body, rng).await == Some(200)
     }
 
     pub(crate) async fn put_status(
@@ -175,9 +174,9 @@ impl Users {
         account: &str,
         path: &str,
         body: &Value,
-        chance: &mut SimRng,
+        rng: &mut SimRng,
     ) -> Option<u16> {
-        let gateway = self.gateway(chance);
+        let gateway = self.gateway(rng);
         let response = client::call(&gateway, account, "PUT", path, body).await;
         response.map(|response| response.status)
     }
@@ -189,14 +188,15 @@ impl Users {
         began_ms: u64,
         acked_ms: Option<u64>,
     ) {
-        self.record_values(key, (value, None), began_ms, acked_ms);
+        self.record_values(key, value, None, began_ms, acked_ms);
     }
 
     /// Records a write of a value. `also` is the value of a second version that serves too.
     pub(crate) fn record_values(
         &self,
         key: &AccountFunction,
-        (value, also): (u64, Option<u64>),
+        value: u64,
+        also: Option<u64>,
         began_ms: u64,
         acked_ms: Option<u64>,
     ) {
@@ -211,31 +211,31 @@ impl Users {
         record_write(seen.values.entry(key.clone()).or_default(), written);
     }
 
-    async fn invoke_load(self, mut chance: SimRng) {
+    async fn invoke_load(self, mut rng: SimRng) {
         while !self.control.phase().is_load_over {
-            pause(chance.pause_ms(self.plan.load.invoke_pause_ms)).await;
-            let function = chance.pick(&self.plan.load.functions).clone();
-            let then = match chance.below(40) {
+            pause(rng.pause_ms(self.plan.load.invoke_pause_ms)).await;
+            let function = rng.pick(&self.plan.load.functions).clone();
+            let then = match rng.below(40) {
                 0 => ScriptedAction::Fail,
                 1 => ScriptedAction::Crash,
                 2 => ScriptedAction::Hang,
                 _ => ScriptedAction::Answer,
             };
-            let work_ms = chance.below(self.plan.load.work_ms);
-            let (users, mut chance) = (self.clone(), chance.fork());
-            tokio::spawn(async move { users.invoke(&function, work_ms, then, &mut chance).await });
+            let work_ms = rng.below(self.plan.load.work_ms);
+            let (users, mut rng) = (self.clone(), rng.fork());
+            tokio::spawn(async move { users.invoke(&function, work_ms, then, &mut rng).await });
         }
     }
 
-    async fn bursts(self, mut chance: SimRng) {
+    async fn bursts(self, mut rng: SimRng) {
         let Some(function) = self.plan.load.functions.last().cloned() else {
             return;
         };
         for _ in 0..self.plan.load.bursts {
-            pause(chance.between(500, 6_000)).await;
-            let (users, function, mut chance) = (self.clone(), function.clone(), chance.fork());
+            pause(rng.between(500, 6_000)).await;
+            let (users, function, mut rng) = (self.clone(), function.clone(), rng.fork());
             let count = self.plan.load.account_limit + 40;
-            tokio::spawn(async move { users.offer(&function, count, &mut chance).await });
+            tokio::spawn(async move { users.offer(&function, count, &mut rng).await });
         }
     }
 
@@ -245,9 +245,9 @@ impl Users {
         function: &FunctionPlan,
         work_ms: u64,
         then: ScriptedAction,
-        chance: &mut SimRng,
+        rng: &mut SimRng,
     ) -> bool {
-        let gateway = self.gateway(chance);
+        let gateway = self.gateway(rng);
         self.invoke_through(&gateway, function, work_ms, then).await
     }
 
@@ -277,7 +277,7 @@ impl Users {
                 key
             },
             began_ms: now_ms(),
-            ended_ms: None,
+            completed_ms: None,
             runs: 0,
             ending: None,
         };
@@ -297,14 +297,16 @@ impl Users {
     fn ending(&self, nonce: u64, response: Option<ClientResponse>) -> InvocationOutcome {
         match response {
             None => InvocationOutcome::NoResponse,
-            Some(response) if response.status != 200 => InvocationOutcome::Refused(response.status),
+            Some(response) if response.status != 200 => {
+                InvocationOutcome::Rejected(response.status)
+            }
             Some(response) if response.is_function_error => InvocationOutcome::Failed,
             Some(response) => {
                 match serde_json::from_slice::<script::ScriptedResponse>(&response.body) {
                     Ok(own) if own.nonce == nonce => InvocationOutcome::Ran { value: own.value },
                     other => {
-                        let detail = format!("invocation {nonce} was answered {other:?}");
-                        let promise = "an answer is that of its own invocation";
+                        let detail = format!("invocation {nonce} returned {other:?}");
+                        let promise = "a response belongs to its invocation";
                         self.ledger.seen().violate(promise, now_ms(), &detail);
                         InvocationOutcome::Failed
                     }
@@ -321,7 +323,7 @@ impl Users {
         let Some(invocation) = seen.invocations.get_mut(&nonce) else {
             return;
         };
-        invocation.ended_ms = Some(at);
+        invocation.completed_ms = Some(at);
         invocation.ending = Some(ending);
         let invocation = invocation.clone();
         invariants::a_2xx_ran_a_configuration_that_was_serving_during_the_call::on_end(
@@ -333,11 +335,11 @@ impl Users {
     }
 
     /// Changes a function's value, one change at a time.
-    async fn vary_value(self, f: FunctionPlan, mut chance: SimRng) {
+    async fn vary_value(self, f: FunctionPlan, mut rng: SimRng) {
         let key = (f.account.to_owned(), f.name.to_owned());
         let path = format!("{}/configuration", client::function_path(f.name));
         for value in 2.. {
-            pause(chance.between(1_000, 5_000)).await;
+            pause(rng.between(1_000, 5_000)).await;
             if self.control.phase().is_load_over {
                 return;
             }
@@ -345,35 +347,35 @@ impl Users {
             let body = json!({ "Environment": environment });
             let began = now_ms();
             self.note_value(&key, value, began, None);
-            if self.put(f.account, &path, &body, &mut chance).await {
+            if self.put(f.account, &path, &body, &mut rng).await {
                 self.note_value(&key, value, began, Some(now_ms()));
             }
         }
     }
 
     /// Calls the metadata of the functions that are never invoked, with many calls at a time.
-    async fn metadata_load(self, mut chance: SimRng) {
+    async fn metadata_load(self, mut rng: SimRng) {
         let mut value = 0;
         while !self.control.phase().is_load_over {
-            pause(chance.pause_ms(self.plan.load.metadata_pause_ms)).await;
+            pause(rng.pause_ms(self.plan.load.metadata_pause_ms)).await;
             value += 1;
-            let account = *chance.pick(&ACCOUNTS);
-            let name = *chance.pick(&NAMES);
-            let ask = match chance.below(10) {
+            let account = *rng.pick(&ACCOUNTS);
+            let name = *rng.pick(&NAMES);
+            let request = match rng.below(10) {
                 0 | 1 => MetadataRequest::Create(value),
                 2 | 3 => MetadataRequest::Update(value),
-                4 => MetadataRequest::SetLimit(chance.between(1, 3)),
+                4 => MetadataRequest::SetLimit(rng.between(1, 3)),
                 5 if name != NEVER_DELETED => MetadataRequest::Delete,
                 6 => MetadataRequest::GetLimit,
                 _ => MetadataRequest::Get,
             };
-            let gateway = self.gateway(&mut chance);
+            let gateway = self.gateway(&mut rng);
             // Some clients read a write immediately after its response, through another gateway.
-            let reader = chance.percent(50).then(|| self.gateway(&mut chance));
+            let reader = rng.percent(50).then(|| self.gateway(&mut rng));
             let users = self.clone();
             tokio::spawn(async move {
-                let said = users.call_metadata(&gateway, account, name, ask).await;
-                if let (Some(Said::Done), Some(reader)) = (said, reader) {
+                let response = users.call_metadata(&gateway, account, name, request).await;
+                if let (Some(Response::Done), Some(reader)) = (response, reader) {
                     users
                         .call_metadata(&reader, account, name, MetadataRequest::Get)
                         .await;
@@ -388,11 +390,11 @@ impl Users {
         gateway: &str,
         account: &str,
         name: &str,
-        ask: MetadataRequest,
-    ) -> Option<Said> {
+        request: MetadataRequest,
+    ) -> Option<Response> {
         let environment = |value| client::environment(account, name, value, 5);
         let own = client::function_path(name);
-        let (method, path, body) = match ask {
+        let (method, path, body) = match request {
             MetadataRequest::Create(value) => {
                 let body = client::creation(name, &environment(value), 3, &self.zip);
                 ("POST", "/2015-03-31/functions".to_owned(), body)
@@ -418,26 +420,26 @@ impl Users {
             let began = seen.moment();
             let calls = seen.calls.entry(key.clone()).or_default();
             calls.push(MetadataCall {
-                ask,
-                answer: None,
+                request,
+                reply: None,
                 began,
-                ended: u64::MAX,
+                completed: u64::MAX,
                 at_ms,
             });
             calls.len() - 1
         };
-        let answer = client::call(gateway, account, method, &path, &body).await;
-        let answer = answer.and_then(|answer| interpret_response(ask, &answer));
+        let reply = client::call(gateway, account, method, &path, &body).await;
+        let reply = reply.and_then(|reply| interpret_response(request, &reply));
         let mut seen = self.ledger.seen();
-        let ended = seen.moment();
+        let completed = seen.moment();
         seen.trace(
             now_ms(),
-            &format!("{account}/{name} {ask:?} since {at_ms}: {answer:?}"),
+            &format!("{account}/{name} {request:?} since {at_ms}: {reply:?}"),
         );
         if let Some(call) = seen.calls.get_mut(&key).and_then(|calls| calls.get_mut(at)) {
-            (call.answer, call.ended) = (answer, ended);
+            (call.reply, call.completed) = (reply, completed);
         }
-        answer
+        reply
     }
 }
 
@@ -451,17 +453,17 @@ pub(crate) fn record_write(writes: &mut Vec<ValueWrite>, written: ValueWrite) {
 }
 
 /// Interprets a response. `None`: the outcome is unknown.
-fn interpret_response(ask: MetadataRequest, response: &ClientResponse) -> Option<Said> {
-    match (ask, response.status) {
-        (_, 404) => Some(Said::Missing),
-        (_, 409) => Some(Said::Conflict),
-        (_, 400..500) => Some(Said::Refused),
-        (MetadataRequest::Get, 200) => client::value_of(&response.json()).map(Said::Value),
+fn interpret_response(request: MetadataRequest, response: &ClientResponse) -> Option<Response> {
+    match (request, response.status) {
+        (_, 404) => Some(Response::Missing),
+        (_, 409) => Some(Response::Conflict),
+        (_, 400..500) => Some(Response::Rejected),
+        (MetadataRequest::Get, 200) => client::value_of(&response.json()).map(Response::Value),
         (MetadataRequest::GetLimit, 200) => {
             let limit = &response.json()["ReservedConcurrentExecutions"];
-            Some(Said::Limit(limit.as_u64()))
+            Some(Response::Limit(limit.as_u64()))
         }
-        (_, 200..300) => Some(Said::Done),
+        (_, 200..300) => Some(Response::Done),
         _ => None,
     }
 }

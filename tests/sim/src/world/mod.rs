@@ -110,7 +110,7 @@ pub fn run(seed: u64, dir: &Path, print: bool) -> std::io::Result<Report> {
     }
     hearth_node::blocking::run_inline();
     let runtimes = dir.join("runtimes");
-    hosts::make_runtimes(&runtimes)?;
+    hosts::create_runtimes(&runtimes)?;
     let mut world = World::new(&plan, dir, &runtimes, &ledger);
     watch_panics(&ledger);
     world.play();
@@ -256,7 +256,7 @@ impl World<'_> {
         let mut seen = self.ledger.seen();
         holder::check(&mut seen, now);
         invariants::an_accepted_event_is_run_to_its_end::check(&mut seen, settled, now);
-        invariants::every_invocation_ends_in_one_answer::check(&mut seen, settled, now);
+        invariants::every_invocation_gets_one_response::check(&mut seen, settled, now);
         drop(seen);
         self.control.phase().may_probe = true;
         if !self.until(PROBED_WITHIN_MS, |world| world.control.phase().is_probed) {

@@ -6,15 +6,15 @@ use std::time::Duration;
 use super::load::{NAMES, Users, pause};
 use super::now_ms;
 use super::script::ScriptedAction;
-use crate::chance::SimRng;
 use crate::history::{MetadataRequest, MetadataResponse};
 use crate::invariants::{no_permit_is_leaked, the_healed_cluster_serves};
 use crate::plan::{ACCOUNTS, FunctionPlan, RunPlan};
+use crate::rng::SimRng;
 
 /// The maximum time until the healed cluster serves everything again, in milliseconds.
 const SERVE_WITHIN_MS: u64 = 20_000;
 /// The maximum time until the provisioned sandboxes are ready, in milliseconds.
-const KEPT_WITHIN_MS: u64 = 10_000;
+const READY_WITHIN_MS: u64 = 10_000;
 /// The maximum time until a whole limit is in use, in milliseconds.
 const USE_WITHIN_MS: u64 = 15_000;
 const BETWEEN_TRIES: Duration = Duration::from_millis(250);
@@ -31,7 +31,7 @@ const TALKED_ABOUT: u64 = 9;
 
 /// Runs all probes, one after the other.
 pub(crate) async fn run(users: &Users) {
-    let mut chance = SimRng::new(users.plan.seed ^ 0x960B);
+    let mut rng = SimRng::new(users.plan.seed ^ 0x960B);
     let until = now_ms() + SERVE_WITHIN_MS;
     let gateways = RunPlan::names('g', users.plan.size.gateways);
     let metadata = gateways.iter().map(|gateway| async move {
@@ -53,9 +53,9 @@ pub(crate) async fn run(users: &Users) {
         .iter()
         .filter(|f| f.is_aliased && !f.is_weighted)
     {
-        let until = until.max(now_ms() + KEPT_WITHIN_MS);
+        let until = until.max(now_ms() + READY_WITHIN_MS);
         if !users
-            .provisioned_sandboxes_are_ready(function, until, &mut chance)
+            .provisioned_sandboxes_are_ready(function, until, &mut rng)
             .await
         {
             failing.push(format!("sandboxes of {} to be kept", function.name));
@@ -67,15 +67,15 @@ pub(crate) async fn run(users: &Users) {
     the_healed_cluster_serves::check(&mut users.ledger.seen(), &failing, now_ms());
     let reserved = users.plan.load.functions.iter().filter_map(|function| {
         let limit = function.reserved?;
-        Some(use_reserved_limit(users, function, limit, chance.fork()))
+        Some(use_reserved_limit(users, function, limit, rng.fork()))
     });
     futures::future::join_all(reserved).await;
     if users.plan.load.bursts > 0
         && let Some(function) = users.plan.load.functions.last()
     {
         let limit = users.plan.load.account_limit;
-        let wanted = limit - TALKED_ABOUT..=limit;
-        use_whole_limit(users, function, wanted, &mut chance).await;
+        let expected = limit - TALKED_ABOUT..=limit;
+        use_whole_limit(users, function, expected, &mut rng).await;
     }
 }
 
@@ -100,17 +100,17 @@ async fn use_reserved_limit(
     users: &Users,
     function: &FunctionPlan,
     mut limit: u64,
-    mut chance: SimRng,
+    mut rng: SimRng,
 ) {
     let until = now_ms() + SERVE_WITHIN_MS;
     if function.limit_varies {
         limit = LAST_LIMIT;
-        while !users.set_limit(function, limit, &mut chance).await && now_ms() < until {
+        while !users.set_limit(function, limit, &mut rng).await && now_ms() < until {
             tokio::time::sleep(BETWEEN_TRIES).await;
         }
         pause(LOWERED_WITHIN_MS).await;
     }
-    use_whole_limit(users, function, limit..=limit, &mut chance).await;
+    use_whole_limit(users, function, limit..=limit, &mut rng).await;
 }
 
 /// Reads the metadata that was written, and writes again. The reads are part of the history.
@@ -135,14 +135,14 @@ async fn metadata_works(users: &Users, gateway: &str, until: u64) -> bool {
             MetadataRequest::Delete,
             MetadataRequest::Get,
         ];
-        let wanted = [
+        let expected = [
             MetadataResponse::Done,
             MetadataResponse::Value(1),
             MetadataResponse::Done,
             MetadataResponse::Missing,
         ];
-        for (ask, wanted) in steps.into_iter().zip(wanted) {
-            while users.call_metadata(gateway, account, &name, ask).await != Some(wanted) {
+        for (request, expected) in steps.into_iter().zip(expected) {
+            while users.call_metadata(gateway, account, &name, request).await != Some(expected) {
                 if now_ms() > until {
                     return false;
                 }
@@ -177,14 +177,14 @@ async fn invocation_works(
 }
 
 /// Sends more invocations than the limit allows, until the whole limit was in use at one time.
-/// `wanted` has the minimum and maximum correct number of concurrent events.
+/// `expected` has the minimum and maximum correct number of concurrent events.
 async fn use_whole_limit(
     users: &Users,
     function: &FunctionPlan,
-    wanted: RangeInclusive<u64>,
-    chance: &mut SimRng,
+    expected: RangeInclusive<u64>,
+    rng: &mut SimRng,
 ) {
-    let (least, most) = wanted.into_inner();
+    let (least, max) = expected.into_inner();
     let key = (function.account.to_owned(), function.name.to_owned());
     users.ledger.seen().peaks.remove(&key);
     let until = now_ms() + USE_WITHIN_MS;
@@ -194,7 +194,7 @@ async fn use_whole_limit(
         u64::try_from(peak).unwrap_or(u64::MAX)
     };
     while peak() < least && now_ms() < until {
-        users.offer(function, most + 3, chance).await;
+        users.offer(function, max + 3, rng).await;
     }
-    no_permit_is_leaked::check(&mut users.ledger.seen(), &key, least, most, now_ms());
+    no_permit_is_leaked::check(&mut users.ledger.seen(), &key, least, max, now_ms());
 }

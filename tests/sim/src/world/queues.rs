@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 use super::client::{self, ClientResponse};
 use super::load::{Users, pause};
 use super::now_ms;
-use crate::chance::SimRng;
 use crate::invariants::{
     a_group_keeps_its_order as order, a_message_has_one_holder_at_a_time as holder,
 };
 use crate::ledger::{MessagePosition, QueuedMessage};
 use crate::plan::ACCOUNTS;
+use crate::rng::SimRng;
 
 /// One unordered queue and one ordered queue.
 const QUEUES: [&str; 2] = ["q", "q.fifo"];
@@ -25,7 +25,7 @@ const LEFT_PERCENT: u64 = 15;
 
 /// Sends and receives until the load is over and all messages have been received.
 pub(super) async fn load(users: Users) {
-    let mut chance = SimRng::new(users.plan.seed ^ 0x5052);
+    let mut rng = SimRng::new(users.plan.seed ^ 0x5052);
     for queue in QUEUES {
         let timeout = (holder::HIDDEN_MS / 1_000).to_string();
         let mut attributes = json!({"VisibilityTimeout": timeout});
@@ -33,10 +33,10 @@ pub(super) async fn load(users: Users) {
             attributes["FifoQueue"] = json!("true");
         }
         let queue_of = json!({"QueueName": queue, "Attributes": attributes});
-        until_done(&users, &mut chance, "CreateQueue", &queue_of).await;
+        until_done(&users, &mut rng, "CreateQueue", &queue_of).await;
         for group in GROUPS {
-            tokio::spawn(send(users.clone(), queue, group, chance.fork()));
-            tokio::spawn(receive(users.clone(), queue, chance.fork()));
+            tokio::spawn(send(users.clone(), queue, group, rng.fork()));
+            tokio::spawn(receive(users.clone(), queue, rng.fork()));
         }
     }
 }
@@ -47,17 +47,17 @@ fn url(queue: &str) -> String {
 
 async fn call(
     users: &Users,
-    chance: &mut SimRng,
+    rng: &mut SimRng,
     operation: &str,
     body: &Value,
 ) -> Option<ClientResponse> {
-    let gateway = users.gateway(chance);
+    let gateway = users.gateway(rng);
     client::queues(&gateway, ACCOUNTS[0], operation, body).await
 }
 
 /// Sends a request until it succeeds.
-async fn until_done(users: &Users, chance: &mut SimRng, operation: &str, body: &Value) {
-    while call(users, chance, operation, body)
+async fn until_done(users: &Users, rng: &mut SimRng, operation: &str, body: &Value) {
+    while call(users, rng, operation, body)
         .await
         .is_none_or(|response| response.status != 200)
     {
@@ -66,9 +66,9 @@ async fn until_done(users: &Users, chance: &mut SimRng, operation: &str, body: &
 }
 
 /// Sends the messages of a group, one after the other.
-async fn send(users: Users, queue: &'static str, group: &'static str, mut chance: SimRng) {
+async fn send(users: Users, queue: &'static str, group: &'static str, mut rng: SimRng) {
     for number in 1.. {
-        pause(chance.pause_ms(PAUSE_MS)).await;
+        pause(rng.pause_ms(PAUSE_MS)).await;
         if users.control.phase().is_load_over {
             return;
         }
@@ -87,7 +87,7 @@ async fn send(users: Users, queue: &'static str, group: &'static str, mut chance
             body["MessageGroupId"] = json!(group);
             body["MessageDeduplicationId"] = json!(format!("{group}{number}"));
         }
-        until_done(&users, &mut chance, "SendMessage", &body).await;
+        until_done(&users, &mut rng, "SendMessage", &body).await;
         let mut seen = users.ledger.seen();
         seen.trace(now_ms(), &format!("{place:?} sent"));
         seen.queued.entry(place).or_default().is_accepted = true;
@@ -95,11 +95,11 @@ async fn send(users: Users, queue: &'static str, group: &'static str, mut chance
 }
 
 /// Receives messages, and deletes most of them a moment later.
-async fn receive(users: Users, queue: &'static str, mut chance: SimRng) {
+async fn receive(users: Users, queue: &'static str, mut rng: SimRng) {
     while !users.control.phase().may_probe {
         let request = now_ms();
         let body = json!({"QueueUrl": url(queue), "MaxNumberOfMessages": 5, "WaitTimeSeconds": 1});
-        let response = call(&users, &mut chance, "ReceiveMessage", &body).await;
+        let response = call(&users, &mut rng, "ReceiveMessage", &body).await;
         let response = response.map(|response| response.json()).unwrap_or_default();
         let messages = response["Messages"].as_array().cloned().unwrap_or_default();
         let received = messages.iter().filter_map(|message| {
@@ -119,20 +119,20 @@ async fn receive(users: Users, queue: &'static str, mut chance: SimRng) {
         {
             let (mut seen, now) = (users.ledger.seen(), now_ms());
             seen.trace(now, &format!("{places:?} received"));
-            holder::on_receive(&mut seen, &received, (request, now));
+            holder::on_receive(&mut seen, &received, request, now);
             if queue.ends_with(".fifo") {
                 order::on_receive(&mut seen, &places, now);
             }
         }
-        pause(chance.pause_ms(AGAIN_MS)).await;
+        pause(rng.pause_ms(AGAIN_MS)).await;
         for (message, known) in messages.iter().zip(&received) {
             // The later messages of a group wait for this one.
-            if chance.percent(LEFT_PERCENT) {
+            if rng.percent(LEFT_PERCENT) {
                 break;
             }
             holder::on_delete(&mut users.ledger.seen(), known);
             let body = json!({"QueueUrl": url(queue), "ReceiptHandle": message["ReceiptHandle"]});
-            call(&users, &mut chance, "DeleteMessage", &body).await;
+            call(&users, &mut rng, "DeleteMessage", &body).await;
         }
     }
 }

@@ -8,15 +8,15 @@ use serde_json::{Value, json};
 use super::client::{self, ClientResponse};
 use super::load::{Users, pause};
 use super::now_ms;
-use crate::chance::SimRng;
 use crate::ledger::qualified;
 use crate::plan::{ALIAS, FunctionPlan};
+use crate::rng::SimRng;
 
 /// The number of attempts to publish a version. After a change, the configuration is in progress
 /// for a while.
 const TRIES: u32 = 20;
 /// The number of provisioned sandboxes at the end.
-pub(crate) const LAST_KEPT: u64 = 2;
+pub(crate) const FINAL_PROVISIONED: u64 = 2;
 
 /// A version that was published.
 #[derive(Clone, Debug)]
@@ -30,36 +30,34 @@ fn provisioned_path(name: &str) -> String {
 }
 
 impl Users {
-    async fn ask_any(
+    async fn call_any(
         &self,
         f: &FunctionPlan,
         method: &str,
         path: &str,
         body: &Value,
-        chance: &mut SimRng,
+        rng: &mut SimRng,
     ) -> Option<ClientResponse> {
-        let gateway = self.gateway(chance);
+        let gateway = self.gateway(rng);
         client::call(&gateway, f.account, method, path, body).await
     }
 
     /// Publishes versions, and moves the alias to each of them, one after the other. An alias with
     /// weights keeps a part of the calls on the previous version, or gives all calls to the new
     /// one.
-    pub(crate) async fn vary_alias(self, f: FunctionPlan, mut chance: SimRng) {
+    pub(crate) async fn vary_alias(self, f: FunctionPlan, mut rng: SimRng) {
         let mut before = None;
         let path = format!("{}/configuration", client::function_path(f.name));
         for value in 2.. {
-            pause(chance.between(500, 4_000)).await;
+            pause(rng.between(500, 4_000)).await;
             if self.control.phase().is_load_over {
                 return;
             }
             let environment = client::environment(f.account, f.name, value, f.init_ms);
             let body = json!({ "Environment": environment });
-            if self.put(f.account, &path, &body, &mut chance).await {
-                let also = before
-                    .take()
-                    .filter(|_| f.is_weighted && chance.below(3) > 0);
-                before = self.move_alias(&f, value, also, &mut chance).await;
+            if self.put(f.account, &path, &body, &mut rng).await {
+                let also = before.take().filter(|_| f.is_weighted && rng.below(3) > 0);
+                before = self.move_alias(&f, value, also, &mut rng).await;
             }
         }
     }
@@ -71,14 +69,14 @@ impl Users {
         f: &FunctionPlan,
         value: u64,
         also: Option<VersionRecord>,
-        chance: &mut SimRng,
+        rng: &mut SimRng,
     ) -> Option<VersionRecord> {
-        let version = self.publish(f, value, chance).await?;
+        let version = self.publish(f, value, rng).await?;
         let aliases = format!("{}/aliases", client::function_path(f.name));
         let key = qualified(&(f.account.to_owned(), f.name.to_owned()), ALIAS);
         let began = now_ms();
-        let values = (value, also.as_ref().map(|also| also.value));
-        self.record_values(&key, values, began, None);
+        let also_value = also.as_ref().map(|also| also.value);
+        self.record_values(&key, value, also_value, began, None);
         let weights = also.map(|also| json!({ also.version: 0.5 }));
         let weights = weights.unwrap_or_else(|| json!({}));
         let mut body = json!({
@@ -87,23 +85,23 @@ impl Users {
         });
         let is_done = if value == 1 {
             body["Name"] = ALIAS.into();
-            let made = self.ask_any(f, "POST", &aliases, &body, chance).await;
-            made.is_some_and(|a| matches!(a.status, 201 | 409))
+            let created = self.call_any(f, "POST", &aliases, &body, rng).await;
+            created.is_some_and(|a| matches!(a.status, 201 | 409))
         } else {
             let path = format!("{aliases}/{ALIAS}");
-            self.put(f.account, &path, &body, chance).await
+            self.put(f.account, &path, &body, rng).await
         };
         is_done.then(|| {
-            self.record_values(&key, values, began, Some(now_ms()));
+            self.record_values(&key, value, also_value, began, Some(now_ms()));
             VersionRecord { value, version }
         })
     }
 
     /// Publishes a version, and returns its number if the version has this value.
-    async fn publish(&self, f: &FunctionPlan, value: u64, chance: &mut SimRng) -> Option<String> {
+    async fn publish(&self, f: &FunctionPlan, value: u64, rng: &mut SimRng) -> Option<String> {
         let path = format!("{}/versions", client::function_path(f.name));
         for _ in 0..TRIES {
-            let response = self.ask_any(f, "POST", &path, &json!({}), chance).await?;
+            let response = self.call_any(f, "POST", &path, &json!({}), rng).await?;
             if response.status == 201 {
                 let document = response.json();
                 let is_it = client::value_of(&document) == Some(value);
@@ -116,29 +114,29 @@ impl Users {
     }
 
     /// Changes the number of provisioned sandboxes of the alias.
-    pub(crate) async fn vary_provisioned(self, f: FunctionPlan, mut chance: SimRng) {
+    pub(crate) async fn vary_provisioned(self, f: FunctionPlan, mut rng: SimRng) {
         loop {
-            pause(chance.between(1_000, 6_000)).await;
+            pause(rng.between(1_000, 6_000)).await;
             if self.control.phase().is_load_over {
                 return;
             }
             // One slot stays free for clients that invoke the function without the alias.
-            let kept = chance.below(3);
-            self.provision(&f, kept, &mut chance).await;
+            let provisioned = rng.below(3);
+            self.provision(&f, provisioned, &mut rng).await;
         }
     }
 
     /// Requests this number of provisioned sandboxes for the alias.
-    async fn provision(&self, f: &FunctionPlan, kept: u64, chance: &mut SimRng) -> bool {
+    async fn provision(&self, f: &FunctionPlan, provisioned: u64, rng: &mut SimRng) -> bool {
         let path = provisioned_path(f.name);
-        let body = json!({ "ProvisionedConcurrentExecutions": kept });
-        let response = if kept == 0 {
-            self.ask_any(f, "DELETE", &path, &Value::Null, chance).await
+        let body = json!({ "ProvisionedConcurrentExecutions": provisioned });
+        let response = if provisioned == 0 {
+            self.call_any(f, "DELETE", &path, &Value::Null, rng).await
         } else {
-            self.ask_any(f, "PUT", &path, &body, chance).await
+            self.call_any(f, "PUT", &path, &body, rng).await
         };
         let status = response.map(|response| response.status);
-        let line = format!("keep {kept} of {}: {status:?}", f.name);
+        let line = format!("keep {provisioned} of {}: {status:?}", f.name);
         self.ledger.trace(now_ms(), &line);
         status.is_some_and(|status| matches!(status, 202 | 204))
     }
@@ -149,10 +147,10 @@ impl Users {
         &self,
         f: &FunctionPlan,
         until_ms: u64,
-        chance: &mut SimRng,
+        rng: &mut SimRng,
     ) -> bool {
         let again = Duration::from_millis(250);
-        while !self.provision(f, LAST_KEPT, chance).await {
+        while !self.provision(f, FINAL_PROVISIONED, rng).await {
             if now_ms() > until_ms {
                 return false;
             }
@@ -160,10 +158,10 @@ impl Users {
         }
         loop {
             let path = provisioned_path(f.name);
-            let response = self.ask_any(f, "GET", &path, &Value::Null, chance).await;
+            let response = self.call_any(f, "GET", &path, &Value::Null, rng).await;
             let document = response.map_or(Value::Null, |response| response.json());
             let allocated = &document["AllocatedProvisionedConcurrentExecutions"];
-            if document["Status"] == "READY" && *allocated == LAST_KEPT {
+            if document["Status"] == "READY" && *allocated == FINAL_PROVISIONED {
                 return true;
             }
             if now_ms() > until_ms {

@@ -10,8 +10,8 @@
 //! The image's own data (directories, links, copies) is counted with the image.
 
 pub(crate) mod flat;
-mod inside;
 mod layer;
+mod lookup;
 mod overlay;
 mod root;
 
@@ -26,13 +26,13 @@ use hearth_core::ids::Digest;
 use hearth_core::image::manifest::Layer;
 use hearth_core::image::{ImageConfigFile, Reference, manifest};
 use hearth_core::limits::IMAGE_MAX_BYTES;
-pub(crate) use inside::{find_program, has_directory};
 pub use layer::LayerError;
 use layer::UnpackBudget;
+pub(crate) use lookup::{find_program, has_directory};
 use sha2::Digest as _;
 
 use super::size::TreeSize;
-use super::{CodeDir, CodeError, CodeStore, MAKING, StagingArea, disk, run_in_slot};
+use super::{BUILDING, CodeDir, CodeError, CodeStore, StagingArea, disk, run_in_slot};
 
 /// The prefix of an image's directory in the cache, before its key. It is not a digest, so no
 /// archive can have the same name.
@@ -138,11 +138,11 @@ impl CodeStore {
         let name = image_key(digest);
         let work = work_key(name, &reference, digest);
         let this = Arc::clone(self);
-        let make = async move { this.make_image(digest, reference, &architecture).await };
-        self.ensure_with(name, work, make).await.map(ImageDir)
+        let build = async move { this.build_image(digest, reference, &architecture).await };
+        self.ensure_with(name, work, build).await.map(ImageDir)
     }
 
-    async fn make_image(
+    async fn build_image(
         self: &Arc<Self>,
         digest: Digest,
         reference: Arc<Reference>,
@@ -151,7 +151,7 @@ impl CodeStore {
         let image = self.source.image(&reference, architecture).await?;
         let budget = Arc::new(UnpackBudget::default());
         let layers = image.manifest.layers.iter().zip(&image.file.diff_ids);
-        let making: Vec<_> = layers
+        let building: Vec<_> = layers
             .map(|(layer, diff_id)| {
                 let (this, budget) = (Arc::clone(self), Arc::clone(&budget));
                 let (reference, layer) = (Arc::clone(&reference), layer.clone());
@@ -159,7 +159,7 @@ impl CodeStore {
                 async move { this.ensure_layer(reference, layer, diff_id, budget).await }
             })
             .collect();
-        let layers: Vec<Arc<CodeDir>> = futures::stream::iter(making)
+        let layers: Vec<Arc<CodeDir>> = futures::stream::iter(building)
             .buffered(LAYERS_AT_A_TIME)
             .try_collect()
             .await
@@ -185,22 +185,23 @@ impl CodeStore {
     ) -> Result<Arc<CodeDir>, Arc<CodeError>> {
         let digest = layer_key(diff_id);
         let work = work_key(digest, &reference, layer.blob.digest);
-        let make = || {
+        let build = || {
             let (this, reference) = (Arc::clone(&self), Arc::clone(&reference));
-            this.make_layer(reference, layer.clone(), diff_id, Arc::clone(&budget))
+            this.build_layer(reference, layer.clone(), diff_id, Arc::clone(&budget))
         };
-        let mut made = self.ensure_with(digest, work, make()).await;
+        let mut created = self.ensure_with(digest, work, build()).await;
         // The task may have been started by a larger image, whose other layers used up the budget.
         for _ in 0..OTHERS_MAX {
-            if budget.is_exhausted() || !made.as_ref().is_err_and(|error| is_limit_error(error)) {
+            if budget.is_exhausted() || !created.as_ref().is_err_and(|error| is_limit_error(error))
+            {
                 break;
             }
-            made = self.ensure_with(digest, work, make()).await;
+            created = self.ensure_with(digest, work, build()).await;
         }
-        made
+        created
     }
 
-    async fn make_layer(
+    async fn build_layer(
         self: Arc<Self>,
         reference: Arc<Reference>,
         layer: Layer,
@@ -209,12 +210,12 @@ impl CodeStore {
     ) -> Result<Arc<CodeDir>, CodeError> {
         self.shrink(layer.blob.size_bytes);
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let making = StagingArea::new(self.dir.join(MAKING), number);
+        let building = StagingArea::new(self.dir.join(BUILDING), number);
         self.source
-            .layer(&reference, &layer.blob, &making.archive)
+            .layer(&reference, &layer.blob, &building.archive)
             .await?;
         let (store, used) = (Arc::clone(&self), Arc::clone(&budget));
-        let unpack = move || making.unpack_layer(&store, &layer, diff_id, &used);
+        let unpack = move || building.unpack_layer(&store, &layer, diff_id, &used);
         let digest = layer_key(diff_id);
         self.unpack_serially(&budget, digest, unpack).await
     }
@@ -226,10 +227,10 @@ impl CodeStore {
         file: ImageConfigFile,
     ) -> Result<Arc<CodeDir>, CodeError> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let making = StagingArea::new(self.dir.join(MAKING), number);
+        let building = StagingArea::new(self.dir.join(BUILDING), number);
         let this = Arc::clone(self);
         run_in_slot(&self.assembling, digest, move || {
-            making.assemble(&this, image_key(digest), layers, &file)
+            building.assemble(&this, image_key(digest), layers, &file)
         })
         .await
     }
@@ -509,8 +510,8 @@ mod tests {
         assert_eq!(inode(a.unwrap()), inode(b.unwrap()), "the first stays");
         let bytes = store.state().bytes;
         assert!((1_000_100..1_200_000).contains(&bytes), "{bytes} bytes");
-        let making = fs::read_dir(fixture.dir.path().join("code").join(MAKING)).unwrap();
-        assert_eq!(making.count(), 0, "the second is thrown away");
+        let building = fs::read_dir(fixture.dir.path().join("code").join(BUILDING)).unwrap();
+        assert_eq!(building.count(), 0, "the second is thrown away");
     }
 
     #[tokio::test]
@@ -645,7 +646,7 @@ mod tests {
             );
         }
         ensure(&store, &good).await.unwrap();
-        let making = fs::read_dir(fixture.dir.path().join("code").join(MAKING)).unwrap();
-        assert_eq!(making.count(), 0, "nothing is left of what failed");
+        let building = fs::read_dir(fixture.dir.path().join("code").join(BUILDING)).unwrap();
+        assert_eq!(building.count(), 0, "nothing is left of what failed");
     }
 }

@@ -47,7 +47,7 @@ pub(crate) struct PostRuntimePhase {
     pub(crate) request_id: String,
     pub(crate) trace_id: String,
     pub(crate) taken_us: u64,
-    pub(crate) answered_us: u64,
+    pub(crate) responded_us: u64,
     /// The time at which the runtime requested its next event.
     pub(crate) runtime_done_us: Option<u64>,
     pub(crate) produced_bytes: u64,
@@ -159,7 +159,7 @@ impl Sandbox {
     /// Handles `POST /extension/register`. Returns the extension's identifier.
     pub(crate) fn register(
         &self,
-        wanted: ExtensionRegistration<'_>,
+        requested: ExtensionRegistration<'_>,
     ) -> Result<String, ExtensionRejection> {
         let mut life = self.life();
         if life.ext.is_none() {
@@ -167,17 +167,21 @@ impl Sandbox {
                 return Err(ExtensionRejection::RegistrationClosed);
             }
             let mut rules = Extensions::default();
-            rules.register(wanted.name, wanted.events, wanted.identifier.clone())?;
+            rules.register(
+                requested.name,
+                requested.events,
+                requested.identifier.clone(),
+            )?;
             life.ext = Some(Box::new(ExtensionState::new(rules, true)));
             self.open_hub(&life);
-            return Ok(wanted.identifier);
+            return Ok(requested.identifier);
         }
         let Some(ext) = &mut life.ext else {
             return Err(ExtensionRejection::RegistrationClosed);
         };
         let place = ext
             .rules
-            .register(wanted.name, wanted.events, wanted.identifier)?;
+            .register(requested.name, requested.events, requested.identifier)?;
         ext.waiting.resize_with(ext.rules.list().len(), || None);
         if !ext.is_runtime_alive && ext.shutdown.is_none() && ext.rules.is_registered() {
             let started = self
@@ -347,7 +351,7 @@ impl Sandbox {
             request_id: current.invocation.request_id.clone(),
             trace_id: current.invocation.trace_id.clone(),
             taken_us: current.taken_us,
-            answered_us: now,
+            responded_us: now,
             runtime_done_us: None,
             produced_bytes: posted.produced_bytes(),
             status: EndStatus::Success,
@@ -357,7 +361,7 @@ impl Sandbox {
         if current.invocation.log_tail {
             post.held = Some((current, posted));
         } else {
-            todo.answered = Some((current, CompletionCause::Posted(posted)));
+            todo.responded = Some((current, CompletionCause::Posted(posted)));
         }
         ext.post = Some(post);
     }
@@ -415,7 +419,7 @@ impl Sandbox {
                 let _ = self.on_init_error(FunctionFailure::InvalidEntrypoint(program));
             }
             ProcessEvent::Ended(SandboxProcess::Runtime, status) => {
-                self.on_runtime_ended(status, now)
+                self.on_runtime_exit(status, now)
             }
             ProcessEvent::ExecFailed(SandboxProcess::Extension(place), errno) => {
                 let mut life = self.life();
@@ -433,12 +437,12 @@ impl Sandbox {
                 self.perform(todo);
             }
             ProcessEvent::Ended(SandboxProcess::Extension(place), status) => {
-                self.on_extension_ended(place, status, now);
+                self.on_extension_exit(place, status, now);
             }
         }
     }
 
-    fn on_runtime_ended(&self, status: ExitStatus, now: u64) {
+    fn on_runtime_exit(&self, status: ExitStatus, now: u64) {
         let mut life = self.life();
         let Some(ext) = &mut life.ext else { return };
         ext.is_runtime_alive = false;
@@ -467,7 +471,7 @@ impl Sandbox {
         self.perform(todo);
     }
 
-    fn on_extension_ended(&self, place: usize, status: ExitStatus, now: u64) {
+    fn on_extension_exit(&self, place: usize, status: ExitStatus, now: u64) {
         let mut life = self.life();
         let Some(ext) = &mut life.ext else { return };
         let failure = ext.rules.on_exit(place);

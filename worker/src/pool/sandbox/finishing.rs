@@ -14,22 +14,22 @@ const PROMPT_US: u64 = 100_000;
 /// The state of a runtime between its response and its next request.
 #[derive(Debug, Default)]
 pub(super) struct FinishTracker {
-    answered_us: u64,
+    responded_us: u64,
     /// Whether the runtime was slow the last time.
     is_slow: bool,
     /// The time at which the sandbox's task checks the waiting invocation.
-    pub(super) look_us: Option<u64>,
+    pub(super) check_us: Option<u64>,
 }
 
 impl FinishTracker {
     /// Returns the time from which the runtime counts as late.
     fn late_us(&self) -> u64 {
-        self.answered_us.saturating_add(PROMPT_US)
+        self.responded_us.saturating_add(PROMPT_US)
     }
 
     /// Records the runtime's response. Returns whether the runtime is expected to work for longer.
     pub(super) fn on_responded(&mut self, now_us: u64) -> bool {
-        self.answered_us = now_us;
+        self.responded_us = now_us;
         self.is_slow
     }
 
@@ -42,24 +42,24 @@ impl FinishTracker {
     /// notified. This is not necessary each time, because a busy sandbox has a waiting invocation
     /// repeatedly.
     pub(super) fn on_waited_for(&mut self) -> bool {
-        if self.look_us.is_some() {
+        if self.check_us.is_some() {
             return false;
         }
-        self.look_us = Some(self.late_us());
+        self.check_us = Some(self.late_us());
         true
     }
 
     /// Handles a deadline. Returns whether the waiting invocation, if there is one, must go to
     /// another sandbox.
     pub(super) fn on_alarm(&mut self, is_waited_for: bool, now_us: u64) -> bool {
-        let is_due = self.look_us.take_if(|at_us| *at_us <= now_us).is_some();
+        let is_due = self.check_us.take_if(|at_us| *at_us <= now_us).is_some();
         if !is_due || !is_waited_for {
             return false;
         }
         let late_us = self.late_us();
         if now_us < late_us {
             // That invocation came later.
-            self.look_us = Some(late_us);
+            self.check_us = Some(late_us);
         }
         now_us >= late_us
     }
@@ -90,10 +90,10 @@ mod tests {
         assert!(!finishing.on_waited_for(), "it looks anyway");
         assert!(!finishing.on_alarm(true, PROMPT_US - 1), "not yet");
         assert!(!finishing.on_alarm(true, PROMPT_US), "the second one");
-        assert_eq!(finishing.look_us, Some(50 + PROMPT_US));
+        assert_eq!(finishing.check_us, Some(50 + PROMPT_US));
         assert!(finishing.on_alarm(true, 50 + PROMPT_US));
         assert!(finishing.on_waited_for());
         assert!(!finishing.on_alarm(false, u64::MAX), "it was served");
-        assert_eq!(finishing.look_us, None);
+        assert_eq!(finishing.check_us, None);
     }
 }

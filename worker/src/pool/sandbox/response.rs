@@ -47,7 +47,7 @@ impl SandboxInner {
 
     /// Returns the reason to reject a response that is not for the current invocation.
     pub(super) fn unexpected_response_rejection(&self, request_id: &str) -> RuntimeApiRejection {
-        if self.state == State::Finishing && self.requests.answered == request_id {
+        if self.state == State::Finishing && self.requests.responded == request_id {
             RuntimeApiRejection::InvalidState
         } else {
             RuntimeApiRejection::InvalidRequestId
@@ -63,8 +63,8 @@ impl Sandbox {
     /// Returns `None` while a response is arriving. The same applies to a runtime that streams,
     /// because it may request the next event before its response is read.
     pub(super) fn redeliver_event(&self, life: &SandboxInner, now_us: u64) -> Option<RuntimeEvent> {
-        let is_answering = life.requests.stream.is_some() || life.body.available_permits() == 0;
-        let current = life.requests.current.as_ref().filter(|_| !is_answering)?;
+        let is_responding = life.requests.stream.is_some() || life.body.available_permits() == 0;
+        let current = life.requests.current.as_ref().filter(|_| !is_responding)?;
         let left_us = life.times.deadline_us?.saturating_sub(now_us);
         let deadline_unix_ms = self.clock.unix_ms() + left_us / 1_000;
         Some(current.invocation.delivery(deadline_unix_ms))

@@ -41,9 +41,10 @@ impl Sandbox {
         if let Err(error) = control.set_cpu(share_millis, share_millis.max(QUOTA_MILLIS)) {
             warn!(sandbox = self.id.0, %error, "the cpu quota cannot be set");
         }
-        let now = (self.clock.monotonic_us(), control.starved_us());
+        let (now_us, starved_us) = (self.clock.monotonic_us(), control.starved_us());
         let presence = ext.rules.presence();
-        let (shutdown, step) = Shutdown::begin(reason, presence, ext.is_runtime_alive, now);
+        let (shutdown, step) =
+            Shutdown::begin(reason, presence, ext.is_runtime_alive, now_us, starved_us);
         ext.shutdown = Some(shutdown);
         if let Some(hub) = self.log.hub() {
             hub.flush();
@@ -59,7 +60,7 @@ impl Sandbox {
         let presence = ext.rules.presence();
         let is_due = |shutdown: &&mut Shutdown| shutdown.at_us().is_some_and(|at_us| at_us <= now);
         let due = ext.shutdown.as_mut().filter(is_due);
-        let step = due.and_then(|shutdown| shutdown.on_time(presence, (now, control.starved_us())));
+        let step = due.and_then(|shutdown| shutdown.on_time(presence, now, control.starved_us()));
         if let Some(step) = step {
             self.take_step(life, step);
         }
@@ -75,7 +76,7 @@ impl Sandbox {
                     control.kill();
                 }
             }
-            ShutdownStep::TellExtensions => {
+            ShutdownStep::NotifyExtensions => {
                 if let Some(processes) = self.launched.processes.get() {
                     // A sandbox that has exited needs no kill.
                     let _ = processes.kill_runtime();

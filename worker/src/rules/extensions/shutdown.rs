@@ -76,7 +76,7 @@ pub(crate) enum ShutdownStep {
     /// Send SIGTERM to the runtime.
     TerminateRuntime,
     /// Send SIGKILL to the runtime if it still runs, and SHUTDOWN to the extensions.
-    TellExtensions,
+    NotifyExtensions,
     /// Send SIGKILL to all processes.
     KillAll,
 }
@@ -110,7 +110,8 @@ impl Shutdown {
         reason: ShutdownReason,
         presence: ExtensionPresence,
         is_runtime_alive: bool,
-        (now_us, starved_us): (u64, i64),
+        now_us: u64,
+        starved_us: i64,
     ) -> (Self, ShutdownStep) {
         let mut shutdown = Self {
             reason,
@@ -169,7 +170,8 @@ impl Shutdown {
     pub(crate) fn on_time(
         &mut self,
         presence: ExtensionPresence,
-        (now_us, starved_us): (u64, i64),
+        now_us: u64,
+        starved_us: i64,
     ) -> Option<ShutdownStep> {
         let starved_us = starved_us.saturating_sub(self.starved_before_us);
         self.starved_us = u64::try_from(starved_us).map_or(0, |us| us.min(STARVED_MAX_US));
@@ -187,7 +189,7 @@ impl Shutdown {
         match presence {
             ExtensionPresence::External => {
                 self.stage = ShutdownStage::Extensions;
-                ShutdownStep::TellExtensions
+                ShutdownStep::NotifyExtensions
             }
             ExtensionPresence::Nobody | ExtensionPresence::Internal => self.end(),
         }
@@ -212,7 +214,8 @@ mod tests {
             ShutdownReason::Spindown,
             presence,
             is_runtime_alive,
-            (0, BEFORE),
+            0,
+            BEFORE,
         )
     }
 
@@ -226,11 +229,11 @@ mod tests {
             (Some(500 * MS), ShutdownStep::TerminateRuntime)
         );
         assert_eq!(
-            internal.on_time(ExtensionPresence::Internal, (499 * MS, BEFORE)),
+            internal.on_time(ExtensionPresence::Internal, 499 * MS, BEFORE),
             None
         );
         assert_eq!(
-            internal.on_time(ExtensionPresence::Internal, (500 * MS, BEFORE)),
+            internal.on_time(ExtensionPresence::Internal, 500 * MS, BEFORE),
             Some(ShutdownStep::KillAll)
         );
         let (external, _) = begin(ExtensionPresence::External, true);
@@ -243,7 +246,7 @@ mod tests {
         assert!(!ended.is_extensions_turn());
         assert_eq!(
             ended.on_runtime_exit(ExtensionPresence::External),
-            Some(ShutdownStep::TellExtensions)
+            Some(ShutdownStep::NotifyExtensions)
         );
         assert_eq!(
             ended.on_runtime_exit(ExtensionPresence::External),
@@ -252,15 +255,19 @@ mod tests {
         );
         let (mut deaf, _) = begin(ExtensionPresence::External, true);
         assert_eq!(
-            deaf.on_time(ExtensionPresence::External, (599 * MS, BEFORE)),
+            deaf.on_time(ExtensionPresence::External, 599 * MS, BEFORE),
             None
         );
         assert_eq!(
-            deaf.on_time(ExtensionPresence::External, (600 * MS, BEFORE)),
-            Some(ShutdownStep::TellExtensions)
+            deaf.on_time(ExtensionPresence::External, 600 * MS, BEFORE),
+            Some(ShutdownStep::NotifyExtensions)
         );
         let (_, step) = begin(ExtensionPresence::External, false);
-        assert_eq!(step, ShutdownStep::TellExtensions, "no runtime to wait for");
+        assert_eq!(
+            step,
+            ShutdownStep::NotifyExtensions,
+            "no runtime to wait for"
+        );
     }
 
     #[test]
@@ -268,17 +275,17 @@ mod tests {
         let (mut quick, _) = begin(ExtensionPresence::External, false);
         assert_eq!(quick.on_extensions_done(), Some(ShutdownStep::KillAll));
         assert_eq!(
-            quick.on_time(ExtensionPresence::External, (u64::MAX, BEFORE)),
+            quick.on_time(ExtensionPresence::External, u64::MAX, BEFORE),
             None,
             "said once"
         );
         let (mut slow, _) = begin(ExtensionPresence::External, false);
         assert_eq!(
-            slow.on_time(ExtensionPresence::External, (1_999 * MS, BEFORE)),
+            slow.on_time(ExtensionPresence::External, 1_999 * MS, BEFORE),
             None
         );
         assert_eq!(
-            slow.on_time(ExtensionPresence::External, (2_000 * MS, BEFORE)),
+            slow.on_time(ExtensionPresence::External, 2_000 * MS, BEFORE),
             Some(ShutdownStep::KillAll)
         );
         let (mut early, _) = begin(ExtensionPresence::External, true);
@@ -290,9 +297,9 @@ mod tests {
     fn time_without_a_cpu_does_not_count_within_limits() {
         let (mut starved, _) = begin(ExtensionPresence::External, true);
         let mut at = |now_ms: u64, starved_ms: i64| {
-            let at = (now_ms * MS, starved_ms * 1_000 + BEFORE);
+            let starved_us = starved_ms * 1_000 + BEFORE;
             (
-                starved.on_time(ExtensionPresence::External, at),
+                starved.on_time(ExtensionPresence::External, now_ms * MS, starved_us),
                 starved.at_us(),
             )
         };
@@ -300,7 +307,7 @@ mod tests {
         assert_eq!(at(600, 100), (None, Some(700 * MS)));
         assert_eq!(
             at(700, 100),
-            (Some(ShutdownStep::TellExtensions), Some(2_100 * MS))
+            (Some(ShutdownStep::NotifyExtensions), Some(2_100 * MS))
         );
         assert_eq!(at(2_100, 1_100), (None, Some(3_100 * MS)));
         assert_eq!(at(3_100, 3_000_000), (None, Some(LONGEST_US)));

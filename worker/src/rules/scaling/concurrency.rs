@@ -76,13 +76,13 @@ impl ConcurrencyWindows {
 
     /// Returns the number of wanted sandboxes, when there are `have`. Call this once a second,
     /// after [`Self::on_busy`].
-    pub(crate) fn wanted(&mut self, have: u32) -> u32 {
+    pub(crate) fn desired(&mut self, have: u32) -> u32 {
         let (stable, panic) = (self.average(STABLE_S), self.average(PANIC_S));
-        let most = stable.max(panic);
+        let max = stable.max(panic);
         let is_rush = panic > 0 && panic >= have.saturating_mul(PANIC_FACTOR);
         match &mut self.rush {
             Some((since, high)) => {
-                *high = (*high).max(most);
+                *high = (*high).max(max);
                 if is_rush {
                     *since = self.second;
                 }
@@ -94,8 +94,8 @@ impl ConcurrencyWindows {
                 stable
             }
             None if is_rush => {
-                self.rush = Some((self.second, most));
-                most
+                self.rush = Some((self.second, max));
+                max
             }
             None => stable,
         }
@@ -115,13 +115,13 @@ mod tests {
     /// Feeds one second's peak, and returns the number of wanted sandboxes.
     fn tick(windows: &mut ConcurrencyWindows, second: u64, busy: u32, have: u32) -> u32 {
         windows.on_busy(busy, at(second));
-        windows.wanted(have)
+        windows.desired(have)
     }
 
     #[test]
     fn calm_load_wants_its_average_and_silence_nothing() {
         let mut windows = ConcurrencyWindows::default();
-        assert_eq!(windows.wanted(0), 0);
+        assert_eq!(windows.desired(0), 0);
         for second in 100..200 {
             assert_eq!(tick(&mut windows, second, 4, 8), 4);
         }
@@ -138,7 +138,7 @@ mod tests {
         for second in 60..66 {
             tick(&mut windows, second, 40, 2);
         }
-        assert_eq!(windows.wanted(40), 40, "six seconds are enough");
+        assert_eq!(windows.desired(40), 40, "six seconds are enough");
         for second in 66..125 {
             assert_eq!(tick(&mut windows, second, 1, 40), 40, "second {second}");
         }
@@ -154,12 +154,12 @@ mod tests {
         ) {
             let mut windows = ConcurrencyWindows::default();
             for (second, peak) in (1_000_u64..).zip(&peaks) {
-                let wanted = tick(&mut windows, second, *peak, have);
+                let desired = tick(&mut windows, second, *peak, have);
                 let n = usize::try_from(second - 1_000).unwrap() + 1;
                 let last = &peaks[n.saturating_sub(60)..n];
                 let average = last.iter().sum::<u32>() / u32::try_from(last.len()).unwrap();
                 let peak = *peaks[..n].iter().max().unwrap();
-                prop_assert!(wanted >= average && wanted <= peak, "{wanted} of {last:?}");
+                prop_assert!(desired >= average && desired <= peak, "{desired} of {last:?}");
             }
         }
 
@@ -169,9 +169,9 @@ mod tests {
             let mut windows = ConcurrencyWindows::default();
             let mut before = tick(&mut windows, 0, 500, 1);
             for (second, peak) in (1_u64..).zip(peaks) {
-                let wanted = tick(&mut windows, second, peak, 1_000);
-                prop_assert!(wanted >= before);
-                before = wanted;
+                let desired = tick(&mut windows, second, peak, 1_000);
+                prop_assert!(desired >= before);
+                before = desired;
             }
         }
     }

@@ -26,22 +26,22 @@ pub(crate) const HORIZON_MS: u64 = 300_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RetentionPolicy {
     /// The number of idle sandboxes that stay at any age up to `idle_limit_ms`.
-    pub(crate) wanted_idle: u32,
+    pub(crate) desired_idle: u32,
     /// The time after which other idle sandboxes are evicted, milliseconds.
     pub(crate) idle_ms: u64,
     /// The time after which all idle sandboxes are evicted, milliseconds. The operator sets it.
     pub(crate) idle_limit_ms: u64,
 }
 
-/// Returns the sandboxes to keep of a version that wants `wanted` and has `busy` in use.
+/// Returns the sandboxes to keep of a version that wants `desired` and has `busy` in use.
 pub(crate) fn keep(
-    wanted: u32,
+    desired: u32,
     busy: u32,
     keep_alive: KeepAlive,
     idle_limit_ms: u64,
 ) -> RetentionPolicy {
     RetentionPolicy {
-        wanted_idle: wanted.saturating_sub(busy),
+        desired_idle: desired.saturating_sub(busy),
         idle_ms: keep_alive.idle_ms.min(idle_limit_ms),
         idle_limit_ms,
     }
@@ -91,7 +91,7 @@ mod tests {
             idle_ms: 20 * MINUTE,
         };
         let keep = keep(5, 2, long, 10 * MINUTE);
-        assert_eq!((keep.wanted_idle, keep.idle_ms), (3, 10 * MINUTE));
+        assert_eq!((keep.desired_idle, keep.idle_ms), (3, 10 * MINUTE));
     }
 
     #[test]

@@ -203,15 +203,15 @@ fn categories(types: Option<&Value>) -> Result<Vec<EventCategory>, InvalidSubscr
     Ok(categories)
 }
 
-fn buffering(given: Option<&Value>) -> Result<Buffering, InvalidSubscription> {
+fn buffering(provided: Option<&Value>) -> Result<Buffering, InvalidSubscription> {
     let default = Buffering::default();
-    let given = match given {
+    let provided = match provided {
         None | Some(Value::Null) => return Ok(default),
-        Some(Value::Object(given)) => given,
+        Some(Value::Object(provided)) => provided,
         Some(_) => return Err(wrong("buffering", "must be an object")),
     };
     let number = |member: &'static str, name: &str, default: u64, min: u64, max: u64| {
-        let Some(value) = given.get(name) else {
+        let Some(value) = provided.get(name) else {
             return Ok(default);
         };
         let number = value.as_u64().filter(|number| (min..=max).contains(number));
@@ -244,17 +244,20 @@ fn buffering(given: Option<&Value>) -> Result<Buffering, InvalidSubscription> {
     })
 }
 
-fn destination(given: Option<&Value>) -> Result<Destination, InvalidSubscription> {
-    let given = given.and_then(Value::as_object);
-    let given = given.ok_or_else(|| wrong("destination", "must be an object"))?;
-    match given.get("protocol").and_then(Value::as_str) {
+fn destination(provided: Option<&Value>) -> Result<Destination, InvalidSubscription> {
+    let provided = provided.and_then(Value::as_object);
+    let provided = provided.ok_or_else(|| wrong("destination", "must be an object"))?;
+    match provided.get("protocol").and_then(Value::as_str) {
         Some("HTTP") => {
-            let uri = given.get("URI").and_then(Value::as_str).unwrap_or_default();
+            let uri = provided
+                .get("URI")
+                .and_then(Value::as_str)
+                .unwrap_or_default();
             http(uri)
                 .ok_or_else(|| wrong("destination.URI", "must be http://sandbox.localdomain:PORT"))
         }
         Some("TCP") => {
-            let port = given
+            let port = provided
                 .get("port")
                 .and_then(Value::as_u64)
                 .and_then(|port| u16::try_from(port).ok());

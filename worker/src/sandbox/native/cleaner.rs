@@ -68,7 +68,7 @@ impl Cleaner {
             self.0.try_send(rubbish)
             && let Err(error) = rubbish.remove()
         {
-            tracing::warn!(?rubbish, %error, "a part of an ended sandbox cannot be removed");
+            tracing::warn!(?rubbish, %error, "a part of a terminated sandbox cannot be removed");
         }
     }
 }
@@ -81,7 +81,7 @@ fn clean(heap: &Receiver<Leftover>) {
             if attempt == ATTEMPTS {
                 // The next incarnation of this worker removes a remaining group. The kernel removes
                 // an image with its last user.
-                tracing::warn!(?rubbish, %error, "a part of an ended sandbox cannot be removed");
+                tracing::warn!(?rubbish, %error, "a part of a terminated sandbox cannot be removed");
                 break;
             }
             std::thread::park_timeout(PAUSE);

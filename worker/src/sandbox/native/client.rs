@@ -66,9 +66,9 @@ impl SpawnerClient {
             None,
             SockFlag::SOCK_CLOEXEC,
         )
-        .map_err(|errno| setup("make the spawner's socket", errno.into()))?;
+        .map_err(|errno| setup("create the spawner's socket", errno.into()))?;
         fcntl(&ours, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))
-            .map_err(|errno| setup("make the spawner's socket non-blocking", errno.into()))?;
+            .map_err(|errno| setup("create the spawner's socket non-blocking", errno.into()))?;
         let process = tokio::process::Command::new(&config.spawner.program)
             .args(&config.spawner.args)
             // The ancestors of a sandbox must not hold any of the worker's environment.
@@ -122,7 +122,7 @@ impl SpawnerClient {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn has_ended(&self) -> bool {
+    pub(super) fn has_exited(&self) -> bool {
         *self.ended.borrow()
     }
 
@@ -242,7 +242,7 @@ impl SpawnerClient {
             if !table.closed {
                 tracing::error!(
                     sandboxes = table.entries.len(),
-                    "the spawner ended, and its sandboxes too"
+                    "the spawner exited, and its sandboxes too"
                 );
             }
             table.closed = true;

@@ -160,7 +160,7 @@ fn exit_status(end: Option<ProgramExit>, was_out_of_memory: bool, was_killed: bo
 /// Creates a socket in the network namespace of a process. A separate thread does this and then
 /// exits, because no other code may run in that namespace.
 async fn socket_inside(pidfd: OwnedFd) -> io::Result<TcpSocket> {
-    let (done, made) = oneshot::channel();
+    let (done, created) = oneshot::channel();
     std::thread::Builder::new()
         .name("inside".to_owned())
         .spawn(move || {
@@ -170,7 +170,7 @@ async fn socket_inside(pidfd: OwnedFd) -> io::Result<TcpSocket> {
             // The caller may have stopped waiting.
             let _ = done.send(socket);
         })?;
-    let socket = made.await.map_err(io::Error::other)??;
+    let socket = created.await.map_err(io::Error::other)??;
     socket.set_nonblocking(true)?;
     // The socket is not connected yet, and both types accept that.
     Ok(TcpSocket::from_std_stream(socket.into()))
@@ -181,7 +181,7 @@ async fn socket_inside(pidfd: OwnedFd) -> io::Result<TcpSocket> {
 pub(in crate::sandbox) struct LinuxControl(Arc<Sandbox>);
 
 impl LinuxControl {
-    pub(super) fn has_ended(&self) -> bool {
+    pub(super) fn has_exited(&self) -> bool {
         self.0.end.borrow().is_some()
     }
 

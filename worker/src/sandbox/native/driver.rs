@@ -120,7 +120,7 @@ impl NativeDriver {
         let egress = egress(&config, &mut diagnoses).await?;
         let tls = config
             .create_certificate()
-            .map_err(setup("make a certificate"))?;
+            .map_err(setup("create a certificate"))?;
         let client = SpawnerClient::launch(&config).await?;
         Ok(Self {
             tls,
@@ -159,7 +159,7 @@ impl NativeDriver {
             return Err(DriverError::Closed);
         }
         match &*client {
-            Some(live) if !live.has_ended() => Ok(Arc::clone(live)),
+            Some(live) if !live.has_exited() => Ok(Arc::clone(live)),
             Some(_) | None => {
                 let fresh = SpawnerClient::launch(&self.config).await?;
                 *client = Some(Arc::clone(&fresh));
@@ -187,8 +187,8 @@ fn sandboxes_with_descriptors() -> u32 {
 
 /// Returns how many minimum-size functions fit in this host's memory.
 fn sandboxes_in_memory() -> u32 {
-    let room = host_memory_mib() / u64::from(MEMORY_MIN_MIB);
-    u32::try_from(room).unwrap_or(u32::MAX)
+    let capacity = host_memory_mib() / u64::from(MEMORY_MIN_MIB);
+    u32::try_from(capacity).unwrap_or(u32::MAX)
 }
 
 /// Removes leftover groups, then keeps new groups ready.
@@ -309,7 +309,7 @@ impl NativeDriver {
         request.uid_base = uid_base.unwrap_or_else(|| self.config.uid_base_of(slot.number));
         let scratch = parts.scratch(spec, request.uid_base).await?;
         request.scratch = scratch.is_some();
-        let (output, output_write) = output_pipe().map_err(setup("make the output pipe"))?;
+        let (output, output_write) = output_pipe().map_err(setup("create the output pipe"))?;
         Ok(SandboxParts {
             request,
             slot,
@@ -340,7 +340,7 @@ impl Driver for NativeDriver {
         let supervision = if spec.extensions.programs.is_empty() {
             None
         } else {
-            Some(Supervision::make().map_err(setup("make the socket of a sandbox's init"))?)
+            Some(Supervision::create().map_err(setup("create the socket of a sandbox's init"))?)
         };
         let listeners = netns.listeners.watch();
         let listeners = listeners.map_err(setup("watch the listeners"))?;
@@ -455,7 +455,7 @@ impl PrivateNetworks for NativeDriver {
     ) -> io::Result<Arc<dyn PrivateInterface>> {
         let parts = self.parts().ok_or(io::ErrorKind::BrokenPipe)?;
         let dir = self.config.state_dir.join(NAME_SERVERS);
-        let router = parts.router((interface, subnet), bandwidth_bytes, dir);
+        let router = parts.router(interface, subnet, bandwidth_bytes, dir);
         Ok(Arc::new(router.await?))
     }
 }

@@ -36,7 +36,7 @@ use super::rootfs::{self, MountTrees};
 use super::step::{StepContext, StepError};
 use super::supervise::{self, SupervisionPlan};
 use super::wire::{InitReport, ProgramExit, StartFailure, encode};
-use super::{access, held};
+use super::{access, standby};
 use crate::sandbox::driver::{SANDBOX_GID, SANDBOX_UID};
 use crate::sandbox::sys;
 
@@ -80,7 +80,7 @@ pub(crate) fn run(mut plan: InitPlan, socket: OwnedFd) -> ! {
         fail(&socket, error.step, error.errno)
     }
     if let Some(worker) = plan.held.take() {
-        held::run(&plan, worker, socket)
+        standby::run(&plan, worker, socket)
     }
     if let Some(supervised) = plan.supervised.take() {
         supervise::run(&plan, supervised, socket)
@@ -160,8 +160,8 @@ pub(super) fn drop_privileges(plan: &InitPlan, socket: &OwnedFd) -> Result<(), S
     access::confine(plan.trees.writable())?;
     // This cannot come earlier. The spawner of many sandboxes passes on more descriptors than a
     // function may have.
-    for (resource, most) in LIMITS {
-        limit(resource, most).step(|| format!("limit {resource:?}"))?;
+    for (resource, max) in LIMITS {
+        limit(resource, max).step(|| format!("limit {resource:?}"))?;
     }
     sys::process::drop_bounding_set().step(|| "drop the bounding set".to_owned())?;
     // The change from uid 0 of the user namespace drops every capability.
@@ -172,10 +172,10 @@ pub(super) fn drop_privileges(plan: &InitPlan, socket: &OwnedFd) -> Result<(), S
 }
 
 /// Sets a limit, but never above the worker's own hard limit.
-fn limit(resource: Resource, most: u64) -> nix::Result<()> {
+fn limit(resource: Resource, max: u64) -> nix::Result<()> {
     let (_, hard) = getrlimit(resource)?;
-    let most = most.min(hard);
-    setrlimit(resource, most, most)
+    let max = max.min(hard);
+    setrlimit(resource, max, max)
 }
 
 fn await_maps(socket: &OwnedFd) -> Result<(), StepError> {

@@ -144,8 +144,8 @@ mod tests {
 
     #[test]
     fn only_what_lasts_ends_a_listener() {
-        let passing = |errno| is_transient(&io::Error::from_raw_os_error(errno));
-        assert!(passing(libc::EMFILE) && passing(libc::ECONNABORTED));
-        assert!(!passing(libc::EBADF) && !passing(libc::EINVAL));
+        let is_retryable = |errno| is_transient(&io::Error::from_raw_os_error(errno));
+        assert!(is_retryable(libc::EMFILE) && is_retryable(libc::ECONNABORTED));
+        assert!(!is_retryable(libc::EBADF) && !is_retryable(libc::EINVAL));
     }
 }

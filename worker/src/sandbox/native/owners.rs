@@ -28,7 +28,7 @@ pub(super) fn write_id_maps(process: Pid, uid_base: u32) -> Result<(), StepError
 /// Creates a user namespace with the ids of a sandbox that has no namespace of its own yet. The
 /// caller must be single-threaded.
 pub(in crate::sandbox) fn create_user_namespace(uid_base: u32) -> Result<File, StepError> {
-    let (ours, mut inside) = UnixStream::pair().step(|| "make a socket pair".to_owned())?;
+    let (ours, mut inside) = UnixStream::pair().step(|| "create a socket pair".to_owned())?;
     let cloned = clone_process(libc::CLONE_NEWUSER, None).step(|| "clone3".to_owned())?;
     let CloneSide::Parent(process, _) = cloned else {
         // The read returns when the other end of the socket closes.

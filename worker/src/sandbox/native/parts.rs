@@ -46,7 +46,7 @@ impl PartPools {
         let Some(groups) = &self.groups else {
             return Ok((None, JoinDescriptors::default()));
         };
-        let owned = groups.take().await.map_err(setup("make a cgroup"))?;
+        let owned = groups.take().await.map_err(setup("create a cgroup"))?;
         owned
             .group()
             .set_limits(limits(spec))
@@ -77,8 +77,8 @@ impl PartPools {
             }
             _ => &self.netns,
         };
-        let made = pool.take().await;
-        let netns = made.map_err(setup("make a network namespace"))?;
+        let created = pool.take().await;
+        let netns = created.map_err(setup("create a network namespace"))?;
         join_private(spec, &netns.descriptor, None, request)
             .await?
             .await?;
@@ -88,7 +88,8 @@ impl PartPools {
     /// Creates the router of an interface in a private network.
     pub(super) async fn router(
         &self,
-        (interface, subnet): (&Interface, &Subnet),
+        interface: &Interface,
+        subnet: &Subnet,
         bandwidth_bytes: u64,
         dir: PathBuf,
     ) -> io::Result<PrivateRouter> {
@@ -113,7 +114,7 @@ impl PartPools {
         let scratch = pool
             .take(spec.tmp_mib, uid_base)
             .await
-            .map_err(setup("make /tmp"))?;
+            .map_err(setup("create /tmp"))?;
         Ok(Some(self.cleaner.own_scratch(scratch)))
     }
 }

@@ -31,8 +31,8 @@ impl<T: Send + 'static> PrebuiltPool<T> {
     ) -> io::Result<Self> {
         let (sender, ready) = mpsc::channel(size);
         let attempts = Arc::new(AtomicU64::new(0));
-        let begun = Arc::clone(&attempts);
-        let mut next = move || (begun.fetch_add(1, Ordering::SeqCst) + 1, make());
+        let started = Arc::clone(&attempts);
+        let mut next = move || (started.fetch_add(1, Ordering::SeqCst) + 1, make());
         std::thread::Builder::new()
             .name(name.to_owned())
             .spawn(move || while sender.blocking_send(next()).is_ok() {})?;
@@ -50,8 +50,8 @@ impl<T: Send + 'static> PrebuiltPool<T> {
         loop {
             match ready.recv().await {
                 Some((attempt, Err(_))) if attempt <= before => {}
-                Some((_, made)) => return made,
-                None => return Err(io::Error::other("the thread that makes it has ended")),
+                Some((_, created)) => return created,
+                None => return Err(io::Error::other("the thread that creates it has exited")),
             }
         }
     }
@@ -66,10 +66,10 @@ mod tests {
     #[tokio::test]
     async fn failures_end_with_their_cause() {
         const SIZE: usize = 2;
-        let has_room = Arc::new(AtomicBool::new(false));
-        let room = Arc::clone(&has_room);
+        let has_capacity = Arc::new(AtomicBool::new(false));
+        let capacity = Arc::clone(&has_capacity);
         let make = move || {
-            if room.load(Ordering::SeqCst) {
+            if capacity.load(Ordering::SeqCst) {
                 Ok("a part")
             } else {
                 Err(io::ErrorKind::StorageFull.into())
@@ -82,7 +82,7 @@ mod tests {
         }
         let error = parts.take().await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::StorageFull, "it still is");
-        has_room.store(true, Ordering::SeqCst);
+        has_capacity.store(true, Ordering::SeqCst);
         assert_eq!(parts.take().await.unwrap(), "a part");
     }
 }

@@ -68,7 +68,7 @@ impl NativeDriver {
                 .set_background()
                 .map_err(setup("set a share of CPU"))?;
         }
-        let (orders, inside) = order_socket_pair().map_err(setup("make the socket of orders"))?;
+        let (orders, inside) = order_socket_pair().map_err(setup("create the socket of orders"))?;
         let SandboxParts {
             request,
             slot,
@@ -117,7 +117,7 @@ fn order_socket_pair() -> io::Result<(AsyncFd<OwnedFd>, OwnedFd)> {
 #[async_trait]
 impl PreparedSandbox for NativePreparedSandbox {
     fn is_alive(&self) -> bool {
-        !self.control.has_ended()
+        !self.control.has_exited()
     }
 
     async fn link(&mut self, interface: &dyn PrivateInterface) -> Result<(), DriverError> {

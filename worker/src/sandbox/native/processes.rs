@@ -89,7 +89,7 @@ pub(super) struct Supervision {
 }
 
 impl Supervision {
-    pub(super) fn make() -> io::Result<Self> {
+    pub(super) fn create() -> io::Result<Self> {
         let (output, write) = output_pipe()?;
         let (processes, inside) = NativeProcesses::create()?;
         Ok(Self {

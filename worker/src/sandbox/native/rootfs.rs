@@ -125,7 +125,7 @@ impl SharedMountDirs {
             let path = dev.join(name);
             let mode = Mode::from_bits_truncate(0o666);
             mknod(&path, SFlag::S_IFCHR, mode, makedev(major, minor))
-                .step(|| format!("make device {name}"))?;
+                .step(|| format!("create device {name}"))?;
             // The umask removed some mode bits.
             fchmodat(
                 nix::fcntl::AT_FDCWD,
@@ -136,7 +136,7 @@ impl SharedMountDirs {
             .step(|| format!("set the mode of device {name}"))?;
         }
         for (name, to) in DEVICE_LINKS {
-            symlink(to, dev.join(name)).step(|| format!("make link {name}"))?;
+            symlink(to, dev.join(name)).step(|| format!("create link {name}"))?;
         }
         for directory in ["shm", "empty"] {
             create_directory(&dev.join(directory))?;
@@ -296,7 +296,7 @@ pub(crate) fn assemble(trees: &MountTrees) -> Result<(), StepError> {
     // a fully visible one is mounted, which is the host's. It must not be attached before the old
     // root is detached: `..` at the new root leads into an old root stacked on it.
     let proc = new_file_system(c"proc", ATTR_NOSUID | ATTR_NODEV | ATTR_NOEXEC)
-        .step(|| "make /proc".to_owned())?;
+        .step(|| "create /proc".to_owned())?;
     attach_tree(&trees.root, &trees.stage).step(|| "attach the root".to_owned())?;
     chdir(trees.stage.as_c_str()).step(|| "enter the root".to_owned())?;
     pivot_root(".", ".").step(|| "pivot_root".to_owned())?;

@@ -48,9 +48,9 @@ impl ScratchPool {
     /// Creates one image as a test, then keeps `size` images of the common size ready.
     pub(in crate::sandbox) fn start(directory: &Path, size: usize) -> io::Result<Self> {
         let builder = Arc::new(ImageBuilder::open(directory)?);
-        drop(builder.make(COMMON_MIB)?);
+        drop(builder.create(COMMON_MIB)?);
         let shared = Arc::clone(&builder);
-        let common = PrebuiltPool::start("scratch", size, move || shared.make(COMMON_MIB))?;
+        let common = PrebuiltPool::start("scratch", size, move || shared.create(COMMON_MIB))?;
         Ok(Self { builder, common })
     }
 
@@ -65,7 +65,7 @@ impl ScratchPool {
             self.common.take().await?
         } else {
             let builder = Arc::clone(&self.builder);
-            tokio::task::spawn_blocking(move || builder.make(size_mib.max(SMALLEST_MIB)))
+            tokio::task::spawn_blocking(move || builder.create(size_mib.max(SMALLEST_MIB)))
                 .await
                 .map_err(io::Error::other)??
         };
@@ -111,7 +111,7 @@ impl ImageBuilder {
         })
     }
 
-    fn make(&self, size_mib: u32) -> io::Result<ScratchMount> {
+    fn create(&self, size_mib: u32) -> io::Result<ScratchMount> {
         let serial = self.serial.fetch_add(1, Ordering::Relaxed);
         let path = self.directory.join(format!("{serial}.{EXTENSION}"));
         let file = if size_mib == COMMON_MIB {

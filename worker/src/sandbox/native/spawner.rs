@@ -283,7 +283,7 @@ impl Spawner {
             None,
             SockFlag::SOCK_CLOEXEC,
         )
-        .step(|| "make a socket pair".to_owned())?;
+        .step(|| "create a socket pair".to_owned())?;
         setns(&netns, CloneFlags::CLONE_NEWNET)
             .step(|| "enter the network namespace".to_owned())?;
         let cloned = clone_init(request.uid_base, cgroup.as_ref().map(AsFd::as_fd));
@@ -471,7 +471,7 @@ impl Spawner {
         let key = child.key;
         let reply = match child.phase {
             ChildPhase::Starting => {
-                let step = format!("init ended early, wait status {status:#x}");
+                let step = format!("init exited early, wait status {status:#x}");
                 Reply::Failed {
                     key,
                     failure: StartFailure::Setup {

@@ -135,7 +135,7 @@ pub(super) fn failure(step: &str, log: &str, program: &str) -> StartFailure {
             errno: errno as i32,
         };
     }
-    let message = messages.last().map_or("it said nothing", String::as_str);
+    let message = messages.last().map_or("it printed nothing", String::as_str);
     StartFailure::Setup {
         step: format!(
             "{step}: {}",
@@ -175,7 +175,7 @@ fn errors(log: &str) -> Vec<String> {
 }
 
 fn errno_in(message: &str) -> Option<Errno> {
-    let said = [
+    let output = [
         ("no such file or directory", Errno::ENOENT),
         ("not found", Errno::ENOENT),
         ("permission denied", Errno::EACCES),
@@ -183,7 +183,9 @@ fn errno_in(message: &str) -> Option<Errno> {
         ("is a directory", Errno::EISDIR),
     ];
     let message = message.to_lowercase();
-    let found = said.into_iter().find(|(words, _)| message.contains(words));
+    let found = output
+        .into_iter()
+        .find(|(words, _)| message.contains(words));
     found.map(|(_, errno)| errno)
 }
 

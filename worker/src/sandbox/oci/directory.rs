@@ -51,12 +51,12 @@ pub(super) fn bind_mount(
     attributes: u64,
     users: Option<&File>,
 ) -> Result<(), StepError> {
-    let made = if source.is_dir() {
+    let created = if source.is_dir() {
         fs::create_dir_all(place)
     } else {
         fs::write(place, "")
     };
-    made.step(|| format!("create {}", place.display()))?;
+    created.step(|| format!("create {}", place.display()))?;
     let tree = clone_tree(&c_string(&source.to_string_lossy())?, attributes)
         .step(|| format!("clone the tree {}", source.display()))?;
     if let Some(users) = users {

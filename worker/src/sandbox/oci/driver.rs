@@ -144,7 +144,7 @@ impl OciDriver {
         let mut descriptors = vec![netns.descriptor.as_fd(), output_write.as_fd()];
         descriptors.extend(mount.iter().map(AsFd::as_fd));
         sys::net::send(socket.get_ref(), &encode(&request), &descriptors)
-            .map_err(setup("ask the shim"))?;
+            .map_err(setup("send a request to the shim"))?;
         drop(output_write);
         let started = ShimSandbox {
             shim,
@@ -170,9 +170,9 @@ impl OciDriver {
     fn launch(&self) -> Result<(Child, AsyncFd<OwnedFd>), DriverError> {
         let kind = SockType::SeqPacket;
         let (ours, theirs) = socketpair(AddressFamily::Unix, kind, None, SockFlag::SOCK_CLOEXEC)
-            .map_err(|errno| setup("make the shim's socket")(errno.into()))?;
+            .map_err(|errno| setup("create the shim's socket")(errno.into()))?;
         fcntl(&ours, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))
-            .map_err(|errno| setup("make the shim's socket non-blocking")(errno.into()))?;
+            .map_err(|errno| setup("create the shim's socket non-blocking")(errno.into()))?;
         let process = Command::new(&self.shim.program)
             .args(&self.shim.args)
             .env_clear()

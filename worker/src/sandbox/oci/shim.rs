@@ -102,12 +102,12 @@ fn report(socket: &OwnedFd, message: &InitReport) -> Result<(), StepError> {
 /// The channel reports the close.
 fn listen(socket: Arc<OwnedFd>, shim: Arc<Shim>) -> Result<Receiver<()>, StepError> {
     let (closed, is_closed) = channel();
-    let hear = move || {
+    let receive = move || {
         let mut word = [0; 16];
         loop {
-            let heard = sys::net::receive(&*socket, &mut word);
+            let received = sys::net::receive(&*socket, &mut word);
             shim.kill();
-            if !matches!(heard, Ok((1.., _))) {
+            if !matches!(received, Ok((1.., _))) {
                 let _ = closed.send(());
                 return;
             }
@@ -115,7 +115,7 @@ fn listen(socket: Arc<OwnedFd>, shim: Arc<Shim>) -> Result<Receiver<()>, StepErr
     };
     thread::Builder::new()
         .name("worker".to_owned())
-        .spawn(hear)
+        .spawn(receive)
         .step(|| "start a thread".to_owned())?;
     Ok(is_closed)
 }
@@ -278,12 +278,12 @@ impl Shim {
     /// sandbox, `state` logs errors. They go to /dev/null, because the log must show only the
     /// errors of `run`.
     fn is_running(&self) -> bool {
-        let said = self
+        let output = self
             .runtime_with_log("state", Path::new("/dev/null"))
             .arg(&self.request.id)
             .stdout(Stdio::piped())
             .output();
-        said.is_ok_and(|said| bundle::is_running(&said.stdout))
+        output.is_ok_and(|output| bundle::is_running(&output.stdout))
     }
 
     /// Moves the runtime's processes into the group that the runtime does not know.

@@ -35,9 +35,9 @@ struct FakeController {
     function: bytes::Bytes,
     package: Vec<u8>,
     /// The reports that the leader receives.
-    heard: mpsc::Sender<Report>,
+    received: mpsc::Sender<Report>,
     /// The channel for the leader's orders, from the test.
-    say: Arc<Mutex<Option<OrderSender>>>,
+    order_sender: Arc<Mutex<Option<OrderSender>>>,
 }
 
 fn order(order: Order) -> pb::WorkerOrder {
@@ -52,19 +52,20 @@ impl WorkerRegistry for FakeController {
         &self,
         request: Request<Streaming<pb::WorkerReport>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let (say, orders) = mpsc::channel(16);
+        let (order_sender, orders) = mpsc::channel(16);
         if !self.leader_addr.is_empty() {
             let not_leader = pb::NotLeader {
                 leader_id: 2,
                 leader_addr: self.leader_addr.clone(),
             };
-            say.send(Ok(order(Order::NotLeader(not_leader))))
+            order_sender
+                .send(Ok(order(Order::NotLeader(not_leader))))
                 .await
                 .unwrap();
             return Ok(Response::new(Box::pin(ReceiverStream::new(orders))));
         }
-        *self.say.lock().unwrap() = Some(say.clone());
-        let heard = self.heard.clone();
+        *self.order_sender.lock().unwrap() = Some(order_sender.clone());
+        let received = self.received.clone();
         let mut reports = request.into_inner();
         let over = CancellationToken::new();
         let orders = ReceiverStream::new(orders);
@@ -82,9 +83,9 @@ impl WorkerRegistry for FakeController {
                         superseded: false,
                         has_successor: false,
                     };
-                    let _ = say.send(Ok(order(Order::Renewal(renewal)))).await;
+                    let _ = order_sender.send(Ok(order(Order::Renewal(renewal)))).await;
                 }
-                if heard.send(report).await.is_err() {
+                if received.send(report).await.is_err() {
                     return;
                 }
             }
@@ -141,10 +142,10 @@ impl CatalogApi for FakeController {
     ) -> Result<Response<Self::FollowStream>, Status> {
         let function = self.function.clone();
         let updates = futures::StreamExt::map(request.into_inner(), move |request| {
-            let is_asked = !request?.follow.is_empty();
+            let is_requested = !request?.follow.is_empty();
             Ok(pb::FollowUpdate {
                 index: 1,
-                functions: is_asked.then(|| function.clone()).into_iter().collect(),
+                functions: is_requested.then(|| function.clone()).into_iter().collect(),
                 ..Default::default()
             })
         });
@@ -195,8 +196,8 @@ impl BlobPeer for FakeController {
 }
 
 async fn serve(played: FakeController) -> String {
-    let seams = NodeEnv::system();
-    let listener = seams
+    let node_env = NodeEnv::system();
+    let listener = node_env
         .net
         .listen("127.0.0.1:0".parse().unwrap())
         .await
@@ -214,27 +215,27 @@ async fn serve(played: FakeController) -> String {
 }
 
 struct LeaderHandle {
-    say: OrderSender,
-    heard: mpsc::Receiver<Report>,
+    order_sender: OrderSender,
+    received: mpsc::Receiver<Report>,
 }
 
 impl LeaderHandle {
     async fn send(&self, what: Order) {
-        self.say.send(Ok(order(what))).await.unwrap();
+        self.order_sender.send(Ok(order(what))).await.unwrap();
     }
 
     /// Returns the next report that `pick` accepts.
     async fn next_report<T>(&mut self, pick: impl Fn(Report) -> Option<T>) -> T {
         let hearing = async {
             loop {
-                let report = self.heard.recv().await.expect("the worker reports");
+                let report = self.received.recv().await.expect("the worker reports");
                 if let Some(found) = pick(report) {
                     return found;
                 }
             }
         };
-        let heard = tokio::time::timeout(Duration::from_secs(20), hearing).await;
-        heard.expect("a report in time")
+        let received = tokio::time::timeout(Duration::from_secs(20), hearing).await;
+        received.expect("a report in time")
     }
 }
 
@@ -244,15 +245,15 @@ async fn worker_and_leader(dir: &std::path::Path) -> (Worker, LeaderHandle, Vers
     let package = zip_of(&[("app.py", b"print('hello')")]);
     let (key, mut version) = version("f", 1);
     version.code = code_of(&package);
-    let (heard, mut reports) = mpsc::channel(64);
+    let (received, mut reports) = mpsc::channel(64);
     let played = FakeController {
         leader_addr: String::new(),
         function: encode_function(&function("f", version)),
         package,
-        heard,
-        say: Arc::default(),
+        received,
+        order_sender: Arc::default(),
     };
-    let say = Arc::clone(&played.say);
+    let order_sender = Arc::clone(&played.order_sender);
     let leader_addr = serve(played.clone()).await;
     let follower_addr = serve(FakeController {
         leader_addr,
@@ -281,10 +282,10 @@ async fn worker_and_leader(dir: &std::path::Path) -> (Worker, LeaderHandle, Vers
     );
     assert_eq!(register.addr, worker.addr.to_string());
     assert_eq!(register.runtimes, ["fake"]);
-    let say = say.lock().unwrap().clone().unwrap();
+    let order_sender = order_sender.lock().unwrap().clone().unwrap();
     let leader = LeaderHandle {
-        say,
-        heard: reports,
+        order_sender,
+        received: reports,
     };
     let registered = pb::Registered { lease_ms: 30_000 };
     leader.send(Order::Registered(registered)).await;
@@ -344,14 +345,14 @@ async fn a_worker_finds_the_leader_and_returns_its_permits_at_the_end() {
     worker.shutdown().await;
     // The worker reports this without a request.
     let mut is_draining = false;
-    let given_back = loop {
+    let returned = loop {
         match leader.next_report(Some).await {
             Report::Heartbeat(beat) => is_draining = beat.draining,
             Report::ShrinkAnswer(response) => break (response.permits, response.base_sequence),
             _ => {}
         }
     };
-    assert_eq!((is_draining, given_back), (true, (0, 5)));
+    assert_eq!((is_draining, returned), (true, (0, 5)));
 }
 
 /// A restarted worker would supersede the other one, which would be restarted too, and so on.
@@ -368,7 +369,7 @@ async fn a_replaced_worker_restarts_unless_another_one_has_its_id() {
         leader.send(Order::Renewal(over)).await;
         if has_successor {
             // The session's task, which was the last to report health, has exited.
-            leader.say.closed().await;
+            leader.order_sender.closed().await;
             let failed = futures::FutureExt::now_or_never(worker.failed());
             assert_eq!(failed, None);
         } else {
@@ -413,10 +414,10 @@ async fn rules_of_log_groups_are_the_controllers() {
         timestamp_ms: 1,
         message: b"x",
     };
-    let begun = store.groups_started();
+    let started = store.groups_started();
     store.append(&account, &group, &"s".parse().unwrap(), &[event]);
     store.flushed().await;
-    assert_eq!(store.groups_started(), begun + 1);
+    assert_eq!(store.groups_started(), started + 1);
     // The worker sends its query within a second, and then deletes the events here.
     let deleted = async {
         while !store.groups_all().is_empty() {

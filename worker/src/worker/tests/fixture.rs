@@ -93,8 +93,8 @@ pub(super) async fn script(mut inside: FakeSandbox) -> ExitStatus {
                 let deadline = event.header("lambda-runtime-deadline-ms");
                 let deadline_ms: u64 = deadline.parse().unwrap();
                 let left_ms = deadline_ms.saturating_sub(SystemClock::shared().unix_ms());
-                let said = left_ms.to_string().into_bytes();
-                client.send("POST", &respond, said).await;
+                let output = left_ms.to_string().into_bytes();
+                client.send("POST", &respond, output).await;
             }
             b"print" => {
                 inside
@@ -123,8 +123,8 @@ pub(super) async fn script(mut inside: FakeSandbox) -> ExitStatus {
 pub(super) struct Fixture {
     pub(super) worker: Worker,
     pub(super) key: VersionKey,
-    pub(super) say: mpsc::Sender<pb::GatewayFrame>,
-    pub(super) hear: tonic::Streaming<pb::WorkerFrame>,
+    pub(super) sender: mpsc::Sender<pb::GatewayFrame>,
+    pub(super) receiver: tonic::Streaming<pb::WorkerFrame>,
     /// The chunks of responses that are arriving.
     pub(super) parts: BTreeMap<u64, (pb::Response, Vec<u8>)>,
     /// The number of bytes of a response that callers accept while it is produced. With 0 they
@@ -189,13 +189,17 @@ impl Fixture {
             memory_mib: Some(memory_mib),
             ..Options::default()
         };
-        let seams = NodeEnv {
+        let node_env = NodeEnv {
             clock,
             ..NodeEnv::system()
         };
         let identity = ClusterIdentity::known("c").unwrap();
-        let controllers =
-            Controllers::new(Vec::new(), seams.clone(), options.channel.clone(), identity);
+        let controllers = Controllers::new(
+            Vec::new(),
+            node_env.clone(),
+            options.channel.clone(),
+            identity,
+        );
         // Used as a layer, this package provides an extension.
         let package = zip_of(&[("app.py", b"x"), ("extensions/e", b"")]);
         let (code, source) = (
@@ -207,7 +211,7 @@ impl Fixture {
             controllers,
             source,
             tls: Tls::off(),
-            plain: seams.net.clone(),
+            plain: node_env.net.clone(),
         };
         let (key, mut version) = version("f", 1);
         version.code = code;
@@ -215,7 +219,7 @@ impl Fixture {
         version.config.timeout_s = 60;
         version.config.handler = Some(handler.into());
         change(&mut options, &mut version);
-        let worker = start_with(options, seams, parts).await.unwrap();
+        let worker = start_with(options, node_env, parts).await.unwrap();
         worker.inject_function(&function("f", version));
         worker.engine.gates.on_grant(&Grant {
             pool: PoolKey {
@@ -228,12 +232,12 @@ impl Fixture {
             incarnation: worker.incarnation,
             session: 1,
         });
-        let (say, hear) = connect(&worker).await;
+        let (sender, receiver) = connect(&worker).await;
         Self {
             worker,
             key,
-            say,
-            hear,
+            sender,
+            receiver,
             parts: BTreeMap::new(),
             stream_window: 0,
             dir,
@@ -242,11 +246,11 @@ impl Fixture {
 
     /// Replaces this gateway's stream with that of another gateway.
     pub(super) async fn reconnect(&mut self) {
-        (self.say, self.hear) = connect(&self.worker).await;
+        (self.sender, self.receiver) = connect(&self.worker).await;
     }
 
     pub(super) async fn send(&self, frame: ToWorker) {
-        self.say
+        self.sender
             .send(pb::GatewayFrame { frame: Some(frame) })
             .await
             .unwrap();
@@ -263,7 +267,7 @@ impl Fixture {
     }
 
     pub(super) async fn next_frame(&mut self) -> FromWorker {
-        let next = tokio::time::timeout(Duration::from_secs(20), self.hear.message());
+        let next = tokio::time::timeout(Duration::from_secs(20), self.receiver.message());
         let frame = next.await.expect("a frame in time").unwrap();
         frame.expect("the stream lives").frame.unwrap()
     }
@@ -389,9 +393,9 @@ async fn connect(
     let mut client = InvocationsClient::connect(format!("http://{}", worker.addr))
         .await
         .unwrap();
-    let (say, frames) = mpsc::channel(64);
-    let hear = client.exchange(ReceiverStream::new(frames)).await.unwrap();
-    (say, hear.into_inner())
+    let (sender, frames) = mpsc::channel(64);
+    let receiver = client.exchange(ReceiverStream::new(frames)).await.unwrap();
+    (sender, receiver.into_inner())
 }
 
 /// Returns a worker without a gateway, and the version that it knows.

@@ -208,8 +208,8 @@ async fn a_flood_does_not_keep_its_response_and_has_its_end_last() {
     let written = tokio::time::timeout(Duration::from_secs(60), written).await;
     let texts = written.expect("the last line comes");
     let lines = texts.iter().filter(|text| *text == "flood\n").count();
-    let is_said = texts.iter().any(|text| text.contains("dropped here"));
-    assert!(lines == FLOOD_LINES || is_said, "{lines}");
+    let is_reported = texts.iter().any(|text| text.contains("dropped here"));
+    assert!(lines == FLOOD_LINES || is_reported, "{lines}");
     assert!(texts[1].starts_with("START"));
     let last = &texts[texts.len() - 2..];
     assert!(last[0].starts_with("END") && last[1].starts_with("REPORT"));
@@ -263,16 +263,16 @@ async fn a_tail_begins_at_once_and_hears_what_comes() {
     call(&mut f, 1, b"print").await;
     // The first lines of the sandbox may have been there before.
     let is_later = |event: &pb::LogEvent| !event.message.starts_with(INIT_START);
-    let mut heard = Vec::new();
-    while heard.len() < 4 {
+    let mut received = Vec::new();
+    while received.len() < 4 {
         let part = parts.message().await.unwrap().unwrap();
         assert!(!part.missed && part.events.iter().all(|event| event.group == GROUP));
         let events = part.events.into_iter().filter_map(|event| event.event);
-        heard.extend(events.filter(is_later));
+        received.extend(events.filter(is_later));
     }
     let mut written = read(&f, all(GROUP)).await;
     written.retain(is_later);
-    assert_eq!(heard, written);
+    assert_eq!(received, written);
     f.worker.shutdown().await;
     assert_eq!(parts.message().await.unwrap(), None);
 }

@@ -300,7 +300,7 @@ async fn a_start_whose_image_does_not_come_gives_its_memory_back() {
     // Another start has waited in vain for the image, so this start waits only briefly.
     let engine = &f.worker.engine;
     let runnable = engine.sources.catalog.find(&image).unwrap();
-    let pool = engine.find_or_make_pool(&image, &runnable);
+    let pool = engine.find_or_create_pool(&image, &runnable);
     pool.is_image_late.store(true, Ordering::Relaxed);
     let archive = std::mem::replace(&mut f.key, image);
     f.start(1).await;
@@ -343,7 +343,7 @@ async fn an_unknown_generation_and_a_draining_worker_are_reported() {
     );
     f.worker.shutdown().await;
     let mut last = None;
-    while let Some(frame) = f.hear.message().await.unwrap() {
+    while let Some(frame) = f.receiver.message().await.unwrap() {
         last = frame.frame;
     }
     assert!(
@@ -430,16 +430,16 @@ async fn new_invocations_are_acknowledged_before_a_stream_closes() {
     f.idle(1).await;
     f.invoke(7, b"hang").await;
     // The gateway sends nothing more.
-    f.say = tokio::sync::mpsc::channel(1).0;
-    let mut begun = Vec::new();
+    f.sender = tokio::sync::mpsc::channel(1).0;
+    let mut started = Vec::new();
     loop {
         match f.next_frame().await {
-            FromWorker::Taken(taken) => begun.extend(taken.ids),
+            FromWorker::Taken(taken) => started.extend(taken.ids),
             FromWorker::Closing(_) => break,
             _ => {}
         }
     }
-    assert_eq!(begun, [7]);
+    assert_eq!(started, [7]);
     f.worker.shutdown().await;
 }
 
@@ -450,8 +450,10 @@ async fn stream_and_go_on(inside: FakeSandbox, done: Arc<Notify>) -> ExitStatus 
         let event = client.next().await;
         let id = event.header("lambda-runtime-aws-request-id");
         let path = format!("/2018-06-01/runtime/invocation/{id}/response");
-        let mode = ("lambda-runtime-function-response-mode", "streaming");
-        client.call("POST", &path, mode, b"null".to_vec()).await;
+        let header = "lambda-runtime-function-response-mode";
+        client
+            .call("POST", &path, header, "streaming", b"null".to_vec())
+            .await;
         done.notified().await;
     }
 }
@@ -493,19 +495,18 @@ async fn a_function_at_work_after_a_streamed_response_is_busy() {
 
 /// Reports a failed init phase too late. The first sandbox has an extension, so it is notified of
 /// its shutdown, and then reports the failure.
-async fn fail_too_late(mut inside: FakeSandbox, said: Arc<Notify>) -> ExitStatus {
+async fn fail_too_late(mut inside: FakeSandbox, output: Arc<Notify>) -> ExitStatus {
     let mut client = Client::connect(&inside.runtime_api).await;
     if inside.spec.id.ends_with("-1") {
-        let (path, name) = (
-            "/2020-01-01/extension/register",
-            ("lambda-extension-name", "inner"),
-        );
+        let path = "/2020-01-01/extension/register";
         let events = br#"{"events":["INVOKE"]}"#.to_vec();
-        client.call("POST", path, name, events).await;
+        client
+            .call("POST", path, "lambda-extension-name", "inner", events)
+            .await;
         inside.processes.termination().await;
         let document = br#"{"errorType":"Late"}"#.to_vec();
         client.send("POST", "init/error", document).await;
-        said.notify_one();
+        output.notify_one();
         return ExitStatus::Exited(1);
     }
     loop {
@@ -518,16 +519,16 @@ async fn fail_too_late(mut inside: FakeSandbox, said: Arc<Notify>) -> ExitStatus
 
 #[tokio::test]
 async fn an_init_error_of_a_stopping_sandbox_is_not_reported() {
-    let said = Arc::new(Notify::new());
-    let say = Arc::clone(&said);
-    let driver = FakeDriver::new(move |inside| fail_too_late(inside, Arc::clone(&say)));
+    let output = Arc::new(Notify::new());
+    let sender = Arc::clone(&output);
+    let driver = FakeDriver::new(move |inside| fail_too_late(inside, Arc::clone(&sender)));
     let mut f = Fixture::with(Arc::new(driver), "app.handler", 1, 1_000, |options, _| {
         options.init_timeout = SHORT_INIT;
     })
     .await;
     f.start(1).await;
     f.idle(1).await;
-    said.notified().await;
+    output.notified().await;
     assert_eq!(f.call(1, b"x").await.1, "x");
     f.worker.shutdown().await;
 }

@@ -21,9 +21,9 @@ async fn script(inside: FakeSandbox) -> ExitStatus {
         let event = client.next().await;
         let id = event.header("lambda-runtime-aws-request-id");
         let tenant = event.header("lambda-runtime-aws-tenant-id");
-        let said = format!("{} {tenant}", inside.spec.id).into_bytes();
+        let output = format!("{} {tenant}", inside.spec.id).into_bytes();
         let path = format!("invocation/{id}/response");
-        client.send("POST", &path, said).await;
+        client.send("POST", &path, output).await;
     }
 }
 
@@ -85,8 +85,8 @@ async fn a_sandbox_never_sees_two_tenants_whatever_a_gateway_asks_for() {
     for n in 2..40 {
         let tenant = if n % 3 == 0 { "blue" } else { "green" };
         f.key = of(tenant);
-        let (_, said) = f.call(n, b"{}").await;
-        let (sandbox, seen) = said.split_once(' ').unwrap();
+        let (_, output) = f.call(n, b"{}").await;
+        let (sandbox, seen) = output.split_once(' ').unwrap();
         assert_eq!(seen, tenant);
         let tenants = served.entry(sandbox.to_owned()).or_default();
         tenants.insert(seen.to_owned());
@@ -125,8 +125,8 @@ async fn an_idle_sandbox_yields_to_another_tenant_and_is_dropped() {
     for tenant in ["blue", "green"] {
         let key = version.for_tenant(&tenant.parse().unwrap());
         started(&mut f, &key).await;
-        let (_, said) = f.call(1, b"{}").await;
-        assert!(said.ends_with(tenant), "{said}");
+        let (_, output) = f.call(1, b"{}").await;
+        assert!(output.ends_with(tenant), "{output}");
     }
     // The number of tenants is unlimited, so the worker must forget them.
     while f.worker.engine.all_pools().len() > 1 {
@@ -143,8 +143,8 @@ async fn an_idle_sandbox_gives_way_when_the_driver_has_as_many_as_it_can() {
     for tenant in ["blue", "green"] {
         let key = version.for_tenant(&tenant.parse().unwrap());
         started(&mut f, &key).await;
-        let (_, said) = f.call(1, b"{}").await;
-        assert!(said.ends_with(tenant), "{said}");
+        let (_, output) = f.call(1, b"{}").await;
+        assert!(output.ends_with(tenant), "{output}");
     }
     f.worker.shutdown().await;
 }

@@ -43,9 +43,9 @@ fn with_fractions(shape: &'static Shape, value: &mut Value) {
             all.iter_mut()
                 .for_each(|value| with_fractions(member, value));
         }
-        (ShapeKind::Structure { members }, Value::Object(given)) => {
+        (ShapeKind::Structure { members }, Value::Object(provided)) => {
             for member in *members {
-                if let Some(value) = given.get_mut(member.name) {
+                if let Some(value) = provided.get_mut(member.name) {
                     with_fractions(member.shape, value);
                 }
             }

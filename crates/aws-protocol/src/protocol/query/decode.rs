@@ -150,10 +150,10 @@ impl Form {
                     self.elements(of, &at(flat.name(member.name, of)))?
                 }
                 (Some(flat), ShapeKind::Map { value, .. }) => {
-                    let names = (flat.key(member.name), "Value");
+                    let key = flat.key(member.name);
                     // AWS accepts the member's own name too.
-                    match self.entries(value, &at(flat.entry_name(member.name)), names)? {
-                        None => self.entries(value, &at(member.name), names)?,
+                    match self.entries(value, &at(flat.entry_name(member.name)), key, "Value")? {
+                        None => self.entries(value, &at(member.name), key, "Value")?,
                         entries => entries,
                     }
                 }
@@ -210,11 +210,11 @@ impl Form {
     /// `Attributes.entry.1.value`.
     fn map(&self, of: &'static Shape, path: &str) -> Result<Option<Value>, ApiError> {
         // SNS has other names for the parts of a message's attributes.
-        let names = match self.field(&format!("{path}.entry.1.Name")) {
+        let (key, value) = match self.field(&format!("{path}.entry.1.Name")) {
             Some(_) => ("Name", "Value"),
             None => ("key", "value"),
         };
-        let entries = self.entries(of, &format!("{path}.entry"), names)?;
+        let entries = self.entries(of, &format!("{path}.entry"), key, value)?;
         let is_there = self.field(path).is_some();
         Ok(entries.or_else(|| is_there.then(|| Value::Object(Map::new()))))
     }
@@ -223,7 +223,8 @@ impl Form {
         &self,
         of: &'static Shape,
         path: &str,
-        (key, value): (&str, &str),
+        key: &str,
+        value: &str,
     ) -> Result<Option<Value>, ApiError> {
         let mut entries = Map::new();
         for number in 1..=FIELDS_MAX {

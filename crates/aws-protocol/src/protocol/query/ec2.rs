@@ -51,9 +51,9 @@ pub(crate) fn encode_error(error: &ApiError, request_id: &str) -> Response<Bytes
 
 fn write(out: &mut String, shape: &'static Shape, value: &Value) {
     match (&shape.kind, value) {
-        (ShapeKind::Structure { members }, Value::Object(given)) => {
+        (ShapeKind::Structure { members }, Value::Object(provided)) => {
             for member in *members {
-                if let Some(value) = given.get(member.name).filter(|value| !value.is_null()) {
+                if let Some(value) = provided.get(member.name).filter(|value| !value.is_null()) {
                     element(out, member.body_name, |out| write(out, member.shape, value));
                 }
             }

@@ -158,9 +158,9 @@ pub(super) fn body(
     flat: Option<&'static FlattenedNames>,
 ) {
     match (&shape.kind, value) {
-        (ShapeKind::Structure { members }, Value::Object(given)) => {
+        (ShapeKind::Structure { members }, Value::Object(provided)) => {
             for member in *members {
-                if let Some(value) = given.get(member.name).filter(|value| !value.is_null())
+                if let Some(value) = provided.get(member.name).filter(|value| !value.is_null())
                     && !flat.is_some_and(|flat| write_flattened(out, member, value, flat))
                 {
                     element(out, member.name, |out| body(out, member.shape, value, flat));

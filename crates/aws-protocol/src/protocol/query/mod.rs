@@ -36,7 +36,7 @@ mod tests {
         Ok(members.named)
     }
 
-    fn answer(output: &Value) -> SerializedOutput {
+    fn response_of(output: &Value) -> SerializedOutput {
         SerializedOutput {
             json: output.to_string().into(),
             payload: None,
@@ -112,7 +112,11 @@ mod tests {
             "RoleName": "a<&>\u{1}", "Path": "/", "CreateDate": 1_700_000_000.25,
             "Tags": [{"Key": "k", "Value": ""}], "MaxSessionDuration": 3600,
         }});
-        let response = iam.success(iam.operation("GetRole").unwrap(), &answer(&output), "id-1");
+        let response = iam.success(
+            iam.operation("GetRole").unwrap(),
+            &response_of(&output),
+            "id-1",
+        );
         assert_eq!(response.status(), 200);
         assert_eq!(response.headers()["content-type"], "text/xml");
         assert_eq!(
@@ -139,15 +143,15 @@ mod tests {
     fn an_output_in_json_has_the_names_of_the_xml() {
         let sts = model("sts");
         let operation = sts.operation("GetCallerIdentity").unwrap();
-        let output = answer(&json!({"Account": "000000000000"}));
+        let output = response_of(&json!({"Account": "000000000000"}));
         let response = super::encode_json(operation, &output, "id");
         assert_eq!(response.headers()["content-type"], "application/json");
         let expected = json!({ "GetCallerIdentityResponse": {
             "GetCallerIdentityResult": { "Account": "000000000000" },
             "ResponseMetadata": { "RequestId": "id" },
         } });
-        let answer: Value = serde_json::from_slice(response.body()).unwrap();
-        assert_eq!(answer, expected);
+        let body: Value = serde_json::from_slice(response.body()).unwrap();
+        assert_eq!(body, expected);
     }
 
     #[test]
@@ -177,7 +181,7 @@ mod tests {
         let members = model.members(&route, &parts, &body).unwrap().named;
         let expected = json!({"Attributes": {"a": "b"}});
         assert_eq!(Value::Object(members), expected);
-        let response = model.success(route.operation, &answer(&expected), "id");
+        let response = model.success(route.operation, &response_of(&expected), "id");
         let xml = String::from_utf8_lossy(response.body()).into_owned();
         let entry = "<Attributes><entry><key>a</key><value>b</value></entry></Attributes>";
         assert!(xml.contains(entry), "{xml}");
@@ -191,7 +195,7 @@ mod tests {
         let filters = json!([{"Name": "n", "Values": ["a"]}]);
         let expected = json!({"VpcIds": ["vpc-1"], "Filters": filters, "DryRun": true});
         assert_eq!(Value::Object(members("ec2", form).unwrap()), expected);
-        let output = answer(&json!({"Vpcs": [{"VpcId": "vpc-1"}]}));
+        let output = response_of(&json!({"Vpcs": [{"VpcId": "vpc-1"}]}));
         let response = ec2.success(ec2.operation("DescribeVpcs").unwrap(), &output, "id");
         assert_eq!(
             response.body(),

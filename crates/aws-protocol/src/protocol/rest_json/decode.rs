@@ -63,14 +63,14 @@ fn body_members(
     if !shape.members().iter().any(|member| in_body(&member)) {
         return Ok(Map::new());
     }
-    let mut given = match parse(body, malformed)? {
+    let mut provided = match parse(body, malformed)? {
         None | Some(Value::Null) => return Ok(Map::new()),
         Some(Value::Object(members)) => members,
         Some(_) => return Err(types::unexpected_collection()),
     };
     let mut members = Map::new();
     for member in shape.members().iter().filter(in_body) {
-        if let Some(mut value) = given.remove(member.body_name) {
+        if let Some(mut value) = provided.remove(member.body_name) {
             names::rename(member.shape, &mut value, RenameDirection::Model);
             types::check(member.shape, &value)?;
             members.insert(member.name.to_owned(), value);

@@ -20,8 +20,8 @@ pub(super) fn rename(shape: &Shape, value: &mut Value, towards: RenameDirection)
         return;
     }
     match (&shape.kind, value) {
-        (ShapeKind::Structure { members }, Value::Object(given)) => {
-            rename_all(members, given, towards)
+        (ShapeKind::Structure { members }, Value::Object(provided)) => {
+            rename_all(members, provided, towards)
         }
         (ShapeKind::List { member, .. }, Value::Array(elements)) => {
             elements
@@ -40,7 +40,7 @@ pub(super) fn rename(shape: &Shape, value: &mut Value, towards: RenameDirection)
 /// Renames the members of a structure, and those inside them.
 pub(super) fn rename_all(
     members: &[Member],
-    given: &mut Map<String, Value>,
+    provided: &mut Map<String, Value>,
     towards: RenameDirection,
 ) {
     let mut renamed = Vec::new();
@@ -50,14 +50,14 @@ pub(super) fn rename_all(
             RenameDirection::Body => (member.name, member.body_name),
         };
         if from == to {
-            if let Some(value) = given.get_mut(from) {
+            if let Some(value) = provided.get_mut(from) {
                 rename(member.shape, value, towards);
             }
-        } else if let Some(mut value) = given.remove(from) {
+        } else if let Some(mut value) = provided.remove(from) {
             rename(member.shape, &mut value, towards);
             renamed.push((to.to_owned(), value));
         }
     }
     // Two members may swap their names, so all old names are removed before new ones are added.
-    given.extend(renamed);
+    provided.extend(renamed);
 }

@@ -15,9 +15,9 @@ pub(crate) fn check(shape: &'static Shape, value: &Value) -> Result<(), ApiError
         return Ok(());
     }
     match (&shape.kind, value) {
-        (ShapeKind::Structure { members }, Value::Object(given)) => members
+        (ShapeKind::Structure { members }, Value::Object(provided)) => members
             .iter()
-            .filter_map(|member| Some((member, given.get(member.name)?)))
+            .filter_map(|member| Some((member, provided.get(member.name)?)))
             .try_for_each(|(member, value)| check(member.shape, value)),
         (ShapeKind::List { member, .. }, Value::Array(elements)) => {
             elements.iter().try_for_each(|e| check(member, e))

@@ -104,14 +104,14 @@ impl LeaderPermits {
     /// Records that a worker's new incarnation was committed.
     pub fn on_registered(&mut self, worker: NodeId, incarnation: Incarnation, now: MonotonicMs) {
         self.forget_attempts(worker);
-        let heard = WorkerLiveness {
+        let liveness = WorkerLiveness {
             incarnation,
             last_heard: now,
             session: None,
             reported_at: MonotonicMs(0),
             reports: BTreeMap::new(),
         };
-        self.workers.insert(worker, heard);
+        self.workers.insert(worker, liveness);
     }
 
     /// Records that a worker reconnected. Messages on its last connection may be lost.
@@ -152,16 +152,16 @@ impl LeaderPermits {
         if self.workers.get(&worker).map(|h| h.incarnation) != Some(renewal.incarnation) {
             self.on_registered(worker, renewal.incarnation, now);
         }
-        let heard = self.workers.get_mut(&worker)?;
-        heard.last_heard = now;
-        let is_new_session = heard.session.is_none_or(|s| s < renewal.session);
+        let liveness = self.workers.get_mut(&worker)?;
+        liveness.last_heard = now;
+        let is_new_session = liveness.session.is_none_or(|s| s < renewal.session);
         if is_new_session {
-            heard.session = Some(renewal.session);
+            liveness.session = Some(renewal.session);
         }
         // Renewals may arrive out of order; an older report never replaces a newer one.
-        if is_new_session || heard.reported_at < renewal.sent_at {
-            heard.reported_at = renewal.sent_at;
-            heard.reports = renewal.pools.into_iter().collect();
+        if is_new_session || liveness.reported_at < renewal.sent_at {
+            liveness.reported_at = renewal.sent_at;
+            liveness.reports = renewal.pools.into_iter().collect();
         }
         if is_new_session {
             // Messages from the old session are void, so the leader does not wait for them to take
@@ -240,8 +240,10 @@ impl LeaderPermits {
         sequence: GrantSequence,
         incarnation: Incarnation,
     ) -> Option<PermitAction> {
-        let heard = self.workers.get(worker)?;
-        let session = heard.session.filter(|_| heard.incarnation == incarnation)?;
+        let liveness = self.workers.get(worker)?;
+        let session = liveness
+            .session
+            .filter(|_| liveness.incarnation == incarnation)?;
         Some(PermitAction::SendGrant {
             worker: *worker,
             grant: Grant {
@@ -367,8 +369,8 @@ impl LeaderPermits {
     /// Whether a disconnected worker may reconnect at any moment: either it was heard from
     /// recently, or this leader was just elected.
     pub fn is_expected(&self, worker: NodeId, now: MonotonicMs) -> bool {
-        let heard = self.workers.get(&worker);
-        heard.is_some_and(|h| now.since(h.last_heard) < self.timing.settle_ms)
+        let liveness = self.workers.get(&worker);
+        liveness.is_some_and(|h| now.since(h.last_heard) < self.timing.settle_ms)
     }
 
     /// Whether this leader knows enough to move permits: it has heard from every worker, or it has
@@ -382,8 +384,8 @@ impl LeaderPermits {
     /// incarnation. Permits granted without that worker are unevenly distributed, and the sandboxes
     /// created for them are terminated when the shares are rebalanced.
     pub(super) fn is_any_worker_expected(&self, now: MonotonicMs) -> bool {
-        self.workers.values().any(|heard| {
-            heard.session.is_none() && now.since(heard.last_heard) < self.timing.resend_ms
+        self.workers.values().any(|liveness| {
+            liveness.session.is_none() && now.since(liveness.last_heard) < self.timing.resend_ms
         })
     }
 
@@ -415,9 +417,9 @@ impl LeaderPermits {
                 if now.since(silent_since) < wait_ms || self.is_recent(&key, now) {
                     continue;
                 }
-                if let Some(heard) = self.workers.get_mut(&worker) {
-                    heard.session = None;
-                    heard.reports.clear();
+                if let Some(liveness) = self.workers.get_mut(&worker) {
+                    liveness.session = None;
+                    liveness.reports.clear();
                 }
                 self.attempted.insert(key.clone(), now);
                 self.reclaiming.insert(key, granted.sequence);
@@ -467,10 +469,10 @@ impl LeaderPermits {
             if !self.is_live(key.0, now) || self.is_recent(&key, now) {
                 continue;
             }
-            let Some(heard) = self.workers.get(&key.0) else {
+            let Some(liveness) = self.workers.get(&key.0) else {
                 continue;
             };
-            let report = heard.reports.get(&key.1).copied().unwrap_or_default();
+            let report = liveness.reports.get(&key.1).copied().unwrap_or_default();
             match share {
                 Some((n, sequence)) => {
                     let agrees = report.sequence == sequence && report.ceiling == n;
@@ -482,7 +484,7 @@ impl LeaderPermits {
                         worker: key.0,
                         pool: key.1.clone(),
                         n,
-                        incarnation: heard.incarnation,
+                        incarnation: liveness.incarnation,
                     });
                 }
                 None if report.ceiling == 0 || !shrinks::fits_in_plan(&mut counts, key.0) => {
@@ -490,9 +492,12 @@ impl LeaderPermits {
                 }
                 // The share is absent as of the newest entry; a share committed later has a higher
                 // sequence.
-                None => {
-                    sends.extend(self.send_grant(&key, 0, table.last_sequence(), heard.incarnation))
-                }
+                None => sends.extend(self.send_grant(
+                    &key,
+                    0,
+                    table.last_sequence(),
+                    liveness.incarnation,
+                )),
             }
             self.attempted.insert(key, now);
         }
@@ -507,8 +512,8 @@ impl LeaderPermits {
         &self,
         table: &GrantTable,
     ) -> BTreeMap<ShareKey, Option<(u32, GrantSequence)>> {
-        let reported = self.workers.iter().flat_map(|(worker, heard)| {
-            heard
+        let reported = self.workers.iter().flat_map(|(worker, liveness)| {
+            liveness
                 .reports
                 .keys()
                 .map(|pool| ((*worker, pool.clone()), None))
@@ -667,7 +672,7 @@ mod tests {
     fn the_newest_report_counts_in_any_order_of_arrival() {
         let (table, mut leader) = setup();
         let (all, some) = (report(4, 1, 10), report(2, 0, 9));
-        for (sent_at, said, known) in [
+        for (sent_at, response, known) in [
             (5, all, all),
             (4, some, all),
             (6, some, some),
@@ -675,7 +680,7 @@ mod tests {
         ] {
             let renewal = Renewal {
                 sent_at: ms(sent_at),
-                ..renewal(1, 1, said)
+                ..renewal(1, 1, response)
             };
             leader.on_renewal(&table, renewal, ms(9));
             assert_eq!(leader.report(NodeId(1), &pool()), known, "sent {sent_at}");
@@ -763,7 +768,7 @@ mod tests {
 
     #[test]
     fn draining_and_a_whole_pool_in_one_hand_are_reasons_to_shrink() {
-        let heard = |table: &GrantTable, leader: &mut LeaderPermits, n| {
+        let liveness = |table: &GrantTable, leader: &mut LeaderPermits, n| {
             leader.on_renewal(table, renewal(1, 1, report(n, 0, 10)), ms(1));
             leader.on_renewal(table, renewal(2, 1, None), ms(1));
         };
@@ -772,14 +777,14 @@ mod tests {
             _ => None,
         };
         let (table, mut leader) = setup();
-        heard(&table, &mut leader, 4);
+        liveness(&table, &mut leader, 4);
         assert_eq!(size(leader.plan_shrinks(&table, ms(2))), None);
         leader.set_draining(NodeId(1), true);
         assert_eq!(size(leader.plan_shrinks(&table, ms(2))), Some(0));
 
         let (mut table, mut leader) = setup();
         table.apply(&grow(8), GrantSequence(11)).unwrap();
-        heard(&table, &mut leader, 8);
+        liveness(&table, &mut leader, 8);
         assert_eq!(size(leader.plan_shrinks(&table, ms(2))), Some(7));
     }
 
@@ -789,13 +794,13 @@ mod tests {
         table.set_limit(&pool(), 4, GrantSequence(11));
         leader.on_renewal(&table, renewal(1, 1, report(4, 1, 10)), ms(1));
         leader.on_renewal(&table, renewal(2, 1, None), ms(1));
-        let candidate = |id, has_room| Candidate {
+        let candidate = |id, has_capacity| Candidate {
             worker: NodeId(id),
             incarnation: LIFE,
             load: 0,
             idle_permits: 0,
-            has_room,
-            can_make_room: false,
+            has_capacity,
+            can_evict: false,
         };
         let candidates = [candidate(1, false), candidate(2, true)];
         let need = CapacityNeed {
@@ -843,13 +848,13 @@ mod tests {
         let granted = table.apply(&grow(4), GrantSequence(12)).unwrap();
         assert_eq!(leader.on_committed(&[granted], ms(2)).len(), 1);
         assert_eq!(leader.plan_urgent_shrinks(&table, ms(2)), []);
-        let candidate = |id, has_room| Candidate {
+        let candidate = |id, has_capacity| Candidate {
             worker: NodeId(id),
             incarnation: LIFE,
             load: 0,
             idle_permits: 0,
-            has_room,
-            can_make_room: false,
+            has_capacity,
+            can_evict: false,
         };
         let candidates = [candidate(1, false), candidate(2, true)];
         let need = CapacityNeed {

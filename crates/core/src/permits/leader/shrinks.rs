@@ -30,9 +30,9 @@ impl LeaderPermits {
         outcome: &GrantOutcome,
     ) -> Option<PermitAction> {
         let n = *self.shrinking.get(key).filter(|n| **n < outcome.n)?;
-        let heard = self.workers.get(&key.0)?;
-        let is_same_life = heard.incarnation == outcome.incarnation;
-        let session = heard.session.filter(|_| is_same_life)?;
+        let liveness = self.workers.get(&key.0)?;
+        let is_same_life = liveness.incarnation == outcome.incarnation;
+        let session = liveness.session.filter(|_| is_same_life)?;
         Some(PermitAction::SendShrink {
             worker: key.0,
             shrink: ShrinkRequest {
@@ -53,8 +53,8 @@ impl LeaderPermits {
             return false;
         }
         let is_new = self.draining.insert(worker);
-        if let Some(heard) = self.workers.get(&worker).filter(|_| is_new) {
-            self.lowered.extend(heard.reports.keys().cloned());
+        if let Some(liveness) = self.workers.get(&worker).filter(|_| is_new) {
+            self.lowered.extend(liveness.reports.keys().cloned());
         }
         is_new
     }
@@ -88,9 +88,9 @@ impl LeaderPermits {
         self.uneven.retain(|pool, _| table.limit(pool).is_some());
         self.forget_old_attempts(table, now);
         self.lowered.clear();
-        let wanted = self.wanted_sizes(table, table.pools(), now);
-        self.shrinking.clone_from(&wanted);
-        self.ask_to_shrink(table, wanted, now)
+        let desired = self.target_sizes(table, table.pools(), now);
+        self.shrinking.clone_from(&desired);
+        self.request_shrink(table, desired, now)
     }
 
     /// Does the same as [`Self::plan_shrinks`] for urgent pools only. These are pools with idle
@@ -107,10 +107,10 @@ impl LeaderPermits {
         let limits = pools
             .iter()
             .filter_map(|pool| Some((pool, table.limit(pool)?)));
-        let wanted = self.wanted_sizes(table, limits, now);
+        let desired = self.target_sizes(table, limits, now);
         self.shrinking.retain(|(_, pool), _| !pools.contains(pool));
-        self.shrinking.extend(wanted.clone());
-        self.ask_to_shrink(table, wanted, now)
+        self.shrinking.extend(desired.clone());
+        self.request_shrink(table, desired, now)
     }
 
     /// Drops old attempts for shares that no longer exist. Attempts for the remaining shares
@@ -126,10 +126,10 @@ impl LeaderPermits {
     /// first. A share in use by long invocations stays as it is, and must not delay the others.
     fn next_shrink_requests(
         &self,
-        wanted: BTreeMap<ShareKey, u32>,
+        desired: BTreeMap<ShareKey, u32>,
         now: MonotonicMs,
     ) -> BTreeMap<ShareKey, u32> {
-        let mut due: Vec<(ShareKey, u32)> = wanted
+        let mut due: Vec<(ShareKey, u32)> = desired
             .into_iter()
             .filter(|(key, _)| self.is_live(key.0, now) && !self.is_recent(key, now))
             .collect();
@@ -139,14 +139,14 @@ impl LeaderPermits {
         due.into_iter().collect()
     }
 
-    fn ask_to_shrink(
+    fn request_shrink(
         &mut self,
         table: &GrantTable,
-        wanted: BTreeMap<ShareKey, u32>,
+        desired: BTreeMap<ShareKey, u32>,
         now: MonotonicMs,
     ) -> Vec<PermitAction> {
         let mut actions = Vec::new();
-        for (key, n) in self.next_shrink_requests(wanted, now) {
+        for (key, n) in self.next_shrink_requests(desired, now) {
             let Some(granted) = table.granted(key.0, &key.1) else {
                 continue;
             };
@@ -170,17 +170,17 @@ impl LeaderPermits {
 
     /// Returns the smallest size that any reason requires, for each share of these pools that
     /// exceeds it. Until this leader knows enough to move permits, only limits count as a reason.
-    fn wanted_sizes<'a>(
+    fn target_sizes<'a>(
         &self,
         table: &GrantTable,
         pools: impl Iterator<Item = (&'a PoolKey, u32)>,
         now: MonotonicMs,
     ) -> BTreeMap<ShareKey, u32> {
-        let mut wanted = BTreeMap::new();
+        let mut desired = BTreeMap::new();
         let is_settled = self.is_settled(now);
         let mut want = |key: ShareKey, has: u32, n: u32| {
             if n < has {
-                let smallest: &mut u32 = wanted.entry(key).or_insert(n);
+                let smallest: &mut u32 = desired.entry(key).or_insert(n);
                 *smallest = n.min(*smallest);
             }
         };
@@ -216,6 +216,6 @@ impl LeaderPermits {
                 }
             }
         }
-        wanted
+        desired
     }
 }

@@ -19,10 +19,15 @@ const RETRY_AFTER_S: u32 = 1;
 impl VersionQueue {
     /// Records how many sandboxes of the version a worker has started in total. Sandboxes that
     /// other gateways requested count here too.
-    pub(crate) fn on_sandboxes_started(&self, worker: &Arc<Worker>, begun: u64, now: MonotonicMs) {
+    pub(crate) fn on_sandboxes_started(
+        &self,
+        worker: &Arc<Worker>,
+        started: u64,
+        now: MonotonicMs,
+    ) {
         let mut state = self.state();
         let row = state.row(worker);
-        let others = row.others_begun.on_report(begun, row.own_begun);
+        let others = row.others_started.on_report(started, row.local_started);
         if others > 0 {
             state.terms.scale_out.on_others(others, now);
         }
@@ -35,8 +40,8 @@ impl VersionQueue {
         let pools = Arc::clone(&state.terms.pools);
         let allowed = workers.iter().filter(|worker| state.terms.allow(worker));
         let free: u32 = allowed.map(|w| w.tables.permits_free(&pools)).sum();
-        let kept = usize::try_from(free).unwrap_or(usize::MAX);
-        state.reject_beyond(kept, || InvokeError::Throttled {
+        let retained = usize::try_from(free).unwrap_or(usize::MAX);
+        state.reject_beyond(retained, || InvokeError::Throttled {
             reason: reason.to_owned(),
         });
         // Permits that no invocation here waits for are left to the other functions of the pool,
@@ -82,25 +87,25 @@ impl State {
 
     fn may_wait(&mut self, deadline: MonotonicMs, now: MonotonicMs) -> usize {
         let served = self.served.per_second(now);
-        let most = max_waiting(self.active_sandbox_count(), served, WAIT_MAX_MS);
-        most.min(servable_in_time(served, deadline.since(now)))
+        let max = max_waiting(self.active_sandbox_count(), served, WAIT_MAX_MS);
+        max.min(servable_in_time(served, deadline.since(now)))
     }
 
     /// Rejects the invocations that will get no sandbox in time: no sandbox can be added, or not
     /// enough at once.
     pub(super) fn shed(&mut self, now: MonotonicMs) {
         if self.is_saturated(now) {
-            let kept = self.may_wait(MonotonicMs(u64::MAX), now);
+            let retained = self.may_wait(MonotonicMs(u64::MAX), now);
             let error = self.too_many();
-            self.reject_beyond(kept, || error.clone());
+            self.reject_beyond(retained, || error.clone());
         }
         if !self.terms.scale_out.allows_start(now) || self.sandboxes_left(now) == 0 {
             // One invocation may wait for each sandbox that exists or is starting.
             let usable = self.terms.sandboxes_max.unwrap_or(u32::MAX);
-            let kept =
+            let retained =
                 usize::try_from(self.active_sandbox_count().min(usable)).unwrap_or(usize::MAX);
             let reason = self.terms.quota.concurrency_reason();
-            self.reject_beyond(kept, || InvokeError::Limited {
+            self.reject_beyond(retained, || InvokeError::Limited {
                 reason,
                 retry_after_s: RETRY_AFTER_S,
             });
@@ -122,11 +127,11 @@ impl State {
     /// Returns how many more sandboxes the version may have. Sandboxes that the version cannot use
     /// do not count. Nor do idle sandboxes without a free permit, and starts on stalled disks.
     pub(super) fn sandboxes_left(&self, now: MonotonicMs) -> u32 {
-        let Some(most) = self.terms.sandboxes_max else {
+        let Some(max) = self.terms.sandboxes_max else {
             return u32::MAX;
         };
         let stalled = self.stalled(now);
-        self.usable().fold(most, |left, row| {
+        self.usable().fold(max, |left, row| {
             let has_permits = row.worker.tables.permits_free(&self.terms.pools) > 0;
             let idle = if has_permits { row.idle() } else { 0 };
             let is_stalled = stalled.contains(&row.worker.id);
@@ -142,11 +147,11 @@ impl State {
     /// Whether as many sandboxes are busy as the version may have. Sandboxes from before the
     /// maximum was set may stay idle.
     pub(super) fn is_at_maximum(&self) -> bool {
-        let Some(most) = self.terms.sandboxes_max else {
+        let Some(max) = self.terms.sandboxes_max else {
             return false;
         };
         let busy = self.usable().map(|row| row.busy);
-        busy.fold(0, u32::saturating_add) >= most
+        busy.fold(0, u32::saturating_add) >= max
     }
 
     fn permits_free(&self) -> usize {
@@ -169,8 +174,10 @@ impl State {
             .peekable();
         let has_workers = open.peek().is_some();
         let has_hope = open.any(|row| {
-            let room = row.start_capacity(memory_mib);
-            let memory_left = room.free_memory_mib.saturating_add(room.idle_memory_mib);
+            let capacity = row.start_capacity(memory_mib);
+            let memory_left = capacity
+                .free_memory_mib
+                .saturating_add(capacity.idle_memory_mib);
             memory_left >= u64::from(memory_mib) || !row.worker.tables.is_reported()
         });
         self.saturated = if unplaced > 0 && has_workers && !has_hope {

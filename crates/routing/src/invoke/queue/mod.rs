@@ -31,7 +31,7 @@ use crate::rules::queue::{SOON_MS, Ticket, WaitQueue};
 
 /// The time after which a requested start that no report shows is considered lost, and requested
 /// again.
-const START_ASK_TTL_MS: u64 = 1_000;
+const START_REQUEST_TTL_MS: u64 = 1_000;
 
 /// The maximum number of blank rows: rows of workers about which nothing is known. The first limit
 /// is for an empty queue, the second one for a queue with waiting invocations. In a cluster with no
@@ -128,9 +128,9 @@ pub(crate) struct VersionQueue {
     /// Wakes the task that manages the queue.
     pub(crate) changed: Notify,
     /// Whether the leader is being asked for permits for this queue.
-    pub(crate) asking: AtomicBool,
+    pub(crate) requesting: AtomicBool,
     /// The number of leader responses so far.
-    pub(crate) answers: AtomicU32,
+    pub(crate) responses: AtomicU32,
     state: Mutex<State>,
 }
 
@@ -150,8 +150,8 @@ impl VersionQueue {
         Self {
             key,
             changed: Notify::new(),
-            asking: AtomicBool::new(false),
-            answers: AtomicU32::new(0),
+            requesting: AtomicBool::new(false),
+            responses: AtomicU32::new(0),
             state: Mutex::new(State {
                 tickets: WaitQueue::new(QUEUE_PER_FUNCTION),
                 waiters: BTreeMap::new(),
@@ -188,7 +188,7 @@ impl VersionQueue {
             state.terms = terms.clone();
         }
         if (again || state.tickets.is_empty())
-            && let Some(picked) = state.reserve_best(&[], again && self.is_asking(), now, draws)
+            && let Some(picked) = state.reserve_best(&[], again && self.is_requesting(), now, draws)
         {
             return AcquireResult::Slot(picked.promise(self));
         }
@@ -255,13 +255,13 @@ impl VersionQueue {
 
     /// Records that an invocation completed or was rejected on the worker, and how many sandboxes
     /// are free there now.
-    pub(crate) fn on_ended(
+    pub(crate) fn on_completed(
         self: &Arc<Self>,
         worker: &Arc<Worker>,
         free: FreeSandboxes,
         now: MonotonicMs,
     ) {
-        self.state().on_ended(self, worker, free, now);
+        self.state().on_completed(self, worker, free, now);
     }
 
     /// Does the same for an invocation that ran.
@@ -273,7 +273,7 @@ impl VersionQueue {
     ) {
         let mut state = self.state();
         state.ended.on_served(now);
-        state.on_ended(self, worker, free, now);
+        state.on_completed(self, worker, free, now);
     }
 
     /// Records that the worker has no sandbox of the version any more. Invocations sent there
@@ -308,14 +308,14 @@ impl VersionQueue {
         let mut state = self.state();
         let is_doubtful = why == StartRejection::UnknownVersion && state.is_refresh_due(now);
         let row = state.row(worker);
-        let not_begun = row.forget_requested_starts();
+        let not_started = row.forget_requested_starts();
         let pause = match why {
             StartRejection::NoMemory => NO_MEMORY_PAUSE_MS,
             StartRejection::UnknownVersion => UNKNOWN_VERSION_PAUSE_MS,
             StartRejection::NotRunnable(_) => NOT_RUNNABLE_PAUSE_MS,
         };
-        row.refused = Some((why, now.plus(pause)));
-        state.terms.scale_out.on_not_started(not_begun);
+        row.last_rejection = Some((why, now.plus(pause)));
+        state.terms.scale_out.on_not_started(not_started);
         drop(state);
         self.changed.notify_one();
         is_doubtful
@@ -392,8 +392,8 @@ impl VersionQueue {
     }
 
     /// Whether the leader is being asked, or was asked a moment ago.
-    fn is_asking(&self) -> bool {
-        self.asking.load(Ordering::Acquire)
+    fn is_requesting(&self) -> bool {
+        self.requesting.load(Ordering::Acquire)
     }
 
     /// Whether a task is managing the queue.
@@ -412,25 +412,25 @@ impl State {
         // A new incarnation of the worker is another `Worker`, so the row of the old one is
         // invalid.
         let streams = &mut self.streams;
-        let mut make = || {
+        let mut build = || {
             *streams += 1;
             WorkerRow::new(Arc::clone(worker), *streams)
         };
         match self.rows.entry(worker.id) {
-            Entry::Vacant(vacant) => vacant.insert(make()),
+            Entry::Vacant(vacant) => vacant.insert(build()),
             Entry::Occupied(mut known) => {
                 if !Arc::ptr_eq(&known.get().worker, worker) {
-                    known.insert(make());
+                    known.insert(build());
                 }
                 known.into_mut()
             }
         }
     }
 
-    /// Removes blank rows if there are more than `most` rows. A blank row is recreated when its
+    /// Removes blank rows if there are more than `max` rows. A blank row is recreated when its
     /// worker is considered.
-    fn drop_blank_rows(&mut self, most: usize, now: MonotonicMs) {
-        if self.rows.len() > most {
+    fn drop_blank_rows(&mut self, max: usize, now: MonotonicMs) {
+        if self.rows.len() > max {
             self.rows.retain(|_, row| !row.is_blank(now));
         }
     }
@@ -450,7 +450,7 @@ impl State {
     fn serve(&mut self, queue: &Arc<VersionQueue>, now: MonotonicMs) {
         // Without this, a worker that rejected for lack of a permit would be tried again after each
         // report until the leader has responded.
-        let sure = queue.is_asking();
+        let sure = queue.is_requesting();
         // The random draws only keep many gateways from choosing the same fresh sandbox. Here the
         // sandbox has just become free.
         while !self.tickets.is_empty() {
@@ -491,9 +491,9 @@ impl State {
         }
     }
 
-    /// Rejects the last waiting invocations, so that only `kept` of them stay.
-    fn reject_beyond(&mut self, kept: usize, error: impl Fn() -> InvokeError) {
-        while self.tickets.len() > kept
+    /// Rejects the last waiting invocations, so that only `retained` of them stay.
+    fn reject_beyond(&mut self, retained: usize, error: impl Fn() -> InvokeError) {
+        while self.tickets.len() > retained
             && let Some(last) = self.tickets.drop_last()
         {
             self.reject(last, error());

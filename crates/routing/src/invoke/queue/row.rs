@@ -6,7 +6,7 @@ use hearth_core::ids::MonotonicMs;
 use hearth_core::versions::Pools;
 
 use super::super::worker::Worker;
-use super::{START_ASK_TTL_MS, StartRejection};
+use super::{START_REQUEST_TTL_MS, StartRejection};
 use crate::rules::choice::Candidate;
 use crate::rules::placement::StartCapacity;
 use crate::rules::rate::RemoteCountTracker;
@@ -41,9 +41,9 @@ pub(super) struct WorkerRow {
     pub(super) shown: u32,
     pub(super) requested: RequestedStarts,
     /// The number of this gateway's starts that the worker has initiated or may have initiated.
-    pub(super) own_begun: u64,
-    pub(super) others_begun: RemoteCountTracker,
-    pub(super) refused: Option<(StartRejection, MonotonicMs)>,
+    pub(super) local_started: u64,
+    pub(super) others_started: RemoteCountTracker,
+    pub(super) last_rejection: Option<(StartRejection, MonotonicMs)>,
 }
 
 /// The requested starts that no report shows yet.
@@ -66,9 +66,9 @@ impl WorkerRow {
             busy: 0,
             shown: 0,
             requested: RequestedStarts::default(),
-            own_begun: 0,
-            others_begun: RemoteCountTracker::default(),
-            refused: None,
+            local_started: 0,
+            others_started: RemoteCountTracker::default(),
+            last_rejection: None,
         }
     }
 
@@ -81,7 +81,7 @@ impl WorkerRow {
     /// Whether the worker has no sandbox, and no requested start is still to appear.
     pub(super) fn is_unused(&self, now: MonotonicMs) -> bool {
         let is_awaited =
-            self.requested.starts > 0 && now.since(self.requested.at) < START_ASK_TTL_MS;
+            self.requested.starts > 0 && now.since(self.requested.at) < START_REQUEST_TTL_MS;
         self.reported + self.starting + self.busy == 0 && !is_awaited
     }
 
@@ -128,7 +128,7 @@ impl WorkerRow {
         Candidate {
             worker: self.worker.id,
             idle: self.idle(),
-            in_flight_own: tables.own_in_flight(),
+            in_flight_local: tables.local_in_flight(),
             reported_load: tables.load(),
             permits_free: tables.permits_free(pools),
             draining: tables.is_draining(),
@@ -143,7 +143,7 @@ impl WorkerRow {
     /// start appears later, it is counted like a start of another gateway.
     pub(super) fn forget_requested_starts(&mut self) -> u32 {
         let request = std::mem::take(&mut self.requested.starts);
-        self.own_begun = self.own_begun.saturating_sub(u64::from(request));
+        self.local_started = self.local_started.saturating_sub(u64::from(request));
         request
     }
 
@@ -151,11 +151,11 @@ impl WorkerRow {
     /// for another one of it.
     pub(super) fn start_capacity(&self, memory_mib: u32) -> StartCapacity {
         let has_code = self.idle() + self.busy + self.starting > 0;
-        let room = self.worker.tables.start_capacity(self.worker.id, has_code);
+        let capacity = self.worker.tables.start_capacity(self.worker.id, has_code);
         let own_idle = u64::from(self.reported) * u64::from(memory_mib);
         StartCapacity {
-            idle_memory_mib: room.idle_memory_mib.saturating_sub(own_idle),
-            ..room
+            idle_memory_mib: capacity.idle_memory_mib.saturating_sub(own_idle),
+            ..capacity
         }
     }
 
@@ -167,13 +167,15 @@ impl WorkerRow {
     /// Whether the worker has no sandbox of the version, and recently reported that it cannot have
     /// one.
     pub(super) fn cannot_run(&self, now: MonotonicMs) -> bool {
-        let is_refused = |(why, until): &(StartRejection, MonotonicMs)| {
+        let is_rejected = |(why, until): &(StartRejection, MonotonicMs)| {
             matches!(why, StartRejection::NotRunnable(_)) && now < *until
         };
-        self.sandboxes() == 0 && self.refused.as_ref().is_some_and(is_refused)
+        self.sandboxes() == 0 && self.last_rejection.as_ref().is_some_and(is_rejected)
     }
 
     pub(super) fn may_start(&self, now: MonotonicMs) -> bool {
-        self.refused.as_ref().is_none_or(|(_, until)| now >= *until)
+        self.last_rejection
+            .as_ref()
+            .is_none_or(|(_, until)| now >= *until)
     }
 }

@@ -62,7 +62,7 @@ impl PickedWorker {
 
 impl State {
     /// Frees the sandbox of an invocation that has completed, and serves the waiting ones.
-    pub(super) fn on_ended(
+    pub(super) fn on_completed(
         &mut self,
         queue: &Arc<VersionQueue>,
         worker: &Arc<Worker>,

@@ -9,7 +9,7 @@ use hearth_core::ids::{MonotonicMs, NodeId};
 use hearth_core::versions::Pools;
 
 use super::super::worker::Worker;
-use super::{PermitRequest, QueuePlan, START_ASK_TTL_MS, StartRejection, State, WorkerRow};
+use super::{PermitRequest, QueuePlan, START_REQUEST_TTL_MS, StartRejection, State, WorkerRow};
 use crate::rules::placement::{StartCapacity, place, stalled};
 use crate::rules::queue::{SandboxDemand, is_served_soon, may_be_saturated};
 
@@ -48,7 +48,7 @@ impl State {
             if !Arc::ptr_eq(&row.worker, worker) {
                 return None;
             }
-            match &row.refused {
+            match &row.last_rejection {
                 Some((StartRejection::NotRunnable(text), until))
                     if now < *until && row.idle() + row.starting == 0 =>
                 {
@@ -65,35 +65,35 @@ impl State {
         let memory_mib = self.terms.memory_mib;
         let pools = Arc::clone(&self.terms.pools);
         for row in self.rows.values_mut() {
-            if now.since(row.requested.at) >= START_ASK_TTL_MS {
+            if now.since(row.requested.at) >= START_REQUEST_TTL_MS {
                 self.terms
                     .scale_out
                     .on_not_started(row.forget_requested_starts());
             }
         }
         let stalled = self.stalled(now);
-        let wanted = self.demand(&stalled).starts_wanted();
-        let mut wanted = wanted.min(self.sandboxes_left(now));
+        let requested = self.demand(&stalled).starts_needed();
+        let mut requested = requested.min(self.sandboxes_left(now));
         let mut starts: Vec<(Arc<Worker>, u32)> = Vec::new();
-        let saturated = self.saturated(wanted, now);
-        let mut rooms = if wanted > 0 {
+        let saturated = self.saturated(requested, now);
+        let mut rooms = if requested > 0 {
             self.start_candidates(&pools, &[stalled.as_slice(), &saturated].concat(), now)
         } else {
             Vec::new()
         };
-        while wanted > 0
+        while requested > 0
             && self.terms.scale_out.allows_start(now)
             && let Some(worker) = self.place_one(&pools, &mut rooms, now)
         {
-            wanted -= 1;
+            requested -= 1;
             match starts.iter_mut().find(|(w, _)| w.id == worker.id) {
                 Some((_, count)) => *count += 1,
                 None => starts.push((worker, 1)),
             }
         }
-        self.record_saturation(wanted, memory_mib, now);
+        self.record_saturation(requested, memory_mib, now);
         // If CPUs are saturated, the busy sandboxes serve the other invocations.
-        let unplaced = if saturated.is_empty() { wanted } else { 0 };
+        let unplaced = if saturated.is_empty() { requested } else { 0 };
         let need = self.permit_request(&pools, &stalled, unplaced, now);
         QueuePlan { starts, need }
     }
@@ -109,15 +109,15 @@ impl State {
             .rows
             .values()
             .map(|row| (row, row.start_capacity(memory_mib)));
-        let rooms = rooms.filter(|(row, room)| room.disk_stalls || could(row));
-        let rooms: Vec<_> = rooms.map(|(_, room)| room).collect();
+        let rooms = rooms.filter(|(row, capacity)| capacity.disk_stalls || could(row));
+        let rooms: Vec<_> = rooms.map(|(_, capacity)| capacity).collect();
         stalled(&rooms, memory_mib)
     }
 
     /// Returns the workers that get no new sandboxes because their CPUs are saturated, while their
     /// busy sandboxes serve the waiting invocations soon. Returns none if these workers lack
     /// permits: the leader decides whether the invocations may wait at all.
-    fn saturated(&mut self, wanted: u32, now: MonotonicMs) -> Vec<NodeId> {
+    fn saturated(&mut self, requested: u32, now: MonotonicMs) -> Vec<NodeId> {
         if !self.serves_soon(now) {
             return Vec::new();
         }
@@ -127,7 +127,7 @@ impl State {
         };
         let rows = || self.rows.values().filter(is_saturated);
         let permits = rows().map(|row| row.worker.tables.permits_free(&self.terms.pools));
-        if permits.fold(0, u32::saturating_add) < wanted {
+        if permits.fold(0, u32::saturating_add) < requested {
             return Vec::new();
         }
         rows().map(|row| row.worker.id).collect()
@@ -187,10 +187,10 @@ impl State {
         let row = self.rows.get_mut(&id)?;
         row.requested.starts += 1;
         row.requested.at = now;
-        row.own_begun += 1;
+        row.local_started += 1;
         self.terms.scale_out.on_requested(now);
         row.worker.tables.on_start_requested(memory_mib);
-        rooms.retain(|room| room.worker != id);
+        rooms.retain(|capacity| capacity.worker != id);
         if row.has_permit(pools) {
             rooms.push(row.start_capacity(memory_mib));
         }
@@ -247,7 +247,7 @@ impl State {
         }
         let idle = free.iter().map(|row| row.idle());
         let idle = idle.fold(0, u32::saturating_add);
-        let most = if idle > 0 { idle } else { u32::MAX };
+        let max = if idle > 0 { idle } else { u32::MAX };
         let free: BTreeSet<NodeId> = free.iter().map(|row| row.worker.id).collect();
         let starts_only = |row: &WorkerRow| !free.is_empty() && !free.contains(&row.worker.id);
         // Permits are useless on a worker that does not keep up or has a stalled disk, even if the
@@ -267,7 +267,7 @@ impl State {
         Some(PermitRequest {
             pool: Arc::new(pools.on_demand.clone()),
             place: self.terms.place.clone(),
-            wanted: most.min(unplaced.max(1)),
+            wanted: max.min(unplaced.max(1)),
             memory_mib,
             refused_by: ids(&rejected),
             ejected: ids(&ejected),

@@ -12,6 +12,7 @@
 //! position of the shard is before the first record that is not settled.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use hearth_core::ids::{MonotonicMs, UnixMs};
@@ -33,9 +34,9 @@ const OPEN_MAX: usize = 10_000;
 /// of a cluster's servers take most of it.
 const FRAME_BYTES: usize = 4_096;
 /// Minimum and maximum backoff after a function error. AWS documents none.
-const FAILED_MS: (u64, u64) = (500, 30_000);
+const FAILED_MS: RangeInclusive<u64> = 500..=30_000;
 /// Minimum and maximum backoff after a batch was rejected.
-const REJECTED_MS: (u64, u64) = (100, 5_000);
+const REJECTED_MS: RangeInclusive<u64> = 100..=5_000;
 
 /// The current time on both clocks.
 #[derive(Clone, Copy, Debug)]
@@ -74,7 +75,7 @@ pub struct Batch {
     /// Attempts that the function failed.
     attempts: u32,
     /// Consecutive attempts that were rejected.
-    refusals: u32,
+    rejections: u32,
     due: MonotonicMs,
     /// The function's last response to these records.
     pub last: Option<LastResponse>,
@@ -175,7 +176,7 @@ pub struct ShardLanes {
     position: ShardPosition,
     /// The open window, with the position before its first record.
     window: Option<(Window, ShardPosition)>,
-    is_ended: bool,
+    is_completed: bool,
     is_ok: Option<bool>,
 }
 
@@ -190,15 +191,15 @@ impl ShardLanes {
             bytes: 0,
             position: progress.position,
             window: None,
-            is_ended: false,
+            is_completed: false,
             is_ok: progress.is_ok,
         }
     }
 
     /// Whether more records should be read.
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         let running = self.rules.lanes * self.rules.batch_size;
-        !self.is_ended && self.bytes < BYTES_MAX && self.open.len() < OPEN_MAX.max(2 * running)
+        !self.is_completed && self.bytes < BYTES_MAX && self.open.len() < OPEN_MAX.max(2 * running)
     }
 
     /// Returns the size of the records in memory, bytes.
@@ -222,7 +223,7 @@ impl ShardLanes {
 
     /// Whether all records of the shard are settled, and no more will arrive.
     pub fn is_finished(&self) -> bool {
-        self.is_ended && self.open.is_empty() && self.window.is_none()
+        self.is_completed && self.open.is_empty() && self.window.is_none()
     }
 
     /// Appends newly read records. Records without JSON did not pass the filters.
@@ -254,7 +255,7 @@ impl ShardLanes {
 
     /// Records that the shard has no records beyond those already added.
     pub fn end(&mut self) {
-        self.is_ended = true;
+        self.is_completed = true;
     }
 
     /// Advances the position past settled records.
@@ -294,11 +295,11 @@ impl ShardLanes {
         let batch = batches.front_mut()?;
         let is_old = |record: &Record| {
             let age_ms = now.unix.0.saturating_sub(record.at.0);
-            rules.age_max_ms.is_some_and(|most_ms| age_ms > most_ms)
+            rules.age_max_ms.is_some_and(|max_ms| age_ms > max_ms)
         };
         let old = batch.records().take_while(|record| is_old(record)).count();
         // Only a successful invocation closes a window, so the final invocation is never abandoned.
-        let is_exhausted = rules.retries_max.is_some_and(|most| batch.attempts > most);
+        let is_exhausted = rules.retries_max.is_some_and(|max| batch.attempts > max);
         let (task, batch) = if old > 0 {
             let old = batch.take_first(old);
             batches.pop_front_if(|batch| batch.entries.is_empty());
@@ -341,7 +342,7 @@ impl ShardLanes {
             }
             let is_over = match queue.front() {
                 Some(entry) => !window.has(entry.record.at),
-                None => self.is_ended || window.left_ms(now.unix) == 0,
+                None => self.is_completed || window.left_ms(now.unix) == 0,
             };
             if is_over {
                 return of_part(WindowPart::Final);
@@ -349,22 +350,23 @@ impl ShardLanes {
         }
         let window = self.window.as_ref().map(|(window, _)| window);
         let state_bytes = window.map_or(0, |_| STATE_MAX_BYTES);
-        let mut room = SYNC_REQUEST_MAX_BYTES - FRAME_BYTES - state_bytes;
+        let mut available = SYNC_REQUEST_MAX_BYTES - FRAME_BYTES - state_bytes;
         let mut is_full = false;
         let fitting = queue
             .iter()
             .take(self.rules.batch_size)
             .take_while(|entry| {
                 let bytes = entry.record.json.len() + 1;
-                let fits = bytes <= room && window.is_none_or(|window| window.has(entry.record.at));
+                let fits =
+                    bytes <= available && window.is_none_or(|window| window.has(entry.record.at));
                 is_full |= !fits;
-                room = room.saturating_sub(bytes);
+                available = available.saturating_sub(bytes);
                 fits
             });
         // A record that is too large on its own is rejected when the function is invoked.
         let count = fitting.count().max(1);
         let waited_ms = now.monotonic.since(queue.front()?.since);
-        is_full |= count >= self.rules.batch_size || self.is_ended;
+        is_full |= count >= self.rules.batch_size || self.is_completed;
         if !is_full && waited_ms < self.rules.wait_ms {
             return None;
         }
@@ -410,14 +412,14 @@ impl ShardLanes {
                 }
                 self.settle(&batch.entries);
             }
-            BatchOutcome::Refused => {
-                batch.due = now.monotonic.plus(pause_ms(REJECTED_MS, batch.refusals));
-                batch.refusals = batch.refusals.saturating_add(1);
+            BatchOutcome::Rejected => {
+                batch.due = now.monotonic.plus(pause_ms(REJECTED_MS, batch.rejections));
+                batch.rejections = batch.rejections.saturating_add(1);
                 self.lanes[lane].batches.push_front(batch);
             }
             BatchOutcome::Failed { done, state } => {
                 self.is_ok = Some(false);
-                batch.refusals = 0;
+                batch.rejections = 0;
                 if done > 0 {
                     // The rest is a new batch with its own attempt count, as in AWS.
                     let settled = batch.take_first(done);
@@ -450,8 +452,9 @@ impl ShardLanes {
 }
 
 /// Returns a delay that doubles with each previous attempt.
-fn pause_ms((least, most): (u64, u64), before: u32) -> u64 {
-    least.saturating_mul(1 << before.min(20)).min(most)
+fn pause_ms(range: RangeInclusive<u64>, before: u32) -> u64 {
+    let (min, max) = range.into_inner();
+    min.saturating_mul(1 << before.min(20)).min(max)
 }
 
 #[cfg(test)]
@@ -470,15 +473,15 @@ mod tests {
     };
 
     fn rules(members: Value) -> Arc<StreamRules> {
-        let mut said = MappingRequestFields {
+        let mut fields = MappingRequestFields {
             source_arn: Some(ORIGIN.source_arn.to_owned()),
             ..MappingRequestFields::default()
         };
-        said.members.put("StartingPosition", Some("TRIM_HORIZON"));
+        fields.members.put("StartingPosition", Some("TRIM_HORIZON"));
         for (name, value) in members.as_object().unwrap() {
-            said.members.put(name, Some(value));
+            fields.members.put(name, Some(value));
         }
-        let mapping = Mapping::new("id", &"f".parse().unwrap(), &said, UnixMs(1));
+        let mapping = Mapping::new("id", &"f".parse().unwrap(), &fields, UnixMs(1));
         Arc::new(StreamRules::from_mapping(&mapping.unwrap()))
     }
 
@@ -578,11 +581,11 @@ mod tests {
                 json!([[3, 4]]),
             ),
         ];
-        for (members, wanted, wanted_up) in table {
+        for (members, expected, wanted_up) in table {
             let mut lanes = lanes(members.clone());
             lanes.take(records(1..=4), at(0));
             let (runs, given_up) = play(&mut lanes, poison);
-            assert_eq!(json!(runs), wanted, "{members}");
+            assert_eq!(json!(runs), expected, "{members}");
             assert_eq!(json!(given_up), wanted_up, "{members}");
             assert_eq!(lanes.progress().position, after(4));
             assert_eq!((lanes.bytes(), lanes.is_finished()), (0, false));
@@ -616,7 +619,7 @@ mod tests {
             let now = at(lanes.wait_ms(at(0)).unwrap());
             let job = lanes.next(now).unwrap();
             assert_eq!(job.task, BatchAction::Run);
-            lanes.complete_job(job, BatchOutcome::Refused, now);
+            lanes.complete_job(job, BatchOutcome::Rejected, now);
             assert_eq!(lanes.wait_ms(now), Some(pause));
         }
         let job = lanes.next(at(62_001)).unwrap();
@@ -691,7 +694,7 @@ mod tests {
         let mut lanes = lanes(json!({"ParallelizationFactor": 2}));
         let mut read = 0;
         let mut stuck = None;
-        while lanes.has_room() && read < 100_000 {
+        while lanes.has_capacity() && read < 100_000 {
             lanes.take(records(read..read + 500), at(0));
             read += 500;
             while let Some(job) = lanes.next(at(0)) {
@@ -799,13 +802,13 @@ mod tests {
             })
         };
         let read = |text: String| serde_json::from_str::<Value>(&text).unwrap();
-        let wanted = json!({
+        let expected = json!({
             "requestContext": {"requestId": "r", "functionArn": "f", "condition": "RetryAttemptsExhausted", "approximateInvokeCount": 1},
             "responseContext": {"statusCode": 200, "executedVersion": "$LATEST", "functionError": null},
             "version": "1.0", "timestamp": "2019-11-14T00:40:00.000Z",
             "KinesisBatchInfo": info("1970-01-01T00:00:01.000Z", "1970-01-01T00:00:02.000Z"),
         });
-        assert_eq!(read(failure.document(None)), wanted);
+        assert_eq!(read(failure.document(None)), expected);
         failure.origin.source_arn = "arn:aws:dynamodb:r:1:table/t/stream/s";
         failure.condition = DiscardReason::RecordAgeExceeded;
         let document = read(failure.document(Some("{}")));

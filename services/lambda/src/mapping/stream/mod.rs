@@ -2,23 +2,23 @@
 //! whose partitions are read as shards. `shards` says which shards are read, and from which
 //! position. `record` has the records as functions get them, and `topic` those of topics. `lanes`
 //! decides which records a function gets together, what is retried and what is discarded.
-//! `tumbling` has stateful windows. `answer` parses a function's response. `failure` has the
+//! `tumbling` has stateful windows. `outcome` parses a function's response. `failure` has the
 //! document for the on-failure destination. `pace` has the pauses between reads. Source:
 //! <https://docs.aws.amazon.com/lambda/latest/dg/with-kinesis.html>.
 
-mod answer;
 mod failure;
 mod lanes;
+mod outcome;
 mod pace;
 mod record;
 mod shards;
 mod topic;
 mod tumbling;
 
-pub use answer::BatchOutcome;
 pub use failure::{DiscardReason, DiscardedBatch, object_key};
 use hearth_core::ids::UnixMs;
 pub use lanes::{Batch, BatchAction, BatchJob, ClockReading, LastResponse, ShardLanes};
+pub use outcome::BatchOutcome;
 pub use pace::ReadPacer;
 pub use record::{DynamoDbRecord, KinesisRecord, Record, RecordOrigin};
 use serde_json::Value;

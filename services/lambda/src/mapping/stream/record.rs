@@ -212,7 +212,7 @@ mod tests {
             ("495", UnixMs(1_607_497_475_250))
         );
         let entry: Value = serde_json::from_str(&record.json).unwrap();
-        let wanted = json!({
+        let expected = json!({
             "kinesis": {
                 "kinesisSchemaVersion": "1.0", "partitionKey": "k", "sequenceNumber": "495", "data": "aGk=",
                 "approximateArrivalTimestamp": 1_607_497_475.25,
@@ -221,19 +221,19 @@ mod tests {
             "eventName": "aws:kinesis:record", "invokeIdentityArn": KINESIS.role, "awsRegion": "eu-west-1",
             "eventSourceARN": KINESIS.source_arn,
         });
-        assert_eq!(entry, wanted);
+        assert_eq!(entry, expected);
     }
 
     #[test]
     fn filters_look_into_the_data_of_kinesis() {
-        for (pattern, data, wanted) in [
+        for (pattern, data, expected) in [
             (r#"{"data":{"n":[1]}}"#, r#"{"n":1}"#, true),
             (r#"{"data":{"n":[1]}}"#, r#"{"n":2}"#, false),
             (r#"{"data":{"n":[{"exists":false}]}}"#, "text", false),
             (r#"{"partitionKey":["k"]}"#, "text", true),
         ] {
             let record = kinesis(data.as_bytes()).record(KINESIS, &filters(pattern));
-            assert_eq!(!record.json.is_empty(), wanted, "{pattern} {data}");
+            assert_eq!(!record.json.is_empty(), expected, "{pattern} {data}");
         }
     }
 
@@ -262,11 +262,11 @@ mod tests {
             ("111", UnixMs(1_479_499_740_000))
         );
         let entry: Value = serde_json::from_str(&record.json).unwrap();
-        let wanted = json!({
+        let expected = json!({
             "eventID": "e", "eventName": "REMOVE", "dynamodb": change, "eventSourceARN": source,
             "userIdentity": {"principalId": "dynamodb.amazonaws.com", "type": "Service"},
         });
-        assert_eq!(entry, wanted);
+        assert_eq!(entry, expected);
         let other = read(Some(r#"{"eventName":["INSERT"]}"#));
         assert_eq!((other.json.as_str(), other.key), ("", record.key));
         let same = r#"{"dynamodb":{"NewImage":{"n":{"N":["1"]}}}}"#;

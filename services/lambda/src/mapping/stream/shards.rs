@@ -102,17 +102,17 @@ impl ShardPosition {
     }
 }
 
-/// Returns the shards to start reading now: those that are neither `read` nor `ended`, and whose
+/// Returns the shards to start reading now: those that are neither `read` nor `completed`, and whose
 /// parents have ended or no longer exist.
 pub fn next<'a>(
     listed: &'a [Shard],
     read: &BTreeSet<String>,
-    ended: &BTreeSet<String>,
+    completed: &BTreeSet<String>,
 ) -> Vec<&'a Shard> {
     let known: BTreeSet<&String> = listed.iter().map(|shard| &shard.id).collect();
-    let is_open = |id: &String| known.contains(id) && !ended.contains(id);
+    let is_open = |id: &String| known.contains(id) && !completed.contains(id);
     let is_next = |shard: &&Shard| {
-        let is_new = !read.contains(&shard.id) && !ended.contains(&shard.id);
+        let is_new = !read.contains(&shard.id) && !completed.contains(&shard.id);
         is_new && !shard.parents.iter().any(is_open)
     };
     listed.iter().filter(is_next).collect()
@@ -140,16 +140,16 @@ mod tests {
             shard("d", &[]),
             shard("e", &["c", "d"]),
         ];
-        for (read, ended, wanted) in [
+        for (read, completed, expected) in [
             (&[][..], &[][..], &["a", "d"][..]),
             (&["a", "d"], &[], &[]),
             (&["d"], &["a"], &["b", "c"]),
             (&["b", "c"], &["a", "d"], &[]),
             (&["b"], &["a", "c", "d"], &["e"]),
         ] {
-            let next = next(&listed, &set(read), &set(ended));
+            let next = next(&listed, &set(read), &set(completed));
             let next: Vec<&str> = next.iter().map(|shard| shard.id.as_str()).collect();
-            assert_eq!(next, wanted, "{read:?} {ended:?}");
+            assert_eq!(next, expected, "{read:?} {completed:?}");
         }
     }
 }

@@ -162,22 +162,24 @@ mod tests {
     const CLUSTER: &str = "arn:aws:kafka:eu-west-1:123456789012:cluster/c/1-2";
 
     fn mapping(arn: Option<&str>, members: Value) -> Mapping {
-        let mut said = MappingRequestFields {
+        let mut fields = MappingRequestFields {
             source_arn: arn.map(str::to_owned),
             ..MappingRequestFields::default()
         };
         if arn.is_none() {
             let servers = json!({"Endpoints": {"KAFKA_BOOTSTRAP_SERVERS": ["a:9092", "b:9092"]}});
-            said.members.put("SelfManagedEventSource", Some(servers));
+            fields.members.put("SelfManagedEventSource", Some(servers));
             let access =
                 json!([{"Type": "VPC_SUBNET", "URI": "s"}, {"Type": "BASIC_AUTH", "URI": "x"}]);
-            said.members.put("SourceAccessConfigurations", Some(access));
+            fields
+                .members
+                .put("SourceAccessConfigurations", Some(access));
         }
-        said.members.put("Topics", Some(["orders"]));
+        fields.members.put("Topics", Some(["orders"]));
         for (name, value) in members.as_object().unwrap() {
-            said.members.put(name, Some(value));
+            fields.members.put(name, Some(value));
         }
-        Mapping::new("id", &"f".parse().unwrap(), &said, UnixMs(1)).unwrap()
+        Mapping::new("id", &"f".parse().unwrap(), &fields, UnixMs(1)).unwrap()
     }
 
     #[test]
@@ -210,10 +212,10 @@ mod tests {
             assert_eq!(seen, ("15", 1_545_084_650_987));
             let shard = topic.shard(1);
             let event: Value = serde_json::from_str(&topic.event_of(&shard, &record.json)).unwrap();
-            let mut wanted = origin;
-            wanted["bootstrapServers"] = json!("a:9092,b:9092");
-            wanted["records"] = json!({"orders-1": [&entry]});
-            assert_eq!(event, wanted);
+            let mut expected = origin;
+            expected["bootstrapServers"] = json!("a:9092,b:9092");
+            expected["records"] = json!({"orders-1": [&entry]});
+            assert_eq!(event, expected);
         }
     }
 
@@ -223,13 +225,13 @@ mod tests {
         let criteria = json!({"Filters": [{"Pattern": r#"{"value":{"n":[1]}}"#}]});
         members.put("FilterCriteria", Some(criteria));
         let filters = Filters::from_fields(&members);
-        for (value, wanted) in [(r#"{"n":1}"#, true), (r#"{"n":2}"#, false), ("text", false)] {
+        for (value, expected) in [(r#"{"n":1}"#, true), (r#"{"n":2}"#, false), ("text", false)] {
             let record = KafkaRecord {
                 value: Some(value.as_bytes().to_vec()),
                 ..KafkaRecord::default()
             };
             let record = KafkaTopic::default().record(&record, &filters);
-            assert_eq!(!record.json.is_empty(), wanted, "{value}");
+            assert_eq!(!record.json.is_empty(), expected, "{value}");
         }
     }
 

@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) enum QueueError {
     #[error("{}", describe_error(.0))]
     Client(#[from] lapin::Error),
-    #[error("{}", describe_error(&"The broker does not answer."))]
+    #[error("{}", describe_error(&"The broker does not respond."))]
     NoResponse,
     #[error("The broker sends no more messages. The queue may have been deleted.")]
     Cancelled,
@@ -61,8 +61,8 @@ pub(super) struct QueueConsumer {
 
 /// Whether the prefetch count is close enough to the wanted one. Never true for a consumer that
 /// gets no more messages.
-fn is_near(ahead: u16, wanted: u16) -> bool {
-    wanted > ahead / 2 && wanted / 2 < ahead
+fn is_near(ahead: u16, expected: u16) -> bool {
+    expected > ahead / 2 && expected / 2 < ahead
 }
 
 /// Waits for a response. The future is boxed, because the client's futures are large.
@@ -249,9 +249,15 @@ mod tests {
     #[test]
     fn a_consumer_is_replaced_after_large_changes_and_when_it_gets_no_more() {
         let near = [(10, 10), (10, 6), (10, 19), (1, 1)];
-        assert!(near.iter().all(|(ahead, wanted)| is_near(*ahead, *wanted)));
+        assert!(
+            near.iter()
+                .all(|(ahead, expected)| is_near(*ahead, *expected))
+        );
         let far = [(10, 5), (10, 20), (1, 2), (0, 1)];
-        assert!(!far.iter().any(|(ahead, wanted)| is_near(*ahead, *wanted)));
+        assert!(
+            !far.iter()
+                .any(|(ahead, expected)| is_near(*ahead, *expected))
+        );
     }
 
     #[test]
@@ -264,10 +270,10 @@ mod tests {
             .with_content_type("text/plain".into())
             .with_timestamp(2_021)
             .with_headers(headers);
-        let wanted = json!({
+        let expected = json!({
             "contentType": "text/plain", "timestamp": "Jan 1, 1970, 12:33:41 AM",
             "headers": {"text": {"bytes": [-61, -87]}, "number": 10, "none": null},
         });
-        assert_eq!(Value::Object(properties(&all)), wanted);
+        assert_eq!(Value::Object(properties(&all)), expected);
     }
 }

@@ -184,11 +184,11 @@ impl Reader {
         let (queue, function) = (&self.rules.queue, &self.receiver.key.function);
         let node = self.events.node_id().0;
         info!(queue, %function, node, "this gateway reads a queue of RabbitMQ");
-        let (mut pause, mut shown) = (PAUSE_MIN, None);
-        while let Err(error) = self.read(&stop, &mut pause, &mut shown).await {
+        let (mut pause, mut output) = (PAUSE_MIN, None);
+        while let Err(error) = self.read(&stop, &mut pause, &mut output).await {
             self.events.metrics.source_failures.inc();
             warn!(queue, %function, %error, "a queue of RabbitMQ cannot be read");
-            self.show(&mut shown, None, Some(error.to_string())).await;
+            self.show(&mut output, None, Some(error.to_string())).await;
             stop.run_until_cancelled(sleep(pause)).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
@@ -197,7 +197,7 @@ impl Reader {
 
     async fn show(
         &self,
-        shown: &mut Option<ShardProgress>,
+        output: &mut Option<ShardProgress>,
         is_ok: Option<bool>,
         problem: Option<String>,
     ) {
@@ -207,7 +207,7 @@ impl Reader {
             mapping: &self.id,
         };
         let result = ShardProgress::result(is_ok, problem);
-        positions.store_result(shown, result).await;
+        positions.store_result(output, result).await;
     }
 
     /// Reads the queue with one connection until `stop`.
@@ -215,7 +215,7 @@ impl Reader {
         &self,
         stop: &CancellationToken,
         pause: &mut Duration,
-        shown: &mut Option<ShardProgress>,
+        output: &mut Option<ShardProgress>,
     ) -> Result<(), QueueError> {
         let account = &self.receiver.key.account;
         let opening = async {
@@ -238,24 +238,24 @@ impl Reader {
             too_large: 0,
         };
         *pause = PAUSE_MIN;
-        self.show(shown, None, None).await;
+        self.show(output, None, None).await;
         let mut failures = FailureBackoff::default();
         loop {
             let size = failures.batch_size(&self.rules);
             let receiving = async {
-                let room = self.memory.take(account, || true).await;
-                (room, incoming.batch(size).await)
+                let reservation = self.memory.take(account, || true).await;
+                (reservation, incoming.batch(size).await)
             };
-            let Some((mut room, batch)) = stop.run_until_cancelled(receiving).await else {
+            let Some((mut reservation, batch)) = stop.run_until_cancelled(receiving).await else {
                 return Ok(());
             };
             let batch = batch?;
             if batch.records.is_empty() {
-                self.show(shown, None, incoming.problem()).await;
+                self.show(output, None, incoming.problem()).await;
                 incoming.adapt_prefetch().await?;
                 continue;
             }
-            room.fit(batch.bytes);
+            reservation.fit(batch.bytes);
             let Some(is_ok) = self.invoke(&batch, stop).await else {
                 return Ok(());
             };
@@ -263,7 +263,7 @@ impl Reader {
             if is_ok {
                 incoming.queue.acknowledge(&batch.numbers).await?;
             }
-            self.show(shown, Some(is_ok), incoming.problem()).await;
+            self.show(output, Some(is_ok), incoming.problem()).await;
             if !is_ok {
                 let pause = sleep(Duration::from_millis(pause_ms));
                 stop.run_until_cancelled(pause).await;
@@ -291,7 +291,7 @@ impl Reader {
         loop {
             if let Ok(found) = self.receiver.find(&self.events).await {
                 let sent = OutgoingEvent {
-                    request_id: self.events.functions.seams.random.uuid(),
+                    request_id: self.events.functions.node_env.random.uuid(),
                     trace_id: self.events.functions.new_trace_id(),
                     event: event.clone(),
                 };

@@ -112,7 +112,7 @@ impl Protocol {
             "kinesis" if source_arn.contains(":stream/") => Ok(KINESIS),
             _ => Err(ServiceError::BadArn {
                 arn: source_arn.to_owned(),
-                wanted: "a stream",
+                expected: "a stream",
             }),
         }
     }
@@ -132,7 +132,7 @@ impl Protocol {
         }
     }
 
-    fn call(&self, (target, _): Operation, input: &Value) -> UnsignedRequest {
+    fn call(&self, target: &'static str, input: &Value) -> UnsignedRequest {
         let call = UnsignedRequest::post(self.content_type, input.to_string());
         call.with_header("x-amz-target", HeaderValue::from_static(target))
     }
@@ -159,23 +159,37 @@ impl StreamClient<'_> {
                 .authorize(protocol.service, reader, action, stream_arn(source_arn))
                 .await?;
         }
-        let access = (protocol.list.1, source_arn);
         let mut shards = Vec::new();
         let mut input = protocol.stream(source_arn);
         for _ in 0..PAGES_MAX {
-            let call = protocol.call(protocol.list, &input);
+            let call = protocol.call(protocol.list.0, &input);
             let call = call.with_response_limits(SHARDS_MAX_BYTES, Duration::ZERO);
             let page = if protocol.is_kinesis() {
-                match self.call(&protocol, reader, access, &call).await {
+                match self
+                    .call(&protocol, reader, protocol.list.1, source_arn, &call)
+                    .await
+                {
                     // Older policies allow only this action, which returns the shards too.
                     Err(error) if error.is_access_denied() => {
-                        let access = ("kinesis:DescribeStream", source_arn);
-                        self.call(&protocol, reader, access, &call).await?
+                        self.call(
+                            &protocol,
+                            reader,
+                            "kinesis:DescribeStream",
+                            source_arn,
+                            &call,
+                        )
+                        .await?
                     }
                     page => page?,
                 }
             } else {
-                let page = self.call(&protocol, reader, access, &call);
+                let page = self.call(
+                    &protocol,
+                    reader,
+                    "kinesis:DescribeStream",
+                    source_arn,
+                    &call,
+                );
                 let page: StreamDescriptionEnvelope = page.await?;
                 page.stream_description
             };
@@ -231,9 +245,14 @@ impl StreamClient<'_> {
             ShardPosition::Oldest | ShardPosition::Since(_) => "TRIM_HORIZON",
         };
         input["ShardIteratorType"] = Value::from(kind);
-        let call = protocol.call(protocol.iterator, &input);
-        let access = (protocol.iterator.1, origin.source_arn);
-        let response = self.call::<ShardIteratorResponse>(&protocol, reader, access, &call);
+        let call = protocol.call(protocol.iterator.0, &input);
+        let response = self.call::<ShardIteratorResponse>(
+            &protocol,
+            reader,
+            protocol.iterator.1,
+            origin.source_arn,
+            &call,
+        );
         Ok(response.await?.shard_iterator)
     }
 
@@ -245,24 +264,38 @@ impl StreamClient<'_> {
     pub(crate) async fn shard_records(
         &self,
         reader: &Sender<'_>,
-        (origin, filters): (RecordOrigin<'_>, &Filters),
+        origin: RecordOrigin<'_>,
+        filters: &Filters,
         iterator: &str,
     ) -> Result<RecordPage, ServiceError> {
         let protocol = Protocol::of(origin.source_arn)?;
-        let call = protocol.call(protocol.records, &json!({ "ShardIterator": iterator }));
+        let call = protocol.call(protocol.records.0, &json!({ "ShardIterator": iterator }));
         let wait_ms = u64::try_from(RECORDS_WAIT.as_millis()).unwrap_or_default();
         let call = call
             .with_header(WAIT, HeaderValue::from(wait_ms))
             .with_response_limits(RECORDS_MAX_BYTES, 5 * RECORDS_WAIT);
-        let access = (protocol.records.1, origin.source_arn);
         if protocol.is_kinesis() {
-            let page: RecordsResponse<KinesisRecord> =
-                self.call(&protocol, reader, access, &call).await?;
+            let page: RecordsResponse<KinesisRecord> = self
+                .call(
+                    &protocol,
+                    reader,
+                    protocol.records.1,
+                    origin.source_arn,
+                    &call,
+                )
+                .await?;
             let records = page.records.iter().map(|one| one.record(origin, filters));
             return Ok((records.collect(), page.next_shard_iterator));
         }
-        let page: RecordsResponse<DynamoDbRecord> =
-            self.call(&protocol, reader, access, &call).await?;
+        let page: RecordsResponse<DynamoDbRecord> = self
+            .call(
+                &protocol,
+                reader,
+                protocol.records.1,
+                origin.source_arn,
+                &call,
+            )
+            .await?;
         let records = page.records.into_iter();
         let records = records.map(|one| one.record(origin, filters));
         Ok((records.collect(), page.next_shard_iterator))
@@ -272,7 +305,8 @@ impl StreamClient<'_> {
         &self,
         protocol: &Protocol,
         reader: &Sender<'_>,
-        (action, source_arn): (&'static str, &str),
+        action: &'static str,
+        source_arn: &str,
         call: &UnsignedRequest,
     ) -> Result<T, ServiceError> {
         self.0

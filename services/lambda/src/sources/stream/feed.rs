@@ -69,7 +69,7 @@ impl ShardFeed {
     /// invoked.
     pub(super) async fn next(mut self) -> (Self, FeedPage) {
         let stream = Arc::clone(&self.stream);
-        let (mut pause, mut shown) = (PAUSE_MIN, None);
+        let (mut pause, mut output) = (PAUSE_MIN, None);
         tokio::time::sleep(std::mem::take(&mut self.pause)).await;
         loop {
             let found = match stream.receiver.find(&stream.events).await {
@@ -81,26 +81,26 @@ impl ShardFeed {
                 }
             };
             let is_idle = Arc::clone(&self.is_idle);
-            let room = stream
+            let reservation = stream
                 .memory
                 .take(&stream.receiver.key.account, || is_idle.load(Relaxed))
                 .await;
             let error = match self.read(found.role()).await {
                 Ok((records, is_last)) => {
-                    if shown.is_some() {
+                    if output.is_some() {
                         let works = ShardProgress::result(None, None);
-                        stream.positions().store_result(&mut shown, works).await;
+                        stream.positions().store_result(&mut output, works).await;
                     }
                     let page = if is_last {
                         FeedPage::Last
                     } else {
                         FeedPage::Records
                     };
-                    return (self, page(records, room));
+                    return (self, page(records, reservation));
                 }
                 Err(error) => error,
             };
-            drop(room);
+            drop(reservation);
             if error.is_resource_not_found() {
                 return (self, FeedPage::Missing);
             }
@@ -109,7 +109,7 @@ impl ShardFeed {
             if stream.topic.is_some() {
                 // The user may see the topic, and not be allowed to read it.
                 let problem = ShardProgress::result(None, Some(error.to_string()));
-                stream.positions().store_result(&mut shown, problem).await;
+                stream.positions().store_result(&mut output, problem).await;
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
@@ -120,16 +120,15 @@ impl ShardFeed {
     /// the next call starts with a new iterator.
     async fn read(&mut self, role: &str) -> Result<(Vec<Record>, bool), ReadError> {
         let (stream, shard) = (Arc::clone(&self.stream), Arc::clone(&self.shard));
-        let place = (&*shard, role);
         let iterator = match self.iterator.take() {
             Some(known) => Some(known),
-            None => self.iterator_at(place).await?,
+            None => self.iterator_at(&shard, role).await?,
         };
         let Some(iterator) = iterator else {
             return Ok((Vec::new(), true));
         };
-        let begun = stream.events.functions.now();
-        let page = stream.records(place, &iterator).await;
+        let started = stream.events.functions.now();
+        let page = stream.records(&shard, role, &iterator).await;
         if let Err(error) = &page
             && error.is_offset_not_found()
         {
@@ -140,7 +139,7 @@ impl ShardFeed {
         if let Some(last) = records.last() {
             self.position = ShardPosition::After(last.sequence.clone());
         }
-        let took_ms = stream.events.functions.now().since(begun);
+        let took_ms = stream.events.functions.now().since(started);
         self.pause = Duration::from_millis(self.pace.pause_ms(records.len(), took_ms));
         stream
             .events
@@ -152,14 +151,14 @@ impl ShardFeed {
         Ok((records, is_last))
     }
 
-    async fn iterator_at(&mut self, place: (&str, &str)) -> Result<Option<String>, ReadError> {
-        match self.stream.iterator(place, &self.position).await {
+    async fn iterator_at(&mut self, shard: &str, role: &str) -> Result<Option<String>, ReadError> {
+        match self.stream.iterator(shard, role, &self.position).await {
             Err(error)
                 if error.is_position_not_found() && self.position != ShardPosition::Oldest =>
             {
-                warn!(stream = self.stream.arn, shard = place.0, %error, "{NO_POSITION}");
+                warn!(stream = self.stream.arn, shard, %error, "{NO_POSITION}");
                 self.position = ShardPosition::Oldest;
-                self.stream.iterator(place, &self.position).await
+                self.stream.iterator(shard, role, &self.position).await
             }
             response => response,
         }

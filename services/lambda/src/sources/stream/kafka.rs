@@ -49,7 +49,7 @@ const LOGINS: [&str; 5] = [
 pub(super) enum TopicError {
     #[error("{}", describe_error(.0))]
     Client(Box<ClientError>),
-    #[error("{}", describe_error(&"The cluster does not answer."))]
+    #[error("{}", describe_error(&"The cluster does not respond."))]
     NoResponse,
     #[error("The cluster has no topic {0}, or the user may not see it.")]
     NoTopic(String),
@@ -236,9 +236,9 @@ impl Topic {
         at: UnixMs,
     ) -> Result<(), TopicError> {
         let client = self.client(secrets).await?;
-        let made = client.partition_client(topic.to_owned(), 0, UnknownTopicHandling::Error);
-        let made = with_timeout(made).await;
-        let partition = self.disconnect_on_error(made).await?;
+        let created = client.partition_client(topic.to_owned(), 0, UnknownTopicHandling::Error);
+        let created = with_timeout(created).await;
+        let partition = self.disconnect_on_error(created).await?;
         let mut result = Ok(());
         for document in documents {
             let record = Record {
@@ -283,13 +283,13 @@ impl Topic {
         }
         let client = self.client(secrets).await?;
         let unknown = UnknownTopicHandling::Error;
-        let made =
+        let created =
             client.partition_client(self.rules.name.clone(), partition_number(shard), unknown);
-        let made = with_timeout(made).await;
-        let made = Arc::new(self.disconnect_on_error(made).await?);
+        let created = with_timeout(created).await;
+        let created = Arc::new(self.disconnect_on_error(created).await?);
         let mut partitions = self.partitions.lock().await;
-        partitions.insert(shard.to_owned(), Arc::clone(&made));
-        Ok(made)
+        partitions.insert(shard.to_owned(), Arc::clone(&created));
+        Ok(created)
     }
 
     async fn client(&self, secrets: SecretReader<'_>) -> Result<Arc<Client>, TopicError> {
@@ -297,8 +297,8 @@ impl Topic {
         if let Some(client) = &*known {
             return Ok(Arc::clone(client));
         }
-        let made = Arc::new(self.connect(secrets).await?);
-        Ok(Arc::clone(known.insert(made)))
+        let created = Arc::new(self.connect(secrets).await?);
+        Ok(Arc::clone(known.insert(created)))
     }
 
     /// Connects to the cluster. A connection with any secret is encrypted, as at AWS.
@@ -317,7 +317,7 @@ impl Topic {
             .backoff_config(backoff);
         let mut certificates = Certificates {
             roots: read_ca_certificates(&self.broker.ca).await?,
-            own: None,
+            credentials: None,
         };
         for (kind, arn) in &self.access {
             if !LOGINS.contains(&kind.as_str()) {
@@ -329,7 +329,7 @@ impl Topic {
                 "SASL_SCRAM_256_AUTH" => SaslConfig::ScramSha256,
                 "SASL_SCRAM_512_AUTH" => SaslConfig::ScramSha512,
                 "CLIENT_CERTIFICATE_TLS_AUTH" => {
-                    certificates.own =
+                    certificates.credentials =
                         Some((secret.text("certificate")?, secret.text("privateKey")?));
                     continue;
                 }
@@ -366,7 +366,7 @@ struct Certificates {
     /// The CA certificates for the servers. `None`: the system's.
     roots: Option<String>,
     /// The client's own certificates, and their key.
-    own: Option<(String, String)>,
+    credentials: Option<(String, String)>,
 }
 
 impl Certificates {
@@ -389,7 +389,7 @@ impl Certificates {
                 builder.with_root_certificates(roots)
             }
         };
-        match &self.own {
+        match &self.credentials {
             None => Ok(builder.with_no_client_auth()),
             Some((certificate, key)) => {
                 let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(unreadable)?;

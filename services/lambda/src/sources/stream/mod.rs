@@ -121,15 +121,15 @@ impl Stream {
         let (function, node) = (&stream.receiver.key.function, stream.events.node_id().0);
         info!(stream = stream.arn, %function, node, "this gateway reads a stream");
         let mut readers = ShardReaders::default();
-        let (mut pause, mut shown) = (PAUSE_MIN, None);
+        let (mut pause, mut output) = (PAUSE_MIN, None);
         while !stop.is_cancelled() {
-            let was_shown = shown.is_some();
+            let was_shown = output.is_some();
             let wait = match stream
                 .start_next_shards(&mut readers, was_shown, &stop)
                 .await
             {
                 Ok(()) => {
-                    (pause, shown) = (PAUSE_MIN, None);
+                    (pause, output) = (PAUSE_MIN, None);
                     if readers.reading.is_empty() {
                         LIST_SOON
                     } else {
@@ -141,7 +141,7 @@ impl Stream {
                     warn!(stream = stream.arn, %function, %error, "the shards of a stream cannot be read");
                     if let ShardListError::Server(error) = error {
                         let problem = ShardProgress::result(None, Some(error.to_string()));
-                        stream.positions().store_result(&mut shown, problem).await;
+                        stream.positions().store_result(&mut output, problem).await;
                     }
                     let wait = pause;
                     pause = (pause * 2).min(PAUSE_MAX);
@@ -151,8 +151,8 @@ impl Stream {
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = tokio::time::sleep(wait) => {}
-                Some(ended) = readers.tasks.join_next() => {
-                    if !readers.end(ended.ok()) {
+                Some(completed) = readers.tasks.join_next() => {
+                    if !readers.end(completed.ok()) {
                         // The same may happen again at once.
                         tokio::time::sleep(PAUSE_MIN).await;
                     }
@@ -184,9 +184,9 @@ impl Stream {
         let is_end = |(_, (_, progress)): &(&String, &StoredPosition)| {
             progress.position == ShardPosition::End
         };
-        let ended = known.iter().filter(is_end).map(|(id, _)| id.clone());
-        let ended: BTreeSet<String> = ended.collect();
-        for shard in next(&listed, &readers.reading, &ended) {
+        let completed = known.iter().filter(is_end).map(|(id, _)| id.clone());
+        let completed: BTreeSet<String> = completed.collect();
+        for shard in next(&listed, &readers.reading, &completed) {
             let (revision, progress) = match known.get(&shard.id).cloned() {
                 Some((revision, progress)) => (Some(revision), progress),
                 None => match self.first(&shard.id, found.role()).await {
@@ -259,12 +259,12 @@ struct ShardReaders {
 
 impl ShardReaders {
     /// Records that a reader exited. Returns whether the shard has ended.
-    fn end(&mut self, ended: Option<(String, ReaderExit)>) -> bool {
-        let Some((shard, ended)) = ended else {
+    fn end(&mut self, completed: Option<(String, ReaderExit)>) -> bool {
+        let Some((shard, completed)) = completed else {
             // A reader that panicked has no name. The next reader of the mapping reads its shard.
             return false;
         };
         self.reading.remove(&shard);
-        ended == ReaderExit::Shard
+        completed == ReaderExit::Shard
     }
 }

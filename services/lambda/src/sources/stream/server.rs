@@ -60,7 +60,8 @@ impl Stream {
     /// Returns the iterator for a position in a shard. `None` if no records follow.
     pub(super) async fn iterator(
         &self,
-        (shard, role): (&str, &str),
+        shard: &str,
+        role: &str,
         position: &ShardPosition,
     ) -> Result<Option<String>, ReadError> {
         if let Some(topic) = &self.topic {
@@ -76,7 +77,8 @@ impl Stream {
     /// Returns the next records of a shard, and the next iterator.
     pub(super) async fn records(
         &self,
-        (shard, role): (&str, &str),
+        shard: &str,
+        role: &str,
         iterator: &str,
     ) -> Result<RecordPage, ReadError> {
         let filters = &self.rules.filters;
@@ -86,9 +88,11 @@ impl Stream {
                 .await?);
         }
         let reader = self.receiver.sender(&self.events, role);
-        let wanted = (self.origin(shard, role), filters);
+        let origin = self.origin(shard, role);
         let services = StreamClient(&self.events.services);
-        Ok(services.shard_records(&reader, wanted, iterator).await?)
+        Ok(services
+            .shard_records(&reader, origin, filters, iterator)
+            .await?)
     }
 
     /// Returns the position in a shard that was never read. Senders set the times of a topic's

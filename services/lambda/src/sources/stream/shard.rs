@@ -54,7 +54,7 @@ pub(super) struct ShardReader {
     /// Whether no records are in memory.
     is_idle: Arc<AtomicBool>,
     /// The memory of the records.
-    room: Option<MemoryReservation>,
+    reservation: Option<MemoryReservation>,
     running: FuturesUnordered<BoxFuture<'static, (BatchJob, BatchOutcome)>>,
     /// Whether the shard is no longer this reader's.
     is_lost: bool,
@@ -78,7 +78,7 @@ impl ShardReader {
             stored_at: stream.events.functions.now(),
             storing: None,
             reading: None,
-            room: None,
+            reservation: None,
             running: FuturesUnordered::new(),
             is_lost: false,
             shard,
@@ -122,13 +122,13 @@ impl ShardReader {
             }
         }
         let is_finished = self.lanes.is_finished() && !self.is_lost;
-        let ended = if is_finished {
+        let completed = if is_finished {
             ReaderExit::Shard
         } else {
             ReaderExit::Reader
         };
-        debug!(stream = self.stream.arn, shard = %self.shard, ?ended, "a shard is no longer read");
-        (self.shard.to_string(), ended)
+        debug!(stream = self.stream.arn, shard = %self.shard, ?completed, "a shard is no longer read");
+        (self.shard.to_string(), completed)
     }
 
     /// Starts the batches that are due, and the next read.
@@ -137,7 +137,7 @@ impl ShardReader {
             let work = Arc::clone(&self.stream).work(Arc::clone(&self.shard), job);
             self.running.push(Box::pin(work));
         }
-        if self.lanes.has_room()
+        if self.lanes.has_capacity()
             && let Some(feed) = self.feed.take()
         {
             self.reading = Some(Box::pin(feed.next()));
@@ -145,9 +145,9 @@ impl ShardReader {
     }
 
     fn take(&mut self, feed: ShardFeed, page: FeedPage) {
-        let (records, room, is_last) = match page {
-            FeedPage::Records(records, room) => (records, room, false),
-            FeedPage::Last(records, room) => (records, room, true),
+        let (records, reservation, is_last) = match page {
+            FeedPage::Records(records, reservation) => (records, reservation, false),
+            FeedPage::Last(records, reservation) => (records, reservation, true),
             FeedPage::Missing => {
                 warn!(stream = self.stream.arn, shard = %self.shard, "a shard no longer exists");
                 self.is_lost = true;
@@ -160,14 +160,14 @@ impl ShardReader {
         }
         self.feed = Some(feed);
         // The previous reservation is released, because the new one covers those records too.
-        self.room = Some(room);
+        self.reservation = Some(reservation);
         self.fit();
     }
 
     fn fit(&mut self) {
         self.is_idle.store(self.lanes.bytes() == 0, Relaxed);
-        if let Some(room) = &mut self.room {
-            room.fit(self.lanes.bytes());
+        if let Some(reservation) = &mut self.reservation {
+            reservation.fit(self.lanes.bytes());
         }
     }
 

@@ -26,7 +26,7 @@ impl Stream {
         mut job: BatchJob,
     ) -> (BatchJob, BatchOutcome) {
         let Ok(found) = self.receiver.find(&self.events).await else {
-            return (job, BatchOutcome::Refused);
+            return (job, BatchOutcome::Rejected);
         };
         let verdict = match job.task {
             BatchAction::Run => self.invoke(&shard, &mut job, &found).await,
@@ -53,7 +53,7 @@ impl Stream {
             self.give_up(shard, job, condition, found).await;
             return BatchOutcome::Done { state: None };
         }
-        let request_id = self.events.functions.seams.random.uuid();
+        let request_id = self.events.functions.node_env.random.uuid();
         let sent = OutgoingEvent {
             request_id: request_id.clone(),
             trace_id: self.events.functions.new_trace_id(),
@@ -63,7 +63,7 @@ impl Stream {
         let Some(outcome) = outcome else {
             return match end {
                 AttemptOutcome::RecursiveLoop => BatchOutcome::FAILED,
-                _ => BatchOutcome::Refused,
+                _ => BatchOutcome::Rejected,
             };
         };
         let error = outcome.function_error;
@@ -101,13 +101,13 @@ impl Stream {
         let Some(arn) = &self.rules.on_failure else {
             return;
         };
-        if let Err(error) = self.tell(shard, job, condition, arn, found).await {
+        if let Err(error) = self.report(shard, job, condition, arn, found).await {
             self.events.metrics.destination_failures.inc();
             warn!(%error, arn, stream, shard, %function, "the destination of a stream's failures could not be notified");
         }
     }
 
-    async fn tell(
+    async fn report(
         &self,
         shard: &str,
         job: &BatchJob,
@@ -117,7 +117,7 @@ impl Stream {
     ) -> Result<(), ReadError> {
         let role = found.role();
         let sender = self.receiver.sender(&self.events, role);
-        let random = self.events.functions.seams.random.uuid();
+        let random = self.events.functions.node_env.random.uuid();
         let receiver_arn = found.arn(&self.receiver);
         let at = UnixMs(self.events.functions.unix_ms());
         let failure = DiscardedBatch {

@@ -122,9 +122,9 @@ mod tests {
             fs::write(FORWARDING, "0").unwrap();
             let namespace = current_namespace().unwrap();
             test(&|| {
-                let made = create_router(&NetworkPolicy::example()).unwrap();
+                let created = create_router(&NetworkPolicy::example()).unwrap();
                 setns(&namespace, CloneFlags::CLONE_NEWNET).unwrap();
-                made
+                created
             });
         };
         std::thread::spawn(host).join().unwrap();

@@ -98,10 +98,10 @@ impl Egress {
         let netns = PrebuiltPool::start("egress", size, move || {
             if router.is_none() {
                 match router::create_router(&policy) {
-                    Ok((made, watched)) => {
+                    Ok((created, watched)) => {
                         // The receiver is closed if the start was abandoned.
                         let _ = sender.send(Ok(watched));
-                        router = Some(made);
+                        router = Some(created);
                     }
                     Err(error) => {
                         let again = io::Error::new(error.kind(), error.to_string());
@@ -117,7 +117,7 @@ impl Egress {
         })?;
         let watched = receiver
             .recv()
-            .map_err(|_| io::Error::other("the thread that makes networks has ended"))??;
+            .map_err(|_| io::Error::other("the thread that creates networks has exited"))??;
         // The kernel is only guaranteed to have the table after the router has started.
         flows::ensure_table_size(host_memory_mib());
         Ok(Self {

@@ -112,10 +112,10 @@ impl RouterResources {
     ) -> io::Result<Self> {
         let host = Router::for_current_namespace()?;
         if let Some(link) = &subnet.link {
-            let made = host
+            let created = host
                 .runtime
                 .block_on(macvlan(&host.handle, link, &namespace));
-            made.map_err(with_step(format!("join the network of {}", link.device)))?;
+            created.map_err(with_step(format!("join the network of {}", link.device)))?;
         }
         setns(&namespace, CloneFlags::CLONE_NEWNET)?;
         run_nft(&firewall::table(policy, subnet)).map_err(with_step("load the firewall"))?;
@@ -175,9 +175,9 @@ struct WaitingLink {
 
 impl PrivateLink for WaitingLink {
     fn assign(self: Box<Self>, address: Ipv4Addr) -> BoxFuture<'static, io::Result<()>> {
-        let (given, assigned) = (self.address, self.assigned);
+        let (provided, assigned) = (self.address, self.assigned);
         // A thread that has exited does not respond.
-        let _ = given.send(address);
+        let _ = provided.send(address);
         Box::pin(async { assigned.await.map_err(io::Error::other)? })
     }
 }
@@ -262,14 +262,18 @@ impl PrivateInterface for PrivateRouter {
             serial: self.serial.fetch_add(1, Ordering::Relaxed) % SERIALS,
             gateway: kernel.primary,
         };
-        let ((address, given), (linked, is_linked)) = (oneshot::channel(), oneshot::channel());
-        let given = self.alive.token().clone().run_until_cancelled_owned(given);
+        let ((address, provided), (linked, is_linked)) = (oneshot::channel(), oneshot::channel());
+        let provided = self
+            .alive
+            .token()
+            .clone()
+            .run_until_cancelled_owned(provided);
         let (done, assigned) = oneshot::channel();
         let ended = spawn(move || {
             let (router, inside) = kernel.link(&sandbox, &ends)?;
             let _ = linked.send(());
             let result = router.runtime.block_on(async {
-                let address = given.await.and_then(Result::ok);
+                let address = provided.await.and_then(Result::ok);
                 let address = address.ok_or(io::ErrorKind::NetworkDown)?;
                 attach::assign(&router, &inside, &ends, address).await?;
                 kernel.announce(address);

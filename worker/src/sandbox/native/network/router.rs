@@ -138,7 +138,7 @@ async fn uplink(host: &Handle, router: &Handle, namespace: &File) -> io::Result<
             Err(error) if matches!(error.raw_os_error(), Some(libc::EEXIST | libc::EBUSY)) => {
                 continue;
             }
-            Err(error) => return Err(with_step("make the uplink")(error)),
+            Err(error) => return Err(with_step("create the uplink")(error)),
         }
         up(router, index(number)).await?;
         let (own, theirs) = (address(number, 1), address(number, 2));
@@ -185,7 +185,11 @@ pub(super) fn nft(arguments: &[&str], input: &str) -> io::Result<String> {
     if done.status.success() {
         return Ok(String::from_utf8_lossy(&done.stdout).into_owned());
     }
-    let said = String::from_utf8_lossy(&done.stderr);
-    let first = said.lines().next().unwrap_or("it says nothing").to_owned();
+    let output = String::from_utf8_lossy(&done.stderr);
+    let first = output
+        .lines()
+        .next()
+        .unwrap_or("it says nothing")
+        .to_owned();
     Err(io::Error::other(format!("nft: {first}")))
 }

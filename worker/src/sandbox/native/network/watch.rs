@@ -93,7 +93,7 @@ impl RuleWatcher {
         drop(self.alive);
         let ended = self.thread.join();
         let mut table =
-            ended.map_err(|_| io::Error::other("the thread that looks after it panicked"))?;
+            ended.map_err(|_| io::Error::other("the thread that monitors it panicked"))?;
         table.remove()
     }
 }

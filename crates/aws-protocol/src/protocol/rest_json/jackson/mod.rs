@@ -5,7 +5,7 @@ mod scan;
 use self::scan::{Scanner, SourcePosition};
 
 /// The number of bytes of the document that Jackson shows.
-const SHOWN_BYTES: usize = 500;
+const QUOTED_MAX_BYTES: usize = 500;
 
 /// How much of the document an error message may quote. Only events are quoted: a request body may
 /// contain secret environment variables, and messages are logged.
@@ -17,23 +17,23 @@ pub enum QuotePolicy {
 
 /// Returns Jackson's error message for a document that is not JSON.
 pub fn describe(document: &[u8], quote: QuotePolicy) -> String {
-    tell(document, &source(document, quote), quote)
+    describe_error(document, &source(document, quote), quote)
 }
 
-fn tell(document: &[u8], source: &str, quote: QuotePolicy) -> String {
-    let shown = |place: SourcePosition| {
+fn describe_error(document: &[u8], source: &str, quote: QuotePolicy) -> String {
+    let format_position = |place: SourcePosition| {
         let SourcePosition { line, column } = place;
         format!("[Source: {source}; line: {line}, column: {column}]")
     };
-    let (what, place) = Scanner::new(document, quote, &shown).first_error();
-    format!("{what}\n at {}", shown(place))
+    let (what, place) = Scanner::new(document, quote, &format_position).first_error();
+    format!("{what}\n at {}", format_position(place))
 }
 
 fn source(document: &[u8], quote: QuotePolicy) -> String {
     if quote == QuotePolicy::Nothing {
         return "(byte[])".to_owned();
     }
-    let (first, rest) = document.split_at(document.len().min(SHOWN_BYTES));
+    let (first, rest) = document.split_at(document.len().min(QUOTED_MAX_BYTES));
     let first = String::from_utf8_lossy(first);
     match rest.len() {
         0 => format!("(byte[])\"{first}\""),
@@ -47,7 +47,7 @@ mod tests {
 
     /// Returns Jackson's description without the document, and the position of the parser.
     fn message_and_position(document: &[u8]) -> (String, String) {
-        let text = tell(document, "(byte[])", QuotePolicy::Document);
+        let text = describe_error(document, "(byte[])", QuotePolicy::Document);
         let (what, place) = text.rsplit_once("\n at [Source: (byte[]); ").unwrap();
         (what.to_owned(), place.trim_end_matches(']').to_owned())
     }
@@ -164,8 +164,8 @@ mod tests {
             (b"\"\xff\"", "Invalid UTF-8 start byte 0xff"),
         ];
         for (document, what) in table {
-            let (said, _) = message_and_position(document);
-            assert!(said.starts_with(what), "{said}");
+            let (message, _) = message_and_position(document);
+            assert!(message.starts_with(what), "{message}");
         }
     }
 

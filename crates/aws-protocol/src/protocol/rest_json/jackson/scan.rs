@@ -43,7 +43,7 @@ pub(super) struct Scanner<'a> {
     /// Whether tokens from the document may be shown.
     quote: QuotePolicy,
     /// Formats a position for use in a message.
-    shown: &'a dyn Fn(SourcePosition) -> String,
+    format_position: &'a dyn Fn(SourcePosition) -> String,
 }
 
 /// The result of a step. The error describes the syntax error.
@@ -53,7 +53,7 @@ impl<'a> Scanner<'a> {
     pub(super) fn new(
         text: &'a [u8],
         quote: QuotePolicy,
-        shown: &'a dyn Fn(SourcePosition) -> String,
+        format_position: &'a dyn Fn(SourcePosition) -> String,
     ) -> Self {
         Self {
             text,
@@ -62,7 +62,7 @@ impl<'a> Scanner<'a> {
             line_start: 0,
             open: Vec::new(),
             quote,
-            shown,
+            format_position,
         }
     }
 
@@ -132,7 +132,7 @@ impl<'a> Scanner<'a> {
                 Some(open) => Err(format!(
                     "Unexpected end-of-input: expected close marker for {} (start marker at {})",
                     open.kind(),
-                    (self.shown)(open.at)
+                    (self.format_position)(open.at)
                 )),
             };
         };
@@ -179,11 +179,11 @@ impl<'a> Scanner<'a> {
                 char::from(byte),
                 if open.is_object { '}' } else { ']' },
                 open.kind(),
-                (self.shown)(open.at)
+                (self.format_position)(open.at)
             )),
             None => {
                 let (at, other) = (self.place(), if byte == b'}' { ']' } else { '}' });
-                let (byte, at) = (char::from(byte), (self.shown)(at));
+                let (byte, at) = (char::from(byte), (self.format_position)(at));
                 Err(format!(
                     "Unexpected close marker '{byte}': expected '{other}' (for root starting at {at})"
                 ))
@@ -237,7 +237,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Reads the rest of an unknown word, and the byte after it. Returns the error message.
-    fn token(&mut self, mut begun: String) -> String {
+    fn token(&mut self, mut started: String) -> String {
         while let Some(byte) = self.take() {
             if !byte.is_ascii() {
                 return format!("Invalid UTF-8 start byte 0x{byte:x}");
@@ -245,15 +245,15 @@ impl<'a> Scanner<'a> {
             if !is_token_char(char::from(byte)) {
                 break;
             }
-            if begun.len() == TOKEN_MAX_CHARS {
-                begun.push_str("...");
+            if started.len() == TOKEN_MAX_CHARS {
+                started.push_str("...");
                 break;
             }
-            begun.push(char::from(byte));
+            started.push(char::from(byte));
         }
         match self.quote {
             QuotePolicy::Document => {
-                format!("Unrecognized token '{begun}': was expecting {VALUES}")
+                format!("Unrecognized token '{started}': was expecting {VALUES}")
             }
             QuotePolicy::Nothing => format!("Unrecognized token: was expecting {VALUES}"),
         }

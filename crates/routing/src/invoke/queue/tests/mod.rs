@@ -100,9 +100,9 @@ fn requests_bind_late_to_the_first_sandbox_in_order() {
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
     assert_eq!(bound(&mut first), Some(Ok(1)));
     assert_eq!(bound(&mut third), None, "one sandbox, one invocation");
-    queue.on_ended(&a, free(1, 1), NOW);
+    queue.on_completed(&a, free(1, 1), NOW);
     assert_eq!(bound(&mut third), Some(Ok(1)));
-    queue.on_ended(&a, free(1, 2), NOW);
+    queue.on_completed(&a, free(1, 2), NOW);
     let next = queue.acquire(&terms(), false, LATER, NOW, [0, 0]);
     assert!(matches!(next, AcquireResult::Slot(slot) if slot.worker.id.0 == 1));
 }
@@ -128,7 +128,7 @@ fn sandboxes_are_asked_for_once_where_permits_and_memory_are() {
     let again = queue.plan(&workers, &workers, NOW.plus(100)).unwrap();
     assert!(again.starts.is_empty(), "they are on their way");
     let lost = queue
-        .plan(&workers, &workers, NOW.plus(START_ASK_TTL_MS))
+        .plan(&workers, &workers, NOW.plus(START_REQUEST_TTL_MS))
         .unwrap();
     assert_eq!(lost.starts.len(), 1, "nothing was reported: asked again");
 }
@@ -296,7 +296,7 @@ fn tables_that_lag_do_not_throttle_and_the_workers_word_does() {
     };
     slot.mark_used();
     pool.on_exhausted();
-    queue.on_ended(&a, free(1, 1), NOW);
+    queue.on_completed(&a, free(1, 1), NOW);
     let waiting = acquire();
     assert!(matches!(waiting, Waiting { .. }));
     let need = queue
@@ -324,7 +324,7 @@ fn sandboxes_that_invokes_are_on_their_way_to_are_not_promised_again() {
     let mut waiting = wait(&queue);
     assert_eq!(bound(&mut waiting.1), None);
     // The first invoke arrived and completed. The second one has not arrived yet.
-    queue.on_ended(&a, free(2, 1), NOW);
+    queue.on_completed(&a, free(2, 1), NOW);
     assert_eq!(bound(&mut waiting.1), Some(Ok(1)));
     // This report is older than the last one, so it is ignored.
     queue.on_report(&a, free(9, 0), [0, 0], NOW);
@@ -353,7 +353,7 @@ fn one_that_waits_again_is_served_first() {
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
     assert_eq!(bound(&mut slot), Some(Ok(1)));
     assert_eq!(bound(&mut waiting), None);
-    queue.on_ended(&a, free(1, 1), NOW);
+    queue.on_completed(&a, free(1, 1), NOW);
     assert_eq!(bound(&mut waiting), Some(Ok(1)));
 }
 

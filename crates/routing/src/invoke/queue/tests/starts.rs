@@ -55,7 +55,7 @@ fn starts_that_a_worker_rejected_or_lost_are_no_part_of_the_rate() {
     assert_eq!(starts(later), 1);
     // A start that no report shows does not count twice when it is requested again. 125 starts are
     // available by then, and other gateways take them.
-    let lost = later.plus(START_ASK_TTL_MS);
+    let lost = later.plus(START_REQUEST_TTL_MS);
     terms.scale_out.on_others(125, lost);
     assert!(!terms.scale_out.allows_start(lost));
     assert_eq!(starts(lost), 1);
@@ -69,13 +69,13 @@ fn a_sandbox_without_a_known_permit_is_not_tried_while_the_leader_is_asked() {
     let pool = a.tables.pool(&terms().pools.on_demand).unwrap();
     pool.on_sent();
     let (_, mut waiting) = wait(&queue);
-    queue.asking.store(true, Ordering::Release);
+    queue.requesting.store(true, Ordering::Release);
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
     assert_eq!(bound(&mut waiting), None);
     let again = queue.acquire(&terms(), true, LATER, NOW, [0, 0]);
     assert!(matches!(again, AcquireResult::Waiting { .. }));
     drop(again);
-    pool.on_ended();
+    pool.on_completed();
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
     assert_eq!(bound(&mut waiting), Some(Ok(1)));
 }
@@ -286,8 +286,8 @@ fn a_start_that_never_showed_does_not_keep_the_queue() {
     }
     queue.on_no_sandboxes(&a);
     assert!(queue.plan(&workers, &workers, NOW).is_none());
-    assert!(!queue.is_unused(NOW.plus(START_ASK_TTL_MS - 1)));
-    assert!(queue.is_unused(NOW.plus(START_ASK_TTL_MS)));
+    assert!(!queue.is_unused(NOW.plus(START_REQUEST_TTL_MS - 1)));
+    assert!(queue.is_unused(NOW.plus(START_REQUEST_TTL_MS)));
 }
 
 #[test]
@@ -312,11 +312,11 @@ fn a_function_whose_version_workers_do_not_know_is_asked_for_anew_once_a_second(
     );
     let _waiting = wait(&queue);
     assert!(!rejected(StartRejection::NoMemory, NOW));
-    for (after_ms, is_asked) in [(0, true), (999, false), (1_000, true), (1_999, false)] {
+    for (after_ms, is_requested) in [(0, true), (999, false), (1_000, true), (1_999, false)] {
         let now = NOW.plus(after_ms);
         assert_eq!(
             rejected(StartRejection::UnknownVersion, now),
-            is_asked,
+            is_requested,
             "{after_ms}"
         );
     }
@@ -390,7 +390,7 @@ fn a_free_sandbox_on_saturated_cpus_waits_while_others_serve_the_queue() {
     queue.on_report(&a, free(3, 600), [0, 8], NOW);
     assert_eq!(queue.waiting(), 20, "eight run, and they are fast");
     // One of the eight completes, and another invocation takes its place.
-    queue.on_ended(&a, free(4, 600), NOW);
+    queue.on_completed(&a, free(4, 600), NOW);
     assert_eq!(queue.waiting(), 19);
     a.tables.set_saturated_cpus(0);
     queue.on_report(&a, free(4, 601), [0, 8], NOW);
@@ -400,10 +400,10 @@ fn a_free_sandbox_on_saturated_cpus_waits_while_others_serve_the_queue() {
 
 #[test]
 fn the_speed_of_a_burst_is_known_as_soon_as_invocations_end() {
-    let starts = |ended: u64| {
+    let starts = |completed: u64| {
         let (queue, a) = (queue(), worker(1, 99, 8_192));
         a.tables.set_saturated_cpus(2);
-        for sent in 0..ended {
+        for sent in 0..completed {
             queue.on_report(&a, free(1, sent), [0, 7], NOW);
             match queue.acquire(&terms(), false, LATER, NOW, [0, 0]) {
                 AcquireResult::Slot(slot) => slot.mark_used(),
@@ -411,7 +411,7 @@ fn the_speed_of_a_burst_is_known_as_soon_as_invocations_end() {
             }
             queue.on_response(&a, free(1, sent + 1), NOW);
         }
-        queue.on_report(&a, free(0, ended), [0, 8], NOW);
+        queue.on_report(&a, free(0, completed), [0, 8], NOW);
         let _waiting: Vec<_> = (0..20).map(|_| wait(&queue)).collect();
         let workers = [a];
         queue.plan(&workers, &workers, NOW).unwrap().starts.len()

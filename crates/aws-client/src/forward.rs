@@ -1,0 +1,115 @@
+//! Forwards client requests to a service's endpoint. Only the signature changes: the request is
+//! re-signed with the endpoint's own key.
+
+use std::time::Duration;
+
+use hearth_aws_protocol::sigv4::{self, CONTENT_SHA256, Signer};
+use http::header::{
+    AUTHORIZATION, CONNECTION, EXPECT, HOST, HeaderName, TE, TRANSFER_ENCODING, UPGRADE,
+};
+use http::{Request, Response, Uri};
+use reqwest::Body;
+
+use crate::client::{Endpoint, cause};
+use crate::error::ServiceError;
+use crate::service::Service;
+use crate::services::Services;
+
+/// The timeout for the response head, including the upload of a large object.
+const OBJECT_TIMEOUT: Duration = Duration::from_hours(1);
+/// The same for the other services. Long polling takes 20 seconds.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Headers that belong to the connection or to the client's own signature.
+const REPLACED: [HeaderName; 9] = [
+    AUTHORIZATION,
+    CONNECTION,
+    EXPECT,
+    HOST,
+    TE,
+    TRANSFER_ENCODING,
+    UPGRADE,
+    HeaderName::from_static("x-amz-date"),
+    HeaderName::from_static("x-amz-security-token"),
+];
+
+/// Whether a path or a key has `.` or `..` between slashes.
+pub fn has_dot_segment(path: &str) -> bool {
+    path.split('/').any(|segment| matches!(segment, "." | ".."))
+}
+
+impl Services {
+    /// Forwards a request. Its path and query are appended to the endpoint's URL. The header
+    /// `x-amz-content-sha256` must declare the digest of the body.
+    ///
+    /// # Errors
+    /// No endpoint is configured, or there is no response. An error response is returned unchanged.
+    pub async fn pass(
+        &self,
+        service: Service,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, ServiceError> {
+        let endpoint = self.endpoint(service)?;
+        let request = endpoint.forwarded_request(request, self.client.now())?;
+        let http = self.client.http(endpoint)?;
+        let timeout = match service {
+            Service::S3 => OBJECT_TIMEOUT,
+            _ => RESPONSE_TIMEOUT,
+        };
+        match tokio::time::timeout(timeout, http.execute(request)).await {
+            Ok(Ok(response)) => Ok(response.into()),
+            Ok(Err(error)) => Err(endpoint.unreachable(cause(error))),
+            Err(_) => {
+                let waited = timeout.as_secs();
+                Err(endpoint.unreachable(format!("no response within {waited} s")))
+            }
+        }
+    }
+}
+
+impl Endpoint {
+    /// Returns the request for the endpoint, signed with its key.
+    fn forwarded_request(
+        &self,
+        request: Request<Body>,
+        now: time::OffsetDateTime,
+    ) -> Result<reqwest::Request, ServiceError> {
+        let unsendable = |reason: String| self.unsendable(reason);
+        let (mut parts, body) = request.into_parts();
+        let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
+        let uri: Result<Uri, _> = self.url_for(path).parse();
+        parts.uri = uri.map_err(|error| unsendable(error.to_string()))?;
+        for name in &REPLACED {
+            parts.headers.remove(name);
+        }
+        if let Some(key) = &self.key {
+            let signer = Signer {
+                access_key_id: &key.id,
+                secret: &key.secret,
+                session_token: key.session_token.as_deref(),
+                region: self.region(),
+                service: self.service.id(),
+            };
+            debug_assert!(
+                parts.headers.contains_key(CONTENT_SHA256),
+                "a declared digest"
+            );
+            let signed = sigv4::sign(&mut parts, b"", signer, now);
+            signed.map_err(|error| unsendable(error.to_string()))?;
+            if let Some(value) = parts.headers.get_mut(AUTHORIZATION) {
+                value.set_sensitive(true);
+            }
+        }
+        // The HTTP client would resolve the dots. A server decodes the slashes before it checks the
+        // signature.
+        let path = parts.uri.path().to_owned();
+        if has_dot_segment(&path) {
+            let escaped = format!("/{}", path[1..].replace('/', "%2F"));
+            let uri: Result<Uri, _> = parts.uri.to_string().replacen(&path, &escaped, 1).parse();
+            parts.uri = uri.map_err(|error| unsendable(error.to_string()))?;
+        }
+        Request::from_parts(parts, body)
+            .try_into()
+            .map_err(|error| unsendable(cause(error)))
+    }
+}

@@ -1,0 +1,430 @@
+//! Certificate renewal for a node. While the node runs, it renews the certificate in time and
+//! follows changes of the cluster's trusted CAs. The role itself notices that the files were
+//! replaced.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use hearth_node::NodeEnv;
+use hearth_node::grpc::{ChannelOptions, ClusterChannel, ClusterIdentity, channel, with_deadline};
+use hearth_node::tls::{
+    CaBundle, CertificateSigningRequest, Credentials, KeyPem, NodeName, NodeRole, Tls, TlsFiles,
+    TlsOptions, rfc3339,
+};
+use hearth_proto::internal::v1 as pb;
+use pb::trust_client::TrustClient;
+use tracing::{debug, info, warn};
+
+use super::{LocalNodeInfo, check_clocks};
+
+/// The longest wait for a controller's response.
+const REQUEST_DEADLINE: Duration = Duration::from_secs(5);
+/// The time between two log lines if a due renewal fails repeatedly for the same reason.
+const WARN_EVERY_MS: u64 = 60_000;
+/// The number of checks for which a CA must be trusted here before the node presents a certificate
+/// signed by it. At one check the other nodes learn of the CA, and at their next they trust it. One
+/// more check is a safety margin.
+const CHECKS_OF_OTHERS: u32 = 3;
+/// The maximum number of controllers that are queried. A cluster has at most five and some
+/// learners, and the options may name others.
+const CONTROLLERS_MAX: usize = 32;
+
+/// The state of the task that renews one node's certificate.
+#[derive(Debug)]
+pub(crate) struct CertificateRenewer {
+    tls: Tls,
+    name: NodeName,
+    dir: PathBuf,
+    /// Whether this node writes the bundle of CAs. Otherwise the bundle is the operator's file.
+    writes_bundle: bool,
+    check_every: Duration,
+    /// The controllers in the options. They are always kept.
+    named: Vec<String>,
+    /// The controllers in the options, and those in the last response of a controller.
+    controllers: Vec<(String, ClusterChannel)>,
+    node_env: NodeEnv,
+    warned: Option<LastWarning>,
+    /// The trusted CAs by fingerprint, with the number of checks at which they were trusted.
+    trusted: BTreeMap<String, u32>,
+}
+
+/// The last log line about a due renewal that failed.
+#[derive(Debug)]
+struct LastWarning {
+    at_ms: u64,
+    text: String,
+}
+
+impl LastWarning {
+    /// Whether `text` need not be logged again.
+    fn covers(&self, text: &str, now_ms: u64) -> bool {
+        self.text == text && now_ms < self.at_ms + WARN_EVERY_MS
+    }
+}
+
+impl CertificateRenewer {
+    pub(super) fn new(
+        options: &TlsOptions,
+        me: &LocalNodeInfo<'_>,
+        node_env: &NodeEnv,
+    ) -> anyhow::Result<Self> {
+        let tls = Tls::open(
+            options,
+            me.data_dir,
+            me.cluster,
+            me.role,
+            me.id,
+            &node_env.clock,
+        )?;
+        let own = me.own.iter().filter(|own| !me.controllers.contains(own));
+        let dir: PathBuf = options
+            .own_dir(me.data_dir)
+            .context("tls.dir is needed: where the certificate is kept")?;
+        let mut keeper = Self {
+            name: me.name()?,
+            dir,
+            writes_bundle: options.ca.as_os_str().is_empty(),
+            check_every: options.check_every.0,
+            named: me.controllers.iter().chain(own).cloned().collect(),
+            controllers: Vec::new(),
+            node_env: node_env.clone(),
+            tls,
+            warned: None,
+            trusted: BTreeMap::new(),
+        };
+        keeper.learn(&[])?;
+        Ok(keeper)
+    }
+
+    /// Adds the controllers at `reported` to those that are queried. They replace the ones from an
+    /// earlier response.
+    fn learn(&mut self, reported: &[String]) -> anyhow::Result<()> {
+        let mut wanted = self.named.clone();
+        wanted.extend(reported.iter().filter(|a| !self.named.contains(a)).cloned());
+        wanted.truncate(CONTROLLERS_MAX);
+        if wanted.iter().eq(self.controllers.iter().map(|(a, _)| a)) {
+            return Ok(());
+        }
+        let net = self.tls.net(&self.node_env.net, NodeRole::Controller);
+        let identity = ClusterIdentity::known(self.name.cluster())?;
+        let opened = wanted.into_iter().map(|addr| {
+            let old = self.controllers.iter().find(|(known, _)| *known == addr);
+            let channel = match old {
+                Some((_, channel)) => channel.clone(),
+                None => channel(&net, &addr, &ChannelOptions::default(), &identity)?,
+            };
+            Ok((addr, channel))
+        });
+        self.controllers = opened.collect::<anyhow::Result<_>>()?;
+        Ok(())
+    }
+
+    /// Runs for ever. The future is dropped with the node.
+    pub(crate) async fn run(mut self) {
+        loop {
+            tokio::time::sleep(self.check_every).await;
+            let tls = self.tls.clone();
+            drop(tokio::task::spawn_blocking(move || tls.reload()).await);
+            self.count_trusted();
+            if let Err(error) = self.check().await {
+                self.log_failure(&error);
+            }
+        }
+    }
+
+    fn count_trusted(&mut self) {
+        let now = self.tls.bundle().map(|bundle| bundle.fingerprints());
+        let now = now.unwrap_or_default();
+        self.trusted.retain(|ca, _| now.contains(ca));
+        for ca in now {
+            let checks = self.trusted.entry(ca).or_default();
+            *checks = checks.saturating_add(1);
+        }
+    }
+
+    /// Logs a failure. It is a warning only if the certificate should be renewed by now, because
+    /// controllers may be unreachable for a while.
+    fn log_failure(&mut self, error: &anyhow::Error) {
+        let now = self.node_env.clock.monotonic_ms();
+        let is_due = self
+            .tls
+            .certificate()
+            .is_some_and(|(validity, _)| validity.is_due(self.node_env.clock.unix_ms()));
+        let text = format!("{error:#}");
+        let is_repeated = self.warned.as_ref().is_some_and(|t| t.covers(&text, now));
+        if !is_due || is_repeated {
+            debug!("the cluster's trust cannot be checked: {text}");
+            return;
+        }
+        warn!(node = %self.name, "the certificate cannot be renewed: {text}");
+        self.warned = Some(LastWarning { at_ms: now, text });
+    }
+
+    async fn check(&mut self) -> anyhow::Result<()> {
+        let mut controllers = Vec::new();
+        let outcome = self.send_request(&mut controllers).await;
+        // An empty list means that no controller has responded, or only one of an earlier release.
+        if controllers.is_empty() {
+            return outcome;
+        }
+        let learned = self.learn(&controllers);
+        outcome.and(learned)
+    }
+
+    /// Queries controllers until one that signs has responded, because the others do not know of a
+    /// new CA that signs. Each response has the list of controllers.
+    async fn send_request(&self, controllers: &mut Vec<String>) -> anyhow::Result<()> {
+        if self.controllers.is_empty() {
+            bail!("the options name no controller to call");
+        }
+        let (mut trusted, mut last) = (None, None);
+        for (addr, channel) in &self.controllers {
+            let mut client = TrustClient::new(channel.clone());
+            match self.check_controller(&mut client, controllers).await {
+                Ok(None) => return Ok(()),
+                Ok(Some(bundle)) => trusted = trusted.or(Some(bundle)),
+                Err(error) => last = Some(error.context(format!("controller {addr}"))),
+            }
+        }
+        match trusted {
+            Some(bundle) => self.follow(&bundle),
+            None => last.map_or(Ok(()), Err),
+        }
+    }
+
+    /// Acts on one controller's response. If that controller signs nothing, its trusted CAs are
+    /// returned instead.
+    async fn check_controller(
+        &self,
+        client: &mut TrustClient<ClusterChannel>,
+        controllers: &mut Vec<String>,
+    ) -> anyhow::Result<Option<CaBundle>> {
+        let request = with_deadline(client.bundle(pb::BundleRequest {}), REQUEST_DEADLINE).await;
+        let reply = request.map_err(|status| anyhow::anyhow!("{}", status.message().to_owned()))?;
+        let reply = reply.into_inner();
+        *controllers = reply.controllers;
+        let trusted = CaBundle::parse(Path::new("the cluster's bundle of CAs"), &reply.bundle)?;
+        let Some((validity, issuer)) = self.tls.certificate() else {
+            return Ok(None);
+        };
+        let is_due = validity.is_due(self.node_env.clock.unix_ms());
+        let checks = self.trusted.get(&reply.signer).copied().unwrap_or(0);
+        match next_action(is_due, &issuer, &reply.signer, checks) {
+            // The new certificate comes with the bundle.
+            RenewalAction::Renew => self.renew(client).await?,
+            RenewalAction::Follow => self.follow(&trusted)?,
+            RenewalAction::TryAnother => return Ok(Some(trusted)),
+        }
+        Ok(None)
+    }
+
+    /// Adopts the cluster's trusted CAs.
+    fn follow(&self, trusted: &CaBundle) -> anyhow::Result<()> {
+        let (Some((_, issuer)), Some(own)) = (self.tls.certificate(), self.tls.bundle()) else {
+            return Ok(());
+        };
+        if self.writes_bundle && *trusted != own {
+            // Without the old CA, the nodes that have not renewed are rejected. The CA of this
+            // node's own certificate must stay until the node has renewed.
+            if !trusted.fingerprints().contains(&issuer) {
+                bail!(
+                    "the CA that signed this node's certificate is no longer trusted, and no controller here signs a new one"
+                );
+            }
+            trusted.save(&TlsFiles::in_dir(&self.dir).ca)?;
+            info!(
+                cas = trusted.certificates().len(),
+                "the cluster's CAs have changed"
+            );
+        }
+        Ok(())
+    }
+
+    async fn renew(&self, client: &mut TrustClient<ClusterChannel>) -> anyhow::Result<()> {
+        let request = CertificateSigningRequest::new(&self.name)?;
+        let send_request = pb::RenewRequest {
+            request: request.der.clone().into(),
+        };
+        let requested = with_deadline(client.renew(send_request), REQUEST_DEADLINE).await;
+        let signed =
+            requested.map_err(|status| anyhow::anyhow!("{}", status.message().to_owned()))?;
+        self.install_certificate(&signed.into_inner(), request.key)
+    }
+
+    /// Replaces the certificate by the one that a controller signed for `key`. A certificate that
+    /// other nodes reject must not replace a good one.
+    fn install_certificate(&self, signed: &pb::SignedReply, key: KeyPem) -> anyhow::Result<()> {
+        let bundle = CaBundle::parse(Path::new("the cluster's bundle of CAs"), &signed.bundle)?;
+        let credentials = Credentials::parse(bundle, &signed.chain, key)?;
+        if credentials.name != self.name {
+            bail!("the cluster signed a certificate for {}", credentials.name);
+        }
+        check_clocks(credentials.validity, self.node_env.clock.unix_ms())?;
+        credentials.save(&self.dir)?;
+        let until = rfc3339(credentials.validity.not_after_ms);
+        info!(node = %self.name, %until, "the certificate was renewed");
+        Ok(())
+    }
+}
+
+/// The action after a controller's response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RenewalAction {
+    /// Renew the certificate at this controller.
+    Renew,
+    /// Keep the certificate, which is good. The trusted CAs may have changed.
+    Follow,
+    /// Ask another controller. This one signs nothing, so it does not know whether the certificate
+    /// is from the CA in use.
+    TryAnother,
+}
+
+/// Returns the next action. `issuer` is the CA that signed the certificate. `signer` is the CA that
+/// signs at the asked controller, and is empty if the controller signs nothing. `checks` is the
+/// number of checks at which `signer` was trusted here.
+fn next_action(is_due: bool, issuer: &str, signer: &str, checks: u32) -> RenewalAction {
+    if is_due {
+        RenewalAction::Renew
+    } else if signer.is_empty() {
+        RenewalAction::TryAnother
+    } else if signer == issuer || checks <= CHECKS_OF_OTHERS {
+        RenewalAction::Follow
+    } else {
+        RenewalAction::Renew
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use hearth_node::clock::ManualClock;
+    use hearth_node::tls::CertificateAuthority;
+
+    use super::*;
+    use crate::trust::test_support::{DAY, NOW, controller};
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    #[tokio::test]
+    async fn a_node_finds_the_controllers_that_replaced_those_of_its_options() {
+        let dir = tempfile::tempdir().unwrap();
+        let ca = CertificateAuthority::generate("c", NOW).unwrap();
+        let bundle = CaBundle::from_certificates(&[ca.certificate()]);
+        let name = NodeName::new("c", NodeRole::Worker, 7).unwrap();
+        let own = ca.issue(&bundle, &name, NOW, DAY).unwrap();
+        own.save(dir.path()).unwrap();
+        let options = TlsOptions {
+            dir: dir.path().to_owned(),
+            ..TlsOptions::default()
+        };
+        let node_env = NodeEnv {
+            clock: Arc::new(ManualClock::new(NOW)),
+            ..NodeEnv::system()
+        };
+        let (new, ..) = controller(&ca, &node_env, &[], "").await;
+        let (old, end, served) = controller(&ca, &node_env, std::slice::from_ref(&new), "").await;
+        let me = LocalNodeInfo {
+            cluster: "c",
+            role: NodeRole::Worker,
+            id: 7,
+            data_dir: None,
+            controllers: vec![old],
+            own: None,
+            addresses: Vec::new(),
+        };
+        let mut keeper = CertificateRenewer::new(&options, &me, &node_env).unwrap();
+        keeper.check().await.unwrap();
+        end.cancel();
+        served.await.unwrap();
+        keeper.check().await.unwrap();
+    }
+
+    /// A controller with a clock that is an hour ahead signs certificates that other nodes reject
+    /// for most of that hour.
+    #[test]
+    fn a_certificate_that_is_not_valid_yet_replaces_none_that_is() {
+        let dir = tempfile::tempdir().unwrap();
+        let ca = CertificateAuthority::generate("c", NOW).unwrap();
+        let bundle = CaBundle::from_certificates(&[ca.certificate()]);
+        let name = NodeName::new("c", NodeRole::Worker, 7).unwrap();
+        let old = ca.issue(&bundle, &name, NOW, DAY).unwrap();
+        old.save(dir.path()).unwrap();
+        let options = TlsOptions {
+            dir: dir.path().to_owned(),
+            ..TlsOptions::default()
+        };
+        let me = LocalNodeInfo {
+            cluster: "c",
+            role: NodeRole::Worker,
+            id: 7,
+            data_dir: None,
+            controllers: Vec::new(),
+            own: None,
+            addresses: Vec::new(),
+        };
+        let node_env = NodeEnv {
+            clock: Arc::new(ManualClock::new(NOW)),
+            ..NodeEnv::system()
+        };
+        let keeper = CertificateRenewer::new(&options, &me, &node_env).unwrap();
+        let renew = |controllers_ms: u64| {
+            let request = CertificateSigningRequest::new(&name).unwrap();
+            let signed = pb::SignedReply {
+                chain: ca.sign(&request.der, &name, controllers_ms, DAY).unwrap(),
+                bundle: bundle.pem(),
+            };
+            keeper.install_certificate(&signed, request.key)
+        };
+        let kept = || Credentials::load(&TlsFiles::in_dir(dir.path())).unwrap();
+
+        let rejected = renew(NOW + HOUR_MS).unwrap_err().to_string();
+        assert!(rejected.contains("clock"), "{rejected}");
+        assert_eq!(kept().chain, old.chain);
+        renew(NOW + 1_000).unwrap();
+        assert_ne!(kept().chain, old.chain);
+    }
+
+    #[test]
+    fn another_reason_is_repeated_at_once_and_the_same_one_after_a_while() {
+        let warned = LastWarning {
+            at_ms: 5,
+            text: "nobody answers".into(),
+        };
+        assert!(warned.covers("nobody answers", 4 + WARN_EVERY_MS));
+        assert!(!warned.covers("nobody answers", 5 + WARN_EVERY_MS));
+        assert!(!warned.covers("this node was forgotten", 6));
+    }
+
+    #[test]
+    fn a_controller_that_signs_nothing_does_not_decide_on_a_new_ca() {
+        for (is_due, signer, expected) in [
+            (false, "old", RenewalAction::Follow),
+            (false, "new", RenewalAction::Renew),
+            (false, "", RenewalAction::TryAnother),
+            (true, "old", RenewalAction::Renew),
+            (true, "", RenewalAction::Renew),
+        ] {
+            let found = next_action(is_due, "old", signer, CHECKS_OF_OTHERS + 1);
+            assert_eq!(found, expected, "{is_due} {signer}");
+        }
+    }
+
+    #[test]
+    fn a_certificate_of_a_new_ca_waits_until_others_trust_that() {
+        for checks in 0..=CHECKS_OF_OTHERS {
+            assert_eq!(
+                next_action(false, "old", "new", checks),
+                RenewalAction::Follow,
+                "{checks}"
+            );
+        }
+        assert_eq!(
+            next_action(true, "old", "new", 0),
+            RenewalAction::Renew,
+            "it expires"
+        );
+    }
+}

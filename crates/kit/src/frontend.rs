@@ -1,0 +1,122 @@
+//! HTTP frontends: URLs that a service serves itself in addition to the AWS API, such as those of
+//! API Gateway's APIs.
+
+use std::fmt;
+use std::pin::Pin;
+
+use bytes::Bytes;
+use hearth_core::ids::AccountId;
+use http::request::Parts;
+use http::{Request, Response};
+
+use crate::{Caller, Context, Mirror, Permissions};
+
+/// The future of a frontend's response.
+pub type FrontendFuture<'a> = Pin<Box<dyn Future<Output = Response<Bytes>> + Send + 'a>>;
+
+/// The URLs that a service serves itself.
+#[derive(Clone, Copy)]
+pub struct HttpFrontend {
+    /// The name of these requests in metrics and in the audit log.
+    pub name: &'static str,
+    /// The maximum body size. The body is read before the client is authenticated.
+    pub body_max_bytes: usize,
+    /// Returns the account that owns the request's URL, or `None` if the request is not for this
+    /// frontend. It is called for every request to the cluster, so it must be fast.
+    pub owner: fn(&Mirror, &Parts) -> Option<AccountId>,
+    /// Handles a request. The context belongs to the URL's owner, with the client's IP address as
+    /// the caller's source. The client is not authenticated yet.
+    pub serve: for<'a> fn(&'a Context, Request<Bytes>) -> FrontendFuture<'a>,
+}
+
+impl HttpFrontend {
+    /// The body limit of APIs: "Payload size: 10 MB".
+    /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/limits.html>
+    pub const API_BODY_MAX_BYTES: usize = 10 << 20;
+    /// The body limit of sign-ins, links and signals, which have a few tokens and attributes.
+    pub const SMALL_BODY_MAX_BYTES: usize = 128 << 10;
+}
+
+impl fmt::Debug for HttpFrontend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("HttpFrontend").field(&self.name).finish()
+    }
+}
+
+/// A request extension with the raw bytes of an HTTP/1 request head. The parsed head only has
+/// lowercase header names.
+#[derive(Clone)]
+pub struct RawRequestHead(pub Bytes);
+
+/// Leaves out the bytes, which may have credentials.
+impl fmt::Debug for RawRequestHead {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RawRequestHead").finish_non_exhaustive()
+    }
+}
+
+impl RawRequestHead {
+    /// Returns the names of the headers as the client wrote them.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        let lines = self.0.split(|byte| *byte == b'\n').skip(1);
+        let lines = lines.take_while(|line| !line.trim_ascii().is_empty());
+        lines.filter_map(|line| std::str::from_utf8(line.split(|byte| *byte == b':').next()?).ok())
+    }
+}
+
+/// The signer of a request to a frontend.
+#[derive(Clone, Debug)]
+pub struct Signer {
+    /// The identity.
+    pub caller: Caller,
+    /// The identity's permissions.
+    pub permissions: Permissions,
+    /// The access key that signed.
+    pub access_key_id: String,
+}
+
+/// A response extension that makes the gateway invoke a function and stream its output to the
+/// client as the body.
+#[derive(Clone, Debug)]
+pub struct StreamedInvocation {
+    /// The service as policies name it: `apigateway.amazonaws.com`.
+    pub service: &'static str,
+    /// ARN of the resource that the function is invoked for.
+    pub source_arn: String,
+    /// ARN of the function.
+    pub function_arn: String,
+    /// The tenant, for a function with tenant isolation.
+    pub tenant_id: Option<String>,
+    /// Whether a role of the service may invoke the function. Otherwise the function's policy
+    /// decides.
+    pub is_allowed: bool,
+    /// The event.
+    pub payload: Bytes,
+}
+
+/// The node component with the cluster's other host names, such as those of load balancers. No
+/// account may have them.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterNames(pub Vec<String>);
+
+#[cfg(test)]
+mod tests {
+    use crate::InMemoryPlatform;
+
+    #[test]
+    fn no_account_may_have_a_name_of_the_cluster() {
+        let mut cx = InMemoryPlatform::new(1).context(&"123456789012".parse().unwrap());
+        cx.request.origin = "https://Cloud.example.com:9100".to_owned();
+        for (domain, is_own) in [
+            ("cloud.example.com", true),
+            ("*.example.com", true),
+            ("shop.example.com", false),
+            ("*.shop.example.com", false),
+            ("this-gateway", true),
+            ("localhost", true),
+            ("10.0.0.1", true),
+        ] {
+            assert_eq!(cx.is_cluster_domain(domain), is_own, "{domain}");
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! The error for a request that the controllers rejected each time until the deadline.
+
+use std::sync::{Mutex, PoisonError};
+
+use hearth_core::error::{Error, ErrorCode, UPGRADE_FIRST};
+
+/// Tracks rejections of one operation that say an upgrade must finish first. The upgrade may finish
+/// shortly, for example when a cluster has just started, so this rejection is not returned before
+/// the deadline. Other rejection reasons are internal to the cluster.
+#[derive(Debug, Default)]
+pub(crate) struct UpgradeRejections(Mutex<Option<String>>);
+
+impl UpgradeRejections {
+    pub(crate) fn add(&self, rejection: Error) {
+        if rejection.message.ends_with(UPGRADE_FIRST) {
+            let mut reason = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            *reason = Some(rejection.message);
+        }
+    }
+
+    /// Returns the error to report at the deadline.
+    pub(crate) fn into_error(self) -> Error {
+        let reason = self.0.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let text = reason.as_deref();
+        Error::new(
+            ErrorCode::Unavailable,
+            text.unwrap_or("no controller responded in time"),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unfinished_upgrade_is_named_as_the_reason() {
+        let message = |reasons: &[&str]| {
+            let rejections = UpgradeRejections::default();
+            for reason in reasons {
+                rejections.add(Error::new(ErrorCode::Unavailable, *reason));
+            }
+            rejections.into_error().message
+        };
+        let upgrade = "this needs level 9; finish the upgrade first";
+        let election = "no leader took the command (last known: None)";
+        assert_eq!(message(&[upgrade, election]), upgrade);
+        assert_eq!(message(&[election]), "no controller responded in time");
+    }
+}

@@ -1,0 +1,333 @@
+//! Integrations that map messages and responses by templates: `AWS`, `HTTP` and `MOCK`. Source:
+//! <https://docs.aws.amazon.com/apigateway/latest/developerguide/apigateway-websocket-api-data-mapping.html>
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use hearth_apigateway_shared::endpoint::{EndpointRequest, EndpointResponse};
+use hearth_apigateway_shared::functions::{FunctionTarget, function_arn_from_uri};
+use hearth_apigateway_shared::mapping::{Mapping, MappingInput, ParameterLocation};
+use hearth_apigateway_shared::roles::assume_role;
+use hearth_apigateway_shared::vtl::{self, Template};
+use hearth_apigateway_shared::{services, web};
+use hearth_aws_protocol::proxy::reply::ProxyResponse;
+use hearth_core::bounded::java::JavaRegex;
+use hearth_core::bounded::{LimitExceeded, regex};
+use hearth_kit::Context;
+use http::StatusCode;
+use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use serde_json::{Map, Value};
+
+use crate::documents::{MemberMap, text};
+use crate::frontend::mapping::{expand, part_of_body};
+use crate::program::Integration;
+
+/// The key of the template or the response that is used if no other one has the selected key.
+const DEFAULT: &str = "$default";
+
+/// The mappings of an integration.
+#[derive(Debug)]
+pub(crate) struct IntegrationMappings {
+    parameters: Vec<Mapping>,
+    templates: Templates,
+    /// The rule for messages without a template: `WHEN_NO_MATCH`, `WHEN_NO_TEMPLATES` or `NEVER`.
+    passthrough: String,
+    /// The expression that selects a response.
+    selection: String,
+    responses: Vec<ResponseMapping>,
+}
+
+/// Templates by key, and the expression that selects one of them.
+#[derive(Debug, Default)]
+struct Templates {
+    selection: String,
+    /// `None`: the template cannot be parsed, and its messages fail.
+    all: BTreeMap<String, Option<Template>>,
+}
+
+/// An integration response.
+#[derive(Debug)]
+struct ResponseMapping {
+    /// The selection pattern. `None` for the default response.
+    pattern: Option<JavaRegex>,
+    templates: Templates,
+}
+
+impl Templates {
+    fn new(part: &MemberMap, name: &str) -> Self {
+        let templates = part.get(name).and_then(Value::as_object);
+        let templates = templates.into_iter().flatten();
+        let templates = templates.filter_map(|(key, text)| Some((key.clone(), text.as_str()?)));
+        Self {
+            selection: string(part, "TemplateSelectionExpression"),
+            all: templates
+                .map(|(key, text)| (key, Template::parse(text).ok()))
+                .collect(),
+        }
+    }
+
+    /// Returns the selected template. `None`: there is none. As for an invalid template, the
+    /// inner value is `None` if the key is too long.
+    fn select(&self, variable: impl Fn(&str) -> Option<String>) -> Option<&Option<Template>> {
+        let Some(key) = evaluate_selection(&self.selection, variable) else {
+            return Some(&None);
+        };
+        self.all.get(&key).or_else(|| self.all.get(DEFAULT))
+    }
+}
+
+fn string(part: &MemberMap, name: &str) -> String {
+    text(part, name).unwrap_or_default().to_owned()
+}
+
+/// Returns the key that an expression selects. A literal key has a backslash: `\$default`.
+fn evaluate_selection(
+    expression: &str,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Option<String> {
+    match expression.strip_prefix('\\') {
+        Some(literal) => Some(literal.to_owned()),
+        None => expand(expression, variable),
+    }
+}
+
+impl ResponseMapping {
+    fn new(part: &MemberMap) -> Option<Self> {
+        let key = text(part, "IntegrationResponseKey")?;
+        // "/4\d\d/" is a regular expression, and other keys are literal.
+        let inner = key.strip_prefix('/').and_then(|key| key.strip_suffix('/'));
+        let pattern = match inner {
+            Some(pattern) => Some(JavaRegex::whole(&format!("(?s){pattern}")).ok()?),
+            None if key == DEFAULT => None,
+            None => Some(JavaRegex::whole(&regex::escape(key)).ok()?),
+        };
+        Some(Self {
+            pattern,
+            templates: Templates::new(part, "ResponseTemplates"),
+        })
+    }
+}
+
+impl IntegrationMappings {
+    /// Reads an integration and its responses. `None`: the integration is a proxy.
+    pub(crate) fn new<'p>(
+        part: &MemberMap,
+        responses: impl Iterator<Item = &'p MemberMap>,
+    ) -> Option<Box<Self>> {
+        if !matches!(text(part, "IntegrationType"), Some("AWS" | "HTTP" | "MOCK")) {
+            return None;
+        }
+        Some(Box::new(Self {
+            parameters: Mapping::all(part.get("RequestParameters").and_then(Value::as_object)),
+            templates: Templates::new(part, "RequestTemplates"),
+            passthrough: string(part, "PassthroughBehavior"),
+            selection: string(part, "IntegrationResponseSelectionExpression"),
+            responses: responses.filter_map(ResponseMapping::new).collect(),
+        }))
+    }
+
+    /// Returns the response for a selection value, or an error if the text is too long for a
+    /// pattern.
+    fn response(&self, text: &str) -> Result<Option<&ResponseMapping>, LimitExceeded> {
+        for response in &self.responses {
+            if let Some(pattern) = &response.pattern
+                && pattern.is_match(text)?
+            {
+                return Ok(Some(response));
+            }
+        }
+        Ok(self.responses.iter().find(|one| one.pattern.is_none()))
+    }
+}
+
+/// A message or a connection on its way to an integration.
+pub(super) struct Message<'a> {
+    pub(super) cx: &'a Context,
+    pub(super) api: &'a str,
+    /// The ARN of the route, which the policies of functions name.
+    pub(super) source_arn: String,
+    /// The event that a function would get.
+    pub(super) event: &'a Value,
+    pub(super) variables: Map<String, Value>,
+}
+
+impl Message<'_> {
+    fn members(&self, name: &str) -> Map<String, Value> {
+        self.event[name].as_object().cloned().unwrap_or_default()
+    }
+
+    fn body(&self) -> &str {
+        self.event["body"].as_str().unwrap_or_default()
+    }
+
+    /// Returns a variable of the expressions that select templates.
+    fn variable(&self, name: &str) -> Option<String> {
+        let (place, path) = name.trim_start_matches("route.").split_once('.')?;
+        match place {
+            "context" => {
+                hearth_apigateway_shared::access_log::member(&self.event["requestContext"], path)
+            }
+            "stageVariables" => self.variables.get(path)?.as_str().map(str::to_owned),
+            "request" => match path.split_once('.')? {
+                ("body", path) => part_of_body(self.body().as_bytes(), path),
+                ("header", name) => self.event["headers"][name].as_str().map(str::to_owned),
+                ("querystring", name) => {
+                    let query = &self.event["queryStringParameters"];
+                    query[name].as_str().map(str::to_owned)
+                }
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
+    fn render(&self, template: &Template, body: &str) -> Option<Bytes> {
+        let rendered = template.render(&vtl::Request {
+            body,
+            path: &Map::new(),
+            query: &self.members("queryStringParameters"),
+            headers: &self.members("headers"),
+            context: &self.event["requestContext"],
+            stage_variables: &self.variables,
+        });
+        rendered.ok().map(|rendered| rendered.text.into())
+    }
+
+    /// Calls an integration's endpoint. Returns `None` if the configuration is invalid or the
+    /// endpoint is unreachable.
+    pub(super) async fn call_endpoint(
+        &self,
+        integration: &Integration,
+        uri: String,
+        mapped: &IntegrationMappings,
+    ) -> Option<ProxyResponse> {
+        let received = self.send_to_backend(integration, uri, mapped).await?;
+        let status = received.status.to_string();
+        let variable = |name: &str| {
+            let name = name.strip_prefix("integration.response.")?;
+            match name.split_once('.') {
+                None => (name == "statuscode").then(|| status.clone()),
+                Some(("body", path)) => part_of_body(&received.body, path),
+                Some(("header" | "multivalueheader", name)) => {
+                    let value = received.headers.get(name)?;
+                    value.to_str().ok().map(str::to_owned)
+                }
+                Some(_) => None,
+            }
+        };
+        let response = mapped
+            .response(&evaluate_selection(&mapped.selection, variable)?)
+            .ok()?;
+        let template = response.and_then(|response| response.templates.select(variable));
+        let body = match template {
+            Some(template) => {
+                let text = String::from_utf8_lossy(&received.body);
+                self.render(template.as_ref()?, &text)?
+            }
+            None => received.body,
+        };
+        let mut reply = ProxyResponse::plain(body);
+        reply.head.status = StatusCode::from_u16(received.status).ok()?;
+        Some(reply)
+    }
+
+    async fn send_to_backend(
+        &self,
+        integration: &Integration,
+        uri: String,
+        mapped: &IntegrationMappings,
+    ) -> Option<EndpointResponse> {
+        let templates = &mapped.templates;
+        let template = templates.select(|name| self.variable(name));
+        let body = match (template, mapped.passthrough.as_str()) {
+            (Some(template), _) => self.render(template.as_ref()?, self.body())?,
+            (None, "NEVER") => return None,
+            (None, "WHEN_NO_TEMPLATES") if !templates.all.is_empty() => return None,
+            (None, _) if integration.kind == "MOCK" => Bytes::from_static(br#"{"statusCode":200}"#),
+            (None, _) => self.body().to_owned().into(),
+        };
+        if integration.kind == "MOCK" {
+            return EndpointResponse::mock(&body);
+        }
+        let sent = self.build_endpoint_request(integration, uri, &mapped.parameters, body)?;
+        if integration.kind == "HTTP" {
+            return web::send_http_request(self.cx, self.api, None, sent)
+                .await
+                .ok();
+        }
+        let role = integration.credentials.as_deref();
+        let role = role
+            .map(|role| assume_role(self.cx, role))
+            .transpose()
+            .ok()?;
+        match function_arn_from_uri(&sent.uri) {
+            Some(function) => {
+                let target = FunctionTarget {
+                    arn: function,
+                    role: role.as_ref(),
+                    source_arn: &self.source_arn,
+                };
+                target.send(self.cx, &sent).await.ok()
+            }
+            None => services::call_service(&role?, &sent).await,
+        }
+    }
+
+    /// Builds the request to an endpoint. `None` if the body is too large for the mappings.
+    fn build_endpoint_request(
+        &self,
+        integration: &Integration,
+        mut uri: String,
+        parameters: &[Mapping],
+        body: Bytes,
+    ) -> Option<EndpointRequest> {
+        let texts = |name: &str| {
+            let members = self.members(name).into_iter();
+            members.filter_map(|(name, value)| Some((name, value.as_str()?.to_owned())))
+        };
+        let of_client = texts("headers").filter_map(|(name, value)| {
+            Some((
+                HeaderName::try_from(name).ok()?,
+                HeaderValue::try_from(value).ok()?,
+            ))
+        });
+        let of_client: HeaderMap = of_client.collect();
+        let query_of_client: Vec<_> = texts("queryStringParameters").collect();
+        let mapping_input = MappingInput {
+            path: &Map::new(),
+            query: &query_of_client,
+            headers: &of_client,
+            body: self.body().as_bytes(),
+            context: &self.event["requestContext"],
+            variables: &self.variables,
+        };
+        let (mut headers, mut query) = (HeaderMap::new(), Vec::new());
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        for mapping in parameters {
+            for value in mapping.values(&mapping_input).ok()? {
+                let name = mapping.name.as_str();
+                match mapping.place {
+                    ParameterLocation::Query => query.push((name.to_owned(), value)),
+                    ParameterLocation::Path => uri = uri.replace(&format!("{{{name}}}"), &value),
+                    ParameterLocation::Header => {
+                        let header = (HeaderName::try_from(name), HeaderValue::try_from(value));
+                        if let (Ok(name), Ok(value)) = header {
+                            headers.insert(name, value);
+                        }
+                    }
+                }
+            }
+        }
+        let method = match integration.method.as_str() {
+            "" | "ANY" => "POST",
+            method => method,
+        };
+        Some(EndpointRequest {
+            method: method.to_owned(),
+            uri,
+            query,
+            headers,
+            body,
+        })
+    }
+}

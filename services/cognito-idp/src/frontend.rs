@@ -1,0 +1,253 @@
+//! The HTTP endpoints that user pools serve: unsigned operations, the pools' public keys, and their
+//! hosted pages.
+
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use hearth_core::ids::AccountId;
+use hearth_kit::{Context, Error, FrontendFuture, HttpFrontend, Mirror, Service};
+use http::header::{
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
+    ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS, AUTHORIZATION, CONTENT_TYPE,
+    HeaderValue, ORIGIN,
+};
+use http::request::Parts;
+use http::{Method, Request, Response, StatusCode};
+use serde_json::{Value, json};
+
+use crate::documents::Pool;
+use crate::{MODEL, pages, tokens};
+
+/// The operations that need no signature. A token, a code or a password proves the user's identity.
+pub(crate) const OPEN: [&str; 22] = [
+    "AssociateSoftwareToken",
+    "ChangePassword",
+    "ConfirmForgotPassword",
+    "ConfirmSignUp",
+    "DeleteUser",
+    "DeleteUserAttributes",
+    "ForgotPassword",
+    "GetTokensFromRefreshToken",
+    "GetUser",
+    "GetUserAttributeVerificationCode",
+    "GetUserAuthFactors",
+    "GlobalSignOut",
+    "InitiateAuth",
+    "ResendConfirmationCode",
+    "RespondToAuthChallenge",
+    "RevokeToken",
+    "SetUserMFAPreference",
+    "SetUserSettings",
+    "SignUp",
+    "UpdateUserAttributes",
+    "VerifySoftwareToken",
+    "VerifyUserAttribute",
+];
+const TARGET: &str = "x-amz-target";
+const SERVICE_TARGET: &str = "AWSCognitoIdentityProviderService.";
+const CONFIGURATION: &str = "openid-configuration";
+/// The account of a request whose body names the pool.
+const NOBODY: &str = "000000000000";
+
+/// The service, for requests that need no signature.
+static SERVICE: LazyLock<Service> = LazyLock::new(crate::service);
+
+/// Returns the endpoints that the service serves itself.
+pub(crate) fn http_frontend() -> HttpFrontend {
+    HttpFrontend {
+        name: "UserPools",
+        body_max_bytes: HttpFrontend::SMALL_BODY_MAX_BYTES,
+        owner,
+        serve,
+    }
+}
+
+fn header<'a>(parts: &'a Parts, name: &str) -> &'a str {
+    let value = parts.headers.get(name);
+    value
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default()
+}
+
+/// Whether a request is for an operation that needs no signature.
+fn is_unsigned_operation(parts: &Parts) -> bool {
+    let operation = header(parts, TARGET).strip_prefix(SERVICE_TARGET);
+    operation.is_some_and(|operation| OPEN.contains(&operation))
+        && !parts.headers.contains_key(AUTHORIZATION)
+}
+
+/// Whether a request is a browser's CORS preflight for such an operation.
+fn is_preflight(parts: &Parts) -> bool {
+    parts.method == Method::OPTIONS
+        && parts.uri.path() == "/"
+        && parts.headers.contains_key(ORIGIN)
+        && header(parts, ACCESS_CONTROL_REQUEST_HEADERS.as_str()).contains(TARGET)
+}
+
+/// Parses a path into the pool and the name of its key document.
+fn document_of(path: &str) -> Option<(&str, &str)> {
+    let (pool, name) = path.strip_prefix('/')?.split_once("/.well-known/")?;
+    [CONFIGURATION, "jwks.json"]
+        .contains(&name)
+        .then_some((pool, name))
+}
+
+fn owner(mirror: &Mirror, parts: &Parts) -> Option<AccountId> {
+    if is_unsigned_operation(parts) || is_preflight(parts) {
+        return NOBODY.parse().ok();
+    }
+    if let Some((pool, _)) = document_of(parts.uri.path()) {
+        return mirror.by_id::<Pool>(pool).map(|(account, _)| account);
+    }
+    pages::locate_page(mirror, parts).map(|place| place.account)
+}
+
+/// Returns a JSON response.
+pub(crate) fn json_response(status: StatusCode, body: &Value) -> Response<Bytes> {
+    let mut response = Response::new(Bytes::from(body.to_string()));
+    *response.status_mut() = status;
+    let json = HeaderValue::from_static("application/json");
+    response.headers_mut().insert(CONTENT_TYPE, json);
+    response
+}
+
+/// Returns a document about the keys of a pool. `base` is the pool's URL, which links start with.
+fn document(mirror: &Mirror, path: &str, base: &str) -> Option<Response<Bytes>> {
+    let (id, name) = document_of(path)?;
+    let (_, known) = mirror.by_id::<Pool>(id)?;
+    let (_, pool) = &*known;
+    if name != CONFIGURATION {
+        return Some(json_response(StatusCode::OK, &tokens::jwks(pool)));
+    }
+    let mut document = json!({
+        "issuer": tokens::issuer(id), "jwks_uri": format!("{base}/.well-known/jwks.json"),
+        "id_token_signing_alg_values_supported": ["RS256"],
+        "response_types_supported": ["code", "token"],
+        "scopes_supported": ["openid", "email", "phone", "profile"],
+        "subject_types_supported": ["public"],
+        "token_endpoint_auth_methods_supported": ["client_secret_basic", "client_secret_post"],
+    });
+    if let Some(domain) = pool.domains.first() {
+        let (region, _) = id.split_once('_').unwrap_or_default();
+        let host = if domain.contains('.') {
+            domain.clone()
+        } else {
+            format!("{domain}.auth.{region}.amazoncognito.com")
+        };
+        for (member, path) in [
+            ("authorization_endpoint", "oauth2/authorize"),
+            ("end_session_endpoint", "logout"),
+            ("revocation_endpoint", "oauth2/revoke"),
+            ("token_endpoint", "oauth2/token"),
+            ("userinfo_endpoint", "oauth2/userInfo"),
+        ] {
+            document[member] = format!("https://{host}/{path}").into();
+        }
+    }
+    Some(json_response(StatusCode::OK, &document))
+}
+
+/// Returns an issuer's response to a cluster-internal request, if the issuer is one of the
+/// cluster's user pools. Authorizers thus avoid the network, where AWS's host name resolves to AWS.
+pub fn issuer_response(mirror: &Mirror, request: &Parts) -> Option<Response<Bytes>> {
+    let host = request.uri.host()?;
+    let is_issuer = host.starts_with("cognito-idp.") && host.ends_with(".amazonaws.com");
+    let (pool, _) = document_of(request.uri.path()).filter(|_| is_issuer)?;
+    document(mirror, request.uri.path(), &tokens::issuer(pool))
+}
+
+fn serve(cx: &Context, request: Request<Bytes>) -> FrontendFuture<'_> {
+    Box::pin(async move {
+        let (parts, body) = request.into_parts();
+        let mut response = if parts.method == Method::OPTIONS {
+            preflight(&parts)
+        } else if is_unsigned_operation(&parts) {
+            let reply = call(cx, &parts, &body).await;
+            reply.unwrap_or_else(|error| MODEL.error_response(&error, &cx.request.id))
+        } else {
+            let path = parts.uri.path();
+            let pool = document_of(path).map_or("", |(pool, _)| pool);
+            let base = format!("{}/{pool}", cx.request.origin);
+            match document(cx.platform.mirror(), path, &base) {
+                Some(document) => document,
+                None => pages::serve(cx, &parts, &body).await,
+            }
+        };
+        // Responses grant no access: browsers do not send their own credentials to a `*`.
+        let any = HeaderValue::from_static("*");
+        let headers = response.headers_mut();
+        headers.entry(ACCESS_CONTROL_ALLOW_ORIGIN).or_insert(any);
+        response
+    })
+}
+
+fn preflight(parts: &Parts) -> Response<Bytes> {
+    let mut response = Response::new(Bytes::new());
+    let headers = response.headers_mut();
+    let post = HeaderValue::from_static("POST");
+    headers.insert(ACCESS_CONTROL_ALLOW_METHODS, post);
+    headers.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("86400"));
+    if let Some(names) = parts.headers.get(ACCESS_CONTROL_REQUEST_HEADERS) {
+        headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
+    }
+    response
+}
+
+async fn call(cx: &Context, parts: &Parts, body: &Bytes) -> Result<Response<Bytes>, Error> {
+    let route = MODEL.route(parts, body)?;
+    let members = MODEL.members(&route, parts, body)?;
+    let operation = route.operation;
+    let response = SERVICE.call(cx, operation.name, members).await?;
+    Ok(MODEL.success(operation, &response, &cx.request.id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parts(method: &str, path: &str, headers: &[(&str, &str)]) -> Parts {
+        let mut request = Request::builder().method(method).uri(path);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        request.body(()).unwrap().into_parts().0
+    }
+
+    #[test]
+    fn only_operations_of_users_need_no_signature() {
+        for (operation, is_own) in [
+            ("AWSCognitoIdentityProviderService.InitiateAuth", true),
+            ("AWSCognitoIdentityProviderService.AdminInitiateAuth", false),
+            ("AmazonSSM.GetParameter", false),
+        ] {
+            let target = (TARGET, operation);
+            assert_eq!(
+                is_unsigned_operation(&parts("POST", "/", &[target])),
+                is_own
+            );
+            let signed = ("authorization", "AWS4-HMAC-SHA256 Credential=A");
+            assert!(!is_unsigned_operation(&parts(
+                "POST",
+                "/",
+                &[target, signed]
+            )));
+        }
+        let request = (
+            "access-control-request-headers",
+            "content-type,x-amz-target",
+        );
+        let origin = ("origin", "https://a.example");
+        assert!(is_preflight(&parts("OPTIONS", "/", &[origin, request])));
+        assert!(!is_preflight(&parts("OPTIONS", "/", &[origin])));
+    }
+
+    #[test]
+    fn paths_name_the_documents_of_pools() {
+        assert_eq!(
+            document_of("/p_1/.well-known/jwks.json"),
+            Some(("p_1", "jwks.json"))
+        );
+        assert_eq!(document_of("/p_1/.well-known/other"), None);
+        assert_eq!(document_of("/p_1/jwks.json"), None);
+    }
+}

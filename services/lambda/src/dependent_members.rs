@@ -1,0 +1,346 @@
+//! The members of a configuration that depend on other members: subnets and security groups, file
+//! systems and their network, log levels and the log format, snapshots and the runtime. An update
+//! may name one of them and leave the others unchanged.
+
+use hearth_aws_protocol::ApiError;
+use hearth_core::function::{ConfigPatch, FunctionConfig};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::{FileSystemConfig, LoggingConfig, SnapStart, VpcConfig, codes};
+
+pub(super) const VPC: &str = hearth_core::vpc::VpcConfig::MEMBER;
+const FILES: &str = "FileSystemConfigs";
+const LOGGING: &str = "LoggingConfig";
+const SNAP_START: &str = "SnapStart";
+
+/// The runtimes with SnapStart. Source: "Lambda SnapStart" of AWS's guide, "Supported features and
+/// limitations".
+const SNAP_START_RUNTIMES: [&str; 9] = [
+    "java11",
+    "java17",
+    "java21",
+    "java25",
+    "python3.12",
+    "python3.13",
+    "python3.14",
+    "dotnet8",
+    "dotnet10",
+];
+
+/// Whether an update must be checked together with the function's current configuration.
+pub(super) fn needs_cross_check(patch: &ConfigPatch) -> bool {
+    let members = [VPC, FILES, LOGGING, SNAP_START];
+    patch.runtime.is_some() || members.iter().any(|name| patch.kept.contains_key(*name))
+}
+
+pub(super) fn wants_snapshots(request: Option<&SnapStart>) -> bool {
+    request.and_then(|s| s.apply_on.as_deref()) == Some("PublishedVersions")
+}
+
+/// Returns a function's VPC configuration with all its members, so that it serializes the same
+/// whether defaults were sent or not.
+pub(super) fn network(config: VpcConfig) -> Value {
+    json!({
+        "SubnetIds": config.subnet_ids.unwrap_or_default(),
+        "SecurityGroupIds": config.security_group_ids.unwrap_or_default(),
+        "Ipv6AllowedForDualStack": config.ipv6_allowed_for_dual_stack.unwrap_or_default(),
+    })
+}
+
+/// Returns the VPC configuration in an update. Members that the update does not name are null.
+pub(super) fn sent_network(config: &VpcConfig) -> Value {
+    json!({
+        "SubnetIds": config.subnet_ids,
+        "SecurityGroupIds": config.security_group_ids,
+        "Ipv6AllowedForDualStack": config.ipv6_allowed_for_dual_stack,
+    })
+}
+
+/// Returns the VPC configuration after an update. Members that were not sent stay as they are.
+/// Without subnets the VPC configuration is empty.
+fn merged_network(had: VpcConfig, sent: VpcConfig) -> VpcConfig {
+    let subnet_ids = sent.subnet_ids.or(had.subnet_ids);
+    let has_subnets = subnet_ids.as_ref().is_some_and(|ids| !ids.is_empty());
+    let ipv6 = had.ipv6_allowed_for_dual_stack.filter(|_| has_subnets);
+    VpcConfig {
+        subnet_ids,
+        security_group_ids: sent.security_group_ids.or(had.security_group_ids),
+        ipv6_allowed_for_dual_stack: sent.ipv6_allowed_for_dual_stack.or(ipv6),
+    }
+}
+
+/// Returns the logging configuration after an update. Members that were not sent stay as they are.
+/// Only the format JSON has levels, and an update that sends this format resets them.
+fn merged_logging(had: LoggingConfig, sent: LoggingConfig) -> LoggingConfig {
+    let begins_json = sent.log_format.as_deref() == Some("JSON");
+    let log_format = sent.log_format.or(had.log_format);
+    let keeps_levels = !begins_json && log_format.as_deref() == Some("JSON");
+    let retained = |level: Option<String>| level.filter(|_| keeps_levels);
+    LoggingConfig {
+        application_log_level: sent
+            .application_log_level
+            .or_else(|| retained(had.application_log_level)),
+        system_log_level: sent
+            .system_log_level
+            .or_else(|| retained(had.system_log_level)),
+        log_group: sent.log_group.or(had.log_group),
+        log_format,
+    }
+}
+
+/// Applies an update to the configuration `before`, and checks the result.
+pub(super) fn check_update(
+    before: &FunctionConfig,
+    patch: &mut ConfigPatch,
+) -> Result<(), ApiError> {
+    if let Some(sent) = member(&patch.kept, LOGGING) {
+        let had = member(&before.kept, LOGGING).unwrap_or_default();
+        if let Ok(text) = serde_json::to_string(&merged_logging(had, sent)) {
+            patch.kept.insert(LOGGING.to_owned(), text);
+        }
+    }
+    if let Some(sent) = member(&patch.kept, VPC) {
+        let had = member(&before.kept, VPC).unwrap_or_default();
+        let merged = network(merged_network(had, sent));
+        patch.kept.insert(VPC.to_owned(), merged.to_string());
+    }
+    let mut after = before.clone();
+    patch.apply_to(&mut after);
+    let has_left = has_network(before) && !has_network(&after);
+    match access_point(&after).filter(|_| has_left) {
+        Some(arn) => Err(ApiError::new(
+            codes::INVALID_PARAMETER_VALUE,
+            format!(
+                "Function VPC configuration cannot be removed with access point {arn} referenced."
+            ),
+        )),
+        None => check(&after),
+    }
+}
+
+/// Checks that the members of a configuration are consistent.
+pub(super) fn check(config: &FunctionConfig) -> Result<(), ApiError> {
+    let rejected = |text: String| Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, text));
+    let vpc: VpcConfig = member(&config.kept, VPC).unwrap_or_default();
+    let has = |ids: &Option<Vec<String>>| ids.as_ref().is_some_and(|ids| !ids.is_empty());
+    if has(&vpc.subnet_ids) != has(&vpc.security_group_ids) {
+        return rejected(
+            "SubnetIds and SecurityIds must coexist or be both empty list.".to_owned(),
+        );
+    }
+    if let Some(arn) = access_point(config).filter(|_| !has_network(config)) {
+        return rejected(format!(
+            "Function must be configured to execute in a VPC to reference access point {arn}"
+        ));
+    }
+    let logging: LoggingConfig = member(&config.kept, LOGGING).unwrap_or_default();
+    let has_levels = logging.application_log_level.is_some() || logging.system_log_level.is_some();
+    if has_levels && logging.log_format.as_deref() != Some("JSON") {
+        return rejected(
+            "LogLevel is not supported when LogFormat is set to \"Text\". Remove LogLevel from your request or change the LogFormat to \"Json\" and try again."
+                .to_owned(),
+        );
+    }
+    check_snap_start(config)
+}
+
+/// Checks the runtime of a function with snapshots. Only some runtimes can be notified of
+/// snapshots.
+fn check_snap_start(config: &FunctionConfig) -> Result<(), ApiError> {
+    let request: Option<SnapStart> = member(&config.kept, SNAP_START);
+    match config.runtime.as_deref() {
+        Some(runtime)
+            if wants_snapshots(request.as_ref()) && !SNAP_START_RUNTIMES.contains(&runtime) =>
+        {
+            Err(ApiError::new(
+                codes::INVALID_PARAMETER_VALUE,
+                format!("{runtime} is not supported for SnapStart enabled functions."),
+            ))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn has_network(config: &FunctionConfig) -> bool {
+    let vpc: Option<VpcConfig> = member(&config.kept, VPC);
+    let subnets = vpc.and_then(|vpc| vpc.subnet_ids);
+    subnets.is_some_and(|subnets| !subnets.is_empty())
+}
+
+/// Returns the first access point that a function mounts.
+fn access_point(config: &FunctionConfig) -> Option<String> {
+    let files: Vec<FileSystemConfig> = member(&config.kept, FILES)?;
+    Some(files.into_iter().next()?.arn)
+}
+
+fn member<T: DeserializeOwned>(
+    retained: &std::collections::BTreeMap<String, String>,
+    name: &str,
+) -> Option<T> {
+    hearth_core::json::from_str(retained.get(name)?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(members: Value) -> FunctionConfig {
+        let mut config = FunctionConfig::with_defaults("r".into());
+        config.kept = patch(members).kept;
+        config
+    }
+
+    fn patch(members: Value) -> ConfigPatch {
+        let members = members.as_object().unwrap().iter();
+        ConfigPatch {
+            kept: members.map(|(k, v)| (k.clone(), v.to_string())).collect(),
+            ..ConfigPatch::default()
+        }
+    }
+
+    fn updated(before: Value, patched: Value) -> Result<(), String> {
+        let checked = check_update(&config(before), &mut patch(patched));
+        checked.map_err(|error| error.message().to_owned())
+    }
+
+    #[test]
+    fn members_fit_each_other() {
+        let vpc = json!({"SubnetIds": ["s"], "SecurityGroupIds": ["g"]});
+        let files = json!([{"Arn": "arn:ap", "LocalMountPath": "/mnt/a"}]);
+        for good in [
+            json!({}),
+            json!({"VpcConfig": vpc, "FileSystemConfigs": files}),
+            json!({"VpcConfig": {"SubnetIds": [], "SecurityGroupIds": []}, "FileSystemConfigs": []}),
+            json!({"LoggingConfig": {"LogFormat": "JSON", "SystemLogLevel": "WARN"}}),
+            json!({"LoggingConfig": {"LogFormat": "Text"}}),
+        ] {
+            assert!(check(&config(good.clone())).is_ok(), "{good}");
+        }
+        for (bad, text) in [
+            (
+                json!({"VpcConfig": {"SubnetIds": ["s"]}}),
+                "SubnetIds and SecurityIds",
+            ),
+            (
+                json!({"FileSystemConfigs": files}),
+                "Function must be configured to execute in a VPC to reference access point arn:ap",
+            ),
+            (
+                json!({"LoggingConfig": {"ApplicationLogLevel": "DEBUG"}}),
+                "LogLevel is not supported",
+            ),
+        ] {
+            let error = check(&config(bad)).unwrap_err();
+            assert!(error.message().starts_with(text), "{}", error.message());
+        }
+    }
+
+    #[test]
+    fn an_update_is_seen_beside_what_there_is() {
+        let vpc = json!({"SubnetIds": ["s"], "SecurityGroupIds": ["g"]});
+        let files = json!([{"Arn": "arn:ap", "LocalMountPath": "/mnt/a"}]);
+        let both = json!({"VpcConfig": vpc, "FileSystemConfigs": files});
+        assert_eq!(
+            updated(
+                json!({"VpcConfig": vpc}),
+                json!({"FileSystemConfigs": files})
+            ),
+            Ok(())
+        );
+        let none = json!({"VpcConfig": {"SubnetIds": [], "SecurityGroupIds": []}});
+        let left = updated(both, none).unwrap_err();
+        assert!(
+            left.starts_with("Function VPC configuration cannot be removed"),
+            "{left}"
+        );
+        let level = json!({"LoggingConfig": {"ApplicationLogLevel": "DEBUG"}});
+        assert!(updated(json!({}), level).is_err());
+    }
+
+    #[test]
+    fn an_update_of_the_network_leaves_what_it_does_not_name() {
+        let had = VpcConfig {
+            subnet_ids: Some(vec!["s".into()]),
+            security_group_ids: Some(vec!["g".into()]),
+            ipv6_allowed_for_dual_stack: Some(true),
+        };
+        let had = config(json!({"VpcConfig": network(had)}));
+        for (sent, requested) in [
+            (
+                json!({"SecurityGroupIds": ["h"]}),
+                json!([["s"], ["h"], true]),
+            ),
+            (json!({"SubnetIds": ["t"]}), json!([["t"], ["g"], true])),
+            (
+                json!({"Ipv6AllowedForDualStack": false}),
+                json!([["s"], ["g"], false]),
+            ),
+            (
+                json!({"SubnetIds": [], "SecurityGroupIds": []}),
+                json!([[], [], false]),
+            ),
+        ] {
+            let request: VpcConfig = serde_json::from_value(sent.clone()).unwrap();
+            let mut patch = patch(json!({"VpcConfig": sent_network(&request)}));
+            check_update(&had, &mut patch).unwrap();
+            let now: VpcConfig = member(&patch.kept, VPC).unwrap();
+            let ipv6 = now.ipv6_allowed_for_dual_stack;
+            let now = json!([now.subnet_ids, now.security_group_ids, ipv6]);
+            assert_eq!(now, requested, "{sent}");
+        }
+        let groups = json!({"VpcConfig": {"SecurityGroupIds": ["h"]}});
+        assert!(updated(json!({}), groups).is_err());
+    }
+
+    #[test]
+    fn snapshots_and_the_runtime_fit_each_other_whichever_is_updated() {
+        let with = |runtime: &str, members: Value| FunctionConfig {
+            runtime: Some(runtime.into()),
+            ..config(members)
+        };
+        let request = json!({"SnapStart": {"ApplyOn": "PublishedVersions"}});
+        let to = |runtime: &str| ConfigPatch {
+            runtime: Some(runtime.into()),
+            ..ConfigPatch::default()
+        };
+        for (before, mut sent, fits) in [
+            (with("python3.11", json!({})), patch(request.clone()), false),
+            (with("python3.13", json!({})), patch(request.clone()), true),
+            (with("python3.13", request.clone()), to("python3.11"), false),
+            (with("python3.13", request), to("python3.12"), true),
+            (with("python3.13", json!({})), to("python3.11"), true),
+        ] {
+            assert!(needs_cross_check(&sent));
+            assert_eq!(check_update(&before, &mut sent).is_ok(), fits, "{sent:?}");
+        }
+    }
+
+    #[test]
+    fn an_update_of_how_a_function_logs_leaves_what_it_does_not_name() {
+        let had = json!({"LogFormat": "JSON", "ApplicationLogLevel": "DEBUG", "LogGroup": "g"});
+        for (sent, requested) in [
+            (
+                json!({"LogGroup": "x"}),
+                json!({"LogFormat": "JSON", "ApplicationLogLevel": "DEBUG", "LogGroup": "x"}),
+            ),
+            (
+                json!({"SystemLogLevel": "WARN"}),
+                json!({"LogFormat": "JSON", "ApplicationLogLevel": "DEBUG", "SystemLogLevel": "WARN", "LogGroup": "g"}),
+            ),
+            (
+                json!({"LogFormat": "Text"}),
+                json!({"LogFormat": "Text", "LogGroup": "g"}),
+            ),
+            (
+                json!({"LogFormat": "JSON"}),
+                json!({"LogFormat": "JSON", "LogGroup": "g"}),
+            ),
+        ] {
+            let mut patch = patch(json!({"LoggingConfig": sent}));
+            check_update(&config(json!({"LoggingConfig": had})), &mut patch).unwrap();
+            let merged: Value = serde_json::from_str(&patch.kept[LOGGING]).unwrap();
+            assert_eq!(merged, requested, "{sent}");
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! A function's response to a batch of records.
+
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::StreamRules;
+use super::lanes::Batch;
+use crate::mapping::queue::failed;
+
+/// The result of a batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BatchOutcome {
+    /// All records are processed.
+    Done {
+        /// The new state of the window, JSON. `None` if there is no window.
+        state: Option<String>,
+    },
+    /// The function failed.
+    Failed {
+        /// The number of leading records that were processed despite the failure.
+        done: usize,
+        /// The new state of the window, after these records.
+        state: Option<String>,
+    },
+    /// The function did not accept the batch: it was throttled, or Hearth had an error.
+    Rejected,
+}
+
+#[derive(Deserialize)]
+struct WindowResponse<'a> {
+    #[serde(borrow)]
+    state: &'a RawValue,
+}
+
+impl BatchOutcome {
+    /// The function failed, and no record is processed.
+    pub const FAILED: Self = Self::Failed {
+        done: 0,
+        state: None,
+    };
+
+    /// Returns the result of a response without an error.
+    ///
+    /// "If your response returns multiple `batchItemFailures`, Lambda uses the lowest sequence
+    /// number as the checkpoint. Lambda then retries all records starting from that checkpoint."
+    pub fn from_response(response: &[u8], batch: &Batch, rules: &StreamRules) -> Self {
+        let reply: Result<WindowResponse<'_>, _> = hearth_core::json::from_slice(response);
+        let state = reply.ok().map(|reply| reply.state.get().to_owned());
+        // "If the response doesn't contain a state property, Lambda considers this a failed
+        // invocation."
+        if state.is_none() && rules.tumbling_ms.is_some() && batch.needs_state() {
+            return Self::FAILED;
+        }
+        if !rules.reports_failures {
+            return Self::Done { state };
+        }
+        let sequences = || batch.records().map(|record| record.sequence.as_str());
+        let ids: BTreeSet<&str> = sequences().collect();
+        let failed = failed(response, &ids);
+        let first = sequences().position(|sequence| failed.contains(sequence));
+        match first {
+            Some(done) => Self::Failed { done, state },
+            None => Self::Done { state },
+        }
+    }
+}

@@ -1,0 +1,448 @@
+//! The metrics that this worker counts and stores, in CloudWatch's model.
+//!
+//! Invocations add to counters in memory, and so do log lines with embedded metrics. A task writes
+//! the counters to the store every few seconds. Gateways add the values of services and clients,
+//! and read everything ([`serve`]).
+
+pub(crate) mod serve;
+mod store;
+pub(crate) mod usage;
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use hearth_core::Arn;
+use hearth_core::ids::{AccountId, Version, VersionKey};
+use hearth_core::metrics::{MINUTE_S, Metric, MetricBuffer, Point, Stats, embedded};
+use hearth_node::blocking;
+use hearth_node::clock::SharedClock;
+use store::MetricDatabase;
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+use usage::UsageStore;
+
+use crate::options::MetricsOptions;
+use crate::pool::Engine;
+
+/// The time between two writes of the counters.
+const WRITE_EVERY: Duration = Duration::from_secs(10);
+/// The minimum interval between writes triggered by readers, in milliseconds.
+const READ_EVERY_MS: u64 = 1_000;
+/// The number of writes between two deletions of old values: an hour.
+const CLEAN_EVERY: u32 = 360;
+/// The name of the file within the data directory.
+const FILE: &str = "metrics.sqlite";
+
+/// The invocations of a version in one minute, by the qualifier of the requests.
+#[derive(Debug)]
+struct InvocationCounts {
+    at_s: u64,
+    qualifier: String,
+    errors: f64,
+    /// The invocations in provisioned concurrency sandboxes.
+    provisioned: f64,
+    /// The durations in milliseconds.
+    durations: Stats,
+}
+
+/// The measurements of a completed invocation.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct InvocationSample {
+    pub(crate) is_error: bool,
+    pub(crate) is_provisioned: bool,
+    pub(crate) duration_us: u64,
+}
+
+/// The invocations of a version that are not written yet.
+type VersionCounts = Arc<Mutex<Vec<InvocationCounts>>>;
+
+/// The metrics of this worker.
+#[derive(Debug)]
+pub(crate) struct MetricsRecorder {
+    functions: Mutex<HashMap<VersionKey, VersionCounts>>,
+    printed: Mutex<MetricBuffer>,
+    clock: SharedClock,
+    /// The time of the last write triggered by a reader.
+    read_ms: AtomicU64,
+    /// The values on disk. `None`: this worker stores no metrics.
+    store: Option<Arc<MetricDatabase>>,
+    /// Billable usage. `None`: this worker stores no metrics.
+    pub(crate) usage: Option<Arc<UsageStore>>,
+}
+
+/// The counters of a sandbox. It shares them only with other sandboxes of its version, so that
+/// invocations of different functions do not wait for each other.
+#[derive(Debug)]
+pub(crate) struct SandboxCounters {
+    all: Arc<MetricsRecorder>,
+    invocations: VersionCounts,
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl MetricsRecorder {
+    /// Counts the metrics of a log line, if it has any.
+    pub(crate) fn add_embedded(&self, account: &AccountId, line: &[u8]) {
+        // Most lines of a quiet function are platform lines.
+        if !line.contains(&b'{') {
+            return;
+        }
+        let points = embedded::read(line);
+        if points.is_empty() {
+            return;
+        }
+        let mut table = locked(&self.printed);
+        for point in &points {
+            table.add(account, point);
+        }
+    }
+
+    /// Opens the store. Blocks.
+    pub(crate) fn open(
+        options: &MetricsOptions,
+        data_dir: &Path,
+        clock: SharedClock,
+    ) -> Result<Self, rusqlite::Error> {
+        let store = if options.enabled {
+            Some(Arc::new(MetricDatabase::open(
+                &data_dir.join(FILE),
+                options,
+            )?))
+        } else {
+            None
+        };
+        let usage = if options.enabled {
+            Some(UsageStore::open(data_dir, &clock)?)
+        } else {
+            None
+        };
+        Ok(Self {
+            functions: Mutex::default(),
+            printed: Mutex::default(),
+            clock,
+            read_ms: AtomicU64::new(0),
+            store,
+            usage,
+        })
+    }
+
+    /// Returns the counters for a sandbox of a version. `None`: this worker stores no metrics.
+    pub(crate) fn version_counters(
+        self: &Arc<Self>,
+        version: &VersionKey,
+    ) -> Option<SandboxCounters> {
+        self.store.as_ref()?;
+        let mut functions = locked(&self.functions);
+        let invocations = Arc::clone(functions.entry(version.clone()).or_default());
+        let all = Arc::clone(self);
+        Some(SandboxCounters { all, invocations })
+    }
+
+    fn minute_s(&self) -> u64 {
+        let now_s = self.clock.unix_ms() / 1_000;
+        now_s - now_s % MINUTE_S
+    }
+
+    /// Removes the counted values and returns them by account. `busy` has the running invocations
+    /// of each function.
+    fn take(&self, busy: &BTreeMap<(AccountId, String), u32>) -> Vec<(AccountId, Vec<Point>)> {
+        let mut functions = Vec::new();
+        locked(&self.functions).retain(|version, invocations| {
+            // Without a sandbox, nothing is counted after this.
+            let is_used = Arc::strong_count(invocations) > 1;
+            let all = std::mem::take(&mut *locked(invocations));
+            if !all.is_empty() {
+                functions.push((version.clone(), all));
+            }
+            is_used
+        });
+        let mut table = MetricBuffer::default();
+        let mut running = busy.clone();
+        for (version, all) in &functions {
+            let function = (
+                version.account.clone(),
+                version.function.as_str().to_owned(),
+            );
+            let count = running.entry(function).or_default();
+            *count = (*count).max(1);
+            for counts in all {
+                add(&mut table, version, counts);
+            }
+        }
+        let at_s = self.minute_s();
+        let mut sums: BTreeMap<&AccountId, u32> = BTreeMap::new();
+        for ((account, function), count) in running.iter().filter(|(_, count)| **count > 0) {
+            *sums.entry(account).or_default() += count;
+            let dimensions = [("FunctionName", function.as_str())];
+            concurrent(&mut table, account, at_s, &dimensions, *count);
+        }
+        for (account, count) in sums {
+            concurrent(&mut table, account, at_s, &[], count);
+        }
+        // Log lines have a table of their own, so that they cannot fill this one.
+        let mut printed = std::mem::take(&mut *locked(&self.printed));
+        table.take().into_iter().chain(printed.take()).collect()
+    }
+
+    /// Writes the counted values to the store.
+    async fn write(&self, busy: &BTreeMap<(AccountId, String), u32>) {
+        let Some(store) = self.store.clone() else {
+            return;
+        };
+        let taken = self.take(busy);
+        if taken.is_empty() {
+            return;
+        }
+        let now_s = self.clock.unix_ms() / 1_000;
+        let written = blocking::run(move || {
+            let mut rejected = 0;
+            for (account, points) in taken {
+                rejected += store.add(&account, &points, now_s)?;
+            }
+            Ok::<u32, rusqlite::Error>(rejected)
+        });
+        match written.await {
+            Ok(Ok(0)) => {}
+            Ok(Ok(rejected)) => warn!(
+                rejected,
+                "there was no capacity for the values of new metrics"
+            ),
+            Ok(Err(error)) => warn!(%error, "metrics of functions are lost"),
+            Err(error) => warn!(%error, "metrics of functions are lost"),
+        }
+    }
+}
+
+impl SandboxCounters {
+    /// Counts a completed invocation.
+    pub(crate) fn record_invocation(&self, arn: &str, invoked: InvocationSample) {
+        let at_s = self.all.minute_s();
+        let function = Arn::parts(arn).type_and_id().1;
+        let qualifier = function
+            .split_once(':')
+            .map_or("", |(_, qualifier)| qualifier);
+        let duration = Stats::from_value(
+            Duration::from_micros(invoked.duration_us).as_secs_f64() * 1_000.0,
+            1.0,
+        );
+        let one_if = |holds: bool| if holds { 1.0 } else { 0.0 };
+        let errors = one_if(invoked.is_error);
+        let provisioned = one_if(invoked.is_provisioned);
+        let mut all = locked(&self.invocations);
+        let is_same =
+            |counts: &&mut InvocationCounts| counts.at_s == at_s && counts.qualifier == qualifier;
+        match all.iter_mut().find(is_same) {
+            Some(counts) => {
+                counts.errors += errors;
+                counts.provisioned += provisioned;
+                counts.durations.merge(&duration);
+            }
+            None => all.push(InvocationCounts {
+                at_s,
+                qualifier: qualifier.to_owned(),
+                errors,
+                provisioned,
+                durations: duration,
+            }),
+        }
+    }
+
+    /// Counts the metrics of a log line, if it has any.
+    pub(crate) fn record_log_line(&self, account: &AccountId, line: &[u8]) {
+        self.all.add_embedded(account, line);
+    }
+}
+
+fn point(name: &str, unit: &str, dimensions: &[(&str, &str)], at_s: u64, stats: Stats) -> Point {
+    let dimensions = dimensions.iter();
+    let dimensions = dimensions.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    Point {
+        metric: Metric {
+            namespace: "AWS/Lambda".to_owned(),
+            name: name.to_owned(),
+            dimensions: dimensions.collect(),
+        },
+        unit: unit.to_owned(),
+        at_s,
+        stats,
+    }
+}
+
+fn concurrent(
+    table: &mut MetricBuffer,
+    account: &AccountId,
+    at_s: u64,
+    dimensions: &[(&str, &str)],
+    count: u32,
+) {
+    let stats = Stats::from_value(f64::from(count), 1.0);
+    table.add(
+        account,
+        &point("ConcurrentExecutions", "Count", dimensions, at_s, stats),
+    );
+}
+
+/// Adds the metrics of a version's invocations, with AWS's dimensions. Source:
+/// <https://docs.aws.amazon.com/lambda/latest/dg/monitoring-metrics-types.html>
+fn add(table: &mut MetricBuffer, version: &VersionKey, counts: &InvocationCounts) {
+    let function = version.function.as_str();
+    let resource = match counts.qualifier.as_str() {
+        "" => function.to_owned(),
+        qualifier => format!("{function}:{qualifier}"),
+    };
+    let number = version.version.to_string();
+    let name = ("FunctionName", function);
+    let named = [name, ("Resource", resource.as_str())];
+    let executed = [named[0], named[1], ("ExecutedVersion", number.as_str())];
+    // Only an alias runs versions that the request does not name.
+    let is_alias = !counts.qualifier.is_empty()
+        && version.version != Version::Latest
+        && counts.qualifier != number;
+    let none: &[(&str, &str)] = &[];
+    let mut sets = vec![none, &named[..1], &named[..]];
+    if is_alias {
+        sets.push(&executed[..]);
+    }
+    let all = counts.durations.count;
+    let mut errors = Stats::from_value(0.0, all - counts.errors);
+    errors.merge(&Stats::from_value(1.0, counts.errors));
+    for dimensions in sets {
+        let values = [
+            (("Invocations", "Count"), Stats::from_value(1.0, all)),
+            (("Errors", "Count"), errors.clone()),
+            (("Duration", "Milliseconds"), counts.durations.clone()),
+        ];
+        let provisioned = ("ProvisionedConcurrencyInvocations", "Count");
+        let provisioned = (provisioned, Stats::from_value(1.0, counts.provisioned));
+        let provisioned = Some(provisioned).filter(|_| counts.provisioned > 0.0);
+        for ((name, unit), stats) in values.into_iter().chain(provisioned) {
+            let point = point(name, unit, dimensions, counts.at_s, stats);
+            table.add(&version.account, &point);
+        }
+    }
+}
+
+impl Engine {
+    /// Returns the metrics of this worker.
+    pub(crate) fn measured(&self) -> &Arc<MetricsRecorder> {
+        &self.logs.measured
+    }
+
+    /// Writes what was counted so far.
+    async fn write_metrics(&self) {
+        let mut busy: BTreeMap<(AccountId, String), u32> = BTreeMap::new();
+        for pool in self.all_pools() {
+            let function = (
+                pool.key.account.clone(),
+                pool.key.function.as_str().to_owned(),
+            );
+            *busy.entry(function).or_default() += pool.counts().busy;
+        }
+        self.measured().write(&busy).await;
+    }
+
+    /// Writes what was counted so far for a reader. However many readers there are, they cause one
+    /// write a second.
+    pub(crate) async fn write_for_reader(&self) {
+        let now_ms = self.node_env.clock.monotonic_ms();
+        let last = &self.measured().read_ms;
+        if now_ms.saturating_sub(last.load(Ordering::Relaxed)) >= READ_EVERY_MS {
+            last.store(now_ms, Ordering::Relaxed);
+            self.write_metrics().await;
+        }
+    }
+
+    /// Writes the counters and deletes old values, until the token is cancelled.
+    pub(crate) async fn run_metrics_writer(self: Arc<Self>, token: CancellationToken) {
+        let Some(store) = self.measured().store.clone() else {
+            return;
+        };
+        let (mut round, mut is_last): (u32, bool) = (0, false);
+        while !is_last {
+            if round.is_multiple_of(CLEAN_EVERY) {
+                let (store, now_s) = (Arc::clone(&store), self.node_env.clock.unix_ms() / 1_000);
+                match blocking::run(move || store.clean(now_s)).await {
+                    Ok(Ok(())) => {}
+                    Ok(Err(error)) => warn!(%error, "old metrics are not deleted"),
+                    Err(error) => warn!(%error, "old metrics are not deleted"),
+                }
+            }
+            round = round.wrapping_add(1);
+            tokio::select! {
+                () = token.cancelled() => is_last = true,
+                () = tokio::time::sleep(WRITE_EVERY) => {}
+            }
+            self.write_metrics().await;
+            self.write_usage().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hearth_core::metrics::{Query, RequestedMetric};
+    use hearth_node::clock::ManualClock;
+
+    use super::*;
+    use crate::test_support::version;
+
+    #[tokio::test]
+    async fn invocations_and_log_lines_become_metrics() {
+        let dir = tempfile::tempdir().unwrap();
+        let clock = Arc::new(ManualClock::new(1_700_000_000_000));
+        let options = MetricsOptions::default();
+        let measured = Arc::new(MetricsRecorder::open(&options, dir.path(), clock).unwrap());
+        let (key, _) = version("f", 1);
+        let counters = measured.version_counters(&key).unwrap();
+        let arn = "arn:aws:lambda:us-east-1:000000000000:function:f";
+        let mut invoked = InvocationSample {
+            is_error: false,
+            is_provisioned: false,
+            duration_us: 10_000,
+        };
+        counters.record_invocation(arn, invoked);
+        (invoked.is_error, invoked.duration_us) = (true, 30_000);
+        counters.record_invocation(arn, invoked);
+        let line = br#"{"_aws":{"Timestamp":1700000000000,"CloudWatchMetrics":[{"Namespace":"n","Metrics":[{"Name":"m"}]}]},"m":5}"#;
+        counters.record_log_line(&key.account, line);
+        counters.record_log_line(&key.account, b"{}");
+        // The last invocation of a sandbox counts, too.
+        drop(counters);
+        measured.write(&BTreeMap::new()).await;
+        let metric = |namespace: &str, name: &str, function: Option<&str>| RequestedMetric {
+            metric: Metric {
+                namespace: namespace.to_owned(),
+                name: name.to_owned(),
+                dimensions: function
+                    .map(|name| ("FunctionName".to_owned(), name.to_owned()))
+                    .into_iter()
+                    .collect(),
+            },
+            period_s: 60,
+            has_distribution: false,
+        };
+        let lambda = "AWS/Lambda";
+        let query = Query {
+            wanted: vec![
+                metric(lambda, "Invocations", Some("f")),
+                metric(lambda, "Errors", None),
+                metric(lambda, "Duration", Some("f")),
+                metric(lambda, "ConcurrentExecutions", Some("f")),
+                metric("n", "m", None),
+            ],
+            from_s: 1_699_999_900,
+            to_s: 1_700_000_100,
+            origin_s: 0,
+        };
+        let store = measured.store.as_ref().unwrap();
+        let rows = store.read(&key.account, &query).unwrap();
+        let sums: Vec<f64> = rows.iter().map(|row| row.stats.sum).collect();
+        assert_eq!(sums, [2.0, 1.0, 40.0, 1.0, 5.0]);
+        assert!(locked(&measured.functions).is_empty());
+    }
+}

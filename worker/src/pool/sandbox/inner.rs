@@ -1,0 +1,113 @@
+//! The mutable state of a sandbox, protected by the sandbox's lock.
+
+use std::sync::Arc;
+
+use tokio::sync::{Semaphore, oneshot};
+use tokio_util::sync::CancellationToken;
+use tracing::Span;
+
+use super::extensions::ExtensionState;
+use super::finishing::FinishTracker;
+use super::freeze::FreezeTimer;
+use crate::pool::gates::HeldPermit;
+use crate::pool::invocation::{Invocation, RuntimeEvent};
+use crate::pool::launch::StartSlot;
+use crate::pool::memory::MemoryReservation;
+use crate::rules::sandbox::State;
+
+/// The mutable state of a sandbox.
+#[derive(Debug)]
+pub(crate) struct SandboxInner {
+    pub(super) state: State,
+    pub(super) requests: InvocationSlots,
+    pub(crate) times: SandboxTimes,
+    pub(crate) peak: PeakMemory,
+    /// Whether the init phase failed. The next invocation runs the phase again.
+    pub(super) has_failed: bool,
+    pub(super) freeze: FreezeTimer,
+    pub(super) finishing: FinishTracker,
+    pub(super) memory: Option<MemoryReservation>,
+    pub(super) start_slot: Option<StartSlot>,
+    /// The extensions. Most sandboxes have none.
+    pub(super) ext: Option<Box<ExtensionState>>,
+    /// The semaphore with the sandbox's single [`BodyPermit`](super::BodyHold).
+    pub(super) body: Arc<Semaphore>,
+    /// The span of the init phase. No code enters it.
+    pub(super) init_span: Span,
+}
+
+/// The invocations of a sandbox, and the runtime's request for the next one.
+#[derive(Debug, Default)]
+pub(super) struct InvocationSlots {
+    /// The `GET /next` request that waits.
+    pub(super) waiting: Option<oneshot::Sender<RuntimeEvent>>,
+    /// The invocation that gets the first event.
+    pub(super) pending: Option<Invocation>,
+    /// An invocation that arrived before the runtime was ready, or even started. The sandbox was
+    /// already reported as free (`crate::rules::pool::is_soon_idle`). This invocation gets the
+    /// first event too. It returns to the queue if the init phase fails.
+    pub(super) early: Option<Invocation>,
+    pub(super) current: Option<CurrentInvocation>,
+    /// The request id of the last invocation with a response.
+    pub(super) responded: String,
+    /// The token of the last response in streaming mode.
+    pub(super) stream: Option<CancellationToken>,
+    /// The permit of an invocation whose response was sent while its function or runtime is still
+    /// working. It can also be from an invocation that would have had to wait for that work. It is
+    /// held until the runtime requests its next event.
+    pub(super) at_work: Option<HeldPermit>,
+}
+
+/// The timestamps of a sandbox, in microseconds of the worker's clock.
+#[derive(Debug, Default)]
+pub(crate) struct SandboxTimes {
+    pub(super) deadline_us: Option<u64>,
+    /// The time until which a new sandbox may use more than its CPU share.
+    pub(super) boost_until_us: Option<u64>,
+    /// The time of the next deadline check.
+    pub(super) armed_us: Option<u64>,
+    pub(super) started_us: u64,
+    /// The duration of the init phase, until the first REPORT line reports it.
+    pub(crate) init_us: Option<u64>,
+}
+
+/// The largest measured memory use, and the time of the last measurement.
+#[derive(Debug, Default)]
+pub(crate) struct PeakMemory {
+    pub(crate) mib: u32,
+    pub(crate) read_us: u64,
+}
+
+impl SandboxInner {
+    pub(super) fn new(memory: MemoryReservation, pending: Option<Invocation>) -> Self {
+        Self {
+            state: State::Launching,
+            requests: InvocationSlots {
+                pending,
+                ..InvocationSlots::default()
+            },
+            times: SandboxTimes::default(),
+            peak: PeakMemory::default(),
+            has_failed: false,
+            freeze: FreezeTimer::default(),
+            finishing: FinishTracker::default(),
+            memory: Some(memory),
+            start_slot: None,
+            ext: None,
+            body: Arc::new(Semaphore::new(1)),
+            init_span: Span::none(),
+        }
+    }
+
+    /// Returns the invocation that gets the first event, now that the runtime requests one.
+    pub(super) fn take_first(&mut self) -> Option<Invocation> {
+        let requests = &mut self.requests;
+        requests.pending.take().or_else(|| requests.early.take())
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct CurrentInvocation {
+    pub(crate) invocation: Invocation,
+    pub(crate) taken_us: u64,
+}

@@ -1,0 +1,222 @@
+//! The ways in which a sandbox terminates: on a deadline, by exiting, on a failed start, or by
+//! being stopped.
+
+use std::sync::Arc;
+
+use hearth_core::ids::MonotonicMs;
+use hearth_proto::internal::v1::refused;
+
+use super::extensions::take_post;
+use super::{
+    CompletionCause, DeferredActions, FunctionFailure, PoolUpdates, Sandbox, SandboxInner, mib,
+};
+use crate::rules::extensions::shutdown::ShutdownReason;
+use crate::rules::report::EndStatus;
+use crate::rules::sandbox::{Event, State, TransitionAction as Step};
+use crate::runtimes::Pack;
+use crate::sandbox::driver::{ExitReport, ExitStatus};
+
+impl Sandbox {
+    /// Sets the time after which the sandbox starts no more invocations, because its credentials
+    /// expire.
+    pub(crate) fn retire_at(&self, at: MonotonicMs) {
+        // A sandbox is launched only once, so the value is not set yet.
+        let _ = self.launched.retires_at.set(at);
+    }
+
+    /// Sets the runtime pack of the sandbox. Some time after the pack was replaced, the sandbox
+    /// starts no more invocations.
+    pub(crate) fn set_pack(&self, pack: &Arc<Pack>) {
+        let _ = self.launched.pack.set(Arc::clone(pack));
+    }
+
+    /// Whether the sandbox must start no more invocations.
+    pub(crate) fn is_retired(&self, now: MonotonicMs) -> bool {
+        let pack = self.launched.pack.get();
+        self.launched.retires_at.get().is_some_and(|at| *at <= now)
+            || pack.is_some_and(|pack| pack.should_retire(self.id, now))
+    }
+
+    /// Returns the time of the next deadline, at which the sandbox's task checks again.
+    pub(crate) fn arm(&self) -> Option<u64> {
+        let mut life = self.life();
+        let shutdown_us = life.ext.as_ref().and_then(|ext| ext.shutdown_at_us());
+        let check_us = life.finishing.check_us;
+        let times = [
+            life.times.deadline_us,
+            shutdown_us,
+            life.times.boost_until_us,
+            check_us,
+        ];
+        life.times.armed_us = times.into_iter().flatten().min();
+        life.times.armed_us
+    }
+
+    /// Handles a deadline.
+    pub(crate) fn on_alarm(&self) {
+        let now = self.clock.monotonic_us();
+        let mut todo = DeferredActions::default();
+        let mut life = self.life();
+        if life.ext.is_some() {
+            self.shut_down_if_due(&mut life, now);
+        }
+        let is_due = |at_us: &mut u64| *at_us <= now;
+        todo.quota = life.times.boost_until_us.take_if(is_due).is_some();
+        let is_waited_for = life.state == State::Finishing && life.requests.pending.is_some();
+        if life.finishing.on_alarm(is_waited_for, now)
+            && let Some(mut invocation) = life.requests.pending.take()
+        {
+            // The runtime is still working. It counts as busy until it requests its next event.
+            life.requests.at_work = invocation.permit.take();
+            todo.refused = Some((invocation, refused::Reason::NoSandbox));
+        }
+        if life.times.deadline_us.take_if(is_due).is_none() {
+            drop(life);
+            return self.perform(todo);
+        }
+        let Ok(transition) = life.state.on(Event::Deadline) else {
+            drop(life);
+            return self.perform(todo);
+        };
+        life.state = transition.next;
+        match transition.outcome {
+            Step::InitTimedOut => {
+                todo = Self::init_failed(&mut life, FunctionFailure::InitTimedOut, now, self);
+                todo.kill = Some(ShutdownReason::Timeout);
+            }
+            Step::ResponseTimedOut => {
+                todo.kill = Some(ShutdownReason::Timeout);
+                todo.ended = life
+                    .requests
+                    .current
+                    .take()
+                    .map(|c| (c, CompletionCause::TimedOut));
+            }
+            Step::KillForReset => {
+                todo.kill = Some(ShutdownReason::Timeout);
+                todo.lost = life.requests.pending.take();
+                todo.over = take_post(&mut life, EndStatus::Timeout);
+                todo.permit = life.requests.at_work.take();
+            }
+            // The runtime posted its init error and did not exit.
+            _ => todo.kill = (life.state == State::InitFailed).then_some(ShutdownReason::Failure),
+        }
+        drop(life);
+        self.perform(todo);
+    }
+
+    /// Records that every process has exited. If the init phase failed, only the pool refers to the
+    /// sandbox after this call.
+    pub(crate) fn on_exited(&self, report: ExitReport) {
+        let now = self.clock.monotonic_us();
+        let mut life = self.life();
+        life.memory = None;
+        if let Some(bytes) = report.memory_peak_bytes {
+            life.peak.mib = life.peak.mib.max(mib(bytes));
+        }
+        let todo = self.on_runtime_exited(&mut life, report.status, now);
+        drop(life);
+        self.perform(todo);
+        self.log.flush();
+    }
+
+    /// Records that the runtime has exited. The other processes have exited too, or will soon.
+    pub(super) fn on_runtime_exited(
+        &self,
+        life: &mut SandboxInner,
+        status: ExitStatus,
+        now: u64,
+    ) -> DeferredActions {
+        let mut todo = DeferredActions::default();
+        life.start_slot = None;
+        life.requests.waiting = None;
+        if life.has_failed && life.state != State::Stopping {
+            // The sandbox is kept for one invocation. The pool has it or is about to get it.
+            return todo;
+        }
+        todo.pool.failed_idle = self.is_provisioned && life.state == State::Idle;
+        let outcome = match life.state.on(Event::Exited) {
+            Ok(transition) => {
+                life.state = transition.next;
+                transition.outcome
+            }
+            Err(_) => Step::Remove,
+        };
+        match outcome {
+            Step::KeepInitError => {
+                todo = Self::init_failed(life, FunctionFailure::Exited(status), now, self);
+            }
+            Step::ResponseExited => {
+                let ending = CompletionCause::Fault(FunctionFailure::Exited(status));
+                todo.ended = life.requests.current.take().map(|c| (c, ending));
+                todo.pool.remove = true;
+            }
+            _ => todo.pool.remove = true,
+        }
+        if todo.pool.remove {
+            life.state = State::Removed;
+            todo.lost = life.take_first();
+            todo.over = take_post(life, FunctionFailure::Exited(status).end_status());
+            todo.permit = life.requests.at_work.take();
+        }
+        todo
+    }
+
+    /// Records that the sandbox could not be created because of a platform failure.
+    pub(crate) fn on_start_failed(&self) {
+        let report = ExitReport {
+            status: ExitStatus::Signaled(libc::SIGKILL),
+            memory_peak_bytes: None,
+        };
+        self.on_exited(report);
+    }
+
+    /// Stops the sandbox because it was evicted, its version was deleted, or the worker stops. Its
+    /// running invocation gets a response.
+    pub(crate) fn stop(&self) {
+        let mut life = self.life();
+        let reason = if life.state == State::InitFailed {
+            ShutdownReason::Failure
+        } else {
+            ShutdownReason::Spindown
+        };
+        let mut todo = DeferredActions {
+            kill: Some(reason),
+            pool: PoolUpdates {
+                remove: true,
+                ..PoolUpdates::default()
+            },
+            ..DeferredActions::default()
+        };
+        if let Ok(transition) = life.state.on(Event::Kill) {
+            life.state = transition.next;
+        }
+        todo.lost = life.take_first();
+        todo.ended = life
+            .requests
+            .current
+            .take()
+            .map(|c| (c, CompletionCause::Fault(FunctionFailure::Stopped)));
+        todo.over = take_post(&mut life, FunctionFailure::Stopped.end_status());
+        todo.permit = life.requests.at_work.take();
+        // The memory is released immediately. The evicting start needs it now, and the shutdown
+        // phase of extensions is short.
+        life.memory = None;
+        drop(life);
+        self.perform(todo);
+    }
+
+    /// Returns the memory reserved for the sandbox, in MB.
+    pub(crate) fn held_memory_mib(&self) -> u32 {
+        if self.life().memory.is_some() {
+            self.pool.memory_mib()
+        } else {
+            0
+        }
+    }
+
+    /// Whether the launch must stop.
+    pub(crate) fn is_stopping(&self) -> bool {
+        matches!(self.life().state, State::Stopping | State::Removed)
+    }
+}

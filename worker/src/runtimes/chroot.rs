@@ -1,0 +1,85 @@
+//! Runs programs inside a tree. Each has its own mount namespace with `/proc`, the host's `/dev`
+//! and an empty `/tmp`. The working directory is `/tmp/work`. For tools, the root that becomes the
+//! pack is `/tmp/root`. All processes terminate with the program, and with the installer.
+
+use std::path::Path;
+use std::process::Stdio;
+
+use tokio::process::Command;
+
+use super::build_dir::BuildDir;
+use super::command::run;
+use super::install::InstallError;
+use super::recipe::{BuildStep, BuildTree};
+
+pub(super) const ADVICE: &str =
+    "parts of this runtime are built by its own programs, which needs root and util-linux";
+
+/// The script that enters a tree. The shell stays process 1, as the kernel would not let SIGTERM
+/// terminate a program that is process 1.
+///
+/// The arguments are the tree, the working directory, the pack's root or nothing, the function's
+/// code or nothing, and then the command.
+const ENTER: &str = r#"
+set -e
+tree=$1 work=$2 root=$3 task=$4
+shift 4
+mount --bind "$tree" "$tree"
+mount -t proc proc "$tree/proc"
+mount --rbind /dev "$tree/dev"
+mount -t tmpfs -o mode=1777 tmpfs "$tree/tmp"
+mkdir "$tree/tmp/work"
+mount --bind "$work" "$tree/tmp/work"
+if [ -n "$root" ]; then mkdir "$tree/tmp/root"; mount --bind "$root" "$tree/tmp/root"; fi
+if [ -n "$task" ]; then mount --bind "$task" "$tree/var/task"; fi
+chroot "$tree" "$@" || exit $?
+exit 0
+"#;
+
+/// Returns the command of a program in a tree. The caller adds the arguments. `task` becomes
+/// `/var/task`.
+pub(super) fn command(work: &BuildDir, tree: BuildTree, task: Option<&Path>) -> Command {
+    let (tree, root) = match tree {
+        BuildTree::Root => (work.root(), None),
+        BuildTree::Tools => (work.tools(), Some(work.root())),
+    };
+    let mut command = Command::new("unshare");
+    command
+        .args([
+            "--mount",
+            "--pid",
+            "--fork",
+            "--kill-child=KILL",
+            "sh",
+            "-c",
+            ENTER,
+            "sh",
+        ])
+        .arg(tree)
+        .arg(work.work())
+        .arg(root.unwrap_or_default())
+        .arg(task.unwrap_or_else(|| Path::new("")))
+        .env_clear()
+        .env(
+            "PATH",
+            "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+        )
+        .env("HOME", "/tmp")
+        .env("LC_ALL", "C")
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    command
+}
+
+/// Runs a script of the recipe.
+pub(super) async fn script(
+    work: &BuildDir,
+    tree: BuildTree,
+    step: &BuildStep,
+) -> Result<(), InstallError> {
+    let mut command = command(work, tree, None);
+    command.args(["/bin/bash", "-euo", "pipefail", "-c"]);
+    command.arg(format!("cd /tmp/work\n{}", step.script));
+    run(&mut command, &step.step, ADVICE).await?;
+    Ok(())
+}
