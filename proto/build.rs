@@ -26,7 +26,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     protos(Path::new("proto"), &mut files)?;
     let descriptors = protox::compile(&files, ["proto"])?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
-    // gRPC reflection serves this file. Only the public package is offered there.
+    // Write a descriptor set for gRPC reflection that contains only the public package.
     let mut public = descriptors.clone();
     public
         .file

@@ -23,12 +23,14 @@ pub(crate) struct BlobCollector {
     pub(crate) clock: SharedClock,
     pub(crate) random: SharedRandom,
     pub(crate) metrics: Arc<ControllerMetrics>,
-    /// This controller's own copies, or the store that all controllers share.
+    /// The store to collect: either this controller's local copies, or the store that all
+    /// controllers share.
     pub(crate) store: Arc<dyn BlobStore>,
-    /// The same store, if all controllers share it. The leader alone collects it, and only if the
-    /// cluster owns it.
+    /// The same store as `store` if all controllers share it, otherwise `None`. Only the leader
+    /// collects a shared store, and only if this cluster owns it.
     pub(crate) shared: Option<ObjectBlobs>,
-    /// The running backup. It needs the blobs that were referenced when it started.
+    /// The running backup, if any. Collection must not delete the blobs that were referenced when
+    /// that backup started.
     pub(crate) backups: RunningBackup,
     pub(crate) grace: Duration,
     pub(crate) every: Duration,
@@ -67,7 +69,7 @@ impl BlobCollector {
         }
     }
 
-    /// Whether the shared store is the cluster's own.
+    /// Whether this cluster, and not another one, owns the shared blob store.
     async fn owns(&self, shared: &ObjectBlobs) -> Result<bool, BlobError> {
         if self.consensus.read(|m| m.state().blob_owner.is_empty()) {
             let id = self.random.uuid();
@@ -83,7 +85,8 @@ impl BlobCollector {
         shared.is_owned_by(&id).await
     }
 
-    /// Deletes blobs and returns their number. `None`: the blobs are another cluster's.
+    /// Deletes unreferenced blobs and returns how many. Returns `None` if the store belongs to
+    /// another cluster.
     async fn collect(&self) -> Result<Option<usize>, BlobError> {
         if let Some(shared) = &self.shared
             && !self.owns(shared).await?
@@ -92,13 +95,14 @@ impl BlobCollector {
         }
         let now = UNIX_EPOCH + Duration::from_millis(self.clock.unix_ms());
         let referenced = async || {
-            // Without the barrier, a blob could be deleted although a function that is new to this
-            // node references it.
+            // Wait for a read barrier first. Otherwise a blob could be deleted although it is
+            // referenced by a function that this node has not applied yet.
             let read = self.consensus.read_index().await;
             read.map_err(|error| failed(error.into()))?;
             let digests = self.consensus.read(|m| m.state().digests());
-            // The check comes after the read: a backup that starts later has read a state at least
-            // as new.
+            // Check for a running backup only after reading the references. A backup that starts
+            // after this check sees a state that is at least as new, so it needs none of the blobs
+            // that are deleted now.
             if self.backups.holds_blobs(self.clock.monotonic_ms()) {
                 return Err(failed("a backup is being taken".into()));
             }

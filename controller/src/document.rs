@@ -1,5 +1,5 @@
-//! The documents of functions for readers of the catalog. A document is built once per change, if
-//! the readers read it at about the same time.
+//! Builds and caches the JSON documents in which functions are sent to catalog readers. Readers
+//! that read a change at about the same time share one document.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -11,14 +11,14 @@ use sha2::{Digest as _, Sha256};
 
 use crate::api::environments::SecretCipher;
 
-/// Maximum cached documents. They are the newest ones, as readers that are not behind read a change
-/// within milliseconds.
+/// Maximum number of cached function documents. Keeping the newest few is enough, because an
+/// up-to-date reader reads a change within milliseconds.
 const CACHED_MAX: usize = 32;
-/// Maximum metadata in the cached documents, bytes. With the derived encodings, about three times
-/// as much memory is held.
+/// Maximum total size of the function metadata in the cache, bytes. The cache also holds encodings
+/// of that metadata, so it uses about three times as much memory.
 const CACHED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// A function after a change.
+/// One state of a function, with the encodings in which it is sent to catalog readers.
 #[derive(Debug)]
 pub(crate) struct FunctionDocument {
     function: Function,
@@ -37,8 +37,9 @@ impl FunctionDocument {
         }
     }
 
-    /// Returns the document with environments, for readers that run the function. The same keys
-    /// decrypt it for all readers.
+    /// Returns the document with decrypted environment variables, for workers that run the
+    /// function. All readers can share the result, because the decryption keys are the same for all
+    /// of them.
     pub(crate) fn with_environments(&self, environments: &SecretCipher) -> Bytes {
         let encode = || {
             let mut function = self.function.clone();
@@ -54,7 +55,8 @@ impl FunctionDocument {
         *self.whole_digest.get_or_init(digest)
     }
 
-    /// Returns the document without environments, for readers that do not run the function.
+    /// Returns the document without environment variables, for readers that do not run the
+    /// function.
     pub(crate) fn without_environments(&self) -> Bytes {
         let encode = || encode_function(&without_environments(self.function.clone()));
         self.bare.get_or_init(encode).clone()

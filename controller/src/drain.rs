@@ -10,11 +10,12 @@ use crate::machine::ReplicatedState;
 use crate::raft::Consensus;
 use crate::state::command::ClusterRole;
 
-/// Interval between checks for leadership to transfer. It is also the pause after a failed
-/// transfer.
+/// Interval at which a draining controller checks whether it leads and must transfer leadership. It
+/// is also the pause after a failed transfer.
 const EVERY: Duration = Duration::from_millis(500);
 
-/// Runs until `stop`.
+/// Transfers leadership away whenever this controller leads while it is draining. Runs until `stop`
+/// is cancelled.
 pub(crate) async fn run(consensus: Consensus<ReplicatedState>, stop: CancellationToken) {
     let local_id = NodeId(consensus.node_id());
     loop {
@@ -36,7 +37,8 @@ pub(crate) async fn run(consensus: Consensus<ReplicatedState>, stop: Cancellatio
                 .nodes
                 .is_drain_requested(ClusterRole::Controller, local_id)
         });
-        // If all controllers are draining, one must lead anyway.
+        // Keep the leadership if all other controllers are draining too, because one of them has to
+        // lead.
         if is_wanted && consensus.leadership().is_leader && nodes_are_left() {
             tracing::info!("the leadership is handed over: the operator drains this controller");
             consensus.hand_over().await;

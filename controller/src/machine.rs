@@ -1,6 +1,6 @@
-//! The replicated state as seen by consensus: JSON in the log entries, replies and snapshots.
-//! `apply` also publishes the stream of catalog changes on every controller. The effects of
-//! commands are in `state`.
+//! Adapts the replicated state to Raft's state machine interface, with JSON for log entries,
+//! replies and snapshots. On every controller, applying a command also publishes its catalog
+//! changes. The commands themselves are implemented in `state`.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,9 +21,9 @@ use crate::state::nodes::RegisteredWorker;
 use crate::state::reply::{Effect, Reply};
 use crate::state::snapshot::Snapshot;
 
-/// Number of changes that a catalog reader may lag before it gets a new full snapshot: a few
-/// seconds of the busiest deploy. Changes of functions carry only the names, as a function may take
-/// megabytes.
+/// Number of changes by which a catalog reader may lag before it needs a new full snapshot. It
+/// covers a few seconds of the busiest deployment. A retained change holds only the function's
+/// name, because a function may take megabytes.
 const CHANGES_RETAINED: usize = 4_096;
 
 /// A change of the catalog, in log order.
@@ -58,7 +58,7 @@ pub(crate) enum CatalogChange {
     Restored,
 }
 
-/// The state and the feed of its changes.
+/// The replicated state, and the feed that publishes its changes to catalog readers.
 #[derive(Debug)]
 pub(crate) struct ReplicatedState {
     state: State,
@@ -68,10 +68,10 @@ pub(crate) struct ReplicatedState {
     /// Kinds of documents that a reader has asked for since this controller started. Changes of
     /// other kinds are not published.
     watched: Mutex<BTreeSet<String>>,
-    /// Changes of the current batch. `after_apply` publishes them, when readers may see them in the
-    /// state too.
+    /// Changes from the batch of commands being applied. `after_apply` publishes them once they are
+    /// also visible in the state.
     pending: Mutex<Vec<CatalogChange>>,
-    /// The reason why the state is no longer valid.
+    /// Set to the reason when the state has missed a command and is no longer valid.
     broken: watch::Sender<Option<String>>,
     documents: DocumentCache,
     function_sizes: FunctionSizes,
@@ -120,22 +120,25 @@ impl ReplicatedState {
         Some(self.documents.get_or_build(function))
     }
 
-    /// Publishes changes of documents of these kinds from now on. The caller is the read that
-    /// subscribes.
+    /// Starts publishing changes to documents of these kinds. Call it within the same read of the
+    /// state that subscribes to the feed.
     pub(crate) fn watch_kinds(&self, kinds: &BTreeSet<String>) {
         let mut watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
         watched.extend(kinds.iter().cloned());
     }
 
-    /// Returns the feed from now on. If it is obtained in one read with a full snapshot, no change
-    /// is lost between the two. No change older than the snapshot follows it.
+    /// Returns the applied index and a receiver of all later catalog changes. If the caller takes a
+    /// full snapshot within the same read of the state, the receiver starts exactly after that
+    /// snapshot: no change is lost or repeated.
     pub(crate) fn subscribe(&self) -> (u64, broadcast::Receiver<CatalogChange>) {
-        // The snapshot has the changes that are applied and not yet published.
+        // Publish the pending changes before subscribing, because the subscriber's snapshot already
+        // contains them.
         self.after_apply();
         (self.applied, self.changes.subscribe())
     }
 
-    /// Becomes `Some(reason)` when the state has missed a command: the process must exit.
+    /// Returns a receiver whose value becomes `Some(reason)` when the state has missed a command.
+    /// The process must then exit.
     pub(crate) fn watch_broken(&self) -> watch::Receiver<Option<String>> {
         self.broken.subscribe()
     }
@@ -147,8 +150,8 @@ impl ReplicatedState {
         self.applied = index;
     }
 
-    /// Leaves the cluster's blob store to the cluster that still uses it. A restored backup needs
-    /// this.
+    /// Gives up ownership of the shared blob store. A cluster that is restored from a backup needs
+    /// this, because the original cluster may still use that store.
     pub(crate) fn leave_blobs(&mut self) {
         self.state.blob_owner.clear();
     }
@@ -157,7 +160,8 @@ impl ReplicatedState {
         let Effect::Document(_, key) = effect else {
             return true;
         };
-        // The credentials of functions are derived from their roles.
+        // IAM changes are always published, even if no reader watches them, because functions'
+        // credentials depend on their roles.
         let watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
         key.kind == IamEntity::KIND || watched.contains(&key.kind)
     }
@@ -218,8 +222,8 @@ impl Machine for ReplicatedState {
                 reply
             }
             Err(error) => {
-                // A newer leader knows commands that this node does not: the state of this node is
-                // wrong from here on.
+                // The command is from a newer release and cannot be applied, so this node's state
+                // is wrong from here on.
                 let reason = format!(
                     "log entry {index} is of a later release, upgrade this controller: {error}"
                 );
@@ -264,7 +268,7 @@ impl Machine for ReplicatedState {
     fn after_apply(&self) {
         let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
         for change in pending.drain(..) {
-            // The feed may have no reader.
+            // Ignore a send failure: it only means that no reader is subscribed.
             let _ = self.changes.send(change);
         }
     }
@@ -293,7 +297,7 @@ mod tests {
     use super::*;
     use crate::state::{golden_log, tests as sample};
 
-    /// Returns the state that every command of level 1 leads to.
+    /// Returns the state that results from applying every command of level 1.
     fn machine() -> ReplicatedState {
         let mut machine = ReplicatedState::default();
         for (index, command) in (1..).zip(golden_log::all_commands()) {
@@ -323,7 +327,8 @@ mod tests {
         assert_eq!(restored.applied, machine.applied);
     }
 
-    /// A release that writes something else has to write files of its own.
+    /// If this test fails, the format has changed. Add new golden files for the new format, and
+    /// keep the old ones.
     #[test]
     fn logs_and_snapshots_are_written_as_the_golden_files_are() {
         let commands = golden_log::all_commands();
@@ -358,8 +363,8 @@ mod tests {
         assert_eq!(machine.state(), &before);
     }
 
-    /// The node would drop the parts that it does not know, and respond differently from the others
-    /// from then on.
+    /// If a node accepted a snapshot from a newer release, it would drop the parts that it does not
+    /// know, and diverge from the other controllers.
     #[test]
     fn a_state_of_a_later_level_is_rejected_and_the_state_kept() {
         let mut later = machine();

@@ -1,4 +1,4 @@
-//! The metrics of a controller. Their sources are in other modules.
+//! Defines the controller's metrics. Other modules update their values.
 
 use hearth_node::metrics::Metrics;
 use prometheus_client::metrics::counter::Counter;

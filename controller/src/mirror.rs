@@ -1,6 +1,7 @@
-//! Mirrors blobs, so that every controller eventually holds every blob that functions reference. A
-//! controller that just joined has none, and one that was offline lacks some. Without this,
-//! removing the controllers that stored a blob would lose it. `blobs` fetches the blobs.
+//! Copies blobs between controllers, so that every controller eventually holds every blob that
+//! functions reference. A controller that has just joined has no blobs, and one that was offline
+//! lacks some. Without mirroring, removing the controllers that first stored a blob would lose it.
+//! The `blobs` module does the fetching.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,19 +20,20 @@ use crate::raft::Consensus;
 
 /// Interval at which the referenced blobs are compared with the local copies.
 const EVERY: Duration = Duration::from_secs(1);
-/// Rounds for which a blob is skipped after the disk had no space for it. Each attempt sends the
-/// whole blob, only to be rejected.
+/// Number of rounds for which a blob is skipped after it did not fit on the disk. Retrying sooner
+/// would be wasteful, because each attempt transfers the whole blob.
 const FULL_ROUNDS: u32 = 60;
-/// Rounds after which all copies are checked again. A copy that became unreadable is quarantined.
+/// Number of rounds after which all local copies are checked again, to notice those that have since
+/// been quarantined as unreadable.
 const HERE_ROUNDS: u32 = 600;
-/// Time that a change of members waits for copies.
+/// How long a membership change waits until a majority of the new members has all blobs.
 const COPIES_TIMEOUT: Duration = Duration::from_secs(50);
 /// Maximum concurrent blob queries per controller. The number is large enough to hide the network
 /// latency.
 const CONCURRENT_QUERIES_MAX: usize = 32;
 
-/// Fetches missing blobs, one after the other, until `stop`. `store` keeps a copy here of each blob
-/// that it returns.
+/// Fetches missing blobs one at a time, until `stop` is cancelled. Reading a blob from `store` is
+/// enough, because it keeps a local copy of each blob that it returns.
 pub(crate) async fn run(
     consensus: Consensus<ReplicatedState>,
     local: LocalBlobs,
@@ -52,7 +54,7 @@ pub(crate) async fn run(
     }
 }
 
-/// The known state of the blobs that functions reference.
+/// Tracks which referenced blobs have a local copy, and which did not fit on the disk.
 #[derive(Debug, Default)]
 struct MirrorState {
     /// Blobs with a local copy at the last check.
@@ -64,7 +66,7 @@ struct MirrorState {
 }
 
 impl MirrorState {
-    /// Runs one round: fetches the missing blobs of `named`.
+    /// Runs one mirroring round: fetches those blobs in `named` that have no local copy.
     async fn fetch_missing(
         &mut self,
         named: &BTreeSet<Digest>,
@@ -127,8 +129,9 @@ impl ReplicaChecker {
         tokio::time::timeout(COPIES_TIMEOUT, all).await.is_ok()
     }
 
-    /// Counts the blobs that functions reference and that no majority of the controllers at these
-    /// addresses has. Blobs in `safe` are not queried. Blobs that are found are added to it.
+    /// Counts the referenced blobs that are not yet stored on a majority of the controllers at
+    /// `addrs`. `safe` caches the blobs known to be on a majority: these are not queried again, and
+    /// newly confirmed ones are added.
     pub(crate) async fn missing_at(&self, addrs: &[String], safe: &mut BTreeSet<Digest>) -> usize {
         let mut open = referenced_blobs(&self.consensus);
         open.retain(|digest| !safe.contains(digest));
@@ -156,13 +159,13 @@ impl ReplicaChecker {
     }
 }
 
-/// A query to a controller. It yields the blob and whether it is there. `None`: the controller did
-/// not respond.
+/// A pending query whether one controller has a blob. It yields the digest and the result, which is
+/// `None` if the controller did not respond.
 type BlobQuery = BoxFuture<'static, (Digest, Option<bool>)>;
 
-/// Returns the blobs of `digests` that a majority of the controllers at `addrs` has. A controller
-/// that fails to respond once is not queried again. A dead machine drops packets, and each query to
-/// it lasts until its deadline.
+/// Returns those of `digests` that a majority of the controllers at `addrs` stores. A controller
+/// that fails to respond is not queried again, because every query to a dead host would last until
+/// its timeout.
 async fn at_majority(
     digests: &BTreeSet<Digest>,
     addrs: &[String],
@@ -267,7 +270,8 @@ mod tests {
         assert_eq!(fetch(&other, &local, digest).await, FetchOutcome::Here);
     }
 
-    /// The copy is lost in the same way as one that was quarantined.
+    /// Deleting the local copy simulates a quarantine. The mirror must notice the loss at its next
+    /// full check.
     #[tokio::test]
     async fn a_copy_that_is_lost_is_missed_after_a_while() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,5 @@
-//! Channels between controllers over the node's network abstraction, for Raft and blobs.
+//! Opens gRPC channels to other controllers, for Raft and blob traffic, through the node's network
+//! abstraction.
 
 use std::time::Duration;
 
@@ -9,10 +10,11 @@ use tower::service_fn;
 
 use crate::raft::Dialer;
 
-/// Timeout of a connection attempt. Raft retries failed calls, so an attempt that hangs only costs
-/// time.
+/// Timeout of a connection attempt. It can be short because Raft retries failed calls, so waiting
+/// for a hung attempt gains nothing.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval of pings. A partition leaves connections open, and only pings detect it.
+/// Interval between keep-alive pings. A network partition leaves connections open, so only pings
+/// detect it.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The dialer over [`SharedNet`].

@@ -36,9 +36,9 @@ pub struct Options {
     pub admin_listen: String,
     /// Directory of the log, snapshots and blobs. Default `data/controller`.
     pub data_dir: PathBuf,
-    /// The first controllers of the cluster, this one included: id -> `host:port`. They are 1, 3 or
-    /// 5, the same on each of them. Empty for a controller that is added to a running cluster.
-    /// Default this one alone.
+    /// The initial controllers of the cluster, including this one: id -> `host:port`. There must be
+    /// 1, 3 or 5, and the list must be the same on each of them. Empty for a controller that is
+    /// added to a running cluster. Default this controller alone.
     #[serde(with = "text_keys")]
     pub peers: BTreeMap<u64, String>,
     /// Region in ARNs; set once, by the first leader. Default `us-east-1`.
@@ -70,11 +70,12 @@ pub struct Options {
 pub struct AccountOptions {
     /// Concurrent executions. Default 1000 executions.
     pub concurrency: u32,
-    /// Requests a second for each unit of any concurrency. Default 10 requests, as AWS.
+    /// Requests per second that are allowed for each unit of a concurrency limit. Default 10
+    /// requests, as AWS.
     pub requests_per_unit: u32,
     /// Sandboxes a function may add in 10 s. Default 1000 sandboxes, as AWS.
     pub scale_out: u32,
-    /// Code storage. Default 75GiB.
+    /// Maximum total size of an account's code. Default 75GiB.
     pub code_storage: HumanSize,
 }
 
@@ -89,7 +90,7 @@ pub enum BlobStoreKind {
     S3,
 }
 
-/// Code blobs.
+/// Settings for storing code blobs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct BlobOptions {
@@ -103,7 +104,7 @@ pub struct BlobOptions {
     pub s3: S3,
 }
 
-/// An S3-compatible store.
+/// Settings for an S3-compatible blob store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct S3 {
@@ -127,13 +128,14 @@ pub struct S3 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct WorkerOptions {
-    /// How long a partitioned worker continues to serve reserved concurrency (TTL_w). A higher
-    /// value survives longer controller outages; a lower one reuses a lost host's share sooner.
-    /// Default 30s.
+    /// How long a worker that cannot reach the leader continues to serve reserved concurrency
+    /// (TTL_w). A higher value survives longer controller outages; a lower one lets other workers
+    /// take over a lost host's permits sooner. Default 30s.
     pub lease: HumanDuration,
-    /// Added to the wait before a silent worker's share is reused. Default 2s.
+    /// Safety margin that is added to the wait before a silent worker's permits are given to other
+    /// workers. Default 2s.
     pub margin: HumanDuration,
-    /// Silence after which gateways see a worker as removed. Default 2s.
+    /// Time without a heartbeat after which gateways treat a worker as removed. Default 2s.
     pub silent_after: HumanDuration,
 }
 
@@ -141,10 +143,12 @@ pub struct WorkerOptions {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct IamOptions {
-    /// Key of session tokens, the same at all gateways and controllers. Empty: no credentials.
+    /// Key for the session tokens of temporary credentials. It must be the same at all gateways and
+    /// controllers. If it is empty, functions get no role credentials.
     pub session_key: Secret,
-    /// URL of a gateway for services that trust functions' identity tokens; the same at all
-    /// gateways and controllers. Default empty: functions get no identity tokens.
+    /// Issuer of functions' identity tokens: the URL of a gateway, for external services that trust
+    /// these tokens. It must be the same at all gateways and controllers. Default empty: functions
+    /// get no identity tokens.
     pub issuer: String,
     /// Audiences of identity tokens. Default sts.amazonaws.com.
     pub audiences: Vec<String>,
@@ -176,11 +180,13 @@ impl IamOptions {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct EnvironmentOptions {
-    /// The key, the same at all controllers. Empty: `iam.session_key`, if any.
+    /// The encryption key. It must be the same at all controllers. If it is empty,
+    /// `iam.session_key` is used, if that is set.
     pub key: Secret,
-    /// Earlier keys, which still decrypt what they encrypted.
+    /// Previous encryption keys. They are used only to decrypt data that was encrypted with them.
     pub old_keys: Vec<Secret>,
-    /// Key service for keys that begin with `kms:`. The executable calls it before startup.
+    /// Key management service that decrypts configured keys which begin with `kms:`. The executable
+    /// calls it before the controller starts.
     pub kms: KmsOptions,
 }
 
@@ -192,9 +198,9 @@ pub struct KmsOptions {
     pub url: String,
     /// Region that signatures are for. Default the cluster's.
     pub region: String,
-    /// Key that requests are signed with. Default none.
+    /// Access key id for signing requests. Default none.
     pub access_key_id: String,
-    /// Secret of that key.
+    /// Secret access key that belongs to `access_key_id`.
     pub secret_access_key: Secret,
     /// Timeout of one attempt of a call, of which there are up to three. Default 5s.
     pub timeout: HumanDuration,
@@ -216,17 +222,21 @@ impl Default for KmsOptions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct MessageOptions {
-    /// Raft groups, fixed when the cluster is formed, the same everywhere. Default 4 groups.
+    /// Number of Raft groups. It is fixed when the cluster is formed, and must be the same at all
+    /// controllers. Default 4 groups.
     pub groups: u32,
-    /// Bytes of messages and payloads stored at once, in memory and in snapshots; more messages are
-    /// rejected. One account alone gets three quarters. Default 256MiB, at most 512MiB.
+    /// Maximum total size of the stored messages and their payloads, which are held in memory and
+    /// in snapshots. Further messages are rejected. One account may use at most three quarters.
+    /// Default 256MiB, at most 512MiB.
     pub bytes: HumanSize,
-    /// Waiting and leased messages of one target; more are rejected. Default 100000 messages.
+    /// Maximum number of waiting and leased messages per target. Further messages are rejected.
+    /// Default 100000 messages.
     pub per_target: u32,
-    /// Time for which successes can be looked up. Default 10m; less when space is short.
+    /// How long successfully processed messages can still be looked up. Default 10m; less when
+    /// space is short.
     pub keep_done: HumanDuration,
-    /// Time for which failures can be looked up and redriven. Default 24h; less when space is
-    /// short.
+    /// How long failed messages can still be looked up and redriven. Default 24h; less when space
+    /// is short.
     pub keep_failed: HumanDuration,
 }
 
@@ -387,7 +397,7 @@ impl Options {
         if !(1 << 20..=2 << 30).contains(&self.raft.state_bytes.0) {
             return wrong("raft.state_bytes", "must be 1MiB to 2GiB");
         }
-        // A snapshot of 1 GiB is rejected.
+        // The upper bound keeps the message log's snapshots well below 1 GiB.
         if !(1 << 20..=512 << 20).contains(&self.messages.bytes.0) {
             return wrong("messages.bytes", "must be 1MiB to 512MiB");
         }

@@ -1,6 +1,6 @@
-//! The promotion of learners: the leader makes them voters. A controller is a learner only because
-//! `hearth controllers add` added it, so the membership itself says what is left to do. If a
-//! command or a leader stops midway, no operator has to finish the work (docs/internals/adr/0028).
+//! Promotes Raft learners to voters, on the leader. Only `hearth controllers add` creates learners,
+//! so every learner in the membership is an unfinished addition. If that command or the leader
+//! stops midway, the next leader finishes the work without an operator (docs/internals/adr/0028).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,7 +18,8 @@ use crate::raft::{Consensus, Progress};
 pub(crate) const VOTERS_MAX: usize = 5;
 /// Interval at which learners are checked.
 const EVERY: Duration = Duration::from_millis(250);
-/// Longest interval, while a learner lacks code or cannot be made a voter.
+/// Longest interval between checks. The checks back off to it while a learner lacks code or cannot
+/// be promoted.
 const EVERY_MAX: Duration = Duration::from_secs(5);
 
 /// The reason why a learner does not vote yet.
@@ -45,8 +46,8 @@ impl fmt::Display for PromotionBlocker {
     }
 }
 
-/// Returns the blocker that is known before the learner is queried for code. The learner finds out
-/// from the log which code exists.
+/// Returns the reason not to promote a learner that is known without asking it about code blobs.
+/// The log is checked first, because the learner finds out from the log which blobs it needs.
 fn before_code(voters: usize, log: Progress) -> Option<PromotionBlocker> {
     if voters >= VOTERS_MAX {
         return Some(PromotionBlocker::Full);
@@ -75,7 +76,8 @@ type ConfirmedBlobs = BTreeSet<Digest>;
 #[derive(Clone, Debug)]
 pub(crate) struct LearnerPromoter {
     pub(crate) consensus: Consensus<ReplicatedState>,
-    /// The controllers' copies of the code. `None`: the code is in another store.
+    /// Checks which controllers have copies of the code blobs. `None` if the code is in an external
+    /// store.
     pub(crate) copies: Option<ReplicaChecker>,
 }
 

@@ -9,7 +9,8 @@ use crate::state::command::Command;
 use crate::state::reply::Reply;
 
 impl Consensus<ReplicatedState> {
-    /// Encodes the command for the log, if all members can read it.
+    /// Encodes a command for the log. Fails if some controller runs a release that cannot read the
+    /// command.
     pub(crate) fn admit(&self, command: &Command) -> Result<Bytes, ProposeError> {
         let (needed, agreed) = (command.since_level(), self.level());
         if needed > agreed {

@@ -20,16 +20,17 @@ const GUARANTEED_DIVISOR: u64 = 256;
 /// The overdraft of each share is the pool's size divided by this number.
 const OVERDRAFT_DIVISOR: u64 = 16;
 
-/// The service that a document counts for.
+/// The service whose size quota a document is charged to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct QuotaService<'a>(&'a str);
 
 impl<'a> QuotaService<'a> {
     pub(crate) const LAMBDA: QuotaService<'static> = QuotaService("lambda");
 
-    /// Returns the service of a kind such as `ssm/parameter`.
+    /// Returns the service that is charged for a document kind, such as `ssm` for `ssm/parameter`.
     pub(crate) fn from_kind(kind: &'a str) -> Self {
-        // Invocations create durable executions, so they must not use the reserve for deployments.
+        // Durable executions count as a separate service. Invocations create them, and must not use
+        // up the space that Lambda needs for deployments.
         if kind.starts_with("lambda/durable") {
             return Self("lambda/durable");
         }
@@ -47,11 +48,13 @@ pub(crate) struct Growth<'a> {
     pub(crate) account: &'a AccountId,
     pub(crate) service: QuotaService<'a>,
     pub(crate) bytes: u64,
-    /// Whether the command may exceed the share by the overdraft, because deletions depend on it.
+    /// Whether the command may exceed its size quota by a fixed allowance (the overdraft). Commands
+    /// that deletions depend on may do so.
     pub(crate) may_overdraw: bool,
 }
 
-/// The error for a command that exceeds a share. It shows no size of other accounts.
+/// The error for a command that exceeds a size quota. Its message does not reveal the usage of
+/// other accounts.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "Storage limit exceeded: {consumer} has used its share of the cluster's metadata store. Delete \
@@ -84,7 +87,8 @@ impl Usage<'_> {
         if of_account + growth.bytes <= pool / GUARANTEED_DIVISOR {
             return Ok(());
         }
-        // An overdraft starts at the largest share, since others may have shrunk the current one.
+        // The overdraft is added to the largest possible share, not to the current one, because
+        // other consumers may have shrunk the current share below the bytes already in use.
         let exceeds = |used: u64, factor: u64| {
             if growth.may_overdraw {
                 used + growth.bytes > pool * factor / (factor + 1) + overdraft
@@ -103,14 +107,16 @@ impl Usage<'_> {
         }
     }
 
-    /// Returns the usage of the fuller pool, percent.
+    /// Returns how full the state is, in percent: the higher usage of the two pools (IAM and
+    /// Lambda, and all other services).
     pub(crate) fn percent(self, capacity: u64) -> u64 {
         let [reserved, general] =
             [QuotaService::LAMBDA, QuotaService("")].map(|one| self.sums(None, one).0);
         reserved.max(general) * 100 / (capacity / 2).max(1)
     }
 
-    /// Returns the bytes of a service's pool and of the service itself, in one account or in all.
+    /// Returns the bytes used by a service's whole pool, and by the service itself. They are
+    /// counted for `account`, or for all accounts if it is `None`.
     fn sums(self, account: Option<&AccountId>, service: QuotaService<'_>) -> (u64, u64) {
         let (mut in_pool, mut in_service) = (0, 0);
         let mut add = |(kind, bytes): (&str, u64)| {
@@ -127,7 +133,7 @@ impl Usage<'_> {
     }
 }
 
-/// The sizes of functions with their versions, as snapshots have them, bytes.
+/// Tracks how many bytes each function, with its versions, takes in a snapshot.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct FunctionSizes {
     each: BTreeMap<(AccountId, FunctionName), u64>,

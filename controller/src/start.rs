@@ -42,11 +42,11 @@ use crate::watch::Freshness;
 
 /// Timeout of a shutdown. It covers running calls, closing streams and the log's last flush.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(10);
-/// Time in which a follower must become leader when this controller is shutting down. An election
-/// takes about as long.
+/// How long a leader that is shutting down waits for a follower to take over. Waiting longer gains
+/// nothing, because an election takes about as long.
 const TRANSFER_LIMIT: Duration = Duration::from_secs(2);
-/// Time that a write waits here for a leader, about that of an election. Then its caller asks
-/// another controller.
+/// How long a write waits for a leader to be known, about the duration of an election. After that
+/// it fails, and the caller tries another controller.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between attempts to form the cluster, while the other controllers are not up yet.
 const FORM_PAUSE: Duration = Duration::from_millis(500);
@@ -57,7 +57,7 @@ pub enum StartError {
     /// A setting is invalid.
     #[error("the controller's options are wrong")]
     Options(#[source] OptionsError),
-    /// The cluster's name cannot be sent.
+    /// The cluster id is not valid for sending to other nodes.
     #[error("the cluster id is wrong")]
     ClusterId(#[source] ClusterIdError),
     /// The data directory cannot be used.
@@ -77,7 +77,6 @@ pub enum StartError {
     Secret {
         /// Path of the secret's file.
         path: PathBuf,
-        /// The error of the read.
         #[source]
         source: std::io::Error,
     },
@@ -102,7 +101,7 @@ pub struct Controller {
     consensus: Consensus<ReplicatedState>,
     messages: MessageLog,
     shutdown: Shutdown,
-    /// The lock on the directory.
+    /// Holds the lock on the data directory for as long as the controller exists.
     _data_dir: DataDir,
 }
 
@@ -117,15 +116,15 @@ impl Controller {
         self.consensus.leadership().is_leader
     }
 
-    /// Calls `look` with the index of the last command and this controller's copy of the state: for
-    /// the simulation.
+    /// Calls `look` with the applied log index and this controller's copy of the state. Simulation
+    /// tests use this.
     pub fn inspect<T>(&self, look: impl FnOnce(u64, &State) -> T) -> T {
         let machine = |machine: &ReplicatedState| look(machine.applied(), machine.state());
         self.consensus.read(machine)
     }
 
-    /// Returns when the process must exit immediately, without flushing or responding. The result
-    /// is the reason.
+    /// Waits for a fatal error and returns its reason. The process must then exit immediately,
+    /// without flushing or responding.
     pub async fn fatal(&self) -> String {
         let broken = self.consensus.read(ReplicatedState::watch_broken);
         tokio::select! {
@@ -135,8 +134,9 @@ impl Controller {
         }
     }
 
-    /// Returns, if ever, the reason why this controller cannot continue. It must then be shut down
-    /// and started again. The reasons of [`Controller::fatal`] are reported here too, and later.
+    /// Waits until this controller cannot continue, and returns the reason. The controller must
+    /// then be shut down and restarted. The errors of [`Controller::fatal`] are reported here too,
+    /// but later.
     pub async fn failed(&self) -> String {
         self.shutdown.failed().await
     }
@@ -149,8 +149,8 @@ impl Controller {
         self.shutdown_with_all().await
     }
 
-    /// Does the same as [`Controller::shutdown`], but does not transfer leadership. When all
-    /// controllers stop, a leader would wait for successors that have stopped.
+    /// Like [`Controller::shutdown`], but without a leadership transfer. Use it when all
+    /// controllers stop together, because a leader would otherwise wait in vain for a successor.
     pub async fn shutdown_with_all(self) -> Result<(), ShutdownTimeout> {
         self.shutdown.start();
         let completed = self.shutdown.wait_with_deadline(SHUTDOWN_LIMIT).await;
@@ -160,7 +160,7 @@ impl Controller {
         completed
     }
 
-    /// Transfers leadership to the voter that has most of the log. A voter that has just come back
+    /// Transfers leadership to the voter with the longest log, because a voter that lags behind
     /// would have to catch up first.
     async fn hand_over(&self) {
         if !self.is_leader() || self.consensus.members().voters.len() < 2 {
@@ -169,7 +169,7 @@ impl Controller {
         self.consensus.hand_over().await;
         let mut leadership = self.consensus.watch_leadership();
         let handed = leadership.wait_for(|l| !l.is_leader && l.leader.is_some());
-        // If no voter takes over, there will be an election.
+        // Ignore a timeout: if no voter takes over, the others hold an election.
         drop(tokio::time::timeout(TRANSFER_LIMIT, handed).await);
     }
 }
@@ -177,12 +177,13 @@ impl Controller {
 async fn reason_of(mut fatal: watch::Receiver<Option<String>>) -> String {
     match fatal.wait_for(Option::is_some).await {
         Ok(reason) => reason.clone().unwrap_or_default(),
-        // The shutdown was graceful, so no fatal error follows.
+        // The channel closed without an error, which means a graceful shutdown. No fatal error can
+        // follow, so never return.
         Err(_) => std::future::pending().await,
     }
 }
 
-/// The controllers of the membership, for blobs.
+/// Provides the replicated blob store with the list of controllers, taken from the Raft membership.
 #[derive(Debug)]
 struct Membership {
     consensus: Consensus<ReplicatedState>,
@@ -201,11 +202,12 @@ impl BlobPeers for Membership {
     }
 }
 
-/// The blob store, and the part of it that this controller collects.
+/// The cluster's blob store, and the store on which this controller runs garbage collection.
 struct BlobStores {
     store: Arc<dyn BlobStore>,
     local: LocalBlobs,
-    /// The store, if all controllers share it.
+    /// The object store that all controllers share. `None` if blobs are stored on the controllers'
+    /// disks.
     shared: Option<ObjectBlobs>,
     collected: Arc<dyn BlobStore>,
     backups: RunningBackup,
@@ -216,7 +218,8 @@ pub async fn start(options: Options, node_env: NodeEnv) -> Result<Controller, St
     start_on(options, node_env, Arc::new(MachineStorage)).await
 }
 
-/// Does the same as [`start`], with the log and the snapshots on another disk.
+/// Like [`start`], but keeps the Raft logs and snapshots in the given storage instead of on the
+/// host's disk.
 pub async fn start_on(
     mut options: Options,
     mut node_env: NodeEnv,
@@ -236,7 +239,8 @@ pub async fn start_on(
         &node_env.clock,
     );
     let tls = tls.map_err(StartError::Tls)?;
-    // All ports but the admin port are for nodes only.
+    // Keep the plain network for the admin port. All other ports accept only the cluster's nodes,
+    // through the TLS layer.
     let plain = node_env.net.clone();
     node_env.net = tls.net(&plain, NodeRole::Controller);
     let listener = node_env.net.listen(listen).await;
@@ -249,8 +253,8 @@ pub async fn start_on(
     let dialer = NetDialer {
         net: node_env.net.clone(),
     };
-    // The blobs come first: this clears the remains of interrupted writes, and the logs need disk
-    // space to start.
+    // Open the blob directory before the Raft logs. That deletes the remains of interrupted writes,
+    // and frees disk space that the logs need to start.
     let local = LocalBlobs::open(options.data_dir.join("blobs")).map_err(StartError::Blobs)?;
     let storage = storage::open(&options, storage, &node_env.random).await?;
     let consensus = Consensus::start(
@@ -307,10 +311,10 @@ fn claim(options: &Options) -> Result<DataDir, DataDirError> {
     Ok(data_dir)
 }
 
-/// Sets the address at which other nodes reach this one. It is `advertise` if that is set, else the
-/// address in `peers`. A controller that is alone uses the address that it listens on. No node can
-/// dial the unspecified address: then the address in `peers` with the same port stays. Controllers
-/// that join later know this one by it.
+/// Sets the address at which other nodes reach this controller: `advertise` if it is set, otherwise
+/// the address in `peers`. A single controller uses its listening address instead, unless that is
+/// the unspecified address, which no node can dial. In that case it keeps the address in `peers`
+/// that has the same port. Controllers that join later use the resulting address.
 fn set_advertised_addr(options: &mut Options, addr: SocketAddr) {
     let is_alone = options.peers.len() == 1;
     if let Some(own) = options.peers.get_mut(&options.node_id) {
@@ -484,8 +488,8 @@ impl ControllerComponents {
         self.spawn_forming();
     }
 
-    /// Forms the cluster on the controller with the lowest id, on its first start or at any later
-    /// start until it is formed.
+    /// Spawns the task that forms the cluster. Only the controller with the lowest id does so, on
+    /// every start until the cluster exists.
     fn spawn_forming(&self) {
         let members = self.options.peers.clone();
         if members.keys().next() != Some(&self.options.node_id) {

@@ -1,6 +1,6 @@
-//! Readiness and the gauges of consensus. A controller is ready when it votes, knows a leader, and
-//! has applied all that was committed when it asked. Readers of the catalog get the time of the
-//! last such moment.
+//! Maintains the controller's readiness and its Raft metrics. A controller is ready when it is a
+//! voter, knows a leader, and has caught up with the leader's commit index. The time at which it
+//! last caught up tells catalog readers how fresh its data is.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,11 +18,12 @@ use crate::messages::log::MessageLog;
 use crate::metrics::ControllerMetrics;
 use crate::raft::{Consensus, MemberStatus};
 
-/// Name of the condition on `/readyz` that the state is current.
+/// Name of the `/readyz` condition that holds when this controller has caught up with the leader.
 const CONSENSUS: &str = "consensus";
-/// Name of the condition on `/readyz` that this controller votes.
+/// Name of the `/readyz` condition that holds when this controller is a voter.
 const MEMBERSHIP: &str = "membership";
-/// Interval at which the leader is asked again. It also bounds the age of the gauges.
+/// Interval at which this controller checks that it has caught up with the leader. The gauges are
+/// updated at least this often.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The last time at which this controller had all committed commands. Clones share it.
@@ -35,8 +36,8 @@ pub(crate) struct Freshness {
 }
 
 impl Freshness {
-    /// Creates the value for a controller that starts. It has as long to catch up as one that loses
-    /// its leader.
+    /// Creates the value for a starting controller. It counts as caught up at its start, so that it
+    /// has the same grace period as a controller that has just lost its leader.
     pub(crate) fn new(clock: &SharedClock) -> Self {
         Self {
             caught_up_at: Arc::new(AtomicU64::new(clock.monotonic_ms())),
@@ -51,8 +52,8 @@ impl Freshness {
         let _ = self.caught_up_once.set(());
     }
 
-    /// Waits until a controller that has just started has caught up, or knows that it is behind.
-    /// Its state may be days old before that.
+    /// Waits until a newly started controller has either caught up or knows that it is behind.
+    /// Until then, its state may be days old without being marked as stale.
     pub(crate) async fn wait_for_initial_sync(&self) {
         while !self.is_behind() {
             let waited = tokio::time::timeout(POLL_INTERVAL, self.caught_up_once.wait());
@@ -62,15 +63,17 @@ impl Freshness {
         }
     }
 
-    /// Whether other controllers may have changes that this one does not get.
+    /// Whether this controller has not caught up with a leader recently, so that its state may be
+    /// stale.
     pub(crate) fn is_behind(&self) -> bool {
         let caught_up_at = MonotonicMs(self.caught_up_at.load(Ordering::Relaxed));
         staleness::is_behind(caught_up_at, MonotonicMs(self.clock.monotonic_ms()))
     }
 }
 
-/// Whether this controller counts as a voter when another one stops, with the reason. A rollout
-/// must wait for it: each group needs a majority of its voters.
+/// Returns whether this controller is a voter in all Raft groups, and a description for `/readyz`.
+/// A rolling restart must wait for that before it stops another controller, because each group
+/// needs a majority of its voters.
 fn membership(metadata: MemberStatus, messages: &[MemberStatus]) -> (bool, &'static str) {
     match metadata {
         MemberStatus::Voter if messages.iter().all(|one| *one == MemberStatus::Voter) => {
@@ -140,8 +143,8 @@ pub(crate) async fn run(
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            // An error means that the sender is dropped, so consensus has stopped. The next round
-            // reports it.
+            // An error here means that consensus has stopped. It can be ignored, because the next
+            // iteration reports it.
             _ = leadership.changed() => {}
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }

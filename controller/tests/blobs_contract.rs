@@ -1,5 +1,5 @@
-//! Tests of the rules for every blob store, run on each of them. Further tests are specific to some
-//! stores: files on this disk, copies on a majority of controllers.
+//! Contract tests that run against every blob store implementation, and tests specific to the local
+//! and the replicated store.
 #![expect(
     clippy::unwrap_used,
     clippy::tests_outside_test_module,
@@ -43,13 +43,14 @@ async fn contract(store: &dyn BlobStore) {
 }
 
 async fn stored_blobs_can_be_read(store: &dyn BlobStore) {
-    // The lengths are: empty, small, one chunk and a bit, and larger than one upload part.
+    // The lengths cover an empty blob, a small one, one slightly larger than a chunk, and one
+    // larger than a part of a multipart upload.
     for length in [0, 5, 200_000, 12_000_000] {
         let bytes = content(length);
         let digest = Digest::of(&bytes);
         assert!(matches!(store.get(digest).await, Err(BlobError::NotFound(d)) if d == digest));
         assert!(!store.exists(digest).await.unwrap());
-        // The second put is a success too.
+        // Putting the same blob again must succeed too.
         for _ in 0..2 {
             store.put(digest, bytes.clone()).await.unwrap();
         }
@@ -66,7 +67,7 @@ async fn nothing_wrong_is_stored(store: &dyn BlobStore) {
         assert!(matches!(error, BlobError::Mismatch { .. }), "{error}");
         assert!(!store.exists(digest).await.unwrap());
     }
-    // The sender aborts.
+    // An upload that the sender aborts midway.
     let bytes = content(300_000);
     let digest = Digest::of(&bytes);
     let broken = in_chunks(bytes).take(2).chain(futures::stream::once(async {
@@ -105,8 +106,8 @@ async fn deleting_and_listing(store: &dyn BlobStore) {
         .deleted
         .is_empty()
     );
-    // A blob that was put again since it was listed is spared. Times have a resolution, so the test
-    // makes up an older listing.
+    // A blob that was put again after it was listed must not be deleted. File times have a limited
+    // resolution, so the test fakes an older listing.
     let stale = BlobInfo {
         modified: info.modified - hour,
         ..*info
@@ -157,8 +158,8 @@ async fn an_object_store_belongs_to_the_first_cluster_that_asks() {
     assert!(beside.is_owned_by("b").await.unwrap());
 }
 
-/// Starts an S3 endpoint with room for one object, and returns its address. It responds to a
-/// conditional put with `refusal`.
+/// Starts a fake S3 endpoint that stores one object, and returns its address. It responds to a
+/// conditional put with `rejection`.
 async fn endpoint(rejection: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
@@ -167,7 +168,8 @@ async fn endpoint(rejection: &'static str) -> String {
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut request = String::new();
-            // The object has one byte, so it arrives as a whole or not at all.
+            // Read until the end of the headers, and for a PUT until the body has arrived. The body
+            // is a single byte, so it cannot arrive in part.
             while !request.contains("\r\n\r\n")
                 || (request.starts_with("PUT") && request.ends_with("\r\n\r\n"))
             {
@@ -273,7 +275,7 @@ async fn a_corrupted_file_is_put_aside_and_can_be_put_again() {
     fs::remove_dir_all(dir.path().join("quarantine")).unwrap();
     fs::create_dir(dir.path().join("quarantine")).unwrap();
     corrupt(dir.path());
-    // A put finds the corruption as well.
+    // A put also detects the corrupted copy.
     store.put(digest, bytes.clone()).await.unwrap();
     assert_eq!(store.get(digest).await.unwrap(), bytes);
 }
@@ -396,7 +398,8 @@ async fn a_missing_or_corrupted_copy_is_repaired_from_a_peer() {
     assert!(!all.stores[0].exists(unknown).await.unwrap());
 }
 
-/// Workers ask controllers for code, whichever store holds it.
+/// Workers always fetch code from controllers, so a controller must also serve blobs from the
+/// shared store.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_controller_hands_out_what_the_shared_store_has() {
     let dir = tempfile::tempdir().unwrap();
@@ -429,7 +432,7 @@ async fn a_controller_hands_out_what_the_shared_store_has() {
 
 const SMALL_DIR: &str = "HEARTH_TEST_BLOBS_SMALL_DIR";
 
-/// Runs in a mount namespace of its own; see the next test.
+/// The child process of the next test, which runs it on a small disk in its own mount namespace.
 #[tokio::test(flavor = "multi_thread")]
 async fn child_on_a_small_disk() {
     let Some(dir) = std::env::var_os(SMALL_DIR) else {

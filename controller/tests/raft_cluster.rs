@@ -1,5 +1,6 @@
-//! Tests of three nodes in one process on real sockets and real disks: replication, fail-over,
-//! forwarding, membership, snapshots, restarts. The replicated machine is a trivial one.
+//! Tests of three Raft nodes in one process, on real sockets and real disks: replication,
+//! fail-over, forwarding, membership, snapshots and restarts. They replicate a trivial state
+//! machine.
 #![expect(
     clippy::unwrap_used,
     clippy::tests_outside_test_module,
@@ -23,7 +24,7 @@ use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
 
-/// Longest fail-over that is promised. One takes about 1.5 election timeouts.
+/// The longest time that a fail-over may take. A typical one takes about 1.5 election timeouts.
 const FAIL_OVER: Duration = Duration::from_secs(2);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -61,7 +62,8 @@ async fn another_node_leads_within_two_seconds_after_the_leader_died() {
     let mut cluster = Cluster::start(3).await;
     let mut times: Vec<Duration> = Vec::new();
     let is_quick = |time: &&Duration| **time < FAIL_OVER;
-    // A busy host makes some fail-overs slower, and none quicker.
+    // Repeat until three fail-overs were fast enough. Slow ones are tolerated, because a busy host
+    // can only add delay.
     while times.iter().filter(is_quick).count() < 3 {
         let round = times.len();
         assert!(round < 9, "{times:?}");
@@ -103,13 +105,13 @@ async fn without_a_quorum_nothing_is_promised() {
         "{error}"
     );
     alone.read_index().await.unwrap_err();
-    // The node still shows the commands that it has.
+    // Local reads still return the commands that the node has applied.
     assert_eq!(alone.read(Journal::commands)[0], "kept");
     cluster.shutdown().await;
 }
 
-/// The leader only believes that it leads. A gateway must soon get a clear error, so that it can
-/// ask another controller.
+/// A leader that has lost its majority still believes that it leads. It must soon reject proposals
+/// with a clear error, so that a gateway can try another controller.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_a_majority_soon_takes_nothing_and_says_so() {
     let mut cluster = Cluster::with_short_timeout(3).await;
@@ -117,9 +119,11 @@ async fn a_leader_without_a_majority_soon_takes_nothing_and_says_so() {
     for other in (1..=3).filter(|id| *id != leader) {
         cluster.kill(other).await;
     }
-    // The node may have accepted this command before it noticed.
+    // The outcome of this first command may be unknown, because the node may accept it before
+    // noticing that it has lost its majority.
     node.propose("perhaps").await.unwrap_err();
-    // A busy host may delay a response, but hardly five of them.
+    // Take the fastest of five attempts, because a busy host may delay one response but hardly all
+    // five.
     let mut quickest = Duration::MAX;
     for _ in 0..5 {
         let clock = started();
@@ -172,7 +176,7 @@ async fn nodes_join_and_leave() {
     assert!(matches!(rejected, Err(MembershipError::NotLeader { .. })));
 
     assert_eq!(cluster.node(4).member_status(), MemberStatus::Unknown);
-    // The second time nothing is left to do.
+    // Run twice to check idempotence: the second run has nothing to do.
     for _ in 0..2 {
         node.add_learner(4, &address).await.unwrap();
         assert!(node.members().learners.contains_key(&4));
@@ -235,7 +239,8 @@ fn newest_snapshot(dir: &Path) -> Option<PathBuf> {
     paths.filter(|p| p.extension().unwrap() == "snap").max()
 }
 
-/// The message log is purged by snapshots.
+/// The log is purged only up to the second newest snapshot, as for the message log, so the node
+/// survives the loss of the newest one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_that_is_purged_by_snapshots_outlives_the_newest_of_them() {
     let dir = tempfile::tempdir().unwrap();
@@ -284,8 +289,8 @@ async fn leadership_is_handed_over_on_request() {
     let to = (1..=3).find(|id| *id != leader).unwrap();
     let clock = started();
     let mut leadership = cluster.node(to).watch_leadership();
-    // The leadership transfer is repeated if the machine is too busy: the next leader must have the
-    // whole log.
+    // Retry the leadership transfer if it fails on a busy host, because the test needs the next
+    // leader to have the whole log.
     let handed_over = async {
         while !leadership.borrow_and_update().is_leader {
             let (_, node) = cluster.leader().await;
@@ -300,7 +305,8 @@ async fn leadership_is_handed_over_on_request() {
     cluster.shutdown().await;
 }
 
-/// A rolling restart must not cost an election each time.
+/// A leader that stops gracefully transfers its leadership, so that a rolling restart does not
+/// cause an election each time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_stops_in_order_hands_over_first() {
     let mut cluster = Cluster::start(3).await;
@@ -333,11 +339,13 @@ async fn peers_of_another_cluster_are_rejected() {
     let foreign = Consensus::start(options, Journal::default()).await.unwrap();
     let mut members = cluster.members();
     members.insert(9, "127.0.0.1:1".to_owned());
-    // The cluster does not respond to the node that is not a member, so that node forms no cluster.
+    // The existing nodes reject the foreign node's status requests, so it sees them as silent and
+    // forms no cluster.
     let error = foreign.initialize(&members).await.unwrap_err();
     assert!(matches!(error, MembershipError::Silent { .. }), "{error}");
     foreign.propose("hello").await.unwrap_err();
-    // A busy machine may hold an election at any time, so the term says nothing about that node.
+    // Check only that the cluster still works. Comparing terms would not show whether the foreign
+    // node disturbed it, because a busy host may cause an election at any time.
     propose_until_applied(cluster.any(), "ours").await;
     for (_, node) in cluster.nodes() {
         node.read_index().await.unwrap();
@@ -350,8 +358,8 @@ async fn peers_of_another_cluster_are_rejected() {
     cluster.shutdown().await;
 }
 
-/// The node may have acknowledged commands that it has lost. With an empty log, it would vote for a
-/// node that lacks them too.
+/// A node that lost its disk must not vote. It may have acknowledged commands that it no longer
+/// has, and with an empty log it could elect a node that lacks them too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_lost_its_disk_takes_no_part_and_says_what_to_do() {
     let mut cluster = Cluster::start(3).await;
@@ -368,10 +376,11 @@ async fn a_node_that_lost_its_disk_takes_no_part_and_says_what_to_do() {
     assert!(reason.starts_with(&advice), "{reason}");
     assert!(reason.contains("hearth controllers remove"), "{reason}");
     assert_eq!(cluster.node(lost).read(Journal::len), 0);
-    // The others continue.
+    // The other two nodes continue to commit commands.
     propose_until_applied(&node, "after").await;
     assert!(node.watch_fatal().borrow().is_none());
-    // One of three nodes has its log, and one has none: no node can be elected.
+    // Once the leader is killed, only one of the three nodes is running with its log, so no leader
+    // can be elected.
     drop(node);
     cluster.kill(leader).await;
     let other = (1..=3).find(|id| ![leader, lost].contains(id)).unwrap();
@@ -408,8 +417,8 @@ impl Machine for PanickingMachine {
     }
 }
 
-/// A Raft core that stopped by itself does not terminate the process. The process that runs it must
-/// be able to notice.
+/// A panic in the state machine stops only the Raft core, not the process. So it must be reported
+/// as a fatal error, on which the process can exit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_panic_in_the_machine_is_fatal() {
     let dir = tempfile::tempdir().unwrap();
@@ -424,7 +433,8 @@ async fn a_panic_in_the_machine_is_fatal() {
     node.shutdown().await;
 }
 
-/// The journal of a release that reads one level of commands more.
+/// The test state machine as a newer release would have it, with a command level that is higher by
+/// one.
 #[derive(Debug, Default)]
 struct NewerJournal(Journal);
 
@@ -446,7 +456,8 @@ impl Machine for NewerJournal {
     }
 }
 
-/// Starts a node of any release that peers can reach, and returns it with its address.
+/// Starts a node with the given state machine and serves its peer service. Returns the node and its
+/// address.
 async fn reachable<M: Machine>(id: u64, dir: &Path, machine: M) -> (Consensus<M>, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -459,8 +470,9 @@ async fn reachable<M: Machine>(id: u64, dir: &Path, machine: M) -> (Consensus<M>
     (node, address)
 }
 
-/// Commands above the level are not proposed. Once one was, no member of an earlier release is
-/// added.
+/// The cluster's command level is the lowest among its members, and commands above it are not
+/// proposed. Once a command of a higher level has been proposed, a node of an older release cannot
+/// be added.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_level_is_that_of_the_earliest_release_among_the_members() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];

@@ -24,7 +24,7 @@ const ROUNDS: usize = 6;
 fn options(dir: &Path) -> Options {
     let members = BTreeMap::from([(1, "127.0.0.1:1".to_owned())]);
     let mut options = Options::new(1, "kill", dir, members);
-    // Snapshots and purges happen all the time.
+    // Take snapshots often, so that the kill is likely to interrupt a snapshot or a purge.
     options.snapshot_every = 100;
     options.keep_applied = 20;
     options
@@ -101,7 +101,7 @@ async fn acknowledged_commands_survive_kill_9() {
             "round {round}: {last} was acknowledged"
         );
         if round > 2 {
-            // The start was from a snapshot and the rest of the log.
+            // The node restarted by restoring one snapshot and replaying the rest of the log.
             assert!(node.read(Journal::restored) == 1 && node.read(Journal::applied) < total);
         }
         total = commands.len();

@@ -20,7 +20,8 @@ use crate::services::ServiceRegistry;
 /// The shared components of a gateway.
 #[derive(Debug)]
 pub(crate) struct App {
-    /// This app, for handlers that borrow it and need the platform of the kit.
+    /// A weak reference to this `App`. Handlers that only borrow the `App` use it to get the shared
+    /// platform handle that `hearth_kit` needs.
     pub(crate) me: Weak<Self>,
     pub(crate) options: Options,
     pub(crate) node_env: NodeEnv,
@@ -29,7 +30,7 @@ pub(crate) struct App {
     pub(crate) admission: Admission,
     pub(crate) auth: Authenticator,
     pub(crate) iam: Arc<Iam>,
-    /// The services on the kit (`services/`).
+    /// The AWS services from `services/`, which are built on `hearth_kit`.
     pub(crate) services: ServiceRegistry,
     /// The components that only one service uses.
     pub(crate) parts: NodeComponents,
@@ -50,17 +51,18 @@ impl App {
     }
 }
 
-/// The limits that requests share, and the counts of requests.
+/// The state for admitting requests: the budgets that all requests share, the drain state, the
+/// request metrics and the authorization cache.
 #[derive(Debug)]
 pub(crate) struct Admission {
     pub(crate) drain: DrainHandle,
     pub(crate) metrics: Metrics,
-    /// The requests in flight.
+    /// The budget for the number of requests in flight.
     pub(crate) requests: Arc<Budget>,
-    /// The bytes of bodies in memory.
+    /// The budget for the bytes of bodies in memory.
     pub(crate) body_memory: Arc<Budget>,
-    /// The bytes of code packages being sent to clients. They never cause other requests to be
-    /// rejected.
+    /// The budget for the bytes of code packages being sent to clients. It is separate from
+    /// `body_memory`, so that downloads never cause other requests to be rejected.
     pub(crate) code_memory: Arc<Budget>,
     /// The part of `body_memory` that all unauthenticated clients share.
     pub(crate) unauthenticated: Arc<Budget>,

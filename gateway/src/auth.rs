@@ -1,6 +1,7 @@
-//! The authentication of callers. HTTP requests have AWS's signatures, and gRPC calls have the same
-//! credentials as Basic authorization. On a development machine every caller may be accepted. The
-//! permissions of a caller are not decided here. gRPC accepts the operator's credentials alone.
+//! The authentication of callers. HTTP requests carry AWS signatures. gRPC calls use Basic
+//! authorization, and only the operator's credentials are accepted there. On a development machine,
+//! the gateway can be set to accept every caller. This module does not decide a caller's
+//! permissions.
 
 mod form;
 pub(crate) mod legacy;
@@ -59,7 +60,8 @@ impl std::fmt::Debug for BasicCredentials {
 /// The result of looking up an access key.
 enum AccessKeyLookup {
     Nobody,
-    /// The key is not known here, but this gateway does not know all keys yet.
+    /// The access key was not found, but it may exist, because this gateway has not received all
+    /// keys yet.
     Unknown,
     /// The session has expired.
     Expired,
@@ -76,12 +78,14 @@ pub(crate) struct UnverifiedCaller {
 }
 
 impl UnverifiedCaller {
-    /// Returns the access key that the request names. It is empty where no key is needed.
+    /// Returns the access key id that the request names. It is empty for a request that needs no
+    /// key.
     pub(crate) fn access_key_id(&self) -> &str {
         &self.access_key_id
     }
 
-    /// Returns the caller, and how to forward the body as it arrives.
+    /// Returns the caller without waiting for the body, together with the instructions for
+    /// forwarding the body as a stream.
     pub(crate) fn streamed(self, parts: &Parts) -> Result<(Caller, StreamedBody), ApiError> {
         let body = match self.pending {
             Some(pending) => pending.streamed()?.1,
@@ -90,7 +94,7 @@ impl UnverifiedCaller {
         Ok((self.caller, body))
     }
 
-    /// Returns the caller, if the body is the signed one.
+    /// Verifies the body against the request's signature, and returns the caller.
     pub(crate) fn finish(self, body: &[u8]) -> Result<Caller, ApiError> {
         if let Some(pending) = self.pending {
             let digest = if pending.needs_body_digest() {
@@ -106,7 +110,7 @@ impl UnverifiedCaller {
 
 impl Authenticator {
     /// Creates the authenticator from validated options. `services` are the names of the services
-    /// in the table.
+    /// that this cluster implements.
     pub(crate) fn new(
         options: &Options,
         root: AccountId,
@@ -117,8 +121,9 @@ impl Authenticator {
         let mut services: Vec<_> = services.collect();
         services.dedup();
         let verifier = |name: &'static str| {
-            // IAM and Cost Explorer are global, and clients sign for a region of their own choice.
-            // STS is in all regions, and a bucket may be in any.
+            // Accept any signing region for these services. IAM and Cost Explorer are global, so
+            // clients sign for a region of their own choice. STS is in all regions, and a bucket
+            // may be in any.
             let is_global = ["ce", "iam", "s3", "sts"].contains(&name);
             let scope = Scope {
                 service: name.to_owned(),
@@ -127,7 +132,8 @@ impl Authenticator {
             (name, Verifier::new(scope))
         };
         let external = proxy::SERVICES.iter().map(|(name, _)| *name);
-        // Clients sign requests to API Gateway APIs for a separate service.
+        // Clients sign requests to deployed API Gateway APIs with the separate service name
+        // `execute-api`.
         let local = services.iter().copied().chain(["execute-api"]);
         let verifiers = local.chain(external).map(verifier);
         Self {
@@ -152,8 +158,8 @@ impl Authenticator {
         &self.services
     }
 
-    /// Checks a request's head. No credentials are valid for the platform's account, not even those
-    /// of its own functions.
+    /// Starts authenticating a request by checking its head. Credentials of the platform's own
+    /// account are always rejected, even those of its functions.
     pub(crate) fn begin(
         &self,
         service: &str,
@@ -176,8 +182,8 @@ impl Authenticator {
         unix_ms: u64,
     ) -> Result<UnverifiedCaller, ApiError> {
         if self.mode == Auth::Any {
-            // Without this check, browsers would give every web site that a developer visits all
-            // rights of the developer.
+            // Reject requests from non-local web pages. Otherwise every web site that a developer
+            // visits could use the developer's rights through the browser.
             if !parts.headers.get_all(ORIGIN).iter().all(is_local_origin) {
                 return Err(ApiError::access_denied(
                     "Where signatures are not checked, only pages of this machine may call.",
@@ -209,8 +215,8 @@ impl Authenticator {
                 codes::EXPIRED_TOKEN,
                 "The security token included in the request is expired",
             ),
-            // SDKs retry the request after this error. They do not retry it after "the token is
-            // invalid".
+            // Return an error that SDKs retry, because the key may just not have reached this
+            // gateway yet. SDKs do not retry "the token is invalid".
             AccessKeyLookup::Unknown => {
                 let text = "Not all access keys and roles are known here yet. Try again.";
                 ApiError::service_unavailable(text).with_retry_after(1)
@@ -281,7 +287,7 @@ impl Authenticator {
         (AccessKeyLookup::Caller(caller), Some(secret))
     }
 
-    /// Returns the result for a caller that is not in the directory.
+    /// Returns the lookup result for an access key whose owner is not in the IAM directory.
     fn missing(&self) -> AccessKeyLookup {
         if self.iam.directory.is_complete() {
             AccessKeyLookup::Nobody
@@ -290,9 +296,9 @@ impl Authenticator {
         }
     }
 
-    /// Returns the caller of a request whose signature is not checked: the account of its key. Only
-    /// STS sees the session of this cluster that the request belongs to, because sessions propagate
-    /// their tags.
+    /// Returns the caller of a request whose signature is not checked. This is normally the root
+    /// user of the access key's account. For STS, it is the request's role session, if that is one
+    /// of this cluster, because STS must propagate the session's tags.
     fn unchecked(&self, service: &str, key: &str, parts: &Parts) -> Caller {
         let token = parts.headers.get("x-amz-security-token");
         let token = token.and_then(|token| token.to_str().ok());
@@ -304,8 +310,8 @@ impl Authenticator {
         known.unwrap_or_else(account)
     }
 
-    /// Returns the account that the access key names. As in emulators, an access key of 12 digits
-    /// is the account.
+    /// Returns the root caller of the account that an access key names. As in AWS emulators, an
+    /// access key of 12 digits is taken as the account id.
     fn account_of(&self, key: &str) -> Caller {
         Caller::root(key.parse().unwrap_or_else(|_| self.root.clone()))
     }
@@ -339,7 +345,7 @@ fn is_local_origin(origin: &HeaderValue) -> bool {
         || address.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
-/// Returns the access key of a signature that is not checked.
+/// Extracts the access key id from a request, without verifying its signature.
 fn named_key(parts: &Parts) -> &str {
     let header = parts
         .headers

@@ -1,4 +1,5 @@
-//! Requests to the S3 server, including bucket events. The rules are those of `services/s3events`.
+//! Forwards requests to the external S3 server, and delivers the bucket events that they cause. The
+//! rules for events are in `services/s3events`.
 
 use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
@@ -28,14 +29,15 @@ use crate::proxy::s3::{PermissionDocument, S3Target, encoded_key};
 use crate::proxy::xml::{Element, malformed};
 use crate::proxy::{PolicyWork, keys, lookup, public_access};
 
-/// The largest document that is read or written here. `DeleteObjects` has up to 1,000 keys of 1,024
-/// bytes, and each character may be an entity.
+/// The maximum size of an S3 request or response document that the gateway buffers. It fits a
+/// `DeleteObjects` request with 1,000 keys of 1,024 bytes, even if each character is escaped as an
+/// XML entity.
 const DOCUMENT_MAX_BYTES: usize = 8 << 20;
 
 /// The maximum number of objects in `DeleteObjects`.
 const DELETIONS_MAX: usize = 1_000;
-/// The maximum number of XML tags in a document. The parsed form of an empty element is much larger
-/// than its text.
+/// The maximum number of XML tags in a document. The size limit alone does not bound memory,
+/// because a parsed empty element is much larger than its text.
 const XML_TAGS_MAX: usize = 50_000;
 const CONTENT_MD5: &str = "content-md5";
 
@@ -62,8 +64,8 @@ pub(crate) async fn authorize(
     Ok(AuthorizedAddress(address))
 }
 
-/// Sends a request to the S3 server. If the request has events, this returns when their targets
-/// have them or they are queued in the message log.
+/// Sends a request to the S3 server. If it causes bucket events, this returns only after they have
+/// been delivered to their targets or queued in the message log.
 pub(crate) async fn send(
     app: &Arc<App>,
     cx: &Context,
@@ -80,7 +82,7 @@ pub(crate) async fn send(
             &address.bucket,
         );
         let arn = format!("arn:aws:s3:::{bucket}");
-        // `Followed` rejects a malformed policy.
+        // Ignore a malformed policy here, because `TrackedRequest` rejects it later.
         if let Ok(policy) = Policy::parse_bucket(&String::from_utf8_lossy(&text), &arn) {
             public_access::check(app, bucket, &policy, public_access::BLOCK_POLICY).await?;
         }
@@ -202,7 +204,8 @@ async fn delete_objects(
         tokio::task::yield_now().await;
     }
     if list.children.is_empty() {
-        // A caller who may not delete in the bucket in general gets an error for the request.
+        // No object is left to delete. If the caller lacks permission to delete any key (`*`) in
+        // the bucket, fail the whole request instead of returning errors per object.
         let mut any = Element::leaf("Object", "");
         any.children.push(Element::leaf("Key", "*"));
         proxy::authorize(app, cx, address.needed_to_delete(&head.headers, &any)?).await?;
@@ -223,7 +226,8 @@ async fn delete_objects(
     Ok(Response::from_parts(head, Body::from(result.document())))
 }
 
-/// Returns a parsed document as the body for the server, and replaces the headers that describe it.
+/// Serializes a parsed XML document as the request body for the S3 server, and updates the headers
+/// that describe the body.
 fn rewritten(headers: &mut HeaderMap, document: &Element) -> Body {
     let body = document.document();
     let names: Vec<_> = headers.keys().cloned().collect();
@@ -251,8 +255,8 @@ async fn with_events(
     head: Parts,
     body: Body,
 ) -> Result<Response<Body>, ApiError> {
-    // The documents about buckets belong to the owner of the buckets, also if another account
-    // sends the request.
+    // Use the context of the bucket's owner, because the stored bucket settings belong to that
+    // account even if another account sends the request.
     let mut cx = Cow::Borrowed(cx);
     if cx.account() != app.auth.root() {
         cx = Cow::Owned(cx.in_account(app.auth.root()));
@@ -265,8 +269,8 @@ async fn with_events(
     let Some(followed) = TrackedRequest::from_request(&cx, &head, bucket, key).await? else {
         return pass(app, Request::from_parts(head, body)).await;
     };
-    // The server may execute the request even if the client has disconnected. The events are still
-    // delivered in that case.
+    // Run the request in a separate task, because the S3 server may execute it even if the client
+    // disconnects. Its events must still be delivered then.
     let (sender, response) = oneshot::channel();
     let (shared_app, cx) = (Arc::clone(app), cx.into_owned());
     app.tasks.spawn("events of a bucket", async move {
@@ -301,7 +305,8 @@ async fn follow(
     }
     let response = pass(app, Request::from_parts(head, body)).await?;
     let (head, body) = response.into_parts();
-    // The server has executed the request, so there must be room for its response.
+    // Reserve memory for the response even if that exceeds the budget, because the S3 server has
+    // already executed the request.
     let _room = app.admission.body_memory.hold(length(&body));
     let response = Response::from_parts(head, read_document(body).await?);
     Ok(followed.after(cx, response).await?.map(Body::from))
@@ -311,14 +316,15 @@ async fn pass(app: &App, request: Request<Body>) -> Result<Response<Body>, ApiEr
     proxy::forward(app, Service::S3, request).await
 }
 
-/// Returns the maximum size of a document in bytes.
+/// Returns an upper bound for the size of a document body in bytes, capped at the document size
+/// limit.
 fn length(body: &Body) -> usize {
     let length = http_body::Body::size_hint(body).upper();
     let length = length.and_then(|length| usize::try_from(length).ok());
     length.map_or(DOCUMENT_MAX_BYTES, |length| length.min(DOCUMENT_MAX_BYTES))
 }
 
-/// Reads the document of a request, if there is room for it.
+/// Reads the document in a request's body, if the memory budget has room for it.
 async fn read_request_document(
     app: &App,
     headers: &HeaderMap,
@@ -339,12 +345,13 @@ async fn read_request_document(
     Ok(body)
 }
 
-/// Checks that a body has the digest in the head. The signature of the client covers the head alone.
+/// Checks the body against the SHA-256 digest in the request's headers. This is needed because only
+/// the request head was verified against the client's signature.
 fn check_digest(headers: &HeaderMap, body: &[u8]) -> Result<(), ApiError> {
     let mut declared = BodyDigest::default();
     let text = headers.get(CONTENT_SHA256).map(HeaderValue::as_bytes);
-    // Other values mean that the body is not signed, or that it came in chunks with their own
-    // signatures.
+    // A value that is not a hex digest means that the body is unsigned or has per-chunk signatures,
+    // so there is nothing to compare.
     let is_declared = text.is_some_and(|text| hex::decode_to_slice(text, &mut declared).is_ok());
     if !is_declared || declared == digest(body) {
         return Ok(());

@@ -14,7 +14,8 @@ use crate::app::App;
 use crate::proxy::{json, s3};
 use crate::{buckets, proxy};
 
-/// The response size limit, in bytes. A CloudFormation template has up to 1 MB.
+/// The response size limit, in bytes. It leaves ample room for a CloudFormation template, which has
+/// up to 1 MB.
 const RESPONSE_MAX_BYTES: usize = 32 << 20;
 
 /// Calls an operation of an external service, with the permissions of the caller.
@@ -47,7 +48,7 @@ pub(crate) async fn call_external(
         let found = names.iter().find_map(|name| members.get(*name)?.as_str());
         found.unwrap_or_default()
     };
-    // Older servers send the shape with its namespace.
+    // Older servers prefix the error code with its namespace and `#`, so strip that prefix.
     let code = text(["__type", "code"]);
     let code = code.rsplit('#').next().unwrap_or_default();
     Err(CallError::new(

@@ -88,7 +88,7 @@ pub enum StartError {
     /// The cluster's id is invalid.
     #[error("cluster id")]
     ClusterId(#[source] hearth_node::grpc::ClusterIdError),
-    /// The clients of the services around the cluster cannot be created.
+    /// The clients for external AWS services, such as destinations, cannot be created.
     #[error("clients of destinations")]
     Services(#[source] hearth_aws_client::ServicesOptionsError),
     /// The signing profiles for code are invalid.
@@ -105,17 +105,18 @@ pub enum StartError {
 /// A running gateway.
 #[derive(Debug)]
 pub struct Gateway {
-    /// The address for clients, with the port that was picked.
+    /// The address for clients, with the port that was actually bound.
     pub addr: SocketAddr,
     /// The address of the admin port.
     pub admin_addr: SocketAddr,
     drain: DrainHandle,
     grace: Duration,
-    /// The token that is cancelled first, because streams to workers must outlive the running work.
+    /// Cancelled at the start of a shutdown, to stop accepting work. It is separate from
+    /// `shutdown`, because the streams to workers must stay open until the running work completes.
     serving: CancellationToken,
     /// Cancelled when the last connection has closed.
     served: CancellationToken,
-    /// Cancelled when the last event and the last batch of a queue have completed.
+    /// Cancelled when the last asynchronous invocation and the last queue batch have completed.
     worked: CancellationToken,
     shutdown: Shutdown,
     limit: Duration,
@@ -133,7 +134,8 @@ impl Gateway {
     pub async fn shutdown(self) {
         self.drain.drain_for_shutdown(self.grace).await;
         self.serving.cancel();
-        // Connections close themselves at the limit. Work without a client finishes sooner.
+        // Connections close themselves at the shutdown timeout, so wait slightly longer than that.
+        // Background work without a client gets a shorter wait.
         let limit = self.limit + SHUTDOWN_SLACK;
         let served = tokio::time::timeout(limit, self.served.cancelled());
         let worked = tokio::time::timeout(SHUTDOWN_SLACK, self.worked.cancelled());
@@ -215,7 +217,7 @@ pub async fn start(options: Options, node_env: NodeEnv) -> Result<Gateway, Start
     })
 }
 
-/// Sets up TLS to the other nodes. Connections with clients do not change.
+/// Sets up TLS for connections to other nodes. Client connections are not affected.
 fn init_tls(options: &Options, node_env: &NodeEnv) -> Result<Tls, StartError> {
     Tls::open(
         &options.tls,
@@ -238,7 +240,7 @@ struct Node<'a> {
     metrics: &'a hearth_node::metrics::Metrics,
 }
 
-/// Returns the names that no account may have.
+/// Returns the cluster's own host names, which no account may use as a custom domain.
 fn reserved_names(options: &Options) -> ClusterNames {
     let issuer = reqwest::Url::parse(&options.iam.issuer).ok();
     let issuer = issuer.and_then(|url| url.host_str().map(str::to_owned));
@@ -321,7 +323,8 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
     Ok((Arc::new_cyclic(app), routing))
 }
 
-/// Returns the billing prices. The account of the root credentials sees the bills of all others.
+/// Builds the billing settings. The `root` account is the payer, which sees the bills of all other
+/// accounts.
 fn billing(options: &Options, root: &AccountId) -> Result<Arc<Billing>, StartError> {
     let file = &options.prices;
     let wrong = |error: String| StartError::Prices(file.clone(), error);
@@ -401,8 +404,9 @@ fn iam(
         &options.region,
     );
     let vaults = Vaults {
-        // Users' access keys are in backups, and a restored cluster has another id. So the keys are
-        // encrypted without the id. Keys that were encrypted with the id can be decrypted too.
+        // Encrypt users' access keys without the cluster id, because they are in backups, and a
+        // restored cluster has a different id. Keys that were encrypted with the id can still be
+        // decrypted.
         keys: vault(&keys, "").with_decryption_keys(vault(&keys, &options.cluster_id)),
         sessions: vault(&session_keys, &options.cluster_id),
         node_env: node_env.clone(),
@@ -415,8 +419,8 @@ fn iam(
     (Arc::new(iam), token_issuer)
 }
 
-/// Returns the secret for links and encrypted data. Without credentials (`auth = "any"`) they are
-/// valid only at this gateway, until it exits.
+/// Returns the secret that signs links and encrypts data. Without root credentials (`auth = "any"`)
+/// the secret is random, so these links and data are valid only at this gateway, until it exits.
 fn link_secret(options: &Options, node_env: &NodeEnv) -> String {
     match options.secret_access_key.0.as_str() {
         "" => hex::encode(node_env.random.bytes(32)),

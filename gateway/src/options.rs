@@ -62,8 +62,8 @@ pub struct Options {
     pub cluster_id: String,
     /// The address for AWS clients and gRPC clients.
     pub listen: SocketAddr,
-    /// The address that operators see. Empty: the address of `listen`. If that means every address,
-    /// the address from which the gateway reaches the controllers.
+    /// The gateway's address as shown to operators. If empty, it is the `listen` address, or, if
+    /// that is a wildcard, the local address from which the gateway reaches the controllers.
     pub advertise: String,
     /// The other names by which clients reach the cluster, such as those of load balancers. No
     /// account may have them as custom domains of its APIs.
@@ -88,12 +88,14 @@ pub struct Options {
     /// Whether requests to function URLs need `lambda:InvokeFunction` as well as
     /// `lambda:InvokeFunctionUrl`.
     pub url_needs_invoke: bool,
-    /// The networks that requests for tenants may reach: `public`, `private` or an address range.
-    /// The cluster's own ports and link-local addresses are always denied.
+    /// The networks that the gateway may connect to on behalf of tenants: `public`, `private` or an
+    /// address range. The cluster's own ports and link-local addresses are always denied.
     pub outbound_networks: Vec<String>,
-    /// More servers that are always denied, each as `host:port`.
+    /// Additional servers that the gateway never connects to on behalf of tenants, each as
+    /// `host:port`.
     pub outbound_denied: Vec<String>,
-    /// Whether `private` is added to `outbound_networks`, and mappings may name any Kafka server.
+    /// Whether tenants may reach private networks. If so, `private` is added to
+    /// `outbound_networks`, and event source mappings may name any Kafka server.
     pub apis_reach_private: bool,
     /// The timeout for receiving a request's head.
     pub header_timeout: HumanDuration,
@@ -117,11 +119,13 @@ pub struct Options {
     pub max_requests: u32,
     /// The maximum number of connections. More connections wait in the kernel's queue.
     pub max_connections: u32,
-    /// The maximum bytes of bodies and responses in memory. Further requests are rejected, and so
-    /// are those of a connection that holds more than remains free. Unsigned requests (public
-    /// function URLs, health checks) share half of it. The limit does not bound the responses to
-    /// accepted requests. These responses count, but are held in any case, up to 6 MB each, until
-    /// clients have read them. Code downloads may use the same amount again.
+    /// The memory budget for request bodies and responses, in bytes. A request is rejected if the
+    /// budget is used up, or if its connection already holds more than remains free. Unsigned
+    /// requests (public function URLs, health checks) share half of the budget.
+    ///
+    /// Responses to accepted requests count toward the budget but may exceed it, because each one
+    /// (up to 6 MB) is held until the client has read it. Code downloads have a separate budget of
+    /// the same size.
     pub max_body_memory: HumanSize,
     /// The options for IAM and STS.
     pub iam: IamOptions,
@@ -130,7 +134,7 @@ pub struct Options {
     /// The token with which an S3 server reports writes to `/_hearth/s3-events`. Empty: no reports
     /// are accepted.
     pub s3_events_token: Secret,
-    /// The services around the cluster: destinations and dead-letter queues.
+    /// The endpoints of external AWS services, which serve as destinations and dead-letter queues.
     pub endpoints: ServicesOptions,
     /// The message brokers that event sources are read from. A key is the ARN of a broker, its
     /// name, an ARN prefix followed by a `*`, or a server of a self-managed cluster.
@@ -338,24 +342,25 @@ pub enum OptionsError {
     /// The account is not 12 digits, or is reserved.
     #[error("account_id {0:?} must be 12 digits, and not the platform's account")]
     Account(String),
-    /// A service around the cluster is invalid.
+    /// The configuration of an external service endpoint is invalid.
     #[error("endpoints")]
     Endpoints(#[source] ServicesOptionsError),
     /// Signatures cannot be checked without a secret.
     #[error("auth = \"sigv4\" needs access_key_id and secret_access_key")]
     NoCredentials,
-    /// Every client of the network would be accepted.
+    /// `auth = "any"` is used on a non-loopback address, which would accept every client on the
+    /// network.
     #[error(
         "auth = \"any\" accepts everyone and is not allowed on {0}: listen on a loopback address"
     )]
     AnyOnNetwork(SocketAddr),
-    /// Other services could not find the keys at this issuer.
+    /// `iam.issuer` is not a URL at which other services could find the public keys.
     #[error("iam.issuer {0}")]
     Issuer(&'static str),
-    /// A limit of zero allows no requests.
+    /// The named limit is zero, which would allow no requests.
     #[error("{0} must be at least 1")]
     Zero(&'static str),
-    /// Workers and gateways do not support such invocations.
+    /// `max_function_timeout` is outside the range that workers and gateways support.
     #[error("max_function_timeout must be between 1s and {TIMEOUT_MAX_S}s")]
     FunctionTimeout,
     /// An entry of `outbound_networks` is invalid.

@@ -1,5 +1,5 @@
-//! The cluster as the services on the kit see it: the implementation of `hearth_kit::Platform` on
-//! this gateway.
+//! This gateway's implementation of `hearth_kit::Platform`, the interface through which services
+//! access the cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,8 +73,8 @@ impl Inviting for InvocationCaller<'_> {
     }
 }
 
-/// A service that invokes a function of the same account for a resource. The function's policy
-/// decides.
+/// A service that invokes a function in the same account on behalf of one of its resources. The
+/// function's resource policy must allow the invocation.
 struct ResourceInvoker<'a>(Invoking<'a>);
 
 impl Inviting for ResourceInvoker<'_> {
@@ -207,7 +207,8 @@ impl App {
         });
         let caller = &Caller::root(account.clone());
         let owner = InvocationCaller { app: self, caller };
-        // The permission of a role was checked before.
+        // If a role was already authorized for this call, invoke as the function's owner. Otherwise
+        // the function's policy must allow the service.
         let caller: &dyn Inviting = if streamed.is_allowed {
             &owner
         } else {
@@ -377,11 +378,13 @@ impl Platform for App {
         request: http::Request<Bytes>,
     ) -> std::result::Result<http::Response<Bytes>, CallError> {
         let (parts, body) = request.into_parts();
-        // The name of a user pool's issuer points to AWS, but the pools of this cluster are here.
+        // Serve the documents of this cluster's user pools locally, because their issuer URLs point
+        // to AWS.
         if let Some(response) = hearth_cognito_idp::issuer_response(&self.services.mirror, &parts) {
             return Ok(response);
         }
-        // The cluster's own issuer may be at a node's port, which the client does not connect to.
+        // Serve the cluster's own issuer documents locally, because the issuer may be at a node's
+        // port, which the outbound client refuses to connect to.
         let issuer = format!("{}/.well-known/", self.options.iam.issuer);
         if parts.uri.to_string().starts_with(&issuer)
             && let Some(document) = self.iam.discovery.respond(&parts)

@@ -1,4 +1,4 @@
-//! The table of the AWS services on the kit. A service needs one line here.
+//! The registry of the AWS services built on `hearth_kit`. Adding a service takes one line here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,13 +25,13 @@ use crate::platform;
 
 /// The interval between checks for scheduled work that is due.
 const KEEP_UP_EVERY: Duration = Duration::from_mins(5);
-/// The time limit for one service's work for one account. This is Hearth's own limit: a rotation
-/// has four steps of at most 15 minutes.
+/// The time limit for one service's scheduled work for one account. This is Hearth's own limit,
+/// chosen because a secret rotation has four steps of at most 15 minutes.
 const KEEP_UP_MAX: Duration = Duration::from_hours(1);
-/// The number of accounts with work in progress at the same time.
+/// The maximum number of accounts whose scheduled work runs concurrently.
 const ACCOUNTS_AT_A_TIME: usize = 8;
 
-/// The services on the kit.
+/// The registry of all services built on `hearth_kit`.
 #[derive(Debug)]
 pub(crate) struct ServiceRegistry {
     all: Vec<Arc<Service>>,
@@ -52,7 +52,8 @@ impl ServiceRegistry {
     /// Returns the services that are not provided by external servers.
     pub(crate) fn except(is_external: impl Fn(&str) -> bool) -> Self {
         let all = [
-            // First, because most requests look for it.
+            // Lambda comes first, because the list is searched in order and most requests are for
+            // Lambda.
             hearth_lambda::service(),
             hearth_apigateway::service(),
             hearth_ce::service(),
@@ -101,8 +102,8 @@ impl ServiceRegistry {
             .fold(parts, |parts, service| service.with_parts(parts))
     }
 
-    /// Returns the services' names in credential scopes. A service without operations has no
-    /// clients.
+    /// Returns the services' names in SigV4 credential scopes. Services without operations are
+    /// omitted, because no client calls them.
     pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> + '_ {
         let all = self.all.iter().map(|service| service.model);
         let all = all.filter(|model| !model.operations.is_empty());
@@ -113,13 +114,13 @@ impl ServiceRegistry {
         self.all.iter()
     }
 
-    /// Returns the service with a name in credential scopes.
+    /// Looks up a service by its name in SigV4 credential scopes.
     pub(crate) fn by_name(&self, name: &str) -> Option<&Arc<Service>> {
         self.all.iter().find(|service| service.model.name == name)
     }
 
-    /// Returns an operation by its name, and the service that has it. The service is named by its
-    /// ID, or as in credential scopes.
+    /// Looks up an operation by name, and returns it with its service. The service is given by its
+    /// ID or by its name in SigV4 credential scopes.
     pub(crate) fn find_operation(
         &self,
         service: &str,
@@ -144,14 +145,17 @@ impl ServiceRegistry {
             let found = all.find(|service| json::targets_service(service.model, parts));
             return Some((found?, ServiceNameSource::Whole));
         }
-        // Vault sends a client's request to `//`.
+        // Ignore all leading slashes, because HashiCorp Vault forwards a client's request to the
+        // path `//`.
         let path = parts.uri.path().trim_start_matches('/');
-        // Lambda's paths start with a date. It is the default service.
+        // A path that starts with a date belongs to Lambda. Return `None`, because Lambda is the
+        // default service.
         if path.starts_with("20") && path.as_bytes().get(4) == Some(&b'-') {
             return None;
         }
         let scope = sigv4::claimed_service(parts);
-        // Older clients send forms to a resource URL, such as a queue's.
+        // Older clients of some services post forms to a resource URL, such as a queue's. The path
+        // does not identify the service then, so use the credential scope.
         let named = scope.as_deref().and_then(|scope| self.by_name(scope));
         if let Some(service) = named.filter(|service| service.model.older.is_some()) {
             return Some((service, ServiceNameSource::Whole));
@@ -173,7 +177,8 @@ impl ServiceRegistry {
             (&Method::POST, Some(scope)) => {
                 Some((self.query_service(&scope)?, ServiceNameSource::Whole))
             }
-            // The form itself names the service.
+            // A form without credentials identifies its service only in the body. Assume IAM until
+            // the body is read.
             (&Method::POST, None) if is_form => {
                 Some((self.by_name("iam")?, ServiceNameSource::InForm))
             }
@@ -209,7 +214,7 @@ impl ServiceRegistry {
         all.filter_map(|service| Some((service.model.name, service.work()?)))
     }
 
-    /// Returns the service with a name, if its requests are forms.
+    /// Looks up a service by name, but only if it uses the form-based query protocol.
     fn query_service(&self, name: &str) -> Option<&Arc<Service>> {
         let service = self.by_name(name);
         service.filter(|service| service.model.protocol.has_forms())
@@ -233,9 +238,9 @@ impl ServiceRegistry {
 /// How a request names its service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ServiceNameSource {
-    /// The head names it.
+    /// The request head identifies the service.
     Whole,
-    /// The request is a form without credentials, which names it.
+    /// The request is a form without credentials, so only its body identifies the service.
     InForm,
     /// The request is `GetCallerIdentity` in a presigned URL. `aws-iam-authenticator` and other
     /// tools receive such a URL instead of credentials, and learn the signer from it.
@@ -285,7 +290,7 @@ pub(crate) fn check_started(app: &App) -> Result<(), ApiError> {
     }
 }
 
-/// Writes the usage of the last requests to a worker.
+/// Sends the billing usage that is still buffered at this gateway to a worker.
 pub(crate) async fn flush_usage(app: Arc<App>) {
     let owner = Caller::anonymous(app.auth.root().clone());
     let cx = platform::context(&app, &owner, RequestInfo::default());
@@ -308,7 +313,7 @@ async fn run_scheduled_work(app: Arc<App>) {
         let mut accounts = app.functions.catalog.accounts();
         accounts.append(&mut app.services.mirror.accounts());
         accounts.insert(app.auth.root().clone());
-        // An account with slow functions does not delay the other accounts.
+        // Process accounts concurrently, so that one with slow functions does not delay the others.
         futures::stream::iter(accounts)
             .for_each_concurrent(ACCOUNTS_AT_A_TIME, |account| keep_up_account(&app, account))
             .await;
@@ -366,13 +371,15 @@ mod tests {
         all
     }
 
-    /// The generated types rely on this: their required members are not optional.
+    /// The generated input types rely on this validation, because their required members are not
+    /// `Option`s.
     #[test]
     fn validation_rejects_an_input_without_a_required_member() {
         let (mut count, mut accepted) = (0, Vec::new());
         for service in &ServiceRegistry::all().all {
             let model = service.model;
-            // The nested members of SQS are optional: see `OPTIONAL` in xtask.
+            // Check only top-level members for SQS, because its nested members are made optional
+            // (see `OPTIONAL` in xtask).
             let depth = if model.name == "sqs" { 0 } else { 10 };
             for operation in service
                 .operations()

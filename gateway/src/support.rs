@@ -1,4 +1,4 @@
-//! The services of this gateway for the readers of event sources: pipes, contexts, and the
+//! Gives the event source pollers access to this gateway: to pipes, service contexts, and the
 //! operator's options for message brokers.
 
 use std::sync::{Arc, Weak};
@@ -43,7 +43,8 @@ impl SourceSupport for OfGateway {
             Err(failure) => {
                 let (pipe, code) = (&batch.pipe.arn, &failure.code);
                 let kind = error_type(&failure);
-                // Other messages may quote events.
+                // Log the error message only for access denials, because other messages may quote
+                // the tenant's events.
                 let denial = code
                     .contains("AccessDenied")
                     .then_some(failure.message.as_str());
@@ -90,8 +91,8 @@ impl SourceSupport for OfGateway {
     }
 }
 
-/// Returns the type of a function's error. Its message and stack trace are private to the account,
-/// and are in the pipe's log.
+/// Returns only the type of a function's error. The message and stack trace are private to the
+/// account, so they appear only in the pipe's log.
 fn error_type(failure: &CallError) -> String {
     let payload: Value = hearth_core::json::from_str(&failure.message).unwrap_or_default();
     let kind = payload["errorType"].as_str().unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Tests of messages from other releases: bytes of the previous release, and bytes that only a
-//! later release knows.
+//! Compatibility tests that decode messages written by the previous release, and messages with
+//! fields that only a later release knows.
 
 use hearth_core::control::{ControlReply, ControlRequest};
 use prost::Message as _;

@@ -8,7 +8,7 @@ use hearth_core::ids::{PoolKey, VersionKey};
 
 use crate::internal::v1 as pb;
 
-/// A message without the content that it must have.
+/// The error for a protobuf message whose required content is missing or invalid.
 #[derive(Debug, thiserror::Error)]
 #[error("malformed {what}")]
 pub struct ConvertError {

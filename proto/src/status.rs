@@ -43,7 +43,7 @@ pub fn to_status(error: &Error) -> Status {
     status
 }
 
-/// Returns the caller's error for a failed RPC to another node: the node could not respond.
+/// Converts a failed RPC to another node into an `Unavailable` error for the caller.
 pub fn from_status(status: &Status) -> Error {
     Error::new(
         ErrorCode::Unavailable,

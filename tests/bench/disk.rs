@@ -18,7 +18,7 @@ const VALUE: usize = 4 * 1_024;
 const SMALL_WRITES: u64 = 400;
 const LARGE_WRITES: u64 = 40;
 
-/// Writes of one size. Each write is synced before the next.
+/// The measurements for writes of one size, each of which is synced before the next.
 #[derive(Debug)]
 struct SyncedWrites {
     to: &'static str,
@@ -30,7 +30,8 @@ struct SyncedWrites {
 }
 
 pub(crate) fn bench() -> anyhow::Result<()> {
-    // The directory is on the disk of the checkout, as /tmp may be memory.
+    // The directory is on the same disk as the repository, because /tmp may be an in-memory file
+    // system.
     let dir = tempfile::tempdir_in(repository().join("target")).context("making a directory")?;
     println!("{}", table(&disk(dir.path())?));
     Ok(())

@@ -27,7 +27,8 @@ const RUNTIMES: usize = 8;
 /// The maximum number of frames queued for the link. Each load connection has at most one.
 const FRAMES_MAX: usize = 4_096;
 
-/// The id of an invocation, and its event or its response.
+/// A message between the gateway and worker processes: the id of an invocation, and its event or
+/// its response.
 type Frame = (u64, Bytes);
 /// The queue of frames to the other process.
 type Link = mpsc::Sender<Frame>;
@@ -72,7 +73,8 @@ pub(crate) async fn gateway(worker: &str) -> anyhow::Result<()> {
     let (from_worker, to_worker) = stream.into_split();
     let (link, frames) = mpsc::channel(FRAMES_MAX);
     tokio::spawn(write(to_worker, frames));
-    // The last id, and the waiting clients.
+    // The last invocation id that was assigned, and the clients that wait for a response, by
+    // invocation id.
     let pending = Arc::new(Mutex::new((0, HashMap::new())));
     let waiting = Arc::clone(&pending);
     let answer = move |request: Request<Incoming>| {

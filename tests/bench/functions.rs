@@ -28,8 +28,8 @@ pub(crate) const PYTHON_SOURCE: &str = "def handler(event, context):\n    return
 
 const NODE_SOURCE: &str = "export const handler = async (event) => event;\n";
 
-/// The time for which the long sleeper waits, in seconds. It lasts until the last of many sandboxes
-/// has started.
+/// How long the `LongSleeper` handler sleeps, in seconds. It must be long enough that all sandboxes
+/// of a burst start before the first handler returns.
 pub(crate) const LONG_SLEEP_S: u64 = 40;
 
 impl FunctionKind {
@@ -41,7 +41,7 @@ impl FunctionKind {
         }
     }
 
-    /// Returns the one file of the function.
+    /// Returns the name and content of the only file in the function's package.
     pub(crate) fn file(self) -> anyhow::Result<(&'static str, Vec<u8>)> {
         let sleeper = format!(
             "import time, uuid\nOWN = str(uuid.uuid4())\ndef handler(event, context):\n    time.sleep({LONG_SLEEP_S})\n    return OWN\n"

@@ -18,11 +18,11 @@ pub struct ReadyFile {
     pub endpoint: String,
     /// URLs of all gateways.
     pub endpoints: Vec<String>,
-    /// Root credentials.
+    /// The access key id of the root user.
     pub access_key_id: String,
-    /// Root credentials.
+    /// The secret access key of the root user.
     pub secret_access_key: String,
-    /// Region.
+    /// The AWS region name that the cluster uses.
     pub region: String,
     /// Account of the root credentials.
     pub account_id: String,
@@ -35,7 +35,6 @@ pub struct ReadyFile {
 pub struct ReadyNode {
     /// `controller`, `worker` or `gateway`.
     pub role: String,
-    /// Node id.
     pub id: u64,
     /// Process id, or 0 while the node is down.
     pub pid: u32,
@@ -45,7 +44,7 @@ pub struct ReadyNode {
     pub admin_addr: String,
 }
 
-/// The size and data directory of a cluster.
+/// The configuration of a cluster to start: its numbers of nodes and its data directory.
 #[derive(Clone, Debug)]
 pub struct TestCluster {
     data_dir: PathBuf,

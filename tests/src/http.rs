@@ -1,5 +1,5 @@
-//! Requests to a gateway, signed as an SDK signs them, and a connection that costs the machine as
-//! little as possible.
+//! Requests to a gateway, signed as an SDK signs them, and a minimal HTTP connection that uses as
+//! little CPU as possible.
 
 use anyhow::{Context as _, bail};
 use hearth_aws_protocol::sigv4::{SecretKey, Signer, sign};
@@ -9,8 +9,8 @@ use tokio::net::TcpStream;
 
 use crate::cluster::ReadyFile;
 
-/// Returns a request to Lambda as bytes. The request can be sent any number of times within the
-/// signature's five minutes.
+/// Returns a signed Lambda request as raw HTTP bytes. It can be sent any number of times during the
+/// five minutes in which its signature is valid.
 pub fn signed(ready: &ReadyFile, method: &str, path: &str, body: &[u8]) -> anyhow::Result<Vec<u8>> {
     let host = ready.endpoint.trim_start_matches("http://");
     let (mut parts, ()) = ::http::Request::builder()

@@ -6,8 +6,8 @@ mod architecture {
     use std::collections::{BTreeMap, BTreeSet};
     use std::path::{Path, PathBuf};
 
-    /// Our crates by folder, and our crates that each may depend on. Services are found by their
-    /// folders.
+    /// Each workspace crate by its folder, with the workspace crates that it may depend on.
+    /// Services are not listed, because they are discovered from their folders.
     const MAY_DEPEND_ON: &[(&str, &str)] = &[
         ("crates/bounded", ""),
         ("crates/core", "bounded"),
@@ -33,13 +33,16 @@ mod architecture {
         ("crates/xtask", "aws-protocol"),
     ];
 
-    /// The crates that a service may depend on. A service has no code for HTTP, gRPC or the
-    /// cluster.
+    /// The crates that every service may depend on. The list is short because a service has no code
+    /// for HTTP, gRPC or the cluster.
     const SERVICE_MAY_DEPEND_ON: &str = "core aws-protocol kit";
 
-    /// The services that may depend on more: those whose data is on the workers, those that encrypt
-    /// secrets, KMS and Cognito, which generate keys on blocking threads, the two versions of API
-    /// Gateway, and pipes, whose sources are those of Lambda and whose targets are those of buses.
+    /// The services that may have additional dependencies:
+    /// - services whose data is on the workers;
+    /// - services that encrypt secrets;
+    /// - KMS and Cognito, which generate keys on blocking threads;
+    /// - the two versions of API Gateway;
+    /// - Pipes, which uses Lambda's event sources and the targets of event buses.
     const MAY_ALSO: &[(&str, &str)] = &[
         ("services/apigateway", "apigateway-shared"),
         ("services/apigatewayv2", "apigateway-shared"),
@@ -128,8 +131,8 @@ mod architecture {
             .collect()
     }
 
-    /// Returns the part of a file before its tests, without comments. Tests in a separate file have
-    /// only their `mod` line here, and the code continues after that line.
+    /// Returns the numbered lines of a file up to its inline test module, without comments. A
+    /// declaration of a test module in a separate file does not end the code.
     fn code(text: &str) -> impl Iterator<Item = (usize, &str)> {
         let mut following = text.lines().skip(1);
         text.lines()
@@ -193,7 +196,8 @@ mod architecture {
         }
     }
 
-    /// Imports go down: the CLI, the roles, the services, the libraries.
+    /// Dependencies point only downwards through the layers: the CLI, the roles, the services, the
+    /// libraries.
     #[test]
     fn libraries_depend_only_on_libraries() {
         let crates = BTreeMap::from_iter(crates());
@@ -248,7 +252,7 @@ mod architecture {
         let mut files = sources("controller/src/state");
         // These files are compiled only for tests.
         files.retain(|path, _| !path.contains("/tests/"));
-        // A path may start with a module of the folder.
+        // An import path is also allowed if it starts with a module from the same folder.
         let is_own = |path: &str| {
             path.split_once("::").is_some_and(|(module, _)| {
                 let (file, folder) = (format!("/{module}.rs"), format!("/{module}/"));

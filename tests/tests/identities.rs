@@ -5,7 +5,8 @@
 mod identities {
     use std::path::Path;
 
-    /// The expressions that bypass a check, each with parts of the paths that may have it.
+    /// The source snippets that bypass a permission check, each with the fragments of the file
+    /// paths in which it is allowed.
     const PRIVILEGED: [(&str, &[&str]); 6] = [
         ("Caller::root(", &[]),
         ("Permissions::all(", &[]),
@@ -19,9 +20,11 @@ mod identities {
                 "services/cloudformation/src/serverless.rs",
             ],
         ),
-        // Services call each other with typed requests. Resource types forward a template's properties.
+        // Untyped calls are allowed only in CloudFormation resource types, which forward a
+        // template's properties. Other services call each other with typed requests.
         (".call(\"", &["/cloudformation", "/storage-resources/"]),
-        // The simulator reads a principal's condition keys, and calls nothing.
+        // The IAM policy simulator uses the identity only to read a principal's condition keys, and
+        // makes no calls with it.
         ("platform.identity(", &["services/iam/src/simulate.rs"]),
     ];
 

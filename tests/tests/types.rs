@@ -1,5 +1,5 @@
-//! The limit on the size of types: a struct has at most 12 fields. Options and records of a format
-//! may have more.
+//! Checks that a struct has at most 12 fields. Structs for configuration options or for the records
+//! of a data format may have more.
 
 #[cfg(test)]
 mod types {
@@ -7,7 +7,7 @@ mod types {
 
     const FIELDS_MAX: usize = 12;
 
-    /// The larger structs, each with the reason.
+    /// The structs that may exceed the limit, each with the reason.
     const LARGER: &[(&str, &str)] = &[
         ("Function", "a stored document"),
         (

@@ -26,7 +26,8 @@ mod untrusted_input {
         "fancy_regex",
     ];
 
-    /// The types whose parsing allocates nothing.
+    /// The serde target types that may be parsed without limits, because parsing them allocates
+    /// nothing.
     const UNALLOCATED: [&str; 2] = ["IgnoredAny>", "RawValue>"];
 
     /// The files that may call the libraries, each with the reason.

@@ -19,7 +19,8 @@ const LEARNED_MAX: usize = 16;
 #[derive(Debug, Clone)]
 pub(crate) struct Controllers {
     addrs: Arc<Vec<String>>,
-    /// The addresses from the catalog, besides those of the options.
+    /// The controller addresses learned from the catalog, in addition to those configured in the
+    /// options.
     learned: Arc<Mutex<Vec<String>>>,
     node_env: NodeEnv,
     options: ChannelOptions,
@@ -53,7 +54,7 @@ impl Controllers {
         learned.truncate(LEARNED_MAX);
     }
 
-    /// Returns all addresses, starting at a random one.
+    /// Returns the addresses of all known controllers, starting at a random one.
     pub(crate) fn in_random_order(&self, node_env: &NodeEnv) -> Vec<String> {
         let mut addrs = self.addrs.as_ref().clone();
         let learned = self.learned.lock().unwrap_or_else(PoisonError::into_inner);
@@ -67,7 +68,8 @@ impl Controllers {
         addrs
     }
 
-    /// Returns the channel to a controller. It is created once.
+    /// Returns the gRPC channel to a controller. The channel is created on first use and then
+    /// cached.
     pub(crate) fn channel(&self, addr: &str) -> Result<ClusterChannel, ChannelError> {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(channel) = channels.get(addr) {

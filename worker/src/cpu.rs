@@ -3,29 +3,31 @@
 
 use std::sync::{Mutex, PoisonError};
 
-/// A saturation threshold. The kernel counts idle time in steps of 10 ms.
+/// The condition under which the CPUs count as saturated. It includes a minimum measuring period,
+/// because the kernel counts idle time only in steps of 10 ms.
 struct SaturationThreshold {
-    /// Shortest time since the last reading, microseconds.
+    /// The minimum time between two readings of the CPUs' idle time, in microseconds.
     after_us: u64,
     /// Share of idle time below which CPUs are saturated, percent.
     idle_percent: u64,
 }
 
-/// The onset of saturation is detected quickly, because a burst starts many sandboxes in the
-/// meantime.
+/// The threshold for entering CPU saturation. Its measuring period is short, because a burst keeps
+/// starting sandboxes until the saturation is detected.
 const BEGINS: SaturationThreshold = SaturationThreshold {
     after_us: 40_000,
     idle_percent: 15,
 };
 
-/// The threshold for leaving saturation has a margin. Gateways send less to saturated CPUs, and
-/// this alone leaves them idle for up to a fifth of the time.
+/// The threshold for staying in CPU saturation. It allows more idle time than the threshold for
+/// entering (hysteresis), because gateways send less work to a saturated worker, and that alone
+/// leaves its CPUs idle for up to a fifth of the time.
 const GOES_ON: SaturationThreshold = SaturationThreshold {
     after_us: 100_000,
     idle_percent: 30,
 };
 
-/// The CPUs that the worker may use.
+/// Detects whether the CPUs that the worker may use are saturated.
 #[derive(Debug)]
 pub(crate) struct CpuMonitor {
     count: u64,
@@ -40,7 +42,7 @@ struct CpuSample {
 }
 
 impl CpuMonitor {
-    /// Returns the state for `count` CPUs.
+    /// Creates a monitor for `count` CPUs.
     pub(crate) fn new(count: usize) -> Self {
         Self {
             count: u64::try_from(count).unwrap_or(u64::MAX).max(1),

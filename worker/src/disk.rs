@@ -1,6 +1,6 @@
-//! Health check of the disk that holds the worker's data directory. When the disk stalls, gateways
-//! get a report: all new starts then hang, while heartbeats and warm sandboxes continue. `stalled`
-//! in `crates/routing/src/rules/placement.rs` has the gateways' reaction.
+//! Health check of the disk that holds the worker's data directory. A stall is reported to the
+//! gateways, because it makes all new sandbox starts hang while heartbeats and warm sandboxes still
+//! work. `stalled` in `crates/routing/src/rules/placement.rs` defines how gateways react.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -15,20 +15,22 @@ use tracing::{info, warn};
 
 use crate::pool::Engine;
 
-/// The file that is written repeatedly in the data directory.
+/// The name of the probe file in the data directory. The health check writes it repeatedly to
+/// measure the disk's latency.
 const FILE: &str = "disk-watch";
 
-/// The write latency above which the disk counts as stalled. The pause between two writes is half
-/// of it. The value is Hearth-specific. With it, gateways learn of a stall within two seconds, and
-/// a disk that is only busy responds sooner.
+/// The write latency above which the disk counts as stalled. The pause between two probe writes is
+/// half as long. The value is Hearth-specific: gateways learn of a stall within two seconds, while
+/// a disk that is merely busy completes a write within the limit.
 const ROUND: Duration = Duration::from_secs(1);
 
-/// The number of additional rounds for a write while images are unpacked. The write then waits for
-/// gigabytes that the worker itself is writing. The value is Hearth-specific. With it, a stall is
-/// still reported before invocations have waited too long.
+/// The additional time, in multiples of `ROUND`, that a probe write may take while container images
+/// are being unpacked. The write then queues behind gigabytes that the worker itself is writing.
+/// The value is Hearth-specific, and low enough that a real stall is still reported before
+/// invocations have waited too long.
 const UNPACKING_ROUNDS: u32 = 20;
 
-/// The number of quick rounds in a row after which the disk counts as healthy again.
+/// The number of consecutive fast probe writes after which a stalled disk counts as healthy again.
 const QUICK_ROUNDS: u32 = 3;
 
 /// Checks the disk until the worker exits.
@@ -36,8 +38,8 @@ pub(crate) async fn watch(engine: Arc<Engine>, data_dir: PathBuf, token: Cancell
     let file = data_dir.join(FILE);
     let write_one = || {
         let file = file.clone();
-        // A failed write also shows that the disk responds. The code that needs the file system
-        // reports the error.
+        // The result of the write is ignored, because even a failed write shows that the disk
+        // responds. Errors are reported by the code that really needs the file system.
         blocking::run(move || write(&file))
     };
     let is_unpacking = || engine.sources.code.is_unpacking_images();
@@ -111,8 +113,8 @@ mod tests {
 
     use super::*;
 
-    /// The first round hangs until the stall is reported. A write that is already done when it is
-    /// checked counts as quick, even on a busy host.
+    /// The first probe write hangs until the stall is reported. The test is reliable on a busy
+    /// host, because a write that has already completed when it is checked always counts as fast.
     #[tokio::test]
     async fn a_stalled_disk_is_reported_until_three_quick_rounds() {
         let (hangs, rounds) = (watch::Sender::new(true), AtomicU32::new(0));
@@ -141,7 +143,8 @@ mod tests {
         }
     }
 
-    /// The first round hangs until the check knows that images are being unpacked.
+    /// The first probe write hangs until the health check has learned that images are being
+    /// unpacked.
     #[tokio::test]
     async fn a_round_that_waits_for_an_image_is_no_stall() {
         let (unpacking, rounds) = (watch::Sender::new(false), AtomicU32::new(0));

@@ -10,7 +10,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 
-/// The result of an invocation, as a label.
+/// The metric label for the result of an invocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
 pub(crate) enum OutcomeLabel {
     Success,
@@ -21,7 +21,7 @@ pub(crate) enum OutcomeLabel {
     Refused,
 }
 
-/// The kind of sandbox that a start used, as a label.
+/// The metric label for the kind of sandbox that a start used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
 pub(crate) enum StartKind {
     Stem,
@@ -39,7 +39,7 @@ pub(crate) struct OutcomeLabels {
     outcome: OutcomeLabel,
 }
 
-/// A billing item, as a label.
+/// The metric label for a billing item.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct ItemLabel {
     service: &'static str,

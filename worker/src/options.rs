@@ -30,7 +30,7 @@ pub use metrics::MetricsOptions;
 pub use network::{EndpointUrl, NetworkMode, NetworkOptions};
 pub use pools::PoolsOptions;
 
-/// The options of a worker. [`Options::SAMPLE`] has them as a file.
+/// The options of a worker. [`Options::SAMPLE`] is a sample TOML file with these options.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Options {
@@ -49,23 +49,24 @@ pub struct Options {
     /// The directory for unpacked code and for data that must survive a restart. Default
     /// `/var/lib/hearth/worker`.
     pub data_dir: PathBuf,
-    /// The addresses of some controllers. Default none: no function can run.
+    /// The addresses of some of the cluster's controllers. The default is an empty list, with which
+    /// no function can run.
     pub controllers: Vec<String>,
     /// The directory of the runtime packs. Default `/var/lib/hearth/runtimes`.
     pub runtimes_dir: PathBuf,
     /// The memory offered to sandboxes, in MB. Default 80 % of the host's memory, or of the
     /// container's limit.
     pub memory_mib: Option<u64>,
-    /// The size of unpacked code that is kept in addition to code in use. Default 10GiB.
+    /// The disk space for caching unpacked code that no sandbox currently uses. Default 10GiB.
     pub code_cache: HumanSize,
     /// The idle time after which a sandbox is stopped. It can be stopped sooner if the function's
     /// history suggests it. Default 10m.
     pub idle_timeout: HumanDuration,
     /// The maximum number of concurrent sandbox starts. Default: two for each CPU.
     pub max_cold_starts: Option<u32>,
-    /// The init phase timeout. One that takes longer is run again within the first invocation.
-    /// Default 10s, as on AWS. For provisioned concurrency it is 130s or the function's timeout, if
-    /// that is longer.
+    /// The init phase timeout. An init phase that takes longer is run again within the first
+    /// invocation. Default 10s, as on AWS. For provisioned concurrency the timeout is 130s or the
+    /// function's timeout, whichever is longer.
     pub init_timeout: HumanDuration,
     /// The time that a sandbox waits for an event before it is frozen. AWS freezes it immediately.
     /// Default 50ms.
@@ -75,17 +76,18 @@ pub struct Options {
     pub allow_no_cgroups: bool,
     /// The value of `AWS_REGION` in functions. Default `us-east-1`.
     pub region: String,
-    /// The time without a controller after which reserved concurrency is not served. It must be the
-    /// same on all nodes. Default 30s.
+    /// How long the worker keeps serving reserved concurrency without contact to a controller. It
+    /// must be the same on all nodes. Default 30s.
     pub lease: HumanDuration,
     /// The time that running invocations have to complete when the worker stops. Default 30s.
     pub drain_timeout: HumanDuration,
-    /// The labels by which capacity providers select workers. Default none. The worker adds
-    /// `architecture`.
+    /// The labels by which capacity providers select workers. Default none. The worker adds the
+    /// label `architecture` itself.
     pub labels: BTreeMap<String, String>,
     /// The sandbox driver for functions without the tag `hearth:sandbox`. Default `native`.
     pub sandbox: String,
-    /// The OCI runtimes that can create sandboxes too, by their names in the tag. Default none.
+    /// Additional sandbox drivers that use OCI runtimes, keyed by the name that functions give in
+    /// the tag `hearth:sandbox`. Default none.
     pub oci: BTreeMap<String, OciConfig>,
     /// The sandboxes that are prepared for cold starts.
     pub pools: PoolsOptions,
@@ -278,18 +280,18 @@ log_filter = "info"
 /// The reason why options were rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum OptionsError {
-    /// A value violates a rule.
+    /// An option has a value that is not allowed.
     #[error("option `{option}` {rule}")]
     Value {
         /// The option's name.
         option: &'static str,
-        /// The rule.
+        /// The requirement that the value violates, for the error message.
         rule: &'static str,
     },
     /// The space for logs is below the minimum of the store.
     #[error("option `logs.max_size` must be at least {least}")]
     LogsSize {
-        /// The minimum.
+        /// The smallest allowed value of `logs.max_size`.
         least: HumanSize,
     },
     /// Other options of the log store are invalid.
@@ -330,7 +332,8 @@ impl Options {
         }
     }
 
-    /// Returns the operator's labels, and the instruction set as AWS names it.
+    /// Returns the labels that the operator configured, plus a label with this host's CPU
+    /// architecture as AWS names it.
     pub(crate) fn all_labels(&self) -> Labels {
         let architecture = match std::env::consts::ARCH {
             "aarch64" => "arm64",
@@ -342,15 +345,16 @@ impl Options {
         labels
     }
 
-    /// Returns the offered memory on a host with `host_mib`.
+    /// Returns the memory offered to sandboxes, on a host with `host_mib` of memory.
     pub(crate) fn offered_mib(&self, host_mib: u64) -> u64 {
         self.memory_mib
             .unwrap_or(host_mib * MEMORY_SHARE_PERCENT / 100)
     }
 }
 
-/// The files with the memory limit under the cgroup root, for cgroup v2 and v1. In a container with
-/// its own cgroups this is the container's limit. A host's root has none.
+/// The files under the cgroup root that contain the memory limit, for cgroup v2 and v1. In a
+/// container with its own cgroups they give the container's limit. A host's root cgroup has no
+/// limit.
 const GROUP_LIMITS: [&str; 2] = [
     "/sys/fs/cgroup/memory.max",
     "/sys/fs/cgroup/memory/memory.limit_in_bytes",
@@ -364,8 +368,8 @@ pub fn usable_memory_mib() -> u64 {
     within_limits(host_memory_mib(), &limits)
 }
 
-/// Returns the smallest of the memory and the limits. `max` means no limit, and cgroup v1 writes a
-/// number beyond any memory.
+/// Returns the minimum of the host's memory and the given cgroup limits. For "no limit", cgroup v2
+/// writes `max`, and cgroup v1 a number larger than any real memory.
 fn within_limits(host_mib: u64, limits: &[String]) -> u64 {
     let bytes = limits.iter().filter_map(|l| l.trim().parse::<u64>().ok());
     bytes.map(|bytes| bytes >> 20).fold(host_mib, u64::min)

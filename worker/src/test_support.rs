@@ -17,7 +17,8 @@ use crate::code::{CodeError, PackageSource};
 
 pub(crate) const ACCOUNT: &str = "123456789012";
 
-/// A registry that never responds. It is also the content of an archive that never arrives.
+/// The host name of a container registry that never responds. The same text, as the content of an
+/// archive, marks an archive whose download never completes.
 const SILENT: &str = "silent.example.com";
 
 /// Returns a zip archive of these files.

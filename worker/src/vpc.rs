@@ -37,7 +37,8 @@ const RESPONSE_MAX: usize = 64 << 20;
 /// The maximum time that a sandbox waits for a new interface. A leader may have to be elected
 /// first.
 const OPEN_LIMIT: Duration = Duration::from_secs(8);
-/// The time for which an interface without sandboxes stays, if its last function still exists.
+/// How long a network interface without sandboxes stays open, provided that the function that last
+/// used it still exists.
 const IDLE_MS: u64 = 5 * 60_000;
 
 /// The interfaces of a worker.
@@ -49,17 +50,19 @@ pub(crate) struct VpcInterfaces {
     controllers: Controllers,
     node_env: NodeEnv,
     open: Mutex<Vec<Arc<OpenInterface>>>,
-    /// The lock is held during each request to the controllers, and until its response is applied.
+    /// The worker's view of the controllers' state. The lock is held during each request to the
+    /// controllers, and until its response is applied.
     agreed: tokio::sync::Mutex<ControllerView>,
 }
 
 /// The worker's view of the controllers' state.
 #[derive(Debug, Default)]
 struct ControllerView {
-    /// Whether the controllers are known to have no interfaces of this worker but the open ones. An
-    /// earlier incarnation, or a request without a response, may have left some.
+    /// Whether the controllers are known to list exactly the interfaces that this worker has open.
+    /// They may list more after an earlier incarnation of the worker, or after a request that got
+    /// no response.
     is_exact: bool,
-    /// The interfaces that the controllers have and that are not open.
+    /// The interfaces that the controllers still assign to this worker, but that are not open here.
     unused: Vec<(AccountId, String)>,
 }
 
@@ -74,13 +77,15 @@ struct OpenInterface {
 
 #[derive(Debug)]
 struct InterfaceUsage {
-    /// The addresses without a sandbox. The one that has been free for longest is first.
+    /// The IP addresses that no sandbox has leased. The one that has been free for longest is
+    /// first.
     free: VecDeque<Ipv4Addr>,
-    /// The version that took an address last.
+    /// The function version that most recently leased an address of this interface.
     last_user: VersionKey,
-    /// The last time at which a sandbox was seen with an address, on the monotonic clock.
+    /// The last time at which a sandbox was seen using an address of this interface, on the
+    /// monotonic clock.
     used_ms: u64,
-    /// The firewall that the kernel has.
+    /// The firewall rules that are currently loaded in the kernel.
     firewall: Firewall,
 }
 
@@ -164,7 +169,8 @@ impl VpcInterfaces {
         }
         let opening = async {
             let mut agreed = self.agreed.lock().await;
-            // The sandbox that had the lock before may have opened an interface.
+            // Try again now that the lock is held, because the previous holder may have opened an
+            // interface with free addresses.
             if let Some(lease) = self.take(key, config) {
                 return Ok(lease);
             }
@@ -264,7 +270,7 @@ impl VpcInterfaces {
         agreed.unused.len() > before
     }
 
-    /// Updates the kernel's state to match a response.
+    /// Updates the interfaces and firewalls in the kernel to match the controllers' response.
     async fn apply(&self, agreed: &mut ControllerView, reply: InterfacesReply) {
         let mut assigned = reply.interfaces;
         let all = lock(&self.open).clone();
@@ -275,7 +281,8 @@ impl VpcInterfaces {
             let id = &open.interface.id;
             let changed = match found.filter(|one| one.subnet.is_some()) {
                 Some(one) => open.set_firewall(one.firewall).await,
-                // The operator has removed the subnet, or has declared this worker dead.
+                // The controllers no longer assign this interface to the worker: the operator has
+                // removed the subnet, or has declared this worker dead.
                 None => {
                     warn!(id, "a network interface was taken from this worker");
                     lock(&self.open).retain(|other| !Arc::ptr_eq(other, &open));
@@ -291,7 +298,7 @@ impl VpcInterfaces {
         agreed.unused = unused.map(|one| (one.account, one.interface.id)).collect();
     }
 
-    /// Queries any controller. The request also closes the unused interfaces.
+    /// Asks any controller for this worker's interfaces. The same request releases the unused ones.
     async fn query_controllers(
         &self,
         agreed: &mut ControllerView,
@@ -329,7 +336,8 @@ impl VpcInterfaces {
         }
         match self.query_controllers(&mut agreed, None).await {
             Ok(reply) => self.apply(&mut agreed, reply).await,
-            // The session reports unreachable controllers.
+            // Log only at debug level, because the session with the leader already reports
+            // unreachable controllers.
             Err(status) if matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) => {
                 debug!(error = status.message(), "firewalls cannot be read");
             }
@@ -337,7 +345,8 @@ impl VpcInterfaces {
         }
     }
 
-    /// Keeps the interfaces current. `ended` says that no sandbox runs any more.
+    /// Keeps the network interfaces in sync with the controllers, until `ended` signals that no
+    /// sandbox runs any more.
     pub(crate) async fn follow(&self, catalog: &Catalog, ended: CancellationToken) {
         if self.driver.private_networks().is_none() {
             return;
@@ -354,7 +363,8 @@ impl VpcInterfaces {
         };
         ended.run_until_cancelled(following).await;
         if !lock(&self.open).is_empty() {
-            // The next incarnation closes the interfaces if no controller responds now.
+            // If no controller responds in time, the next start of this worker releases the
+            // interfaces.
             let _ = tokio::time::timeout(DEADLINE, self.reconcile(|_| true)).await;
         }
     }

@@ -87,7 +87,7 @@ pub enum StartError {
     /// The metric store cannot be opened.
     #[error("the worker's store of metrics cannot be opened")]
     Metrics(#[source] rusqlite::Error),
-    /// The incarnation could not be written.
+    /// The incarnation number could not be written to the data directory.
     #[error("the worker's incarnation cannot be written")]
     Incarnation(#[source] std::io::Error),
     /// The driver cannot create sandboxes here. There is one line for each reason.
@@ -98,7 +98,7 @@ pub enum StartError {
 /// A running worker. Dropping it without [`Worker::shutdown`] leaves its tasks running.
 #[derive(Debug)]
 pub struct Worker {
-    /// The address for gateways.
+    /// The address on which the worker accepts connections from gateways.
     pub addr: SocketAddr,
     /// The address of the metrics and probes.
     pub admin_addr: SocketAddr,
@@ -161,7 +161,7 @@ fn open_tls(options: &Options, node_env: &NodeEnv) -> Result<Tls, StartError> {
     .map_err(StartError::Tls)
 }
 
-/// The replaceable parts of a worker.
+/// The dependencies of a worker that tests can replace.
 pub(crate) struct WorkerDeps {
     pub(crate) driver: Arc<dyn Driver>,
     pub(crate) controllers: Controllers,
@@ -239,8 +239,8 @@ pub(crate) async fn start_with(
     Ok(worker)
 }
 
-/// Logs each defect of the host as a warning, or fails with the fatal ones. The driver decides
-/// which defects are fatal.
+/// Checks whether the host can run sandboxes. Returns an error if the driver reports a fatal
+/// defect, and logs the other defects as warnings.
 fn check_host(driver: &dyn Driver) -> Result<(), StartError> {
     let mut fatal = Vec::new();
     for diagnosis in driver.diagnose() {
@@ -295,8 +295,8 @@ async fn listen(net: &SharedNet, addr: &str) -> Result<Box<dyn NetListener>, Sta
     net.listen(addr).await.map_err(StartError::Listen)
 }
 
-/// Returns the directory for data that must not be written to a disk. It is beside that of the
-/// native driver.
+/// Returns the directory for data that must not be written to a disk. It is next to the native
+/// driver's state directory.
 fn in_memory_dir(options: &Options) -> PathBuf {
     let name = format!("{}-{}", options.cluster_id, options.node_id);
     Path::new("/run/hearth").join(name)
@@ -450,7 +450,8 @@ impl Worker {
         }
         // No sandbox runs any more, so the leader gets the permits back.
         self.session.cancel();
-        // No function prints any more, so the remaining events are written.
+        // No function prints any more, so close the log store, which writes the remaining events to
+        // disk.
         self.engine.logs.close();
         if let Err(error) = self.shutdown.wait_with_deadline(STOP_LIMIT).await {
             warn!(%error, "the worker stopped late");
@@ -461,7 +462,8 @@ impl Worker {
         let mut changes = self.engine.shared.changes.reader();
         changes.read();
         while !self.engine.is_idle() {
-            // Every completed invocation changes its gate.
+            // This cannot miss the last invocation, because every completed invocation releases a
+            // permit, which counts as a change.
             changes.changed().await;
             changes.read();
         }

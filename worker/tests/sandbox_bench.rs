@@ -1,5 +1,5 @@
-//! The time that a start takes. Run it by hand: `cargo test -p hearth-worker --test sandbox_bench
-//! -- --ignored --nocapture`.
+//! A benchmark of sandbox start time. Run it by hand: `cargo test -p hearth-worker --test
+//! sandbox_bench -- --ignored --nocapture`.
 
 mod sandbox_support;
 
@@ -30,7 +30,8 @@ mod tests {
         for (name, bench, pause) in rows {
             let (mut started, mut ended, mut bare) = (Vec::new(), Vec::new(), Vec::new());
             for _ in 0..200 {
-                // Sporadic starts find full pools and cold caches, as in real use.
+                // Pause between starts, so that each finds full pools of prebuilt parts and cold
+                // caches, as in real use.
                 tokio::time::sleep(Duration::from_millis(pause)).await;
                 let mut spec = bench.spec(&["/usr/bin/true"]);
                 spec.tmp_mib = 512;
@@ -39,8 +40,8 @@ mod tests {
                 started.push(begin.elapsed().as_micros());
                 sandbox.control.wait().await;
                 ended.push(begin.elapsed().as_micros());
-                // The reference is the same program without a sandbox, with the same noise on the
-                // machine.
+                // As a baseline, run the same program without a sandbox, under the same background
+                // load.
                 let begin = Instant::now();
                 std::process::Command::new("/usr/bin/true")
                     .status()
@@ -78,8 +79,8 @@ mod tests {
         let mut byte = [7];
         let (mut freezes, mut thawed, mut plain) = (Vec::new(), Vec::new(), Vec::new());
         for _ in 0..300 {
-            // The starts are in pairs, each after the same pause. So caches are as cold and the
-            // noise is the same.
+            // Alternate between measurements with and without freezing, each after the same pause,
+            // so that both see equally cold caches and the same background load.
             for frozen in [true, false] {
                 if frozen {
                     let begin = Instant::now();

@@ -111,7 +111,8 @@ mod tests {
         };
         let name = env!("CARGO_BIN_EXE_hearth-spawner");
         let found: Vec<i32> = processes_with(name).into_iter().filter(has_it).collect();
-        // The init of a sandbox has the same command line, but has lost the host's mounts.
+        // A sandbox's init has the same command line as the spawner, but must not match, because it
+        // no longer has the host's mounts.
         assert_eq!(found.len(), 1, "{found:?}");
         found[0]
     }
@@ -139,7 +140,7 @@ mod tests {
                 Vec::<i32>::new(),
                 "the report comes after the last process"
             );
-            // Calls after the exit do nothing.
+            // Calls on the control handle after the sandbox has exited do nothing.
             sandbox.control.kill();
             sandbox.control.freeze().unwrap();
             sandbox.control.set_cpu(100, 100).unwrap();
@@ -228,8 +229,8 @@ mod tests {
             return;
         }
         let bench = TestBench::new().await;
-        // The script burns CPU until a signal says that the quota is set. Then the script prints
-        // the time that 0.3 s of CPU take. A late signal does no harm.
+        // The script burns CPU until a signal says that the quota is set. It then prints the
+        // wall-clock time that 0.3 s of CPU time take. A late signal does not affect the result.
         let script = "import signal, time\n\
             signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})\n\
             print('ready', flush=True)\n\
@@ -320,7 +321,8 @@ mod tests {
             bench.driver.shutdown().await;
             return;
         }
-        // The script writes more than the memory, and then more than the image.
+        // The script first writes more to `/tmp` than the memory limit, and then more than the disk
+        // image holds.
         let script = "ls -A /tmp; stat -c '%A %u %g' /tmp; echo '#!/bin/sh\necho runs' > /tmp/x; chmod +x /tmp/x; /tmp/x
             dd if=/dev/zero of=/tmp/big bs=1M count=200 2>/dev/null && echo fits; rm /tmp/big
             dd if=/dev/zero of=/tmp/big bs=1M count=600 2>/dev/null || echo full";
@@ -369,7 +371,8 @@ mod tests {
         let bench =
             TestBench::with(|config| config.scratch_dir = Some("/proc/no/such".into())).await;
         let lacks = bench.driver.diagnose();
-        // A host with few descriptors has another problem in the list.
+        // Search the whole list of diagnoses, because a host with a low descriptor limit reports
+        // that as well.
         let output = lacks
             .iter()
             .any(|lack| !lack.fatal && lack.message.contains("tmpfs"));

@@ -29,7 +29,8 @@ for at, _, names in os.walk('/sys'):
 print(sorted(seen), changed)
 ";
         let (output, _) = bench.python(&format!("{SEEN_MEMORY}{script}")).await;
-        // The root is the group itself, and the processes are init and the program.
+        // The sandbox sees its own cgroup as the root of the hierarchy, and only two processes in
+        // it: init and the program.
         let expected = "134217728\n{('/', 'ro,nosuid,nodev,noexec')}\n[]\n[1, 2] []\n";
         assert_eq!(output, expected);
         drop(other);
@@ -61,7 +62,8 @@ print(sorted(seen), changed)
         }
         let bench = TestBench::new().await;
         let mut spec = bench.spec(&["/usr/bin/java", "-XX:+PrintFlagsFinal", "-version"]);
-        // Java's configuration is a link into /etc.
+        // Mount Java's configuration too, because the JVM reaches it through a symbolic link into
+        // `/etc`.
         spec.mounts.push(Mount {
             source: "/etc".into(),
             target: "/etc".into(),

@@ -114,7 +114,8 @@ mod tests {
             return;
         }
         let bench = TestBench::new().await;
-        // Processes: init, program. Network: loopback. Mounts: not the host's. Descriptors: stdio.
+        // The sandbox must see only init and the program as processes, only the loopback device,
+        // none of the host's mounts, and only the standard descriptors.
         let (output, _) = bench
             .python(
                 r"
@@ -227,8 +228,8 @@ print(subprocess.check_output(['/bin/echo', 'child runs'], text=True), end='')
             return;
         }
         let bench = TestBench::new().await;
-        // The file modes and mounts allow both. Only Landlock denies them. A function's other needs
-        // still work.
+        // The script tries operations that the file modes and mounts allow, so that only Landlock
+        // can deny them. It also checks that a function's ordinary operations still work.
         let (output, report) = bench
             .python(
                 r"
@@ -249,8 +250,8 @@ print([resource.getrlimit(what)[1] for what in (resource.RLIMIT_NOFILE, resource
             )
             .await;
         assert_eq!(report.status, ExitStatus::Exited(0), "{output}");
-        // Landlock supports ioctl since Linux 6.10. Before that, the device reports that it has
-        // none.
+        // Landlock can deny `ioctl` only since Linux 6.10. On older kernels the call reaches the
+        // device, which does not support it.
         let ioctl = if kernel() >= (6, 10) {
             "EACCES"
         } else {
@@ -294,12 +295,13 @@ try:
         count += 1
 except BlockingIOError: print('stopped after', count)
 ";
-        // The limit is 64, less init and the program.
+        // The process limit is 64, of which init and the program use two.
         assert_eq!(bench.python(script).await.0, "stopped after 62\n");
         bench.driver.shutdown().await;
     }
 
-    /// The kernel counts instances for the user namespace's creator too, so creators must differ.
+    /// The kernel also charges inotify instances to the creator of the user namespace, so each
+    /// sandbox's namespace must be created by a different host user.
     #[tokio::test]
     async fn a_function_that_takes_all_inotify_instances_leaves_others_theirs() {
         if !is_root() {
@@ -408,7 +410,8 @@ time.sleep(1000)
                 .0,
             "file\n"
         );
-        // A link as the last part of a path is not followed at all.
+        // A mount target whose last path component is a symbolic link is rejected, because such a
+        // link is never followed.
         std::os::unix::fs::symlink("task", root.join("elsewhere/link")).unwrap();
         spec.mounts[1].target = "/elsewhere/link".into();
         assert!(bench.driver.start(spec).await.is_err());
@@ -446,7 +449,8 @@ time.sleep(1000)
                 continue;
             }
             let mut spec = bench.spec(argv);
-            // Java's configuration is a link into /etc.
+            // Mount Java's configuration too, because the JVM reaches it through a symbolic link
+            // into `/etc`.
             spec.mounts.push(Mount {
                 source: "/etc".into(),
                 target: "/etc".into(),
@@ -465,7 +469,8 @@ time.sleep(1000)
         bench.driver.shutdown().await;
     }
 
-    /// The sandbox's root is the pack's own tree, and all other mounts are on its directories.
+    /// Replacing a pack must not disturb its sandboxes. A sandbox uses the pack's directory
+    /// directly as its root, and all its other mounts are attached to directories in it.
     #[tokio::test]
     async fn a_sandbox_keeps_its_files_when_its_runtime_pack_is_replaced() {
         if !is_root() {

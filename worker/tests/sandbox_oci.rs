@@ -116,14 +116,14 @@ mod tests {
                 writable: false,
             });
             spec.cwd = "/var/task".into();
-            // The limit is lower than the number of threads of gVisor's kernel, which do not count
-            // as the program's.
+            // This limit is below the number of threads of gVisor's own kernel, to check that those
+            // do not count against the program's limit.
             spec.pids_max = 16;
             let started = drivers.driver(runtime.clone()).start(spec).await.unwrap();
             let (output, report) = finish(started).await;
             let zero = "0".repeat(16);
-            // Without a user namespace inside, root is as the host has it. The same holds where the
-            // file system cannot show the owner.
+            // Root's files appear as owned by uid 65534 only if the sandbox has a user namespace
+            // and the file system cannot map owners. Otherwise they appear as root's.
             let owner = if runtime.user_namespace && !has_owners(drivers.home.path()) {
                 65_534
             } else {
@@ -210,7 +210,8 @@ except OSError as error: print('refused', flush=True)";
             let mut started = drivers.driver(runtime.clone()).start(spec).await.unwrap();
             await_output(&mut started, "tick").await;
             started.control.freeze().unwrap();
-            // Output that was in flight arrives. Then nothing comes.
+            // Output that was in flight when the sandbox was frozen still arrives. After that, no
+            // more must come.
             let mut buffer = [0; 4096];
             let quiet = std::time::Duration::from_millis(400);
             let mut reads = 0;
@@ -266,8 +267,8 @@ except OSError as error: print('refused', flush=True)";
         }
     }
 
-    /// The environment is not readable while the sandbox runs. `close` also checks that nothing is
-    /// left of an earlier worker that could not remove its files.
+    /// Other users must not be able to read the function's environment while the sandbox runs.
+    /// `close` also checks that the leftover files of an earlier worker were removed.
     #[tokio::test]
     async fn other_users_of_the_host_do_not_find_the_environment() {
         for runtime in runtimes() {

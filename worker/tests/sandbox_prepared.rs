@@ -1,5 +1,6 @@
-//! Sandboxes that are built before their owner is known, on the kernel of this host. The tests need
-//! root. Without root they print that and pass without testing anything.
+//! Tests of prepared sandboxes, which are built before they are assigned to a function, on the
+//! kernel of this host. The tests need root. Without root they print a notice and pass without
+//! testing anything.
 
 mod sandbox_support;
 

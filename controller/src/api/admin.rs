@@ -1,5 +1,6 @@
-//! Operator commands: controller group membership, and removal of a dead worker. Any controller
-//! accepts them, and forwards what only the leader can do.
+//! The gRPC service for operator commands: adding and removing controllers, and removing a dead
+//! worker. Any controller accepts these commands, and forwards to the leader those that only the
+//! leader can execute.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,23 +26,26 @@ use crate::state::command::{ClusterRole, Command};
 /// Timeout for a membership change at the leader. It includes copying code blobs and updating the
 /// message log's group.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Timeout for the message log's group to follow a membership change, which takes a second or two.
-/// A new controller must first receive the group's data.
+/// Timeout for the message log's Raft groups to adopt a membership change of the metadata group.
+/// That usually takes a second or two, but a new controller must first receive the groups' data.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long an add request waits before it responds with what the new controller still lacks. The
-/// caller then retries.
+/// How long a request to add a controller waits for it to become a voter. After that, the response
+/// says what the new controller still lacks, and the caller retries.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which an add request checks whether the new controller has become a voter.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The number of polls after which the member list is certain to include a committed addition.
+/// The number of polls after which the local member list is certain to show a committed addition. A
+/// controller that is missing from the list after that has been removed again.
 const LAGGING_POLLS: u32 = 60;
 
 /// Timeout for the leader's response to a forwarded request.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pause between attempts while no leader is known. A change of leadership ends it early.
+/// Pause between two attempts at a membership change while no leader is known. The pause ends early
+/// when the leadership changes.
 const TRY_PAUSE: Duration = Duration::from_millis(100);
-/// Maximum attempts per change. Ten seconds without a leader is longer than an election.
+/// Maximum attempts per membership change. With the pauses between them they last ten seconds,
+/// which is longer than an election.
 const TRIES_MAX: u32 = 100;
 
 /// A change of controller membership.
@@ -57,9 +61,9 @@ pub(crate) struct AdminService {
     pub(crate) controllers: ControllerChannels,
     pub(crate) leader: LeaderWatch,
     pub(crate) readers: Readers,
-    /// The message log. Its members follow those of the metadata.
+    /// The message log. Its Raft groups adopt every membership change of the metadata group.
     pub(crate) messages: MessageLog,
-    /// Promotes the controllers that are added here to voters.
+    /// Promotes newly added controllers from learners to voters.
     pub(crate) joining: LearnerPromoter,
 }
 
@@ -86,8 +90,9 @@ impl AdminService {
         }
     }
 
-    /// Applies a change at the leader. A change that reached no leader is retried, since a leader
-    /// may just have been removed. Changes are idempotent.
+    /// Applies a membership change at the leader. If no leader is reachable, for example because
+    /// the leader has just been removed, the change is retried. Retrying is safe because membership
+    /// changes are idempotent.
     async fn change(
         &self,
         change: MembershipChange,
@@ -145,8 +150,8 @@ impl AdminService {
         Ok(self.members_reply())
     }
 
-    /// Waits for the message log's groups, so that the operator does not stop a controller that
-    /// they still need.
+    /// Waits until the message log's Raft groups have the same voters as the metadata group, so
+    /// that the operator does not stop a controller that those groups still need.
     async fn wait_for_message_log(&self) -> Result<(), Status> {
         let requested = self.consensus.members().voters;
         if members::wait_for_voters(&self.messages, &requested, FOLLOW_TIMEOUT).await {
@@ -176,8 +181,9 @@ impl AdminService {
     /// Waits until an added controller is a voter. The leader promotes it even if no request is
     /// waiting.
     async fn wait_until_voter(&self, id: u64, addr: &str) -> Result<(), Status> {
-        // The local member list may briefly lag behind the addition. A quick removal may happen
-        // before the first poll.
+        // A controller that is missing from the local member list may not be listed yet, or may
+        // have been removed before the first poll. So it counts as removed only if it was listed
+        // before, or after `LAGGING_POLLS` polls.
         let (mut was_member, mut checks) = (false, 0);
         let voting = async {
             loop {
@@ -191,7 +197,8 @@ impl AdminService {
                 let is_member =
                     members.learners.contains_key(&id) || members.voters.contains_key(&id);
                 if was_member && !is_member {
-                    // Another addition would bring the controller back.
+                    // Return a final error, because a retry of the addition would bring the removed
+                    // controller back.
                     return Err(Status::failed_precondition(format!(
                         "controller {id} was removed meanwhile"
                     )));
@@ -230,7 +237,8 @@ impl AdminService {
         removed.map_err(|error| status(&error))
     }
 
-    /// Checks that a change of members leaves no code on a minority of the controllers.
+    /// Checks that a majority of the controllers at `addrs` (the members after the change) stores
+    /// the code of every function.
     async fn check_code_copies(&self, addrs: &[String]) -> Result<(), Status> {
         let Some(copies) = &self.joining.copies else {
             return Ok(());
@@ -338,7 +346,7 @@ impl ClusterAdmin for AdminService {
 }
 
 impl AdminService {
-    /// Proposes a command. Both commands are idempotent.
+    /// Commits an operator's command. It may be proposed more than once, so it must be idempotent.
     async fn propose(&self, command: &Command) -> Result<(), Status> {
         let committed = self.consensus.commit_idempotent(command).await;
         committed.map(drop).map_err(|error| match error {
@@ -354,7 +362,8 @@ impl AdminService {
 fn status(error: &MembershipError) -> Status {
     match error {
         MembershipError::Rejected(_) => Status::failed_precondition(error.to_string()),
-        // Another leader would not reach the controller either.
+        // The new controller does not respond. This is not worth a retry, because another leader
+        // would not reach it either.
         MembershipError::Silent { .. } => Status::deadline_exceeded(error.to_string()),
         MembershipError::Busy
         | MembershipError::NotLeader { .. }

@@ -1,5 +1,6 @@
-//! Backups for operators: one stream with the state after a read barrier, then the blobs that the
-//! state references. While the stream runs, no blob is garbage collected here.
+//! Streams backups to operators. A backup has the replicated state, read after a read barrier,
+//! followed by the blobs that this state references. This controller suspends blob garbage
+//! collection while the stream runs.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,7 +21,8 @@ use crate::blobs::{BlobStore, Digest};
 use crate::machine::ReplicatedState;
 use crate::raft::{Consensus, Machine as _};
 
-/// Time without a read after which a backup no longer keeps blobs from being collected.
+/// If the client reads nothing of a backup for this long, the backup counts as stalled and blob
+/// garbage collection resumes.
 const STALLED_MS: u64 = 600_000;
 
 #[derive(Clone, Debug)]
@@ -29,17 +31,17 @@ pub(crate) struct BackupService {
     pub(crate) consensus: Consensus<ReplicatedState>,
     pub(crate) clock: SharedClock,
     pub(crate) store: Arc<dyn BlobStore>,
-    /// Whether all controllers share the store. The leader alone collects a shared store, so only
-    /// the leader can hold blobs.
+    /// Whether all controllers share one blob store. Only the leader garbage collects a shared
+    /// store, so only the leader can protect a backup's blobs from deletion.
     pub(crate) is_shared: bool,
     pub(crate) running: RunningBackup,
-    /// The keys that encrypt the metadata, if the operator configured one.
+    /// The keys that encrypt the metadata in a backup. `None` if the operator configured no key.
     pub(crate) vault: Option<Arc<Vault>>,
     pub(crate) random: SharedRandom,
     pub(crate) stop: CancellationToken,
 }
 
-/// The running backup, of which there is at most one. Clones share it.
+/// Tracks the backup that is currently running. At most one runs at a time. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RunningBackup {
     /// The time of the backup's last progress.
@@ -47,7 +49,8 @@ pub(crate) struct RunningBackup {
 }
 
 impl RunningBackup {
-    /// Whether a backup needs the blobs that were referenced when it started.
+    /// Whether a backup is in progress, so that the blobs referenced at its start must not be
+    /// garbage collected.
     pub(crate) fn holds_blobs(&self, now_ms: u64) -> bool {
         self.moved()
             .is_some_and(|moved| now_ms.saturating_sub(moved) < STALLED_MS)
@@ -102,8 +105,8 @@ impl Backups for BackupService {
                 "with a shared blob store, a backup is taken from the leader",
             ));
         }
-        // The hold starts before the state is read: from then on, no blob that the state references
-        // may be collected.
+        // Suspend garbage collection before reading the state, so that no blob which the state
+        // references can be deleted in between.
         let hold = self.running.begin(self.clock.clone());
         let hold =
             hold.ok_or_else(|| Status::resource_exhausted("another backup is being taken here"))?;
@@ -140,7 +143,8 @@ impl BackupService {
         self.consensus.read(|machine| {
             let functions = &machine.state().functions;
             let blobs = machine.state().blobs().into_iter();
-            // The snapshot is serialized later, so the state can apply changes in the meantime.
+            // Take a copy of the state and serialize it later, so that commands can be applied
+            // during the serialization.
             let mut metadata = machine.freeze();
             if let Some(vault) = self.vault.clone() {
                 let accounts = functions.accounts().cloned().collect();

@@ -1,4 +1,4 @@
-//! Changes of the catalog that are sent to readers in one update.
+//! Collects catalog changes into batches, each of which is sent to a catalog reader as one update.
 
 use std::collections::BTreeMap;
 
@@ -18,22 +18,23 @@ pub(super) fn encoded(content: &impl Serialize) -> Bytes {
         .into()
 }
 
-/// Changes that are sent together.
+/// Catalog changes that are sent to a reader in one update.
 #[derive(Default)]
 pub(super) struct ChangeBatch {
     pub(super) update: pb::CatalogUpdate,
     /// Documents of functions. `None` stands for a deleted function.
     functions: BTreeMap<(AccountId, FunctionName), Option<Bytes>>,
-    /// Documents of services.
+    /// Changed documents of services, by account and key.
     pub(super) documents: BTreeMap<(AccountId, Key), Bytes>,
     /// Size of all changes, bytes.
     pub(super) bytes: usize,
 }
 
 impl ChangeBatch {
-    /// Adds a function in its current state, which may be newer than the reported change. If the
-    /// function has since been deleted or recreated, that later change reports it, because a reader
-    /// applies a deletion as of the update's index.
+    /// Adds a function in its current state (`now`), which may be newer than the change being
+    /// reported. If the function was deleted or recreated after that change, nothing is added and
+    /// the later change reports it. This is necessary because a reader dates a deletion by the log
+    /// index of the update that carries it.
     pub(super) fn add(
         &mut self,
         account: AccountId,
@@ -87,7 +88,8 @@ pub(super) fn push_worker(
 mod tests {
     use super::*;
 
-    /// A reader that is behind gets a function in a later state than the change it has reached.
+    /// A lagging reader may be sent a function in a newer state than the change it has reached, but
+    /// a deletion must wait for its own change.
     #[test]
     fn a_deletion_is_sent_with_its_own_change() {
         let counts = |now: Option<&'static str>, is_deleted| {

@@ -1,6 +1,6 @@
-//! The catalog as a stream: a full snapshot, then every change in log order. An idle stream has an
-//! empty update each second, so that silence means a lost connection. A reader that falls too far
-//! behind gets a new snapshot.
+//! Streams the catalog to its readers (gateways and workers): first a full snapshot, then every
+//! change in log order. An idle stream sends an empty update each second, so that a reader can
+//! treat silence as a lost connection. A reader that falls too far behind gets a new snapshot.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,26 +39,29 @@ use crate::state::command::ClusterRole;
 use crate::state::nodes::RegisteredWorker;
 use crate::watch::Freshness;
 
-/// Size of the documents in one update, bytes. It is well below a gRPC message's limit, and large
-/// enough for few updates.
+/// Target size of the documents in one update, bytes. It is well below the gRPC message limit, but
+/// large enough that a snapshot needs few updates.
 const UPDATE_BYTES: usize = 256 * 1024;
-/// Maximum queued updates per reader: about 4 MB. Later changes wait in the shared feed.
+/// Maximum updates queued for one catalog reader, about 4 MB in total. Further changes wait in the
+/// change feed that all readers share.
 const UPDATES_MAX: usize = 16;
-/// "An update without content every second so that silence means loss."
+/// Interval between empty updates on an idle stream, so that a reader can treat silence as a lost
+/// connection.
 const IDLE: Duration = Duration::from_secs(1);
-/// Timeout for the leader's response about the gateways that read event sources.
+/// Timeout for asking the leader which gateways read event sources.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum document kinds that one reader may mirror. The limit is Hearth's own.
+/// Maximum number of document kinds that one catalog reader may subscribe to. This limit is
+/// Hearth's own, not AWS's.
 const KINDS_MAX: usize = 256;
-/// Maximum concurrent readers: every gateway and worker of a large cluster, if this controller is
-/// the last one.
+/// Maximum concurrent catalog readers. It is enough for every gateway and worker of a large
+/// cluster, in case this is the only controller still running.
 const READERS_MAX: i64 = 8_192;
 
 #[derive(Clone, Debug)]
 pub(crate) struct CatalogService {
     pub(crate) consensus: Consensus<ReplicatedState>,
     pub(crate) freshness: Freshness,
-    /// The operator's limits, for gateways.
+    /// The account limits that the operator configured. They are sent to gateways.
     pub(crate) limits: pb::AccountLimits,
     pub(crate) metrics: Arc<ControllerMetrics>,
     pub(crate) stop: CancellationToken,
@@ -83,7 +86,8 @@ impl Catalog for CatalogService {
         if audience == Audience::Unspecified {
             return Err(Status::invalid_argument("the audience is missing"));
         }
-        // Only workers get the environments of functions.
+        // The caller must have the node role that matches the requested audience, because only
+        // workers may receive the environment variables of functions.
         let role = match audience {
             Audience::Worker => NodeRole::Worker,
             Audience::Gateway | Audience::Unspecified => NodeRole::Gateway,
@@ -188,7 +192,8 @@ impl Catalog for CatalogService {
 }
 
 impl CatalogService {
-    /// Reserves a slot for one more reader, if one is free.
+    /// Reserves a slot for one more catalog reader. Fails if the maximum number of readers is
+    /// connected.
     fn acquire_slot(&self) -> Result<ReaderSlot, Status> {
         let place = ReaderSlot(Arc::clone(&self.metrics));
         if self.metrics.catalog.readers.inc() >= READERS_MAX {
@@ -200,7 +205,7 @@ impl CatalogService {
     }
 }
 
-/// A reader's slot.
+/// A guard that counts one connected catalog reader toward the limit on readers.
 struct ReaderSlot(Arc<ControllerMetrics>);
 
 impl Drop for ReaderSlot {
@@ -209,13 +214,14 @@ impl Drop for ReaderSlot {
     }
 }
 
-/// The stream of one reader.
+/// Produces the stream of catalog updates for one reader.
 struct CatalogFeed {
     consensus: Consensus<ReplicatedState>,
     freshness: Freshness,
     limits: pb::AccountLimits,
     metrics: Arc<ControllerMetrics>,
-    /// The keys for environments, for readers that run functions.
+    /// Decrypts the environment variables of functions. It is set only for readers that run
+    /// functions.
     environments: Option<Arc<SecretCipher>>,
     /// The id of the reader, if it is a gateway.
     gateway: Option<NodeId>,
@@ -243,11 +249,11 @@ impl SnapshotPart {
     }
 }
 
-/// The error for a reader that has disconnected.
+/// The error that ends a catalog stream because its reader has disconnected.
 struct Disconnected;
 
-/// The last values that were sent to a reader besides the catalog. They stay valid after a new
-/// snapshot.
+/// The values last sent to a reader that are not part of the catalog, such as the controllers'
+/// addresses. They need not be sent again after a new snapshot.
 #[derive(Default)]
 struct SentValues {
     controllers: Vec<String>,
@@ -257,7 +263,8 @@ struct SentValues {
 }
 
 impl SentValues {
-    /// Adds the values that differ from the last ones sent.
+    /// Adds the controllers' addresses and the drain flag to `update`, if they differ from the
+    /// values last sent.
     fn add_changed(&mut self, addrs: Vec<String>, drain: bool, update: &mut pb::CatalogUpdate) {
         if !addrs.is_empty() && addrs != self.controllers {
             self.controllers.clone_from(&addrs);
@@ -273,7 +280,8 @@ impl SentValues {
 impl CatalogFeed {
     async fn run(&self) {
         self.freshness.wait_for_initial_sync().await;
-        // A controller that waits to be added has no state. The reader tries the next one.
+        // A controller that has not been added to the cluster yet has no state to serve. Close the
+        // stream, so that the reader tries the next controller.
         if self.consensus.member_status() == MemberStatus::Unknown {
             return;
         }
@@ -290,7 +298,8 @@ impl CatalogFeed {
             .map_err(|_| Disconnected)
     }
 
-    /// Adds the changes that are not in the catalog.
+    /// Adds the controllers' addresses and the reader's drain flag to `update`, if they have
+    /// changed.
     fn add_non_catalog_changes(&self, sent: &mut SentValues, update: &mut pb::CatalogUpdate) {
         let members = self.consensus.members();
         let all = members
@@ -304,8 +313,8 @@ impl CatalogFeed {
         sent.add_changed(all.collect(), drain, update);
     }
 
-    /// Sends a snapshot and then the changes. It ends when the feed has lost changes or the state
-    /// was replaced.
+    /// Sends a full snapshot and then each change. Returns when the reader needs a new snapshot,
+    /// because the change feed has dropped changes or the whole state was replaced.
     async fn snapshot_and_changes(&self, sent: &mut SentValues) -> Result<(), Disconnected> {
         let (index, mut changes, functions, workers, documents) = self.consensus.read(|m| {
             m.watch_kinds(&self.kinds);
@@ -340,7 +349,8 @@ impl CatalogFeed {
             push_worker(&mut update, id, Some(&worker), drain);
         }
         let mut bytes = 0;
-        // The snapshot is consumed as it is sent, since the stream may last for weeks.
+        // Consume the snapshot while sending it, so that its memory is not held for the life of the
+        // stream, which may be weeks.
         let functions = functions
             .into_iter()
             .map(|function| SnapshotPart::Function(self.encoded(&function)));
@@ -379,8 +389,10 @@ impl CatalogFeed {
                     Err(RecvError::Lagged(_) | RecvError::Closed) => return Ok(()),
                 },
                 _ = idle.tick() => {
-                    // The index is read before the feed: changes up to it are in the feed by then.
-                    // The applied index rises a moment after readers saw the change.
+                    // Read the applied index before checking that the change feed is empty, because
+                    // all changes up to that index are then already in the feed. The applied index
+                    // rises slightly after a change is published, so it may be below the index last
+                    // sent.
                     let index = self.consensus.applied_index().max(sent.index);
                     if changes.is_empty() {
                         sent.index = index;
@@ -412,7 +424,8 @@ impl CatalogFeed {
         }
     }
 
-    /// Adds a change. An update contains only the newest state of each function and worker.
+    /// Adds a catalog change to the batch. The batch keeps only the newest state of each function
+    /// and worker.
     fn push(&self, batch: &mut ChangeBatch, change: CatalogChange) {
         match change {
             CatalogChange::Function {
@@ -452,9 +465,10 @@ impl CatalogFeed {
                 update.deleted_workers.retain(|w| *w != id.0);
                 push_worker(update, id, worker.as_deref(), drain);
             }
-            // The caller adds whether the reader itself is to drain.
+            // Only the index is recorded here. The caller adds the flag that tells this reader to
+            // drain.
             CatalogChange::Drain { index } => batch.update.index = index,
-            // The caller handles this change.
+            // The caller handles a replaced state by sending a new snapshot.
             CatalogChange::Restored => {}
         }
     }
@@ -471,7 +485,8 @@ impl CatalogFeed {
 mod tests {
     use super::*;
 
-    /// A drain may be undone while the reader is behind. The reader then gets a new snapshot.
+    /// The operator may cancel a drain while the reader lags behind. The reader then misses that
+    /// change and gets a new snapshot, and must still learn that the drain is over.
     #[test]
     fn a_draining_reader_is_notified_when_its_drain_is_undone() {
         let mut sent = SentValues::default();

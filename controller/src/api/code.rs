@@ -1,5 +1,5 @@
-//! Code blobs for gateways and workers, from the store that the cluster has. Requests between the
-//! disks of controllers are in `blobs`.
+//! The gRPC service through which gateways and workers access code blobs, whichever blob store the
+//! cluster uses. Transfers between the controllers' own disks are in `blobs`.
 
 use std::sync::Arc;
 
@@ -67,8 +67,8 @@ impl Blobs for BlobsService {
     }
 }
 
-/// Returns the chunks after the start message. A truncated stream ends in an error, so no part of
-/// it is stored.
+/// Returns the content chunks that follow the start message of an upload. A truncated upload ends
+/// in an error, so that no part of it is stored.
 fn chunks(digest: Digest, parts: Streaming<pb::PutBlobRequest>) -> BlobStream {
     stream::try_unfold(parts, move |mut parts| async move {
         let interrupted = |source: Status| BlobError::Io {

@@ -26,7 +26,8 @@ use crate::leader::{LeaderEvent, LeaderWatch, NEED_DEADLINE_MS, WorkerStatus};
 use crate::state::command::ClusterRole;
 use crate::state::dedup::TOKEN_MAX;
 
-/// Timeout for a capacity request. It is longer than the leader holds the request.
+/// Timeout for a capacity request that is forwarded to the leader. It is longer than the time for
+/// which the leader may keep such a request waiting.
 const NEED_TIMEOUT: Duration = Duration::from_millis(NEED_DEADLINE_MS + 500);
 /// Time in which a controller must respond to count as alive.
 const ALIVE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -85,8 +86,9 @@ impl Control for ControlService {
             let call = client.need_capacity(forwarded(request.into_inner()));
             return grpc::with_deadline(call, NEED_TIMEOUT).await;
         };
-        // Workers connect to the new leader, and functions are created there. This controller would
-        // report that there are none.
+        // A leader without a quorum may have been replaced. Workers then connect to the new leader
+        // and functions are created there, so this controller would wrongly report that they do not
+        // exist.
         if self.operations.consensus.has_lost_quorum() {
             return Err(Status::unavailable(
                 "this leader cannot reach a majority of the controllers; try another one",
@@ -110,8 +112,9 @@ impl Control for ControlService {
 }
 
 impl ControlService {
-    /// Returns the cluster's status. The leader knows the health of the workers. Without a leader,
-    /// this controller responds from the state.
+    /// Returns the cluster's status. The leader is asked, because only it knows the health of the
+    /// workers. If there is no leader, this controller responds from its copy of the replicated
+    /// state.
     async fn status(
         &self,
         call: Request<pb::ControlCall>,
@@ -138,8 +141,8 @@ impl ControlService {
         Ok(Response::new(convert::encode_response(&response)))
     }
 
-    /// Returns the provisioned concurrency. The state has the requested number. The leader knows
-    /// the progress from the workers.
+    /// Returns the status of a function's provisioned concurrency. The requested amount comes from
+    /// the replicated state, and the progress from the workers' reports to the leader.
     async fn provisioned(
         &self,
         call: Request<pb::ControlCall>,
@@ -272,7 +275,8 @@ impl ControlService {
     }
 }
 
-/// Whether another controller forwarded the request. That controller has checked the caller.
+/// Whether another controller forwarded the request. If so, that controller has already checked the
+/// original caller.
 pub(crate) fn is_from_controller<T>(request: &Request<T>) -> bool {
     let peer = request.extensions().get::<Peer>();
     peer.is_some_and(

@@ -23,13 +23,14 @@ pub(crate) struct SecretCipher(Option<Vault>);
 
 type Variables = BTreeMap<String, String>;
 
-/// Returns the encryption context for a function's variables. One function's ciphertext cannot be
-/// decrypted for another.
+/// Returns the encryption context for a function's environment variables. It names the function, so
+/// that one function's ciphertext cannot be decrypted for another.
 fn purpose(account: &AccountId, name: &FunctionName) -> String {
     format!("environment\n{account}\n{name}")
 }
 
-/// Returns the encryption context for a document's secret, with the same rule.
+/// Returns the encryption context for a document's secret. It names the document, so that one
+/// document's ciphertext cannot be decrypted for another.
 fn document_purpose(account: &AccountId, key: &Key) -> String {
     format!("document\n{account}\n{}\n{}", key.kind, key.name)
 }
@@ -51,7 +52,8 @@ impl SecretCipher {
         request
     }
 
-    /// Decrypts the variables of a function, for readers that may know them.
+    /// Decrypts a function's environment variables in place. Call it only for readers that are
+    /// allowed to see them.
     pub(crate) fn decrypt_function(&self, function: &mut Function) {
         let purpose = purpose(&function.account, &function.name);
         let published = function.versions.values_mut().map(|v| &mut v.snapshot);
@@ -192,7 +194,8 @@ mod tests {
         }
     }
 
-    /// Returns the function's configuration in the state after the request.
+    /// Returns the function configuration that results from applying the request's patch to the
+    /// defaults.
     fn config(request: &ControlRequest) -> FunctionConfig {
         let mut config = FunctionConfig::with_defaults("r".into());
         let ControlRequest::ThenPublish { first } = request else {

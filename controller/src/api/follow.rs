@@ -1,7 +1,8 @@
-//! Function subscriptions: a worker follows the functions that it runs, and receives changes only
-//! for those. A change wakes only the readers that follow the function, so its cost does not grow
-//! with the number of workers. A document is read when it is sent. So a slow reader skips outdated
-//! versions and never goes back.
+//! Function subscriptions: a worker (the reader) subscribes to, or follows, the functions that it
+//! runs, and receives changes only for those. A change wakes only the readers that follow the
+//! function, so its cost does not grow with the number of workers. A function's document is read
+//! from the state at the time of sending, so a slow reader skips outdated versions and never
+//! receives an older version after a newer one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,13 +27,14 @@ use crate::machine::{CatalogChange, ReplicatedState};
 use crate::raft::Consensus;
 use crate::watch::Freshness;
 
-/// Maximum functions that one reader may follow. A worker caches fewer documents.
+/// Maximum functions that one worker may follow. It is more than the number of function documents
+/// that a worker caches.
 const FOLLOWED_MAX: usize = 32_768;
 /// Size of the documents in one update, bytes.
 const UPDATE_BYTES: usize = 256 * 1024;
 /// Maximum queued updates per reader. No further updates are built until the reader consumes one.
 pub(super) const UPDATES_MAX: usize = 4;
-/// "An update without content every second."
+/// Interval between empty updates on an idle stream.
 const IDLE: Duration = Duration::from_secs(1);
 /// Estimated size of credentials in an update, bytes: a token, a secret and names.
 const CREDENTIALS_BYTES: usize = 1_024;
@@ -84,7 +86,8 @@ impl FollowerIndex {
     }
 }
 
-/// The readers and the functions that they follow here. Clones share them.
+/// The workers that are subscribed at this controller, and the functions that each follows. Clones
+/// share the state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Followers {
     index: Arc<Mutex<FollowerIndex>>,
@@ -111,14 +114,16 @@ impl Followers {
         self.iam_changes.fetch_add(1, Ordering::Release);
     }
 
-    /// Makes every reader check all its functions, since changes were missed.
+    /// Makes every reader recheck all the functions that it follows. Called after changes were
+    /// missed, because it is then unknown which functions changed.
     fn on_missed(&self) {
         for follower in self.index().followers.values() {
             follower.due.add(follower.followed.iter().cloned());
         }
     }
 
-    /// Forwards changes until `stop`.
+    /// Forwards catalog changes to the readers that follow the changed functions, until `stop` is
+    /// cancelled.
     pub(crate) async fn run(
         self,
         mut changes: broadcast::Receiver<CatalogChange>,
@@ -136,7 +141,8 @@ impl Followers {
                 Ok(CatalogChange::Document { key, .. }) if key.kind == IamEntity::KIND => {
                     self.on_iam_change();
                 }
-                // Workers get no information about each other.
+                // Ignore these changes: subscribed workers need only functions and their roles, and
+                // nothing about other nodes.
                 Ok(
                     CatalogChange::Document { .. }
                     | CatalogChange::Worker { .. }
@@ -222,7 +228,7 @@ impl Drop for FollowerGuard {
     }
 }
 
-/// The stream of one reader.
+/// Produces the stream of updates for one subscribed worker.
 pub(super) struct FollowFeed {
     pub(super) consensus: Consensus<ReplicatedState>,
     pub(super) freshness: Freshness,
@@ -232,7 +238,8 @@ pub(super) struct FollowFeed {
     pub(super) updates: mpsc::Sender<Result<pb::FollowUpdate, Status>>,
 }
 
-/// The values that were sent to a reader.
+/// Records the documents and credentials that a reader already has, so that they are not sent
+/// again.
 #[derive(Default)]
 struct SentValues {
     controllers: Vec<String>,
@@ -240,7 +247,7 @@ struct SentValues {
     documents: BTreeMap<Key, Vec<u8>>,
     /// Credentials that the reader was given, for functions that it follows.
     roles: BTreeMap<Key, IssuedCredentialsByRole>,
-    /// The last check of all roles: the IAM change count, and the time.
+    /// The IAM change count and the time at the last check of all of this reader's roles.
     roles_checked_at: (u64, MonotonicMs),
 }
 
@@ -248,11 +255,11 @@ struct SentValues {
 enum FunctionLookup {
     Document(Bytes),
     Absent,
-    /// The reader has this document.
+    /// The reader already has the current version of the function's document, so nothing is sent.
     Known,
 }
 
-/// The error for a reader that has disconnected.
+/// The error that ends a subscription stream because its worker has disconnected.
 struct Disconnected;
 
 impl FollowFeed {
@@ -267,7 +274,8 @@ impl FollowFeed {
                 request = requests.message() => {
                     let Ok(Some(request)) = request else { return };
                     if let Err(status) = on_request(&following, &mut sent, request) {
-                        // The reader may have disconnected as well.
+                        // Ignore a send failure: it only means that the reader has already
+                        // disconnected.
                         let _ = self.updates.send(Err(status)).await;
                         return;
                     }
@@ -282,8 +290,8 @@ impl FollowFeed {
         }
     }
 
-    /// Sends what is due. If nothing is due and `is_idle` is set, it sends an update without
-    /// content.
+    /// Sends the functions and credentials that are due for this reader. If nothing is due and
+    /// `is_idle` is set, sends an empty update.
     async fn send_due(
         &self,
         following: &FollowerGuard,
@@ -330,7 +338,8 @@ impl FollowFeed {
         Ok(())
     }
 
-    /// Returns an empty update with the current index. Documents that are read later are not older.
+    /// Returns an empty update with the current log index. Any document that is added afterwards is
+    /// at least as new as that index.
     fn empty(&self) -> pb::FollowUpdate {
         pb::FollowUpdate {
             index: self.consensus.read(ReplicatedState::applied),
@@ -381,8 +390,8 @@ impl FollowFeed {
         update.roles.extend(due.unwrap_or_default());
     }
 
-    /// Adds credentials for all functions of the reader. It runs when roles have changed, and at
-    /// intervals.
+    /// Adds new role credentials for every followed function that needs them. Runs after IAM
+    /// changes, and periodically.
     fn renew_roles(&self, sent: &mut SentValues, update: &mut pb::FollowUpdate) {
         let changes = self.followers.iam_changes.load(Ordering::Acquire);
         let (seen, at) = sent.roles_checked_at;
@@ -393,7 +402,8 @@ impl FollowFeed {
         let keys: Vec<Key> = sent.roles.keys().cloned().collect();
         for key in keys {
             if update.roles.len() * CREDENTIALS_BYTES >= UPDATE_BYTES {
-                // The other credentials follow in a second.
+                // This update is full. The remaining credentials are sent with the next one, a
+                // second later.
                 return;
             }
             self.add_role_credentials(&key, sent, update);
@@ -432,7 +442,8 @@ fn on_request(
         let Some(key) = followed.key.as_ref().and_then(key) else {
             continue;
         };
-        // The reader may have dropped the function, and its credentials, since it was given some.
+        // Forget which credentials were sent for this function, because the reader may have dropped
+        // them along with the function since then.
         sent.roles.remove(&key);
         if followed.digest.is_empty() {
             sent.documents.remove(&key);
@@ -442,13 +453,14 @@ fn on_request(
         follow.push(key);
     }
     following.follow(&follow)?;
-    // The functions are followed before they are read, so that a change in between is sent too.
+    // Subscribe to the functions before reading their documents, so that a change between the two
+    // steps is not missed.
     following.due.add(follow);
     Ok(())
 }
 
-/// Returns the key of a function. `None`: no function can have the name, so there is nothing to
-/// follow.
+/// Converts a function's key from its protobuf form. Returns `None` if it is not a valid function
+/// name, in which case there is nothing to follow.
 fn key(key: &pb::FunctionKey) -> Option<Key> {
     Some((key.account.parse().ok()?, key.name.parse().ok()?))
 }

@@ -1,5 +1,5 @@
-//! Calls from a controller to the leader, for queries that need the leader's soft state. Commands
-//! and reads travel inside `raft`.
+//! Forwards calls from a controller to the leader, for queries that need the leader's soft
+//! (in-memory) state. Commands and linearizable reads are forwarded by the `raft` module instead.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,7 +11,7 @@ use tonic::{Request, Status};
 use crate::machine::ReplicatedState;
 use crate::raft::Consensus;
 
-/// The header of a call that was forwarded once. The call is not forwarded again.
+/// The header that marks a call as forwarded, so that it is not forwarded a second time.
 const FORWARDED: &str = "hearth-forwarded";
 /// Maximum cached channels. A cluster has at most five controllers, and addresses change rarely.
 const CHANNELS_MAX: usize = 16;
@@ -81,7 +81,7 @@ pub(crate) fn is_forwarded<T>(request: &Request<T>) -> bool {
     request.metadata().contains_key(FORWARDED)
 }
 
-/// Returns the request in the form that is forwarded.
+/// Wraps a message in a request that is marked as forwarded.
 pub(crate) fn forwarded<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     let value = tonic::metadata::MetadataValue::from_static("1");

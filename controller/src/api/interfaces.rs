@@ -1,5 +1,6 @@
-//! The network interfaces of workers in private networks. `hearth_core::vpc` has the rules. Any
-//! controller responds, and changes go through the log.
+//! Creates and deletes the network interfaces that workers have in private networks (VPCs). The
+//! rules are in `hearth_core::vpc`. Any controller serves these calls, and commits the changes
+//! through the Raft log.
 
 use hearth_core::ids::NodeId;
 use hearth_core::store::Transaction;
@@ -11,10 +12,10 @@ use crate::machine::ReplicatedState;
 use crate::raft::Consensus;
 use crate::state::command::Command;
 
-/// Maximum transaction attempts per interface. Each conflict means that another worker got
-/// addresses of the same subnet first.
+/// Maximum transaction attempts to create one interface. An attempt fails when another worker has
+/// just taken IP addresses in the same subnet.
 const ATTEMPTS: usize = 16;
-/// The most interfaces that one call closes. The worker requests the others again.
+/// Maximum number of interfaces that one call deletes. The worker asks again to delete the rest.
 const CLOSED_MAX: usize = 16;
 
 type MetadataLog = Consensus<ReplicatedState>;
@@ -30,7 +31,8 @@ pub(super) async fn sync_interfaces(
     for (account, id) in request.close.iter().take(CLOSED_MAX) {
         commit(log, vpc::close(worker, account, id)).await?;
     }
-    // A partitioned controller must not respond with stale firewall rules.
+    // Catch up with the leader first, so that a partitioned controller does not respond with stale
+    // firewall rules.
     catch_up(log).await?;
     let rejection = match &request.open {
         Some(requested) => open(log, worker, requested).await?.err(),
@@ -54,7 +56,8 @@ pub(super) async fn close_all(log: &MetadataLog, worker: NodeId) -> Result<(), S
     Ok(())
 }
 
-/// Creates an interface, and waits until this controller has it. The inner error is a rejection.
+/// Creates an interface, and waits until it is in this controller's state. The inner error is the
+/// reason why the interface was rejected.
 async fn open(
     log: &MetadataLog,
     worker: NodeId,
@@ -76,7 +79,8 @@ async fn open(
     Err(Status::aborted("other workers took the addresses first"))
 }
 
-/// Proposes a transaction. The state shows afterwards whether its checks held.
+/// Commits a transaction. Success does not mean that its checks held: the caller must read the
+/// state to find out.
 async fn commit(log: &MetadataLog, transaction: Transaction) -> Result<(), Status> {
     let committed = log.commit(&Command::Transact { transaction }).await;
     committed.map(drop).map_err(unavailable)

@@ -1,6 +1,6 @@
-//! The rules of log groups, for workers that have events of these groups. The response reflects
-//! what this controller has applied. A worker polls periodically, so it gets newer rules soon
-//! enough.
+//! Serves the rules of log groups to workers that have log events for those groups. The response
+//! comes from this controller's copy of the state, which may be stale. That is acceptable because
+//! workers poll periodically.
 
 use hearth_core::ids::AccountId;
 use hearth_core::logs::{GroupName, LogGroup, LogGroupRule};
@@ -16,7 +16,7 @@ const KEYS_MAX: usize = 1_000;
 /// A group and its account.
 type Key = (AccountId, GroupName);
 
-/// Returns the groups of a request.
+/// Returns the log groups that a request asks about.
 pub(super) fn keys(request: pb::LogGroupsRequest) -> Result<Vec<Key>, Status> {
     if request.groups.len() > KEYS_MAX {
         return Err(Status::invalid_argument(format!(

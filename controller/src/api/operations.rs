@@ -1,4 +1,5 @@
-//! Metadata operations: the command or read of each, and the form of its response.
+//! Executes metadata operations: turns each request into a Raft command or a read of the state, and
+//! builds its response.
 
 use std::sync::Arc;
 
@@ -36,13 +37,13 @@ pub(crate) struct Operations {
     /// The store that must have the code before a function references it.
     pub(crate) blobs: Arc<dyn BlobStore>,
     pub(crate) environments: Arc<SecretCipher>,
-    /// The size of the replicated state that accounts and services share.
+    /// Maximum size of the replicated state, bytes. All accounts and services share this space.
     pub(crate) state_max_bytes: u64,
 }
 
 impl Operations {
-    /// Executes every operation but `ClusterStatus`, which needs the leader's soft state. With a
-    /// token, a write is executed once.
+    /// Executes any operation except `ClusterStatus`, which needs the leader's soft state. If an
+    /// idempotency `token` is given, a write is executed only once, however often it is retried.
     pub(crate) async fn execute(
         &self,
         request: ControlRequest,
@@ -83,8 +84,8 @@ impl Operations {
         }
     }
 
-    /// Checks that all code that a command references is in the blob store. Garbage collection
-    /// skips recent blobs.
+    /// Checks that all code that a command references is in the blob store. The code cannot
+    /// disappear before the commit, because garbage collection skips recently stored blobs.
     async fn check_code(&self, command: &Command) -> Result<()> {
         for digest in referenced_blobs(command) {
             let digest = blobs::Digest::from_bytes(digest.0);
@@ -144,7 +145,7 @@ impl Operations {
         self.consensus.read(|m| execute_read(m.state(), &request))
     }
 
-    /// Returns the command of a write. `None`: the request only reads.
+    /// Converts a write request into its Raft command. Returns `None` for a read-only request.
     fn command(&self, request: &ControlRequest) -> Option<Command> {
         match request.clone() {
             ControlRequest::UpdateFunctionCode { dry_run: true, .. }
@@ -191,8 +192,9 @@ impl Operations {
         }
     }
 
-    /// Returns the command of a change that has a type in `core`. The proposer assigns ids and
-    /// time.
+    /// Converts a request whose change is described by a type from `core` into its Raft command.
+    /// The revision ids and the time are assigned here, because applying a command must be
+    /// deterministic.
     fn change_command(&self, request: ControlRequest) -> Option<Command> {
         let at = UnixMs(self.clock.unix_ms());
         let revision_id = self.random.uuid();
@@ -224,8 +226,9 @@ impl Operations {
         }
     }
 
-    /// Returns the command of a write that gives the function a new revision. The proposer assigns
-    /// id and time.
+    /// Converts a request that gives the function a new revision into its Raft command. The
+    /// revision id and the time are assigned here, because applying a command must be
+    /// deterministic.
     fn revision_command(&self, request: ControlRequest) -> Option<Command> {
         let at = UnixMs(self.clock.unix_ms());
         let revision_id = self.random.uuid();
@@ -308,7 +311,8 @@ fn has_plain_secret(request: &ControlRequest) -> bool {
 /// Digests of the blobs that a command references: those of code, of layers and of documents.
 fn referenced_blobs(command: &Command) -> Vec<Digest> {
     let stored = |codes: &mut dyn Iterator<Item = &CodeRef>| {
-        // An image is in its registry. A worker finds out whether it exists.
+        // Skip container images: they stay in their registry, not in the blob store. A worker finds
+        // out later whether the image exists.
         let archives = codes.filter(|code| code.image.is_none());
         archives.map(|code| code.digest).collect()
     };
@@ -400,8 +404,8 @@ fn execute_read(state: &State, request: &ControlRequest) -> Result<ControlReply>
     }
 }
 
-/// "Set to true to validate the request parameters and access permissions without modifying the
-/// function code."
+/// Validates a code update without applying it. AWS on `DryRun`: "Set to true to validate the
+/// request parameters and access permissions without modifying the function code."
 fn dry_run(
     state: &State,
     account: &AccountId,
@@ -432,7 +436,8 @@ fn propose_error(error: &ProposeError) -> Error {
                 limits::COMMAND_MAX_BYTES
             ),
         ),
-        // A new cluster agrees on a level within a moment. Gateways retry until then.
+        // These errors are transient, so gateways retry. That includes `Level`, because a new
+        // cluster agrees on its command level within a moment.
         ProposeError::Level { .. }
         | ProposeError::NotLeader { .. }
         | ProposeError::Unavailable(_) => {

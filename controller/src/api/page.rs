@@ -1,4 +1,4 @@
-//! The size limit of a list in one response.
+//! Limits the size in bytes of one page of a list response.
 
 use std::io;
 
@@ -16,8 +16,8 @@ impl PageBudget {
         Self(PAGE_BYTES)
     }
 
-    /// Accepts a document if it fits. The first document that does not fit ends the page. It is
-    /// measured only up to the free space.
+    /// Charges a document to the page, and returns whether it fits. The first document that does
+    /// not fit ends the page. Measuring stops as soon as the document exceeds the free space.
     pub(super) fn try_add(&mut self, document: &impl Serialize) -> bool {
         serde_json::to_writer(&mut *self, document).is_ok()
     }

@@ -1,5 +1,5 @@
-//! Gateways that read the catalog from this controller. Gateways register nowhere, so operators see
-//! them through this list.
+//! The list of gateways that read the catalog from this controller. Unlike workers, gateways do not
+//! register with the cluster, so this list is how operators see them.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hearth_proto::internal::v1 as pb;
 
-/// Longest text that a reader may give about itself.
+/// Maximum length of each text that a gateway reports about itself.
 const TEXT_MAX: usize = 256;
 
-/// The gateways that read now. Clones share the list.
+/// The gateways that currently read the catalog from this controller. Clones share the list.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Readers {
     readers: Arc<Mutex<BTreeMap<u64, pb::GatewayReader>>>,
@@ -45,7 +45,7 @@ impl Readers {
         }
     }
 
-    /// Returns the gateways that read now.
+    /// Returns the gateways that currently read the catalog from this controller.
     pub(crate) fn all(&self) -> Vec<pb::GatewayReader> {
         self.lock().values().cloned().collect()
     }

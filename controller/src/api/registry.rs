@@ -1,5 +1,5 @@
-//! The transport of worker sessions: reports go to the leader task, and its orders go back. Their
-//! semantics are in `leader`.
+//! The gRPC transport of worker sessions. It passes a worker's reports to the leader task, and the
+//! leader's orders back to the worker. The `leader` module interprets them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -52,8 +52,8 @@ impl RegistryService {
     /// Returns the order that redirects the worker to the leader.
     fn not_leader(&self) -> pb::WorkerOrder {
         let leader = self.consensus.leader();
-        // The leader may be this node itself, if its task for the term has not started yet. The
-        // worker then reconnects.
+        // The known leader may be this node itself, if its leader task has not started yet. The
+        // worker then simply reconnects here.
         let (leader_id, leader_addr) = leader.unwrap_or_default();
         pb::WorkerOrder {
             order: Some(Order::NotLeader(pb::NotLeader {
@@ -106,7 +106,8 @@ impl RegistryService {
                     Ok(Some(pb::WorkerReport { report: Some(report) })) => {
                         leader.send(LeaderEvent::Report { session, worker, report }).await
                     }
-                    // The report is from a later release.
+                    // Ignore a kind of report that this release does not know. It comes from a
+                    // worker of a newer release.
                     Ok(Some(pb::WorkerReport { report: None })) => true,
                     Ok(None) | Err(_) => false,
                 },
@@ -133,8 +134,8 @@ impl WorkerRegistry for RegistryService {
         tokio::spawn(async move {
             tokio::select! {
                 () = service.stop.cancelled() => {}
-                // The session is not cut short when the worker disconnects, since the leader must
-                // learn of that.
+                // Do not cancel the session future when the worker disconnects, because it must
+                // still report the disconnection to the leader task.
                 () = Self::session(&service, &caller, reports, &out) => {}
             }
         });

@@ -1,6 +1,6 @@
-//! Credentials of functions' roles. Workers get them with the functions that they follow, and get
-//! new ones long before the old ones expire. They are a session of the role as AssumeRole would
-//! create it, named after the function. Source:
+//! Issues credentials for functions' execution roles. A worker receives them with each function
+//! that it follows, and receives new ones long before they expire. They belong to a role session
+//! named after the function, as AssumeRole would create it. Source:
 //! <https://docs.aws.amazon.com/lambda/latest/dg/lambda-intro-execution-role.html>
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,12 +18,14 @@ use hearth_proto::internal::v1 as pb;
 
 use crate::options::IamOptions;
 
-/// Lifetime of credentials. A sandbox starts with at least half of it.
+/// Lifetime of role credentials. They are renewed halfway, so a new sandbox gets credentials with
+/// at least half of this time left.
 const LIFE_MS: u64 = 12 * 3_600_000;
 /// Remaining lifetime at which new credentials are issued.
 const RENEWED_BEFORE_MS: u64 = LIFE_MS / 2;
 
-/// Issues credentials, if the operator gave this controller the key for it.
+/// Issues role credentials for functions. It issues none unless the operator configured a session
+/// key.
 pub(crate) struct CredentialIssuer {
     vault: Option<Vault>,
     identity: Option<IdentityTokenIssuer>,
@@ -45,8 +47,8 @@ impl std::fmt::Debug for CredentialIssuer {
 }
 
 impl IdentityTokenIssuer {
-    /// Returns the identity token of a function. It lasts as long as credentials that are issued
-    /// now. It is empty if it cannot be created.
+    /// Returns a function's identity token, which expires at the same time as role credentials
+    /// issued now. Returns an empty string if the token cannot be created.
     fn token(
         &self,
         function: &Function,
@@ -114,8 +116,8 @@ impl CredentialIssuer {
         self.node_env.clock.monotonic_ms()
     }
 
-    /// Returns the credentials that a reader needs now for a function that it follows, besides
-    /// those it was given before.
+    /// Returns the role credentials that a worker still needs for a function that it follows, given
+    /// those that it was issued before.
     pub(super) fn due_credentials(
         &self,
         function: &Function,

@@ -1,6 +1,7 @@
 //! Checks commands against the size quotas (shares) of the replicated state (`crate::shares`). The
-//! proposer checks, not `apply`, so the rule can change without a new level. Concurrent commands
-//! may exceed a share by their own size.
+//! check runs before a command is proposed and not in `apply`, so that the rule can change without
+//! raising the command level. As a result, concurrent commands may together exceed a share by their
+//! own size.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +16,13 @@ use crate::machine::ReplicatedState;
 use crate::shares::{self, Growth, QuotaService};
 use crate::state::command::Command;
 
-/// Largest growth of a transaction that changes or deletes a document and may use the overdraft,
-/// bytes. It is enough to attach a policy that denies access, or to schedule a deletion.
+/// A transaction that changes or deletes a document may exceed its size quota (use the overdraft)
+/// if it adds at most this many bytes. That is enough to attach a policy that denies access, or to
+/// schedule a deletion.
 const SMALL_CHANGE_BYTES: i64 = 2_048;
-/// Kinds of documents that record the progress of an operation which was already accepted, such as
-/// the deletion of a stack. They may use the overdraft.
+/// Kinds of documents that record the progress of an already accepted operation, such as the
+/// deletion of a stack. They may exceed the size quota (use the overdraft), so that the operation
+/// can finish.
 const PROGRESS_KINDS: [&str; 4] = [
     "cloudformation/event",
     "cloudformation/resource",
@@ -34,7 +37,8 @@ impl Operations {
         if self.consensus.read(check).is_ok() {
             return Ok(());
         }
-        // This controller may not have applied the latest deletions yet.
+        // Catch up and check again before rejecting, because this controller may not yet have
+        // applied deletions that freed space.
         self.barrier().await?;
         self.consensus.read(check)
     }
@@ -43,7 +47,7 @@ impl Operations {
 fn check(machine: &ReplicatedState, command: &Command, capacity: u64) -> Result<()> {
     for growth in growth_of(command, &machine.state().documents) {
         let checked = machine.usage().check(&growth, capacity);
-        // Clients do not retry after this error.
+        // Use `LimitExceeded`, because clients do not retry that error.
         checked.map_err(|full| Error::new(ErrorCode::LimitExceeded, full.to_string()))?;
     }
     Ok(())
@@ -84,8 +88,8 @@ fn growth_of<'a>(command: &'a Command, documents: &Documents) -> Vec<Growth<'a>>
             growth.extend(growth_of_documents(transaction, documents));
             growth
         }
-        // These add a few hundred bytes at most. Nodes and operators need them, and some of them
-        // set limits that stop functions.
+        // These commands are exempt from the quota. They add a few hundred bytes at most, nodes and
+        // operators depend on them, and some of them are needed to stop a function by limiting it.
         Command::TagFunction { .. }
         | Command::ChangeVersions { .. }
         | Command::ChangeAttached { .. }
@@ -109,7 +113,7 @@ fn growth_of<'a>(command: &'a Command, documents: &Documents) -> Vec<Growth<'a>>
 
 fn growth_of_documents<'a>(transaction: &'a Transaction, documents: &Documents) -> Vec<Growth<'a>> {
     let account = &transaction.account;
-    // The last write of a key decides its content.
+    // If a transaction writes a key more than once, only the last write counts.
     let writes = transaction.writes.iter();
     let writes: BTreeMap<_, _> = writes.map(|write| (&write.key, &write.content)).collect();
     let mut added: BTreeMap<QuotaService<'a>, i64> = BTreeMap::new();

@@ -1,5 +1,5 @@
-//! The readers of event sources: the gateways that ask the leader for work. Each gateway finds its
-//! own mappings by the list that the leader gives.
+//! Tracks which gateways read event sources. Each of them polls the leader for the list of all such
+//! gateways, and derives from that list which event source mappings it serves.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -8,7 +8,8 @@ use hearth_core::source_assignment::GatewayRoster;
 use hearth_proto::internal::v1 as pb;
 use tonic::Status;
 
-/// The gateways that ask for sources, while this controller leads. Clones share them.
+/// The gateways that have polled for event sources while this controller leads. Clones share the
+/// list.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SourceReaders(Arc<Mutex<GatewayRoster>>);
 

@@ -1,6 +1,6 @@
-//! Node certificates: creating and redeeming tokens, and signing requests. The table in
-//! `hearth_node::tls::access` lists the operations of each caller. `state::tokens` decides whether
-//! a token is valid.
+//! The service for node certificates: it creates and redeems join tokens, and signs certificate
+//! requests. The access table in `hearth_node::tls::access` says which caller may use which
+//! operation. `state::tokens` decides whether a token is valid.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,11 +22,12 @@ use super::readers::Readers;
 use crate::state::command::Command;
 use crate::state::tokens::JoinAttempt;
 
-/// Maximum lifetime of a token. A token is for a node that starts soon, and is not to be kept.
+/// Maximum lifetime of a join token. It is limited because a token is meant for a node that starts
+/// soon, not for long-term storage.
 const TTL_MAX: Duration = Duration::from_secs(7 * 86_400);
 /// Random bytes of a token's secret.
 const SECRET_BYTES: usize = 32;
-/// The start of a token's text. The number is that of the format.
+/// The prefix of every join token. Its digit is the version of the token format.
 const TOKEN_PREFIX: &str = "hearth1";
 
 #[derive(Clone, Debug)]
@@ -46,8 +47,8 @@ impl TrustService {
         self.tls.bundle().ok_or_else(off)
     }
 
-    /// Returns the CA that signs here. Its key is read at each use: joins and renewals are rare,
-    /// and the operator may replace the file.
+    /// Loads the certificate authority that signs node certificates. The key file is read on every
+    /// use, because the operator may replace it, and joins and renewals are rare.
     async fn authority(&self, bundle: CaBundle) -> Result<CertificateAuthority, Status> {
         if self.ca_key.as_os_str().is_empty() {
             return Err(Status::failed_precondition(
@@ -74,8 +75,8 @@ impl TrustService {
         self.operations.clock.unix_ms()
     }
 
-    /// Whether the cluster has the node, as far as this controller knows. Gateways register
-    /// nowhere, so it knows only those that read the catalog here.
+    /// Whether the cluster has a node with this role and id. The result is incomplete for gateways:
+    /// they do not register, so this controller knows only those that read the catalog from it.
     fn node_exists(&self, role: NodeRole, id: u64) -> bool {
         let consensus = &self.operations.consensus;
         match role {
@@ -89,11 +90,12 @@ impl TrustService {
         }
     }
 
-    /// Checks the token of a node that joins. Any client that reaches this port may call this, and
-    /// must not fill the log with made-up tokens. No node takes the name of an existing node,
-    /// unless the token allows it.
+    /// Checks a joining node's token without writing to the Raft log. Any client that reaches this
+    /// port may try to join, and must not be able to fill the log with made-up tokens. A node may
+    /// take the name of an existing node only if its token allows that.
     async fn check_token(&self, name: &NodeName, joining: &JoinAttempt<'_>) -> Result<()> {
-        // The token may have been created a moment ago at another controller.
+        // Catch up first, because the token may have been created a moment ago through another
+        // controller.
         self.operations.barrier().await?;
         let is_known = self.node_exists(name.role, name.id);
         let consensus = &self.operations.consensus;
@@ -131,7 +133,7 @@ impl TrustService {
     }
 }
 
-/// Returns the role of a node that a token may be for.
+/// Parses the node role that a join token is requested for.
 fn node_role(text: &str) -> Result<NodeRole, Status> {
     match text.parse() {
         Ok(NodeRole::Operator) | Err(_) => Err(Status::invalid_argument(format!(
@@ -173,7 +175,8 @@ impl Trust for TrustService {
         };
         let checked = self.check_token(&name, &joining).await;
         checked.map_err(rejected)?;
-        // The bundle is read before the token is used up.
+        // Load the CA bundle and sign before redeeming the token, so that a failure here does not
+        // use up the token.
         let bundle = self.bundle()?;
         let authority = self.authority(bundle.clone()).await?;
         let signed = self.sign(&authority, &bundle, &join.request, &name)?;
@@ -237,8 +240,8 @@ impl Trust for TrustService {
                 "a join token is good for up to 7 days",
             ));
         }
-        // A node that joins sees the chain that controllers present, so the token has the pin of
-        // that chain.
+        // A joining node verifies the certificate chain that controllers present, so the token must
+        // contain the pin of that chain.
         let (_, pin) = self
             .tls
             .certificate()

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::machine::ReplicatedState;
 use crate::raft::{Machine as _, RestoreError};
 
-/// The size of the parts that are encrypted one by one, bytes. It limits the temporary copies.
+/// Size of the chunks in which the snapshot is encrypted, bytes. Encrypting chunk by chunk keeps
+/// temporary copies small.
 const CHUNK_BYTES: usize = 1 << 20;
 /// The first bytes of the encrypted form.
 const PREFIX: &[u8] = br#"{"encrypted":"#;
@@ -20,12 +21,13 @@ struct EncryptedMetadata<Text> {
     encrypted: Vec<Text>,
     /// A random id that binds the chunks to this backup.
     id: String,
-    /// The accounts that have functions, which `hearth restore` needs without a key.
+    /// The accounts that have functions. They are stored unencrypted, because `hearth restore`
+    /// needs them and has no key.
     accounts: Vec<AccountId>,
 }
 
-/// Returns the encryption context of a chunk. Chunks cannot be reordered, dropped or taken from
-/// another backup.
+/// Returns the encryption context of a chunk. It contains the backup's id and the chunk's number
+/// and count, so that chunks cannot be reordered, dropped or taken from another backup.
 fn purpose(id: &str, number: usize, count: usize) -> String {
     format!("backup\n{id}\n{number}\n{count}")
 }

@@ -32,8 +32,8 @@ use crate::blobs::{BlobError, Digest};
 pub const FORMAT_VERSION: u32 = 1;
 /// Size of a tar block, bytes. A header has one block, and content is filled up to whole blocks.
 const BLOCK_BYTES: usize = 512;
-/// Size of the data after the part that the digest covers, bytes: the digest's member, and the two
-/// empty blocks that end a tar.
+/// Size of the file's trailer, which the digest does not cover, bytes. It consists of the tar
+/// member with the digest, and the two empty blocks that end a tar file.
 const TAIL_BYTES: usize = 4 * BLOCK_BYTES;
 /// Largest accepted manifest, bytes: a million blobs.
 const MAX_MANIFEST_BYTES: u64 = 256 * 1024 * 1024;
@@ -53,7 +53,7 @@ pub struct Manifest {
     pub region: String,
     /// The log index of the metadata.
     pub applied_index: u64,
-    /// The term of the leader at that time.
+    /// The Raft term in which the backup was taken.
     pub term: u64,
     /// The time when the backup was started, milliseconds since 1970.
     pub taken_at_ms: u64,
@@ -65,10 +65,10 @@ pub struct Manifest {
     pub members: Vec<Member>,
 }
 
-/// A member of the file.
+/// One entry (tar member) of a backup file, as the manifest lists it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// The member's path.
+    /// The path inside the tar file.
     pub path: String,
     /// The member's length, bytes.
     pub bytes: u64,
@@ -93,7 +93,7 @@ impl Member {
         }
     }
 
-    /// Returns the digest of a blob's member, or `None` for another member.
+    /// Returns the blob's digest if this tar member is a blob, or `None` otherwise.
     fn digest(&self) -> Option<Digest> {
         let digest = Digest::from_hex(self.path.strip_prefix(BLOBS)?)?;
         (digest.to_hex() == self.sha256).then_some(digest)
@@ -155,13 +155,14 @@ fn header(path: &str, bytes: u64) -> [u8; BLOCK_BYTES] {
     *header.as_bytes()
 }
 
-/// Returns the number of zeros after content of `bytes`.
+/// Returns the number of zero bytes that pad content of length `bytes` to whole tar blocks.
 fn padding(bytes: u64) -> usize {
     let block = BLOCK_BYTES as u64;
     usize::try_from(bytes.next_multiple_of(block) - bytes).expect("less than a block")
 }
 
-/// Returns the end of the file, after the part that `sum` covers.
+/// Returns the file's trailer: the tar member with the digest `sum` of everything before it, and
+/// the end-of-archive blocks.
 fn tail(sum: Sha256) -> Vec<u8> {
     let content = format!("{}\n", hex::encode(sum.finalize()));
     let mut tail = header(DIGEST, content.len() as u64).to_vec();
@@ -284,7 +285,8 @@ mod tests {
         assert_eq!(paths, expected);
     }
 
-    /// Writing is slow, and the leader has to serve other requests meanwhile.
+    /// Serializing the metadata is slow, so it must not block the threads on which the leader
+    /// serves other requests.
     #[tokio::test]
     async fn metadata_is_written_on_another_thread() {
         let dir = tempfile::tempdir().unwrap();
@@ -318,7 +320,8 @@ mod tests {
         assert!(checked(&path, &good).is_ok());
     }
 
-    /// Returns a file with the right digest, which must still be rejected.
+    /// Recomputes the trailer of a modified backup file, so that its digest is valid and only the
+    /// other checks can reject it.
     fn signed(mut content: Vec<u8>) -> Vec<u8> {
         content.truncate(content.len() - TAIL_BYTES);
         let tail = tail(Sha256::new_with_prefix(&content));
@@ -364,8 +367,9 @@ mod tests {
         assert!(collected(taken(blobs), store).await.is_ok());
     }
 
-    /// Real consensus opens the directory. The node leads at once, has the functions and limits but
-    /// no workers, and continues after the gap.
+    /// Starts a real Raft node on a restored directory. The node must lead at once, have the
+    /// backup's functions and limits but no workers, and continue its log after the skipped
+    /// indexes.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_restored_directory_is_a_cluster_of_one_that_goes_on() {
         let (dir, path, _) = backup(&CODES).await;
@@ -434,7 +438,8 @@ mod tests {
         assert!(!new.data_dir.exists());
     }
 
-    /// The file was written by the first release with this format and is never written again.
+    /// The golden backup file was written by the first release with this format, and must never be
+    /// regenerated.
     #[tokio::test]
     async fn backups_of_format_1_stay_readable() {
         let golden = include_bytes!("golden/format-1.tar");

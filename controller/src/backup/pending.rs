@@ -1,5 +1,6 @@
-//! The second half of a restore. `hearth restore` has no key, so it stores the metadata as the
-//! backup has it. The controller decrypts it at its first start and creates its log from it.
+//! The second half of a restore. `hearth restore` has no decryption key, so it only copies the
+//! backup's metadata into the data directory. At its first start, the controller decrypts that
+//! metadata and creates its Raft log from it.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,13 +18,15 @@ use crate::options::Options;
 use crate::raft::storage::Storage;
 use crate::raft::{self, Machine as _};
 
-/// The file in the data directory: one line of JSON, and then the metadata.
+/// Name of the pending restore's file in the data directory. It contains one line of JSON, followed
+/// by the backup's metadata.
 const FILE: &str = "restore.pending";
-/// Number of log indexes that are skipped after the backup's. Nodes of the old cluster may remember
-/// changes that were committed after the backup, and their indexes are in this range. So no index
-/// of the restored cluster has two meanings.
+/// Number of log indexes that a restored cluster skips after the backup's index. Nodes of the old
+/// cluster may remember changes that were committed after the backup was taken. Their indexes fall
+/// into this gap, so the restored cluster never reuses one for a different change.
 const INDEX_GAP: u64 = 1 << 40;
-/// Number of terms that are skipped, for the same reason.
+/// Number of Raft terms that a restored cluster skips, so that it never reuses a term that the old
+/// cluster reached after the backup.
 const TERM_GAP: u64 = 1 << 32;
 
 /// A restored backup that no controller has loaded yet. All methods block.
@@ -85,8 +88,8 @@ impl PendingRestore {
         Ok(())
     }
 
-    /// Creates the log and the snapshot from the decrypted metadata, and deletes the pending file.
-    /// After a crash in between, the next start does all of it again.
+    /// Creates the Raft log and snapshot from the decrypted metadata, and then deletes the pending
+    /// file. If the process crashes before the deletion, the next start repeats all steps.
     pub(crate) fn complete(self, dir: &Path, storage: &dyn Storage) -> Result<(), RestoreError> {
         let mut machine = ReplicatedState::default();
         machine

@@ -24,10 +24,10 @@ pub enum VerifyError {
     /// The file does not begin like a backup.
     #[error("this is no backup of hearth, or its beginning is damaged")]
     NoBackup,
-    /// A later release wrote it.
+    /// The file has this newer format version, which this release cannot read.
     #[error("the backup has format {0}, this release reads up to {FORMAT_VERSION}")]
     Format(u32),
-    /// The bytes are not those that were written.
+    /// The file does not match its digest, so it has changed since it was written.
     #[error("the backup is damaged or truncated: its content does not have the digest at its end")]
     Digest,
     /// The digest is right, but the members do not match the manifest.
@@ -42,7 +42,8 @@ pub(super) struct BackupContents {
     pub(super) offsets: Vec<u64>,
 }
 
-/// Checks every digest of the file. `progress` gets the checked bytes and all bytes, at intervals.
+/// Checks every digest in a backup file. `progress` is called periodically with the number of bytes
+/// checked so far and the total.
 pub fn verify(file: &Path, progress: &mut dyn FnMut(u64, u64)) -> Result<Manifest, VerifyError> {
     contents(file, progress).map(|contents| contents.manifest)
 }
@@ -58,8 +59,8 @@ pub(super) fn contents(
     check_members(&mut file, length, manifest_bytes)
 }
 
-/// Returns the manifest's bytes. The version is checked first, since a later format may have its
-/// digest elsewhere.
+/// Reads the raw manifest. Its format version must be checked before the file's digest, because a
+/// newer format may store the digest elsewhere.
 fn manifest_bytes(file: &mut File) -> Result<Vec<u8>, VerifyError> {
     #[derive(Deserialize)]
     struct ManifestVersion {

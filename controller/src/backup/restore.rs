@@ -24,7 +24,6 @@ pub struct NewCluster {
     pub data_dir: PathBuf,
     /// The cluster's id; `None` keeps the backup's own.
     pub cluster_id: Option<String>,
-    /// The controller's id.
     pub node_id: u64,
     /// The address for controllers that join later, `host:port`.
     pub addr: String,
@@ -59,13 +58,12 @@ pub enum RestoreError {
     /// The directory cannot be written.
     #[error("cannot write {}", path.display())]
     Io {
-        /// The path.
+        /// The path that could not be written.
         path: PathBuf,
-        /// The error.
         #[source]
         source: io::Error,
     },
-    /// The directory cannot be claimed.
+    /// The data directory cannot be created for this controller.
     #[error("the data directory cannot be created")]
     DataDir(#[source] DataDirError),
     /// The blobs cannot be written.
@@ -76,9 +74,9 @@ pub enum RestoreError {
     Seed(#[source] SeedError),
 }
 
-/// Checks the whole of `file`, and creates a controller's data directory from it. `progress` gets
-/// the finished bytes and all bytes, first for the check, then for the blobs. After an error
-/// nothing is left in the directory.
+/// Verifies the backup `file`, and creates a controller's data directory from it. `progress` is
+/// called with the bytes done and the total, first during verification and then while the blobs are
+/// copied. After an error, nothing is left in the directory.
 pub async fn restore(
     file: &Path,
     new: &NewCluster,
@@ -115,8 +113,8 @@ pub async fn restore(
     Ok(restored)
 }
 
-/// Writes the directory. The identity comes last. A crash before that leaves a directory that is
-/// not empty and must be removed by hand.
+/// Writes the contents of the data directory, with the node's identity last. A crash before the
+/// identity is written leaves a non-empty directory that the operator must remove by hand.
 async fn write(
     file: &Path,
     contents: &BackupContents,
@@ -171,7 +169,7 @@ async fn open_at(path: &Path, offset: u64) -> Result<tokio::fs::File, RestoreErr
         .map_err(|error| RestoreError::Verify(VerifyError::Io(error)))
 }
 
-/// Returns a blob from the file. The store checks its digest once more.
+/// Streams a blob out of the backup file. The blob store verifies its digest again when storing it.
 async fn content(
     file: &Path,
     digest: Digest,

@@ -18,7 +18,8 @@ use crate::raft::WriteSnapshot;
 /// Chunks of a file.
 type ChunkStream = BoxStream<'static, Result<Bytes, BackupError>>;
 
-/// The metadata and the information about it, all captured at the same moment.
+/// The replicated state and the facts about it that a backup needs, all captured at the same
+/// moment.
 pub(crate) struct MetadataSnapshot {
     pub(crate) cluster_id: String,
     pub(crate) region: String,
@@ -27,14 +28,14 @@ pub(crate) struct MetadataSnapshot {
     pub(crate) taken_at_ms: u64,
     pub(crate) written_by: String,
     pub(crate) functions: u64,
-    /// The function that writes the replicated state in the form of snapshots.
+    /// Serializes the captured state in the snapshot format.
     pub(crate) metadata: WriteSnapshot,
     /// The blobs that functions reference, with their lengths.
     pub(crate) blobs: BTreeMap<Digest, u64>,
 }
 
-/// Returns the length of the file and its content. The metadata is written on a blocking thread,
-/// since that is slow with many functions.
+/// Returns the length of the backup file and a stream of its content. The metadata is serialized on
+/// a blocking thread, because that is slow with many functions.
 pub(crate) async fn file(
     taken: MetadataSnapshot,
     store: Arc<dyn BlobStore>,
@@ -68,7 +69,7 @@ fn written(taken: MetadataSnapshot, store: Arc<dyn BlobStore>) -> (u64, ChunkStr
     (manifest.file_bytes(), with_digest(content.boxed()))
 }
 
-/// Returns a member that is in memory.
+/// Returns the tar member for content that is already in memory.
 fn whole(path: &str, content: Bytes) -> ChunkStream {
     let bytes = content.len() as u64;
     let prefix = Bytes::copy_from_slice(&header(path, bytes));
@@ -81,7 +82,7 @@ fn whole(path: &str, content: Bytes) -> ChunkStream {
     one(prefix).chain(pieces).chain(fill(bytes)).boxed()
 }
 
-/// Returns the member of a blob. The blob is opened when its turn comes.
+/// Returns the tar member for a blob. The blob is not opened until the stream reaches it.
 fn blob(store: Arc<dyn BlobStore>, digest: Digest, bytes: u64) -> ChunkStream {
     let prefix = Bytes::copy_from_slice(&header(&Member::blob(digest, bytes).path, bytes));
     let opened = async move { store.get_stream(digest).await };
@@ -122,7 +123,8 @@ fn fill(bytes: u64) -> ChunkStream {
     stream::iter((!zeros.is_empty()).then_some(Ok(zeros))).boxed()
 }
 
-/// Appends the end of the file, which follows from the digest. After an error nothing more is sent.
+/// Hashes the content as it streams, and appends the trailer with its digest. After an error,
+/// nothing more is sent.
 fn with_digest(content: ChunkStream) -> ChunkStream {
     let state = Some((content, Sha256::new()));
     stream::unfold(state, |state| async move {

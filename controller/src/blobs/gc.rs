@@ -29,10 +29,10 @@ pub fn plan_gc(
         .collect()
 }
 
-/// Lists `store`, then calls `referenced`, then deletes the blobs without a reference. `referenced`
-/// must read after a linearizable read barrier. It is called only after the listing, so that it
-/// sees every reference created before a listed blob is evaluated. `grace` must be longer than the
-/// longest time between a put and its command.
+/// Deletes the unreferenced blobs in `store` that are older than `grace`. `referenced` returns the
+/// digests in use, and must read them after a linearizable read barrier. It is called after the
+/// store is listed, so that it sees every reference created before the listing ended. `grace` must
+/// exceed the longest time between uploading a blob and committing the command that references it.
 pub async fn collect<R>(
     store: &dyn BlobStore,
     referenced: impl FnOnce() -> R,
@@ -53,7 +53,8 @@ where
     for info in listed.iter().filter(|info| planned.contains(&info.digest)) {
         match store.delete_unchanged(info).await {
             Ok(true) => collected.deleted.push(info.digest),
-            // The blob was put again, and a command is about to reference it.
+            // Keep the blob: it was uploaded again since the listing, so a command is about to
+            // reference it.
             Ok(false) => {}
             Err(error) => {
                 tracing::warn!(digest = %info.digest, %error, "an unreferenced blob cannot be deleted");

@@ -1,6 +1,6 @@
-//! Blobs as files on this controller: `<dir>/ab/cdef…` by the hexadecimal digest. A file appears
-//! whole or not at all. It is moved aside when it no longer matches its digest or the disk cannot
-//! read it.
+//! Stores blobs as files on this controller, at `<dir>/ab/cdef…` by their hexadecimal digest. A
+//! file appears atomically. It is moved to a quarantine directory when it no longer matches its
+//! digest or the disk cannot read it.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write as _};
@@ -21,24 +21,25 @@ const TEMPORARY: &str = "tmp";
 /// The directory of corrupted files. They stay there until an operator inspects them.
 const QUARANTINE: &str = "quarantine";
 
-/// The space that blobs leave free on their disk, bytes. The Raft logs are on the same disk, and a
-/// log that cannot be written terminates the controller. There is room for the snapshots of both
-/// groups.
+/// Disk space that blobs must leave free, bytes. The Raft logs are on the same disk, and the
+/// controller exits if it cannot write a log. The reserve is also large enough for the snapshots of
+/// the metadata and of the message log.
 const RESERVE_BYTES: u64 = 1024 * 1024 * 1024;
-/// The divisor for a small disk: only this fraction of it stays free.
+/// On a small disk, the space that blobs must leave free is only the disk's size divided by this
+/// number.
 const RESERVE_PART: u64 = 20;
 
 /// A directory of blobs. Clones share it.
 #[derive(Debug, Clone)]
 pub struct LocalBlobs {
     dir: Arc<PathBuf>,
-    /// A counter that makes the names of unfinished files unique within this process. The directory
-    /// has one owner.
+    /// A counter that gives each unfinished file a unique name. That is sufficient because only one
+    /// process uses the directory.
     next: Arc<AtomicU64>,
-    /// The lock for renaming a file into place, refreshing its modification time, and deleting it
-    /// because of its age.
+    /// Serializes three operations on a blob's file: renaming it into place, refreshing its
+    /// modification time, and deleting it because of its age.
     naming: Arc<Mutex<()>>,
-    /// The size of the space that stays free, bytes.
+    /// Disk space that blobs must leave free, bytes.
     reserve: u64,
 }
 
@@ -126,7 +127,7 @@ impl LocalBlobs {
             for item in fs::read_dir(item.path())? {
                 let item = item?;
                 let name = format!("{prefix}{}", item.file_name().to_string_lossy());
-                // The file was deleted since, so it is left out.
+                // Skip a file that was deleted after the directory was read.
                 let Ok(meta) = item.metadata() else { continue };
                 if let Some(digest) = Digest::from_hex(&name) {
                     found.push(BlobInfo {
@@ -142,7 +143,8 @@ impl LocalBlobs {
     }
 }
 
-/// A file that is removed unless it is finished.
+/// A temporary file for a blob that is being written. Dropping it deletes the file, unless it has
+/// been renamed into place.
 struct PartialFile {
     file: Option<File>,
     path: PathBuf,
@@ -202,7 +204,7 @@ impl PartialFile {
 
 impl Drop for PartialFile {
     fn drop(&mut self) {
-        // A finished file no longer has this name.
+        // Ignore the error: a finished file has been renamed, so this path no longer exists.
         drop(fs::remove_file(&self.path));
     }
 }
@@ -257,8 +259,9 @@ async fn blocking<T: Send + 'static>(
 impl BlobStore for LocalBlobs {
     async fn put_stream(&self, expected: Digest, content: BlobStream) -> Result<(), BlobError> {
         if self.exists(expected).await? {
-            // The existing copy is read first. A corrupted copy is written again. A good one gets a
-            // new modification time, to restart the grace period of the garbage collection.
+            // Verify the existing copy by reading it. If it is corrupted, overwrite it. Otherwise
+            // only refresh its modification time, which restarts its grace period for garbage
+            // collection.
             let mut known = self.get_stream(expected).await?;
             while let Some(chunk) = known.next().await {
                 if chunk.is_err() {
@@ -367,8 +370,8 @@ mod tests {
         let digest = Digest::of(b"code");
         let path = store.path(digest);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
-        // No process has memory at its first address, so reading there fails as reading a bad
-        // sector does.
+        // Simulates a bad sector: address 0 is never mapped, so reading the start of
+        // `/proc/self/mem` fails with an I/O error.
         std::os::unix::fs::symlink("/proc/self/mem", path).unwrap();
         assert!(store.exists(digest).await.unwrap());
         let read = store.get(digest).await;

@@ -29,8 +29,8 @@ pub use s3::{ObjectBlobs, S3Options};
 pub use service::BlobPeerService;
 use sha2::{Digest as _, Sha256};
 
-/// Largest accepted blob, bytes. AWS's limit of an unzipped package is 250 MB (262,144,000 bytes),
-/// and a packed one is smaller.
+/// Largest accepted blob, bytes. It covers AWS's limit for an unzipped deployment package, 250 MB
+/// (262,144,000 bytes), and therefore any zipped package.
 pub const MAX_BLOB_BYTES: u64 = 256 * 1024 * 1024;
 
 /// Size of the chunks in which blobs are sent and read, bytes.
@@ -90,11 +90,11 @@ impl fmt::Debug for Digest {
 /// A blob in a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BlobInfo {
-    /// The blob's name.
+    /// The SHA-256 of the blob's content.
     pub digest: Digest,
     /// The blob's size, bytes.
     pub length: u64,
-    /// The time when the blob was last put here.
+    /// The time when the blob was last uploaded to this store.
     pub modified: SystemTime,
 }
 
@@ -112,7 +112,7 @@ pub enum BlobError {
         /// The digest of the bytes.
         actual: Digest,
     },
-    /// The copy no longer matches its digest; it was moved aside.
+    /// The stored copy no longer matches its digest, and was quarantined.
     #[error("blob {0} is corrupted")]
     Corrupted(Digest),
     /// The blob is larger than [`MAX_BLOB_BYTES`]; nothing was stored.
@@ -127,16 +127,16 @@ pub enum BlobError {
     /// Fewer controllers than a majority stored the blob before the deadline. Some may have it.
     #[error("blob {digest} reached {stored} of the {needed} controllers needed: {detail}")]
     NoMajority {
-        /// The blob.
         digest: Digest,
         /// The number of controllers that have the blob.
         stored: usize,
         /// The number of controllers that must have it.
         needed: usize,
-        /// The responses of the other controllers.
+        /// The responses of the controllers that did not store the blob.
         detail: String,
     },
-    /// Too few controllers responded to be sure that no majority has the blob.
+    /// It is unknown whether the blob exists, because too few controllers responded to rule out
+    /// that a majority has it.
     #[error("too few controllers respond to determine whether blob {0} exists")]
     Unsure(Digest),
     /// The disk or the store failed.
@@ -144,7 +144,6 @@ pub enum BlobError {
     Io {
         /// The action that failed.
         action: &'static str,
-        /// The blob.
         digest: Digest,
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
@@ -197,8 +196,8 @@ pub trait BlobStore: Send + Sync + fmt::Debug + 'static {
     }
 }
 
-/// Returns the whole content of a stream. [`MAX_BLOB_BYTES`] limits its size, because streams are
-/// checked.
+/// Reads a whole blob stream into memory. The result is at most [`MAX_BLOB_BYTES`], because blob
+/// streams enforce that limit.
 pub(crate) async fn collect(mut stream: BlobStream) -> Result<Bytes, BlobError> {
     let mut content = Vec::new();
     while let Some(chunk) = stream.try_next().await? {

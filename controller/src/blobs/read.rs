@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::{BlobError, BlobStream, Digest, MAX_BLOB_BYTES};
 
-/// The digest and size of the bytes so far.
+/// Computes the digest and the size of a blob incrementally, chunk by chunk.
 #[derive(Debug, Default)]
 pub(super) struct DigestCheck {
     sum: Sha256,
@@ -15,7 +15,7 @@ pub(super) struct DigestCheck {
 }
 
 impl DigestCheck {
-    /// Adds the next chunk. Returns an error once there are too many bytes.
+    /// Hashes the next chunk. Returns an error once the blob exceeds the maximum blob size.
     pub(super) fn add(&mut self, chunk: &[u8]) -> Result<(), BlobError> {
         self.length += chunk.len() as u64;
         if self.length > MAX_BLOB_BYTES {

@@ -1,5 +1,6 @@
-//! Blobs on a majority of the controllers. They are put here and at peers before a put succeeds.
-//! They are read from here, or from any peer that has them. The files are in [`super::local`].
+//! A blob store that replicates each blob to a majority of the controllers. A put succeeds only
+//! once that majority has the blob. A read uses the local copy, or else any peer that has one. The
+//! local files are handled in [`super::local`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,18 +23,20 @@ use super::service::MAX_MESSAGE_BYTES;
 use super::{BlobError, BlobInfo, BlobStore, BlobStream, Digest, LocalBlobs, collect};
 use crate::raft::{Consensus, Dialer, Machine};
 
-/// Deadline of one transfer: 256 MiB at a few MB per second.
+/// Timeout for transferring one blob to or from a peer. It allows for 256 MiB at a few MB per
+/// second.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Deadline for a query to a peer.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The current controllers with id and address, this one included.
+/// Provides the ids and addresses of the current controllers, including this one.
 pub trait BlobPeers: Send + Sync + fmt::Debug + 'static {
     /// Returns all controllers that count for a majority.
     fn controllers(&self) -> BTreeMap<u64, String>;
 }
 
-/// Controllers serve blobs at the address where they serve Raft, and only voters count.
+/// The blob peers are the Raft voters, because a controller serves blobs at its Raft address.
+/// Learners do not count toward a majority.
 impl<M: Machine> BlobPeers for Consensus<M> {
     fn controllers(&self) -> BTreeMap<u64, String> {
         self.members().voters
@@ -120,8 +123,8 @@ impl ReplicatedBlobs {
         }
     }
 
-    /// Returns the blob from one peer, unchecked. Returns `None` if the peer does not have it or
-    /// does not respond.
+    /// Fetches a blob from one peer, without verifying its digest. Returns `None` if the peer does
+    /// not have the blob or does not respond.
     async fn fetch(&self, address: &str, digest: Digest) -> Option<BlobStream> {
         let request = with_deadline(
             pb::GetBlobRequest {
@@ -151,7 +154,8 @@ impl ReplicatedBlobs {
         Some(chunks.boxed())
     }
 
-    /// Returns the blob from the first peer that has it. The blob is stored here if there is room.
+    /// Fetches a blob from the first peer that has it, and also stores a local copy if the disk has
+    /// room.
     async fn repair(&self, digest: Digest) -> Result<BlobStream, BlobError> {
         for address in self.others().values() {
             let Some(content) = self.fetch(address, digest).await else {
@@ -189,8 +193,8 @@ impl ReplicatedBlobs {
     }
 }
 
-/// Returns the messages of a put. A corrupted copy ends the stream early, and the peer then rejects
-/// the blob.
+/// Returns the gRPC messages that upload a blob to a peer. If the local copy is corrupted, the
+/// stream ends early, so that the peer rejects the blob.
 fn put_parts(start: pb::BlobStart, content: BlobStream) -> PutParts {
     use pb::put_blob_request::Part;
     let chunks = content
@@ -204,8 +208,8 @@ fn put_parts(start: pb::BlobStart, content: BlobStream) -> PutParts {
     )
 }
 
-/// The stream of these messages. It is a named type, because the compiler cannot prove that a task
-/// is `Send` if it holds the boxed stream across an await.
+/// The stream of gRPC messages that upload a blob to a peer. It is a newtype because the compiler
+/// cannot prove that a task is `Send` if it holds the bare boxed stream across an await.
 struct PutParts(BoxStream<'static, pb::PutBlobRequest>);
 
 impl Stream for PutParts {
@@ -224,11 +228,12 @@ fn with_deadline<T>(message: T, timeout: Duration) -> Request<T> {
 
 #[async_trait]
 impl BlobStore for ReplicatedBlobs {
-    /// Succeeds once a majority of the controllers has the blob. The other copies are still being
-    /// written then. If one fails, it is repaired at its first read.
+    /// Succeeds once a majority of the controllers has the blob. The remaining copies are written
+    /// in the background. A controller whose copy failed fetches the blob when it is first read
+    /// there.
     async fn put_stream(&self, expected: Digest, content: BlobStream) -> Result<(), BlobError> {
-        // This controller stores the blob first, so that the peers' copies are made from a checked
-        // one.
+        // Store the blob locally first, so that the peers receive a copy whose digest has been
+        // verified.
         self.local.put_stream(expected, content).await?;
         let mut controllers = self.peers.controllers();
         let needed = controllers.len() / 2 + 1;
@@ -240,7 +245,8 @@ impl BlobStore for ReplicatedBlobs {
             .into_values()
             .map(|address| {
                 let store = self.clone();
-                // A separate task also completes the copies beyond the majority.
+                // Spawn each transfer, so that it continues after a majority has been reached and
+                // this call has returned.
                 tokio::spawn(async move { store.put_at(address, expected).await })
             })
             .collect();
@@ -282,8 +288,8 @@ impl BlobStore for ReplicatedBlobs {
         }
     }
 
-    /// Whether any controller has a copy. The result is false only when so many controllers have
-    /// none that no majority can have the blob.
+    /// Whether any controller has a copy of the blob. Returns `false` only if so many controllers
+    /// report no copy that a majority cannot have it.
     async fn exists(&self, digest: Digest) -> Result<bool, BlobError> {
         if self.local.exists(digest).await? {
             return Ok(true);
@@ -308,7 +314,8 @@ impl BlobStore for ReplicatedBlobs {
         Err(BlobError::Unsure(digest))
     }
 
-    /// Deletes this controller's copy. Each controller collects its own garbage, by the same rule.
+    /// Deletes only this controller's copy, because each controller runs the same garbage
+    /// collection on its own copies.
     async fn delete(&self, digest: Digest) -> Result<(), BlobError> {
         self.local.delete(digest).await
     }

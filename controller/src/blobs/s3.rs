@@ -16,7 +16,7 @@ use object_store::{
 use super::read::{DigestCheck, checked};
 use super::{BlobError, BlobInfo, BlobStore, BlobStream, Digest, in_chunks};
 
-/// Deadline of one HTTP request: a part of 5 MiB over a slow link.
+/// Timeout of one HTTP request. It allows for uploading a 5 MiB part over a slow link.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of retries of one request, and the longest time of all retries together.
@@ -27,7 +27,8 @@ const PARTS_IN_FLIGHT: usize = 4;
 /// Largest blob that is put in one request, bytes.
 const SINGLE_PUT_BYTES: usize = 5 * 1024 * 1024;
 
-/// Name of the object with the id of the cluster that the blobs belong to. It is beside the blobs.
+/// Name of the object, stored beside the blobs, that contains the id of the cluster which owns
+/// them.
 pub(crate) const OWNER: &str = "hearth-owner";
 
 /// The bucket's location and credentials.
@@ -85,7 +86,7 @@ impl ObjectBlobs {
             .with_client_options(client)
             .with_retry(retry);
         if let Some(endpoint) = &options.endpoint {
-            // Self-hosted stores rarely have a DNS name per bucket.
+            // Use path-style URLs, because self-hosted stores rarely have a DNS name per bucket.
             builder = builder
                 .with_endpoint(endpoint)
                 .with_virtual_hosted_style_request(false);
@@ -110,8 +111,8 @@ impl ObjectBlobs {
         }
     }
 
-    /// Whether the blobs belong to the cluster of this id. Blobs without an owner belong to it from
-    /// now on.
+    /// Whether the cluster with this id owns the blobs. If the store has no owner yet, this call
+    /// claims it for that cluster.
     pub async fn is_owned_by(&self, id: &str) -> Result<bool, BlobError> {
         let key = self.prefix.clone().join(OWNER);
         let failed = |source: object_store::Error| BlobError::Store {
@@ -127,7 +128,8 @@ impl ObjectBlobs {
         let create = PutMode::Create.into();
         let put = self.store.put_opts(&key, payload.clone(), create).await;
         match put {
-            // Another cluster may have been faster: the stored id counts.
+            // Another cluster may have claimed the store first. Either way, the id that is now
+            // stored decides who owns it.
             Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => {}
             Err(error) if has_no_conditions(&error) => {
                 let put = self.store.put(&key, payload).await;
@@ -190,8 +192,8 @@ impl ObjectBlobs {
     }
 }
 
-/// Whether the store reports that it does not support conditional requests. S3-compatible stores do
-/// so by status 501, which the client returns only as text.
+/// Whether an error means that the store does not support conditional requests. S3-compatible
+/// stores report that with status 501, which the client library exposes only in the error text.
 fn has_no_conditions(error: &object_store::Error) -> bool {
     match error {
         object_store::Error::NotImplemented { .. } => true,
@@ -243,9 +245,11 @@ impl BlobStore for ObjectBlobs {
         let object = self.store.get(&self.key(digest)).await;
         let chunks = object.map_err(failed(digest, "get"))?.into_stream();
         let chunks = chunks.map_err(move |error| failed(digest, "read")(error));
-        // The store's client chooses its chunk size, but messages have a limit.
+        // Split the chunks again, because the S3 client may return chunks that exceed the gRPC
+        // message limit.
         let chunks = chunks.map_ok(in_chunks).try_flatten();
-        // The store's operator has to inspect a corrupted blob; a new put replaces it.
+        // A corrupted blob is only logged, and left in place for the store's operator to inspect.
+        // Uploading the blob again replaces it.
         Ok(checked(digest, chunks, move || {
             tracing::error!(%digest, "blob is corrupted in the object store");
         }))
@@ -266,9 +270,9 @@ impl BlobStore for ObjectBlobs {
         }
     }
 
-    /// Removes the blob, but without a condition, since the store has no conditional delete. A put
-    /// between the check and the deletion is lost. This can happen in one round trip, once per
-    /// unreferenced blob older than the grace period.
+    /// Checks that the blob is unchanged and then deletes it. The two steps are not atomic, because
+    /// the store has no conditional delete, so an upload between them is lost. That window lasts
+    /// one round trip, and occurs once for each unreferenced blob older than the grace period.
     async fn delete_unchanged(&self, info: &BlobInfo) -> Result<bool, BlobError> {
         match self.store.head(&self.key(info.digest)).await {
             Ok(found) if SystemTime::from(found.last_modified) > info.modified => Ok(false),

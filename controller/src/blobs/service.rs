@@ -1,5 +1,6 @@
-//! Serves this controller's own blobs to other controllers and to workers. It also returns the
-//! blobs of a store that all controllers share, since workers do not know that store.
+//! Serves this controller's local blobs to other controllers and to workers. If all controllers
+//! share an object store, this service also serves that store's blobs, because workers have no
+//! direct access to it.
 
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -85,7 +86,8 @@ impl BlobPeer for BlobPeerService {
     ) -> Result<Response<Self::GetBlobStream>, Status> {
         let message = request.into_inner();
         let digest = self.check(&message.cluster_id, &message.sha256)?;
-        // Another controller's copies are never returned: the caller asks each controller itself.
+        // Never fetch the blob from another controller here, because the caller asks each
+        // controller itself.
         let content = match (self.local.get_stream(digest).await, &self.shared) {
             (Err(BlobError::NotFound(_)), Some(shared)) => shared.get_stream(digest).await,
             (own, _) => own,
@@ -120,8 +122,8 @@ impl BlobPeer for BlobPeerService {
     }
 }
 
-/// Returns the chunks after the start message. An incomplete stream ends in an error, so nothing of
-/// it is stored.
+/// Returns the content chunks that follow the start message of an upload. An incomplete upload ends
+/// in an error, so that no part of it is stored.
 fn received(digest: Digest, parts: Streaming<pb::PutBlobRequest>) -> BlobStream {
     use pb::put_blob_request::Part;
     stream::try_unfold(parts, move |mut parts| async move {

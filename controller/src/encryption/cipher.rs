@@ -1,10 +1,12 @@
 //! The format of encrypted values: marker (16 bytes), salt (16), AES-256-GCM ciphertext, tag (16).
 //!
-//! Each value has its own key, the HMAC-SHA256 of its salt under the data key. One key with random
-//! nonces is safe for 2^32 values only, which a busy log writes within days.
+//! Each value is encrypted with its own key, the HMAC-SHA256 of its salt under the data key. A
+//! single key with random nonces would be safe for only 2^32 values, which a busy log writes within
+//! days.
 //!
-//! The marker is a random part of the data key. A value without it was written before the key
-//! existed and is returned as it is. No tenant could have put the marker into such a value.
+//! The marker distinguishes encrypted values from plaintext: a value without it was written before
+//! the data key existed, and is returned unchanged. The marker is a random part of the data key, so
+//! no tenant could have put it into a plaintext value.
 
 use std::{fmt, io};
 
@@ -32,7 +34,7 @@ impl fmt::Debug for Cipher {
 }
 
 impl Cipher {
-    /// Returns `None` if the key does not have [`DATA_KEY_BYTES`].
+    /// Creates a cipher from a data key. Returns `None` unless the key is [`DATA_KEY_BYTES`] long.
     pub(super) fn new(data_key: &[u8], random: SharedRandom) -> Option<Self> {
         let (marker, secret) = data_key.split_first_chunk()?;
         (data_key.len() == DATA_KEY_BYTES).then(|| Self {

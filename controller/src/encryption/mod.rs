@@ -43,7 +43,8 @@ pub(crate) fn vault(options: &Options) -> Option<Vault> {
         _ => &options.environments.key,
     };
     let old = &options.environments.old_keys;
-    // The session key was the current key until `[environments] key` was set.
+    // Include the session key as a decryption key, because it was used for encryption until the
+    // operator set `[environments] key`.
     let keys = std::iter::once(current)
         .chain(old)
         .chain([&options.iam.session_key]);
@@ -52,8 +53,9 @@ pub(crate) fn vault(options: &Options) -> Option<Vault> {
     (!current.0.is_empty()).then(|| Vault::new(keys.map(|key| key.0.as_str()), ""))
 }
 
-/// Returns a storage that encrypts with the data key in `dir`, and creates the key on first use.
-/// Without a vault, and without a data key from an earlier start, it returns `storage`. Blocks.
+/// Wraps `storage` so that it encrypts with the data key in `dir`, and creates that key on first
+/// use. Returns `storage` unchanged if there is neither a vault nor a data key from an earlier
+/// start. Blocks.
 pub(crate) fn wrap(
     storage: Arc<dyn Storage>,
     dir: &Path,
@@ -76,10 +78,12 @@ pub(crate) fn wrap(
     let wrong_key = || KeyError::WrongKey(path.clone());
     let key = key.ok_or_else(wrong_key)?;
     let cipher = Cipher::new(&key, random.clone()).ok_or_else(wrong_key)?;
-    // Each start encrypts the data key with the current key, so it no longer needs an old one.
+    // Re-encrypt the data key with the current cluster key on every start, so that older cluster
+    // keys are no longer needed to read it.
     let encrypted = vault.and_then(|vault| vault.encrypt(PURPOSE, &key, random));
     match save(&*files, dir, &encrypted.ok_or_else(wrong_key)?) {
-        // A controller with a full disk must start, so that it can delete data.
+        // If the disk is full, keep the existing key file and continue, because the controller must
+        // be able to start in order to delete data.
         Err(error) if files.read(&path).is_ok() && error.kind() == io::ErrorKind::StorageFull => {
             tracing::warn!(%error, "the data key is not encrypted with the current key yet");
         }
@@ -176,7 +180,8 @@ mod tests {
             let mut changed = good.clone();
             changed[at] ^= 1;
             for bad in [changed, good[..at].to_vec()] {
-                // Without its marker a value counts as plain, and fails the checksum of its format.
+                // A value with a damaged marker is returned unchanged as plaintext. The checksum of
+                // the log or snapshot format then detects the damage.
                 let read = cipher.decrypt(b"c", bad.clone());
                 assert!(read.is_err() || (at < 16 && read.unwrap() == bad), "{at}");
             }

@@ -1,5 +1,6 @@
-//! The storage that encrypts the values of logs and the contents of files. The markers of a log
-//! stay in plaintext: they hold votes, indexes and the ids of the node and the cluster.
+//! A storage wrapper that encrypts Raft log values and file contents. A log's markers (small
+//! metadata records) stay in plaintext, because they hold only votes, indexes and the ids of the
+//! node and the cluster.
 
 use std::io;
 use std::ops::Range;
@@ -10,7 +11,8 @@ use std::time::Duration;
 use super::cipher::Cipher;
 use crate::raft::storage::{Files, LogChange, LogEngine, LogKey, LogValues, Storage};
 
-/// The context of files. It does not include their names, since files are renamed.
+/// The encryption context for all files. It does not include the file name, because files are
+/// renamed after they are written.
 const FILE_CONTEXT: &[u8] = b"file";
 
 /// A [`Storage`], a [`LogEngine`] or [`Files`] with encryption.

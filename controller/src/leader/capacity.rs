@@ -1,5 +1,5 @@
-//! Capacity for gateways: plans capacity requests, commits grants and notifies workers. The
-//! decisions are in `hearth_core::permits`.
+//! Handles gateways' requests for capacity: plans which workers get more permits, commits those
+//! grants and notifies the workers. The planning rules are in `hearth_core::permits`.
 
 use std::collections::BTreeSet;
 
@@ -21,13 +21,14 @@ use crate::reconcile::observed::ObservedWorkers;
 use crate::state::command::Command;
 use crate::state::reply::Reply;
 
-/// How many of a pool's permit holders, and how many other workers, a decision checks first. Most
-/// pools have no more holders than this, and permits can be spread over far fewer workers. All
-/// workers are checked only when these are not enough.
+/// To keep planning cheap, it first examines only this many workers that hold permits of the pool,
+/// and `OTHERS_EXAMINED` other workers. That usually suffices, because most pools have fewer
+/// holders and new permits need far fewer workers. All workers are examined only if these are not
+/// enough.
 const HOLDERS_EXAMINED: usize = 64;
 const OTHERS_EXAMINED: usize = 32;
-/// The number of waiting invocations for each further worker that is checked. So a large burst is
-/// spread over more workers.
+/// Planning examines one additional worker for every this many waiting invocations, so that a large
+/// burst is spread over more workers.
 const WAITING_EACH: u32 = 32;
 
 /// The result of planning a capacity request.
@@ -36,13 +37,14 @@ enum PlanOutcome {
     Grow {
         pool: PoolKey,
         plan: GrowPlan,
-        /// Workers that have not reported a share yet. They may have capacity by now.
+        /// Workers that have not yet reported on their latest grant, and so may have free permits
+        /// that the leader does not know about.
         unreported: Vec<NodeId>,
     },
 }
 
-/// Returns the workers with a session that have not reported a share yet. They matter before a
-/// gateway is told that no permit is left.
+/// Returns the connected workers that have not yet reported on their latest grant of the pool. They
+/// may have free permits, so they must be considered before a gateway is throttled.
 fn unreported(
     table: &GrantTable,
     need: &CapacityNeed,
@@ -54,7 +56,8 @@ fn unreported(
         let reported = observed.worker(*worker).filter(|w| w.last_heard >= since);
         let is_behind = reported.is_some_and(|w| {
             let report = permits.report(*worker, &need.pool);
-            // The worker's report from before its new connection may be old.
+            // A worker that has not reported since it reconnected counts too, because its earlier
+            // report may be stale.
             !w.has_reported() || report.map(|r| r.sequence) != Some(granted.sequence)
         });
         is_behind && !need.outside.contains(worker)
@@ -63,9 +66,12 @@ fn unreported(
     shares.map(|(worker, _)| worker).collect()
 }
 
-/// Whether a holder may soon have free permits. A draining worker releases its unused permits. A
-/// worker that lost its connection, or has not found this leader yet, may have some. Permits that a
-/// worker has released are free after their commit, unless the limit has fallen.
+/// Whether a worker's share of a pool may soon yield free permits. That is so in three cases:
+/// - The worker is draining, and so releases its unused permits.
+/// - The worker has lost its connection or has not found this leader yet, so it may have idle
+///   permits.
+/// - The worker has released permits. They become free once that is committed, unless the pool's
+///   limit was lowered.
 fn may_spare(
     worker: NodeId,
     granted: CommittedShare,
@@ -91,7 +97,8 @@ fn others_examined(requested: u32) -> usize {
     others.map_or(usize::MAX, |others| others.max(OTHERS_EXAMINED))
 }
 
-/// Returns the configuration of a version that invocations run with.
+/// Returns the configuration with which invocations of a version run. For `$LATEST`, that is the
+/// previous configuration until an update has succeeded.
 fn serving_config(function: &Function, version: Version) -> &FunctionConfig {
     let published = match version {
         Version::Latest => None,
@@ -108,8 +115,8 @@ impl LeaderTerm {
         reply: oneshot::Sender<pb::NeedCapacityReply>,
     ) {
         self.deps.metrics.needs.inc();
-        // A waiting gateway asks through several controllers. After the first response it cancels
-        // the other requests.
+        // Skip a cancelled request. A gateway sends its request through several controllers, and
+        // cancels the others after the first response.
         if reply.is_closed() {
             return;
         }
@@ -183,7 +190,8 @@ impl LeaderTerm {
                 count: requested,
                 pool,
             };
-            // A function that may not run at all is rejected, however many permits workers hold.
+            // If the pool's limit is zero, the function may not run at all. The request is then
+            // rejected, however many permits workers still hold.
             let may_run = table.limit(&need.pool) > Some(0);
             let ejected = ejected.filter(|_| may_run).unwrap_or_default();
             let holders = || table.shares(&need.pool).map(|(worker, _)| worker);
@@ -208,8 +216,9 @@ impl LeaderTerm {
             } else {
                 Vec::new()
             };
-            // Permits may be idle on workers that no gateway sends to. They move away once they are
-            // reported.
+            // A worker that the gateways have ejected may hold idle permits that it has not
+            // reported yet. Wait for its report, after which those permits can move to another
+            // worker.
             let may_move = unreported.iter().any(|worker| ejected.contains(worker));
             let may_spare = |(worker, granted)| {
                 may_spare(worker, granted, table, &need.pool, permits, observed, now)
@@ -243,7 +252,8 @@ impl LeaderTerm {
                 self.push_urgent(changes);
                 self.needs.await_grant(key, pool, now);
             }
-            // These workers have released their idle permits since their reports.
+            // These workers' shares have changes waiting to be committed, so the idle permits that
+            // they reported are already released. Wait for the commit and plan again.
             GrowPlan::UseIdle(workers) if workers.iter().all(is_changing) => {
                 self.needs.await_change(key, pool, now);
             }
@@ -256,7 +266,8 @@ impl LeaderTerm {
             GrowPlan::NoRoom => self
                 .needs
                 .respond(key, |_| needs::without_workers(Outcome::NoWorker)),
-            // Shares that were granted a moment ago look used up until the worker's next report.
+            // A new grant looks fully used until the worker reports on it. So offer the workers
+            // that have not reported before throttling the gateway.
             GrowPlan::Throttle => self.respond_with_workers(key, &pool, unreported),
         }
     }
@@ -278,8 +289,9 @@ impl LeaderTerm {
         }
     }
 
-    /// Returns the workers to each gateway that they have not rejected. The other gateways are told
-    /// that the limit is reached, since a rejection is newer than a report.
+    /// Responds to each waiting gateway with those of `workers` that have not already rejected its
+    /// invocations. If all of them have, the gateway is told that the concurrency limit is reached,
+    /// because a worker's rejection is more recent than its report.
     fn respond_with_workers(&mut self, key: &NeedKey, pool: &PoolKey, workers: &[NodeId]) {
         let throttled = &self.deps.metrics.throttled;
         self.needs.respond(key, |waiter| {
@@ -290,7 +302,8 @@ impl LeaderTerm {
                 .collect();
             if left.is_empty() {
                 throttled.inc();
-                // If no worker rejected the request, all permits are in use.
+                // `rejected` is zero if there was no worker to offer at all, which means that all
+                // permits are in use.
                 tracing::debug!(%pool, rejected = workers.len(), "a gateway was notified of the limit");
                 needs::at_limit(pool)
             } else {
@@ -300,7 +313,8 @@ impl LeaderTerm {
     }
 
     pub(super) fn on_permit_tick(&mut self) {
-        // The results of the last ticks are not in the table yet, and would be found again.
+        // Skip planning while commits are backlogged. The changes from earlier ticks are not in the
+        // grant table yet, so the same changes would be planned again.
         if !self.proposals.commits.is_behind() {
             self.plan_reclaims_and_repairs();
         }
@@ -348,7 +362,8 @@ impl LeaderTerm {
         self.push_by(GrantCommitQueue::push, changes);
     }
 
-    /// Adds new permits, which take priority over repairs.
+    /// Queues grants of new permits ahead of the periodic repairs of shares, because gateways are
+    /// waiting for them.
     pub(crate) fn push_urgent(&mut self, changes: Vec<GrantChange>) {
         self.push_by(GrantCommitQueue::push_urgent, changes);
     }
@@ -367,7 +382,7 @@ impl LeaderTerm {
         }
     }
 
-    /// Puts all collected changes into one entry.
+    /// Proposes the queued grant changes as one log entry.
     pub(super) fn flush_commits(&mut self) {
         if let Some(changes) = self.proposals.commits.next_batch() {
             let command = Command::ChangeGrants {
@@ -464,7 +479,7 @@ mod tests {
     use super::*;
     use crate::reconcile::observed::ObservedWorker;
 
-    /// The pool has two permits, both with one worker.
+    /// In every case, the pool has two permits and one worker holds both.
     #[test]
     fn unused_permits_that_a_worker_gives_back_are_waited_for() {
         let pool = PoolKey::unreserved(&"123456789012".parse().unwrap());

@@ -1,6 +1,6 @@
-//! Batches grant changes for the log. Changes accumulate while one entry is being committed, so the
-//! rate of entries depends on the disk and not on demand. `hearth_core::permits` decides on the
-//! changes.
+//! Batches changes of permit grants into Raft log entries. Changes accumulate while the previous
+//! entry is being committed, so the rate of entries is bounded by the disk's speed and does not
+//! grow with demand. `hearth_core::permits` decides on the changes.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -10,20 +10,22 @@ use hearth_core::permits::GrantChange;
 /// Maximum number of changes in one entry. A change is at most about 300 bytes of JSON, an entry at
 /// most 64 KiB.
 const BATCH_MAX: usize = 128;
-/// Maximum number of queued changes of each kind. Beyond it the newest are rejected, and the tick
-/// repeats the important ones.
+/// Maximum length of the urgent queue and of the normal queue. Further changes are rejected, and
+/// the periodic tick plans the important ones again.
 const QUEUE_MAX: usize = 65_536;
-/// Maximum number of queued changes that are searched. More are queued only after an outage.
+/// Maximum number of queued changes that one search of the queue examines. The queue is longer than
+/// this only after an outage.
 const EXAMINED_MAX: usize = 8 * BATCH_MAX;
 
-/// The queue of changes for the log.
+/// The grant changes that wait to be committed to the Raft log.
 #[derive(Debug, Default)]
 pub(crate) struct GrantCommitQueue {
-    /// Changes that gateways wait for. They go first, as thousands of shares may be repaired after
-    /// an outage.
+    /// Changes that gateways are waiting for. They are committed first, so that they do not wait
+    /// behind the thousands of share repairs that may follow an outage.
     urgent: VecDeque<GrantChange>,
     queue: VecDeque<GrantChange>,
-    /// The shares in the in-flight entry.
+    /// The (worker, pool) shares that the entry being committed changes. `None` if no entry is in
+    /// flight.
     in_flight: Option<BTreeSet<(NodeId, PoolKey)>>,
 }
 
@@ -33,20 +35,21 @@ impl GrantCommitQueue {
         push(&mut self.queue, change)
     }
 
-    /// Does the same as [`Self::push`], but before all changes that are not urgent. This is for new
-    /// permits only. A larger share makes earlier changes of it invalid, and the table rejects
-    /// these.
+    /// Like [`Self::push`], but queues the change ahead of all non-urgent ones. Use it only to
+    /// grant new permits. Overtaking is safe then, because enlarging a share invalidates earlier
+    /// changes to that share, and the grant table rejects them.
     pub(crate) fn push_urgent(&mut self, change: GrantChange) -> bool {
         push(&mut self.urgent, change)
     }
 
-    /// Whether more changes wait than fit into the next entry. The results of the last tick are
-    /// then still pending, and another tick would find them again.
+    /// Whether more changes are queued than fit into the next log entry. If so, the changes that
+    /// the last tick planned are still uncommitted, and another tick would only plan them again.
     pub(crate) fn is_behind(&self) -> bool {
         self.queue.len() > BATCH_MAX
     }
 
-    /// Whether a change of the share is in the in-flight entry, or waits for one of the next few.
+    /// Whether a change to this worker's share of the pool is being committed, or is queued for one
+    /// of the next few log entries.
     pub(crate) fn has_pending_change(&self, worker: NodeId, pool: &PoolKey) -> bool {
         let mut next = self.queue.iter().take(EXAMINED_MAX);
         let share = (worker, pool.clone());
@@ -144,8 +147,8 @@ mod tests {
         assert_eq!(changing(&commits), [false, false]);
     }
 
-    /// After an outage the repair of all workers' shares takes seconds. Gateways ask for permits in
-    /// that time.
+    /// After an outage, repairing the shares of all workers takes seconds. Gateways that ask for
+    /// permits in that time must not wait for it.
     #[test]
     fn urgent_changes_do_not_wait_for_repairs() {
         let mut commits = GrantCommitQueue::default();

@@ -32,8 +32,8 @@ pub(crate) use term::{LeaderTerm, TaskResult};
 pub(crate) use terms::{Deps, LeaderWatch, run};
 use tokio::sync::{mpsc, oneshot};
 
-/// Maximum queued events for the leader's task; further senders have to wait. The task needs a few
-/// milliseconds for them.
+/// Maximum events queued for the leader task. When the queue is full, senders wait. The task
+/// handles a full queue in a few milliseconds.
 const EVENTS_MAX: usize = 1_024;
 /// Maximum queued orders for one worker's connection. A worker with more is disconnected, and
 /// reconnects.
@@ -52,7 +52,7 @@ pub(crate) struct LeaderOptions {
 pub(crate) enum LeaderEvent {
     /// A worker opened a session.
     Open {
-        /// The number of the session, unique on this controller.
+        /// The session's id, unique on this controller.
         session: u64,
         register: pb::RegisterWorker,
         /// The channel for orders. The leader closes it to end the session.
@@ -77,14 +77,15 @@ pub(crate) enum LeaderEvent {
         /// The status by version.
         reply: oneshot::Sender<BTreeMap<u64, ProvisionedStatus>>,
     },
-    /// A gateway needs capacity. A dropped `reply` means: retry.
+    /// A gateway asks for capacity to run invocations. If `reply` is dropped without a response,
+    /// the gateway retries.
     Need {
         request: pb::NeedCapacityRequest,
         reply: oneshot::Sender<pb::NeedCapacityReply>,
     },
 }
 
-/// A worker with a session, for operators.
+/// The status of a connected worker, as shown to operators.
 #[derive(Clone, Debug)]
 pub(crate) struct WorkerStatus {
     pub(crate) id: NodeId,

@@ -1,6 +1,6 @@
-//! Gateways that wait for capacity, grouped by version. They get a response when a worker has
-//! accepted a grant, or when the limit is reached. A gateway that waits too long gets no response.
-//! The decisions are in `hearth_core::permits`.
+//! Pending capacity requests of gateways, grouped by function version. A request gets a response
+//! when a worker has accepted a new grant, or when the concurrency limit is reached. A request that
+//! waits too long is dropped without a response. The planning rules are in `hearth_core::permits`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,41 +12,43 @@ use tokio::sync::oneshot;
 
 /// The time after which a gateway without a response retries, milliseconds.
 pub(crate) const NEED_DEADLINE_MS: u64 = 2_000;
-/// The time after which a grant counts as lost if no worker has accepted it, milliseconds. A new
-/// plan is then made.
+/// If no worker has accepted a grant within this time, the grant counts as lost and the request is
+/// planned again. In milliseconds.
 const TAKEN_WITHIN_MS: u64 = 500;
-/// The time after which a unresolved request is planned again, milliseconds. Workers may have
-/// reported idle permits since. After a commit of the pool, this happens at once. Each plan scans
-/// all workers.
+/// Delay before a request that got no permits is planned again, milliseconds, since workers may
+/// have reported idle permits by then. A commit that changes the pool triggers planning at once.
+/// The delay is needed because each plan scans all workers.
 const REPLAN_AFTER_MS: u64 = 100;
-/// Maximum number of waiting gateways, over all functions. A gateway sends one request for each
-/// function, so this limits functions x gateways.
+/// Maximum number of pending capacity requests. Each gateway has one request per function, so this
+/// bounds the product of functions and gateways.
 const WAITING_MAX: usize = 10_000;
 
-/// A version that gateways need capacity for. Versions of one function may belong to different
-/// workers.
+/// The function version by which capacity requests are grouped. The version is part of the key,
+/// because versions of one function may run on different workers.
 pub(crate) type NeedKey = (AccountId, FunctionName, Version);
 
-/// One gateway's request.
+/// One gateway's capacity request that is waiting for a response.
 #[derive(Debug)]
 pub(crate) struct Waiter {
     pub(crate) wanted: u32,
-    /// Memory of a sandbox, MB. Zero: the memory of the function's `$LATEST`.
+    /// Memory of one sandbox of the version, MB. Zero means the memory size of the function's
+    /// `$LATEST`.
     pub(crate) memory_mib: u32,
     pub(crate) refused_by: BTreeSet<NodeId>,
-    /// Workers that this gateway does not send to.
+    /// Workers that this gateway has ejected from its load balancing, and so sends no invocations
+    /// to.
     pub(crate) ejected: BTreeSet<NodeId>,
     pub(crate) reply: oneshot::Sender<pb::NeedCapacityReply>,
     pub(crate) until: MonotonicMs,
 }
 
-/// The event that a group waits for before it is planned again.
+/// The change to a pool that a group of capacity requests waits for before it is planned again.
 #[derive(Debug)]
 struct AwaitedChange {
     pool: PoolKey,
     since: MonotonicMs,
-    /// Whether a grant of the pool was committed or is about to be. Otherwise no permit could be
-    /// granted yet.
+    /// `true` if the group waits for a worker to accept a grant that is committed or about to be.
+    /// `false` if no permit could be granted yet.
     is_grant: bool,
 }
 
@@ -72,8 +74,8 @@ impl WaiterGroup {
         self.awaiting.as_ref().is_none_or(|a| a.is_late(now))
     }
 
-    /// Returns the requests that are still pending. A gateway with a response from another
-    /// controller has cancelled its request here.
+    /// Returns the requests that have not been cancelled. A gateway cancels its request here when
+    /// it gets a response through another controller.
     fn pending(&self) -> impl Iterator<Item = &Waiter> {
         self.waiters.iter().filter(|w| !w.reply.is_closed())
     }
@@ -83,8 +85,8 @@ impl WaiterGroup {
         requested.fold(0, u32::saturating_add)
     }
 
-    /// Ends the wait of a group that could get no permit. Returns whether the group still waits for
-    /// a grant.
+    /// Lets the group be planned again at once, unless it is waiting for a worker to accept a
+    /// grant. Returns whether it is still waiting.
     fn allow_replan(&mut self) -> bool {
         let is_grant = self.awaiting.as_ref().is_some_and(|a| a.is_grant);
         if !is_grant {
@@ -98,19 +100,20 @@ impl WaiterGroup {
 #[derive(Debug, Default)]
 pub(crate) struct CapacityRequests {
     groups: BTreeMap<NeedKey, WaiterGroup>,
-    /// The groups that wait for a change of each pool. This map is derived from `groups`.
+    /// An index into `groups`: for each pool, the groups of requests that wait for it to change.
     awaiting: BTreeMap<PoolKey, BTreeSet<NeedKey>>,
     waiting: usize,
 }
 
 impl CapacityRequests {
-    /// Adds a request. When there are too many, the request is dropped, and the gateway notices
-    /// that.
+    /// Adds a capacity request. If too many are pending, the request is dropped, and the gateway
+    /// sees that its reply channel has closed.
     pub(crate) fn push(&mut self, key: NeedKey, waiter: Waiter) {
         if self.waiting < WAITING_MAX {
             self.waiting += 1;
             if let Some(group) = self.groups.get_mut(&key) {
-                // This gateway may send to workers that the others do not send to.
+                // If the group could get no permit, plan it again now, because the new gateway may
+                // use workers that the other gateways have ejected.
                 let fruitless = group.awaiting.take_if(|awaited| !awaited.is_grant);
                 forget(&mut self.awaiting, &key, fruitless.as_ref());
             }
@@ -146,13 +149,14 @@ impl CapacityRequests {
             .collect()
     }
 
-    /// Returns the largest sandbox that a gateway asks for, MB.
+    /// Returns the largest sandbox memory size that any waiting gateway requests for this version,
+    /// MB.
     pub(crate) fn memory_mib(&self, key: &NeedKey) -> Option<u32> {
         let largest = self.groups.get(key)?.pending().map(|w| w.memory_mib).max();
         largest.filter(|mib| *mib > 0)
     }
 
-    /// Returns the workers that none of the waiting gateways would send to.
+    /// Returns the workers that all waiting gateways have ejected.
     pub(crate) fn ejected(&self, key: &NeedKey) -> BTreeSet<NodeId> {
         let mut waiters = self
             .groups
@@ -178,8 +182,8 @@ impl CapacityRequests {
         self.wait(key, awaited);
     }
 
-    /// Records that this function could get no permit of the pool yet. A share has to shrink first,
-    /// or a report has to arrive.
+    /// Records that no permit of the pool could be granted for this function yet. It has to wait
+    /// until a worker's share shrinks or a worker's report arrives.
     pub(crate) fn await_change(&mut self, key: &NeedKey, pool: PoolKey, now: MonotonicMs) {
         let awaited = AwaitedChange {
             pool,
@@ -253,7 +257,7 @@ impl CapacityRequests {
     }
 }
 
-/// Records that a function no longer waits for a change of a pool.
+/// Removes a function from the index of groups that wait for a pool to change.
 fn forget(
     awaiting: &mut BTreeMap<PoolKey, BTreeSet<NeedKey>>,
     key: &NeedKey,
@@ -270,7 +274,7 @@ fn forget(
     }
 }
 
-/// Returns the response that these workers now hold permits.
+/// Builds the response that tells a gateway which workers now hold permits for it.
 pub(crate) fn granted(workers: impl IntoIterator<Item = NodeId>) -> pb::NeedCapacityReply {
     pb::NeedCapacityReply {
         outcome: Outcome::Granted.into(),
@@ -279,7 +283,8 @@ pub(crate) fn granted(workers: impl IntoIterator<Item = NodeId>) -> pb::NeedCapa
     }
 }
 
-/// Returns the response for a 429, with the reason that SDKs read.
+/// Builds the response that makes a gateway throttle the invocation (HTTP 429), with the `Reason`
+/// value that AWS SDKs read.
 pub(crate) fn at_limit(pool: &PoolKey) -> pb::NeedCapacityReply {
     let reason = if pool.function.is_some() {
         "ReservedFunctionConcurrentInvocationLimitExceeded"
@@ -293,7 +298,7 @@ pub(crate) fn at_limit(pool: &PoolKey) -> pb::NeedCapacityReply {
     }
 }
 
-/// Returns a response without workers.
+/// Builds a capacity response with the given outcome and an empty list of workers.
 pub(crate) fn without_workers(outcome: Outcome) -> pb::NeedCapacityReply {
     pb::NeedCapacityReply {
         outcome: outcome.into(),

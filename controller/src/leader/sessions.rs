@@ -18,7 +18,8 @@ use crate::reconcile::observed::{ObservedWorker, ProvisionedSandboxes};
 use crate::state::command::{ClusterRole, Command, Registration};
 use crate::state::reply::Reply;
 
-/// The time after which a missing change of health is proposed again, milliseconds.
+/// Delay before a change of a worker's health is proposed again if it is still not in the state,
+/// milliseconds.
 const HEALTH_AGAIN_MS: u64 = 1_000;
 /// The limits on the texts and lists in a worker's registration, so that it fits into a log entry.
 const TEXT_MAX: usize = 256;
@@ -32,14 +33,15 @@ struct Session {
     release: String,
 }
 
-/// A session whose worker incarnation is still being committed.
+/// A session that has not started yet, because the worker's registration is still being committed.
 #[derive(Debug)]
 struct PendingSession {
     worker: NodeId,
     registration: Registration,
     release: String,
     orders: mpsc::Sender<pb::WorkerOrder>,
-    /// Whether the state had this incarnation already.
+    /// Whether this incarnation of the worker was already registered, which means that the worker
+    /// has reconnected and not restarted.
     is_known: bool,
 }
 
@@ -61,7 +63,8 @@ impl Sessions {
         self.open.len()
     }
 
-    /// Whether a new incarnation of a worker is in the log, and its session is about to start.
+    /// Whether a restarted worker's new incarnation is already committed, while its session has not
+    /// started yet.
     fn is_incarnation_starting(&self, table: &GrantTable) -> bool {
         self.opening.values().any(|opening| {
             let life = Some(opening.registration.incarnation);
@@ -188,8 +191,8 @@ impl LeaderTerm {
         self.observed.remove(worker);
     }
 
-    /// Sends an order. If a worker does not read its orders, its session is closed and starts
-    /// again.
+    /// Sends an order to a worker. If the worker's queue of orders is full, its session is closed
+    /// and the worker reconnects.
     pub(crate) fn order(&mut self, worker: NodeId, order: Order) {
         let Some(session) = self.sessions.open.get(&worker) else {
             return;
@@ -206,7 +209,7 @@ impl LeaderTerm {
             return;
         }
         match report {
-            // A second registration on one stream has no new information.
+            // Ignore a second registration on the same stream, because it has no new information.
             Report::Register(_) => {}
             Report::Heartbeat(heartbeat) => self.on_heartbeat(worker, heartbeat),
             Report::GrantTaken(taken) => self.on_grant_taken(worker, &taken),
@@ -215,7 +218,8 @@ impl LeaderTerm {
         }
     }
 
-    /// Handles a heartbeat. A thousand workers send two thousand a second.
+    /// Handles a worker's heartbeat. This is a hot path: a thousand workers send two thousand
+    /// heartbeats a second.
     fn on_heartbeat(&mut self, worker: NodeId, heartbeat: pb::Heartbeat) {
         let now = self.now();
         self.sessions.last_heard.insert(worker, now);
@@ -281,8 +285,9 @@ impl LeaderTerm {
         }
     }
 
-    /// Acknowledges the renewals after a new confirmation of leadership. The confirmation must be
-    /// later than the renewals, or a deposed leader could keep a silent worker alive.
+    /// Confirms with a quorum that this controller still leads, and then acknowledges the pending
+    /// lease renewals. The confirmation must start after the renewals arrived. Otherwise a deposed
+    /// leader could extend the lease of a worker that the new leader considers silent.
     pub(super) fn flush_renewals(&mut self) {
         if self.confirmation.is_running || self.confirmation.renewals.is_empty() {
             return;
@@ -300,7 +305,9 @@ impl LeaderTerm {
                 };
             }
             let read = consensus.read_index().await;
-            // Another leader may have confirmed the read. This node then knew of that leader.
+            // A successful read index does not prove that this node leads, because a new leader may
+            // have served it. In that case this node already knows the new leader, so check the
+            // leadership too.
             let leadership = consensus.leadership();
             TaskResult::Confirmed {
                 renewals,
@@ -327,7 +334,8 @@ impl LeaderTerm {
             .deps
             .consensus
             .read(|m| m.state().grants.table().granted(worker, &pool));
-        // A superseded grant has no effect here: the report of the newer one follows.
+        // Wake the waiting gateways only if the accepted grant is still the current one. Otherwise
+        // the worker's report on the newer grant will follow.
         if granted.is_some_and(|g| g.sequence == sequence) {
             self.needs.on_taken(worker, &pool);
         }
@@ -372,7 +380,8 @@ impl LeaderTerm {
         self.preparations.on_prepared(worker, &key, response);
     }
 
-    /// Records workers that are silent, so that gateways learn of them.
+    /// Marks workers that have stopped sending heartbeats as unreachable in the state, so that
+    /// gateways stop using them.
     pub(super) fn on_silence_tick(&mut self) {
         let now = self.now();
         let silent_after_ms = self.deps.options.silent_after_ms;
@@ -449,7 +458,8 @@ fn are_runtimes(names: &[String]) -> bool {
     names.len() <= LIST_MAX && names.iter().all(|name| is_text(name))
 }
 
-/// Returns the stored part of a registration, or `None` when it is not valid or exceeds a limit.
+/// Converts a worker's registration into the form that the state stores. Returns `None` if it is
+/// invalid or exceeds a size limit.
 fn registration(register: pb::RegisterWorker) -> Option<Registration> {
     let fits = register.node_id != 0
         && is_text(&register.addr)
@@ -468,7 +478,7 @@ fn registration(register: pb::RegisterWorker) -> Option<Registration> {
     })
 }
 
-/// Returns the retained sandboxes in a report.
+/// Returns the sandboxes that a worker reports for provisioned concurrency, by pool.
 fn provisioned_sandboxes(provisioned: &[pb::Kept]) -> BTreeMap<PoolKey, ProvisionedSandboxes> {
     provisioned
         .iter()
@@ -489,7 +499,7 @@ fn provisioned_sandboxes(provisioned: &[pb::Kept]) -> BTreeMap<PoolKey, Provisio
         .collect()
 }
 
-/// Returns the pools of a report; unreadable ones are left out.
+/// Returns a worker's reported usage of each pool. Entries that cannot be parsed are skipped.
 fn pools(uses: &[pb::PoolUse]) -> Vec<(PoolKey, PoolReport)> {
     uses.iter()
         .filter_map(|used| {

@@ -1,5 +1,5 @@
-//! The task of one term: its loop, its ticks, and its in-flight work. The handling of events is in
-//! [`super::sessions`], [`super::capacity`] and `reconcile`.
+//! The leader task for one Raft term: its event loop, its periodic ticks and its background tasks.
+//! The events are handled in [`super::sessions`], [`super::capacity`] and `reconcile`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,19 +27,22 @@ use crate::reconcile::plan::Preparations;
 use crate::state::command::Command;
 use crate::state::reply::Reply;
 
-/// The interval between checks of pending requests and renewals. Each round of responses queries a
-/// quorum, and leases last for many seconds.
+/// Interval at which pending capacity requests and lease renewals are processed. Renewals are
+/// batched, because each round of acknowledgements needs a quorum check, and the delay is
+/// negligible for leases that last many seconds.
 const FAST_TICK: Duration = Duration::from_millis(20);
-/// The time between two comparisons of the desired and the observed state. It is far less than the
-/// quarter of a second that an update takes at least.
+/// Interval between two comparisons of the desired and the observed state. It is far below 250 ms,
+/// the minimum duration of a function update.
 const RECONCILE_TICK: Duration = Duration::from_millis(50);
-/// "The owner calls the `plan_*` functions on a tick of about a second."
+/// Interval at which the `plan_*` functions for permits are called. They expect a tick of about a
+/// second.
 const PERMIT_TICK: Duration = Duration::from_secs(1);
 /// The time between two checks for silent workers.
 const SILENCE_TICK: Duration = Duration::from_millis(250);
-/// Maximum number of proposals and confirmations in flight; beyond it events wait.
+/// Maximum number of proposals and leadership confirmations in flight. At this limit, new events
+/// have to wait.
 const TASKS_MAX: usize = 1_024;
-/// Maximum number of events that are handled in a row: about a millisecond of work.
+/// Maximum number of events that are handled in one batch, which is about a millisecond of work.
 const TOGETHER_MAX: usize = 32;
 
 /// The result of a background task of the leader.
@@ -60,7 +63,8 @@ pub(crate) enum TaskResult {
         renewals: Vec<(NodeId, pb::Renewal)>,
         is_leader: bool,
     },
-    /// A proposal has completed. Its effect shows in the state.
+    /// A proposal has completed. Nothing remains to be done, because its effect is visible in the
+    /// replicated state.
     Proposed {
         what: &'static str,
         result: Result<Reply, ProposeError>,
@@ -83,7 +87,7 @@ pub(crate) struct LeaderTerm {
     pub(super) proposals: Proposals,
 }
 
-/// The election that started the term.
+/// The number of the leader's Raft term, and the time at which it started.
 #[derive(Debug)]
 pub(super) struct Election {
     pub(super) term: u64,
@@ -93,13 +97,14 @@ pub(super) struct Election {
 /// The provisioned pools with permits that cannot be placed on any worker.
 #[derive(Debug)]
 pub(crate) struct UnplacedPools {
-    /// The pools, each with the reason.
+    /// Each pool, with the reason why its permits cannot be placed.
     pub(crate) pools: BTreeMap<PoolKey, String>,
     /// The time of the last search for workers for these pools.
     pub(crate) searched_at: MonotonicMs,
 }
 
-/// The confirmation that this controller still leads. Renewals of leases wait for it.
+/// Tracks the quorum check that this controller still leads. Workers' lease renewals are
+/// acknowledged only after such a check.
 #[derive(Debug, Default)]
 pub(super) struct LeadershipConfirmation {
     /// Renewals that arrived since the last confirmation started.
@@ -107,20 +112,23 @@ pub(super) struct LeadershipConfirmation {
     pub(super) is_running: bool,
 }
 
-/// The additional work of the next fast tick.
+/// Flags that request additional work from the next fast tick.
 #[derive(Debug, Default)]
 pub(super) struct NextTick {
-    /// Whether idle permits are wanted elsewhere. Shrinks are then planned.
+    /// Whether idle permits must be taken back from the workers that hold them. If so, the tick
+    /// plans which shares to shrink.
     pub(super) is_move_needed: bool,
-    /// Whether unknown limits have changed. The tick then checks all pools.
+    /// Whether changes were missed, so that any pool's limit may have changed. If so, the tick
+    /// checks all pools.
     pub(super) are_limits_unsure: bool,
 }
 
-/// The proposals of the leader.
+/// Bookkeeping for the commands that the leader proposes.
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
     pub(super) commits: GrantCommitQueue,
-    /// The time when a change of each worker's health was last proposed. It limits repetition.
+    /// The time at which a health change was last proposed for each worker, so that it is not
+    /// proposed again too soon.
     pub(super) health_at: BTreeMap<NodeId, MonotonicMs>,
     pub(super) tasks: JoinSet<TaskResult>,
 }
@@ -174,7 +182,8 @@ impl LeaderTerm {
                 Some(done) = self.proposals.tasks.join_next() => match done {
                     Ok(done) => self.on_done(done),
                     Err(error) => {
-                        // The result of the proposal is lost, so a new term is started.
+                        // The proposal's result is lost, so restart the leader task with fresh
+                        // state.
                         tracing::error!(%error, "a proposal of the leader panicked");
                         return;
                     }
@@ -199,7 +208,8 @@ impl LeaderTerm {
         MonotonicMs(self.deps.clock.monotonic_ms())
     }
 
-    /// Returns the time after which a worker must have been heard from to count as present.
+    /// Returns the cutoff time for liveness: a worker counts as present only if the leader has
+    /// heard from it since then.
     pub(crate) fn heard_since(&self, now: MonotonicMs) -> MonotonicMs {
         MonotonicMs(now.0.saturating_sub(self.deps.options.silent_after_ms))
     }
@@ -229,7 +239,7 @@ impl LeaderTerm {
                     silent_ms: now.since(w.last_heard),
                     release: self.sessions.release(id).to_owned(),
                 });
-                // The caller may have disconnected.
+                // Ignore a send failure: it only means that the caller has disconnected.
                 let _ = reply.send(status.collect());
             }
             LeaderEvent::Provisioned {
@@ -237,15 +247,15 @@ impl LeaderTerm {
                 name,
                 reply,
             } => {
-                // The caller may have disconnected.
+                // Ignore a send failure: it only means that the caller has disconnected.
                 let _ = reply.send(self.provisioned_status(&account, &name));
             }
             LeaderEvent::Need { request, reply } => self.on_need(request, reply),
         }
     }
 
-    /// Handles a change of the state. A lowered limit takes effect at the next fast tick, and not
-    /// only at the slow one.
+    /// Handles a change of the replicated state. If it lowers a concurrency limit, permits are
+    /// taken back at the next fast tick, without waiting for the slower permit tick.
     fn on_change(&mut self, change: Result<CatalogChange, RecvError>) {
         match change {
             Ok(CatalogChange::Function { account, name, .. }) => {
@@ -256,13 +266,14 @@ impl LeaderTerm {
                 });
                 self.next_tick.is_move_needed |= is_lower;
             }
-            // These changes concern no limit.
+            // These changes cannot affect a concurrency limit.
             Ok(
                 CatalogChange::Document { .. }
                 | CatalogChange::Worker { .. }
                 | CatalogChange::Drain { .. },
             ) => {}
-            // The state's end of the feed lives as long as this node's consensus.
+            // Changes were missed, so any limit may have changed. `Closed` does not occur in
+            // practice, because the feed's sender lives as long as this node's consensus.
             Ok(CatalogChange::Restored) | Err(RecvError::Lagged(_) | RecvError::Closed) => {
                 self.next_tick.are_limits_unsure = true;
             }
@@ -279,13 +290,15 @@ impl LeaderTerm {
             } => self.on_confirmed(renewals, is_leader),
             TaskResult::Proposed { what, result } => match result {
                 Ok(_) => {}
-                // The missing effect shows in the state, and a tick proposes the change again.
+                // Logging is enough: a later tick sees that the change is missing from the state,
+                // and proposes it again.
                 Err(error) => tracing::warn!(what, %error, "the leader's proposal failed"),
             },
         }
     }
 
-    /// Whether a fast tick has anything to do. An idle leader is not woken for it.
+    /// Whether the fast tick has any work. If not, the tick is skipped so that an idle leader is
+    /// not woken.
     fn has_fast_work(&self) -> bool {
         !self.needs.is_empty()
             || !self.confirmation.renewals.is_empty()
@@ -326,15 +339,17 @@ impl LeaderTerm {
     }
 }
 
-/// Returns the messages that have arrived by now. They are handled before the next log entry is
-/// built. So grants that were requested together share one entry, and no caller waits for that.
+/// Returns the messages that are already in `inbox`, without waiting for more. They are handled
+/// before the next log entry is built, so that grants requested together share one entry at no cost
+/// in latency.
 fn drain_ready<T>(inbox: &mut mpsc::Receiver<T>) -> impl Iterator<Item = T> {
     std::iter::from_fn(|| inbox.try_recv().ok()).take(TOGETHER_MAX)
 }
 
-/// Returns whether a limit fell with the change. It may be a limit of the function, for example
-/// when an alias moves its provisioned concurrency to another version. It may also be that of the
-/// account's unreserved pool, since reservations lower it.
+/// Updates the pool limits that a function's change may affect, and returns whether any was
+/// lowered. These are the function's own pools (for example when an alias moves its provisioned
+/// concurrency to another version) and the account's unreserved pool, which shrinks when
+/// concurrency is reserved.
 fn on_function_changed(
     permits: &mut LeaderPermits,
     table: &GrantTable,

@@ -21,7 +21,8 @@ use crate::state::reply::Reply;
 /// The retry delay for a new leader that cannot start yet.
 const AGAIN: Duration = Duration::from_millis(50);
 
-/// The receiver of the leader's handle; `None` while this node does not lead.
+/// Watches the handle of the running leader task. The value is `None` while this node does not
+/// lead.
 pub(crate) type LeaderWatch = watch::Receiver<Option<LeaderHandle>>;
 
 /// The leader's dependencies.
@@ -36,7 +37,8 @@ pub(crate) struct Deps {
     pub(crate) metrics: Arc<ControllerMetrics>,
 }
 
-/// Runs until `stop`, and publishes the handle of each term.
+/// Runs the leader task for each term in which this controller leads, and publishes the task's
+/// handle. Returns when `stop` is cancelled.
 pub(crate) async fn run(
     deps: Deps,
     current: watch::Sender<Option<LeaderHandle>>,
@@ -76,21 +78,23 @@ async fn wait_for_term_end(leadership: &mut watch::Receiver<crate::raft::Leaders
         .await;
 }
 
-/// Runs one term. Returns early only when consensus fails; the caller then restarts it.
+/// Runs the leader task for one term. It returns before the term ends only if consensus fails, and
+/// the caller then restarts it.
 async fn lead(
     deps: &Deps,
     term: u64,
     current: &watch::Sender<Option<LeaderHandle>>,
     stop: CancellationToken,
 ) {
-    // The state must have everything that former leaders committed before this leader decides on
-    // it.
+    // Apply everything that former leaders committed before making any decision based on the state.
     while let Err(error) = deps.consensus.read_index().await {
         tracing::warn!(term, %error, "the new leader waits for its quorum");
         tokio::time::sleep(AGAIN).await;
     }
     configure(deps).await;
-    // No renewal may be sent before the reclaims of earlier leaders are void.
+    // Commit the start of the term before renewing any worker's lease. That voids pending commands
+    // of earlier leaders, which could otherwise reclaim the permits of a worker whose lease was
+    // just renewed.
     while let Err(error) = begin_term(deps, term).await {
         tracing::warn!(term, error, "the new leader waits for its first commit");
         tokio::time::sleep(AGAIN).await;
@@ -101,8 +105,8 @@ async fn lead(
     task.run(inbox, stop).await;
 }
 
-/// Commits the start of the term. A rejection means that a newer term has started; the caller's
-/// loop ends with the leadership.
+/// Commits the command that starts this leader's term. It is rejected if a newer term has started.
+/// The caller's retry loop is then cancelled, because this controller loses the leadership.
 async fn begin_term(deps: &Deps, term: u64) -> Result<(), String> {
     let reply = deps.consensus.commit(&Command::BeginTerm { term }).await;
     match reply.map_err(|e| e.to_string())? {
@@ -111,8 +115,8 @@ async fn begin_term(deps: &Deps, term: u64) -> Result<(), String> {
     }
 }
 
-/// Writes the operator's settings into the cluster's state when they differ. The region never
-/// changes after it was first set.
+/// Writes the operator's settings into the replicated state if they differ from the stored ones.
+/// The region is an exception: it never changes once it is set.
 async fn configure(deps: &Deps) {
     let (region, limits) = deps
         .consensus

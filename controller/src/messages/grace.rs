@@ -1,8 +1,8 @@
-//! The lease grace period after a leader outage. Consumers continue working while a group has no
-//! leader, but cannot renew their leases. So a controller that becomes leader, or had no majority
-//! for a while, first extends the leases that have expired or soon will. Only then does it grant
-//! new leases. A live consumer renews its leases in that time. A lost consumer's message is
-//! redelivered a little later.
+//! Extends message leases after a leader outage. Consumers continue working while a Raft group has
+//! no leader, but cannot renew their leases. So when a controller becomes leader or regains its
+//! majority, it first extends the leases that have expired or soon will, and only then grants new
+//! ones. A live consumer renews its leases within this grace period. The only cost is that a dead
+//! consumer's messages are redelivered a little later.
 
 use std::sync::Arc;
 
@@ -17,12 +17,14 @@ use super::machine::MessageMachine;
 use super::retry_elsewhere_error;
 use crate::raft::Consensus;
 
-/// The grace period for consumers. They renew every 10 s (`services/lambda/src/events/settle.rs`),
-/// and may first try a controller that has stopped.
+/// The time that consumers get to renew their leases after an outage. It exceeds their renewal
+/// interval of 10 s (`services/lambda/src/events/settle.rs`), because they may first try a
+/// controller that has stopped.
 const GRACE_MS: u64 = 15_000;
-/// The longest harmless leader outage: leases of live consumers have 20 s left when it starts.
+/// The longest leader outage that needs no grace period. It is harmless because a live consumer's
+/// lease has at least 20 s left when the outage starts.
 const AWAY_MS: u64 = 5_000;
-/// Leases per command.
+/// Maximum number of leases that one Raft command extends.
 const BATCH: usize = 1_000;
 
 /// The time when this controller was last seen to lead with a majority.
@@ -33,13 +35,14 @@ struct LastLeadership {
 }
 
 impl LastLeadership {
-    /// Whether consumers could reach this leader all the time since then.
+    /// Whether this leadership has continued without an outage: the term is the same, and the last
+    /// check was recent.
     fn goes_on(self, term: u64, now: MonotonicMs) -> bool {
         self.term == term && now.since(self.at) < AWAY_MS
     }
 }
 
-/// The grace period of one group. Clones share the state.
+/// Grants the lease grace period for one Raft group of the message log. Clones share the state.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaseGrace {
     consensus: Consensus<MessageMachine>,
@@ -56,17 +59,18 @@ impl LeaseGrace {
         }
     }
 
-    /// Waits until messages with an expired lease may be leased again. It is called before each
-    /// lease, and every second. It returns an error if this controller does not lead, or has no
-    /// majority.
+    /// Extends the leases if there was a leader outage, and returns once expired leases may safely
+    /// be given to other consumers. It is called before each new lease, and every second. Fails if
+    /// this controller does not lead or has no majority.
     pub(super) async fn ensure_granted(&self) -> Result<(), Error> {
         let mut led = self.led.lock().await;
         let leadership = self.consensus.leadership();
         if !leadership.is_leader {
             return Err(retry_elsewhere_error("the group's leader has just changed"));
         }
-        // A command would wait for the majority, and be applied before any consumer could renew its
-        // lease.
+        // Do not extend leases without a majority. The command would be committed only when the
+        // majority returns, and the extension might have run out before any consumer could renew
+        // its lease.
         if self.consensus.has_lost_quorum() {
             return Err(retry_elsewhere_error(
                 "the group's leader cannot reach a majority",
@@ -86,7 +90,8 @@ impl LeaseGrace {
     }
 
     async fn give(&self) -> Result<(), Error> {
-        // Leases that earlier leaders granted may not be applied here yet.
+        // Catch up first, because this node may not yet have applied leases that earlier leaders
+        // granted.
         let read = self.consensus.read_index().await;
         read.map_err(|error| retry_elsewhere_error(&error.to_string()))?;
         let now = UnixMs(self.clock.unix_ms());

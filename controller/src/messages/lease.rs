@@ -1,5 +1,6 @@
-//! Leases a group's due messages. Consumers in one wait queue (a line) get messages one at a time,
-//! in request order. Two concurrent requests would both choose the same message.
+//! Leases the due messages of one Raft group to consumers. Consumers in the same wait queue are
+//! served one at a time, in request order, because two concurrent requests would otherwise choose
+//! the same message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex as StdMutex, MutexGuard, PoisonError};
@@ -27,11 +28,11 @@ use crate::raft::Consensus;
 const COUNT_MAX: usize = 64;
 /// Shortest and longest lease, milliseconds.
 const LEASE_MS: std::ops::RangeInclusive<u64> = 1_000..=300_000;
-/// The longest lease of a message of one target, milliseconds: the maximum visibility timeout of
-/// SQS, "12 hours".
+/// The longest lease for a consumer that reads a single target, milliseconds. It is the maximum
+/// visibility timeout of SQS, "12 hours".
 const LEASE_OF_TARGET_MAX_MS: u64 = 43_200_000;
-/// Maximum leased messages per target. "there is a maximum of approximately 120,000 in flight
-/// messages".
+/// Maximum leased messages per target, as in SQS: "there is a maximum of approximately 120,000 in
+/// flight messages".
 const IN_FLIGHT_MAX: usize = 120_000;
 /// Longest wait for a due message; shorter than the idle timeout of a load balancer.
 const WAIT_MAX: Duration = Duration::from_secs(20);
@@ -47,8 +48,8 @@ pub(crate) struct LeaseQuery {
     pub(crate) wait: Duration,
 }
 
-/// Messages with their payloads, being delivered to a consumer. Messages that it does not take are
-/// returned to the log.
+/// Leased messages with their payloads, on their way to a consumer. Any that the consumer does not
+/// take are released, so that they can be leased again.
 #[derive(Debug)]
 pub(crate) struct LeasedBatch {
     messages: std::vec::IntoIter<(Message, Bytes)>,
@@ -65,7 +66,8 @@ impl Iterator for LeasedBatch {
     }
 }
 
-/// The leases of a group, if this controller leads it. Clones share them.
+/// Grants leases on the messages of one Raft group, while this controller leads that group. Clones
+/// share the state.
 #[derive(Clone, Debug)]
 pub(crate) struct Leases {
     consensus: Consensus<MessageMachine>,
@@ -81,18 +83,21 @@ pub(crate) struct Leases {
 #[derive(Debug, Default)]
 struct ConsumerQueues(StdMutex<BTreeMap<ConsumerQueueKey, Arc<ConsumerQueue>>>);
 
-/// The kind of the messages, or their only target.
+/// Identifies a wait queue of consumers: a message kind, plus the target if the consumers read only
+/// one.
 type ConsumerQueueKey = (String, Option<Target>);
 
 /// A wait queue of consumers.
 #[derive(Debug, Default)]
 struct ConsumerQueue {
-    /// The turn of a consumer that waits for messages. Consumers that do not wait need none.
+    /// Held by the long-polling consumer at the head of the queue, so that the others wait behind
+    /// it. Consumers that do not wait for messages skip this lock.
     turn: Mutex<()>,
-    /// The order of the messages.
+    /// The round-robin state that decides which messages are leased next.
     order: Mutex<RoundRobin>,
-    /// Sequence numbers of messages whose leases are being committed. Only per-target queues have
-    /// them: their consumers do not wait for each other's commits.
+    /// Sequence numbers of the messages whose leases are being committed, so that no other consumer
+    /// chooses them. Only per-target queues use this set, because their consumers do not wait for
+    /// each other's commits.
     leasing: StdMutex<BTreeSet<u64>>,
 }
 
@@ -148,9 +153,9 @@ impl Leases {
         }
     }
 
-    /// Returns due messages. `None`: there were none in time. It returns an error if this
-    /// controller does not lead or is stopping, so that a consumer tries another one, after a
-    /// pause.
+    /// Leases due messages. Returns `None` if none became due within the wait time. Fails if this
+    /// controller does not lead or is stopping, so that the consumer pauses and then tries another
+    /// controller.
     pub(crate) async fn next(&self, mut query: LeaseQuery) -> Result<Option<LeasedBatch>, Error> {
         query.want.count = query.want.count.clamp(1, COUNT_MAX);
         let mut over = std::pin::pin!(tokio::time::sleep(query.wait.min(WAIT_MAX)));
@@ -208,7 +213,7 @@ impl Leases {
         }
     }
 
-    /// Checks that consumers of a target do not have too many messages already.
+    /// Checks that the target has not reached its limit of leased (in-flight) messages.
     fn check_in_flight(&self, want: &LeaseFilter, now: UnixMs) -> Result<(), Error> {
         let Some(target) = &want.only else {
             return Ok(());
@@ -247,9 +252,9 @@ impl Leases {
         })
     }
 
-    /// Leases messages in a separate task. The consumer may disconnect before the lease is
-    /// committed. Without the task, no other consumer would get the messages until the lease
-    /// expires.
+    /// Leases messages in a separate task, which releases them if the consumer disconnects before
+    /// the lease is committed. Otherwise no other consumer would get those messages until the lease
+    /// expired.
     async fn lease(
         &self,
         query: &LeaseQuery,
@@ -283,20 +288,22 @@ impl Leases {
     ) {
         let messages = match self.commit(&chosen, &step, now).await {
             Ok(messages) => messages,
-            // The consumer may have disconnected.
+            // Ignore a send failure: it only means that the consumer has disconnected.
             Err(error) => return drop(consumer.send(Err(error))),
         };
         let leases: Vec<LeaseId> = messages.iter().map(|(one, _)| one.lease_id()).collect();
         let (taken, mut so_far) = watch::channel(0);
         let messages = messages.into_iter();
         drop(consumer.send(Ok(LeasedBatch { messages, taken })));
-        // The loop ends when the messages are dropped.
+        // Wait until the consumer drops the batch, which closes this channel. Its last value is the
+        // number of messages that the consumer took.
         while so_far.changed().await.is_ok() {}
         let taken = *so_far.borrow();
         self.release(leases.get(taken..).unwrap_or_default()).await;
     }
 
-    /// Returns messages to the log. They are due at once, and the attempt does not count.
+    /// Releases leased messages. They become due at once, and the lease does not count as a
+    /// delivery attempt.
     async fn release(&self, leases: &[LeaseId]) {
         if leases.is_empty() {
             return;
@@ -326,18 +333,18 @@ impl Leases {
             .consensus
             .change(command_for_all(chosen, step, now))
             .await?;
-        // A leader that has applied the lease has the payloads.
+        // The payloads can be read locally, because this leader has just applied the lease command.
         Ok(self.consensus.read(|machine| {
             let numbers = chosen.iter().map(|lease| lease.number);
             let messages = numbers.filter_map(|number| machine.message(number));
-            // A message of another epoch was leased by another leader, which was faster.
+            // Skip messages with a different lease epoch: another leader leased them first.
             let leased = messages.filter(|(message, _)| message.epoch == epoch);
             leased.collect()
         }))
     }
 }
 
-/// Returns a command with the same step for all leases.
+/// Builds a command that applies the same state change (`step`) to all of the leased messages.
 fn command_for_all(leases: &[LeaseId], step: &MessageStep, now: UnixMs) -> Command {
     let change = |lease: &LeaseId| MessageChange {
         lease: *lease,
@@ -362,7 +369,7 @@ mod tests {
 
     const KIND: &str = "test/queue";
 
-    /// Returns the leases of a group with one message, on one controller.
+    /// Starts a single-node Raft group that holds one message, and returns its `Leases`.
     async fn leases(dir: &Path) -> Leases {
         let members = BTreeMap::from([(1, "127.0.0.1:1".to_owned())]);
         let options = Options::new(1, "c", dir, members.clone());

@@ -1,4 +1,5 @@
-//! All groups of the message log at this controller, which has a copy of each.
+//! The message log as a whole. It is sharded into Raft groups, and each controller has a replica of
+//! every group.
 
 use std::sync::Arc;
 
@@ -13,22 +14,22 @@ use super::machine::MessageMachine;
 use super::retry_elsewhere_error;
 use crate::raft::Consensus;
 
-/// One group.
+/// This controller's replica of one Raft group of the message log.
 #[derive(Clone, Debug)]
 pub(crate) struct MessageGroup {
     pub(crate) consensus: Consensus<MessageMachine>,
     pub(crate) leases: Leases,
 }
 
-/// The groups by number. Clones share them.
+/// All Raft groups of the message log, indexed by group number. Clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct MessageLog {
     pub(crate) groups: Arc<[MessageGroup]>,
     pub(crate) limits: Limits,
 }
 
-/// Returns the group of a target among `groups`. The result never changes, so all messages of a
-/// target are in one group.
+/// Returns the number of the group that holds a target's messages, out of `groups` groups. The
+/// mapping must never change, so that all messages of a target stay in one group.
 fn group_of(target: &Target, groups: usize) -> usize {
     let mut hash = crc32fast::Hasher::new();
     for part in [target.account.as_str(), &target.key.kind, &target.key.name] {
@@ -44,7 +45,7 @@ impl MessageLog {
         group_of(target, self.groups.len())
     }
 
-    /// Waits until reads here see all that was committed before.
+    /// Waits until this controller has applied everything that was committed before the call.
     pub(super) async fn read_barrier(&self) -> Result<(), Error> {
         let reads = self.groups.iter().map(|group| group.consensus.read_index());
         let read = try_join_all(reads).await;
@@ -52,8 +53,9 @@ impl MessageLog {
             .map_err(|error| retry_elsewhere_error(&error.to_string()))
     }
 
-    /// Returns the space available for a message. A message that does not fit is rejected before
-    /// its payload is written to every log, since clients keep retrying.
+    /// Returns the capacity available to a message, or rejects the message if it does not fit.
+    /// Checking before proposing avoids writing a rejected payload to every controller's log, which
+    /// matters because clients keep retrying.
     pub(super) async fn available_space(
         &self,
         message: &NewMessage,
@@ -61,8 +63,9 @@ impl MessageLog {
         if let Ok(capacity) = self.check(message) {
             return Ok(capacity);
         }
-        // There may be free space that this controller does not know of yet. A group without a
-        // leader cannot report any.
+        // Catch up and check again, because space may have been freed by commands that this
+        // controller has not applied yet. Errors are ignored: a group without a leader is checked
+        // as it is.
         join_all(self.groups.iter().map(|group| group.consensus.read_index())).await;
         self.check(message)
     }
@@ -86,7 +89,8 @@ impl MessageLog {
         });
         self.groups[at].consensus.read(|machine| {
             let group = machine.group();
-            // A message that is in the log already needs no space.
+            // Accept a duplicate even if the log is full, because a message that is already stored
+            // needs no more space.
             let capacity = match capacity {
                 Err(_) if group.get(&message.id).is_some() => GroupCapacity {
                     messages: self.limits.per_target,
@@ -112,7 +116,8 @@ mod tests {
 
     use super::*;
 
-    /// With a different result, messages would be in a group where no consumer looks for them.
+    /// The mapping from targets to groups must never change. Otherwise existing messages would be
+    /// in a group where no consumer looks for them.
     #[test]
     fn a_target_stays_in_its_group_and_targets_are_spread() {
         let of = |name: &str| {

@@ -1,6 +1,6 @@
-//! The state of a group as seen by consensus. It holds the messages, following the rules of
-//! `hearth_core::messages`, and their payloads. The payloads are in memory for as long as they may
-//! be needed.
+//! The Raft state machine of one group of the message log. It holds the messages, which follow the
+//! rules in `hearth_core::messages`, and their payloads. Payloads stay in memory for as long as
+//! they may be needed.
 
 use std::collections::BTreeMap;
 
@@ -17,15 +17,15 @@ use crate::raft::{Consensus, Machine, ProposeError, RestoreError, SwapState, Wri
 /// Format of the log and of snapshots. A snapshot of another format is rejected.
 const FORMAT: u32 = 1;
 
-/// The state of a group.
+/// The Raft state machine of one group of the message log.
 #[derive(Debug, Default)]
 pub(crate) struct MessageMachine {
     group: MessageGroupState,
     /// Payloads by the message's number.
     payloads: BTreeMap<u64, Bytes>,
-    /// Bytes of the records since this controller's start.
+    /// Total size of the log records applied since this controller started, bytes.
     brought: u64,
-    /// The reason why the state is no longer valid.
+    /// Set to the reason when the state has missed a command and is no longer valid.
     broken: watch::Sender<Option<String>>,
 }
 
@@ -45,7 +45,7 @@ fn read(record: &[u8]) -> Result<(Command, Bytes), String> {
 }
 
 impl MessageMachine {
-    /// Returns the messages.
+    /// Returns the state of the group's messages, without their payloads.
     pub(crate) fn group(&self) -> &MessageGroupState {
         &self.group
     }
@@ -56,8 +56,8 @@ impl MessageMachine {
         Some((message, self.payloads.get(&number)?.clone()))
     }
 
-    /// Returns the bytes of the records since this controller's start, including rejected ones: the
-    /// growth of the log.
+    /// Returns by how many bytes the log has grown since this controller started. Records of
+    /// rejected commands count too.
     pub(super) fn appended_bytes(&self) -> u64 {
         self.brought
     }
@@ -143,9 +143,9 @@ impl Machine for MessageMachine {
 }
 
 impl Consensus<MessageMachine> {
-    /// Commits a command and returns the index of its record with the reply. A command with an
-    /// unknown outcome is proposed again: the same message is stored once, and a step is applied
-    /// once under a lease.
+    /// Commits a command, and returns its log index and its reply. If the outcome is unknown, the
+    /// command is proposed again. That is safe because a repeated message is stored only once, and
+    /// a state change is applied only once per lease.
     pub(super) async fn commit(
         &self,
         command: &Command,
@@ -160,8 +160,8 @@ impl Consensus<MessageMachine> {
         Ok((proposed.index, reply))
     }
 
-    /// Commits steps of messages and returns the index of the record, and whether each step was
-    /// applied.
+    /// Commits state changes (steps) of messages. Returns the log index, and whether each change
+    /// was applied.
     pub(super) async fn change(&self, command: Command) -> Result<(u64, Vec<bool>), Error> {
         match self.commit(&command, Bytes::new()).await? {
             (index, Reply::Changed(taken)) => Ok((index, taken)),

@@ -1,6 +1,7 @@
-//! The members of the message log's groups, which are those of the metadata. The leader of a group
-//! adds and removes the same controllers. The leader of the metadata forms the groups. Each
-//! controller leads about the same number of groups. A draining controller leads none.
+//! Keeps the membership of the message log's Raft groups equal to that of the metadata group. The
+//! metadata leader forms the groups. After that, each group's leader adds and removes the same
+//! controllers as the metadata group did. Leadership is balanced so that each controller leads
+//! about the same number of groups, and a draining controller leads none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,17 +16,18 @@ use crate::machine::ReplicatedState;
 use crate::raft::{Consensus, Members, Progress};
 use crate::state::command::ClusterRole;
 
-/// The period of the checks of a group, milliseconds. A step that failed is repeated by the next one.
+/// Interval between two checks of a group's membership, milliseconds. If a step fails, the next
+/// check repeats it.
 const EVERY_MS: u64 = 250;
 
-/// Pause between two checks of a change that is waited for.
+/// Interval between polls while waiting for a membership change to complete.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Consecutive checks that must find another preferred leader before the leader transfers
-/// leadership: ten seconds.
+/// A leader transfers leadership to the preferred leader only after this many consecutive checks
+/// have preferred another controller. That is ten seconds.
 const STEADY: u32 = 40;
 
-/// One step towards the membership of the metadata group.
+/// One step that brings a message group's membership closer to that of the metadata group.
 #[derive(Debug, PartialEq, Eq)]
 enum MembershipStep {
     /// Adds a controller, first as a learner.
@@ -36,9 +38,9 @@ enum MembershipStep {
     Remove(u64),
 }
 
-/// Returns the next step, if any. There is one step at a time, and none while a change is in
-/// progress. `has_log` says whether a learner has the group's log. A voter without the log is no
-/// help when another voter fails.
+/// Returns the next membership step, or `None` if no step is needed or a change is in progress.
+/// `has_log` says whether a learner has caught up with the group's log. Only then is it promoted,
+/// because a voter without the log is no help when another voter fails.
 fn next_step(
     desired: &Members,
     found: &Members,
@@ -62,8 +64,8 @@ fn next_step(
     left.map(|id| MembershipStep::Remove(*id))
 }
 
-/// Returns the controller that leads a group in a healthy cluster: each leads about the same number
-/// of groups.
+/// Returns the controller that should lead a group in a healthy cluster, chosen so that each
+/// controller leads about the same number of groups.
 fn preferred_leader(
     group: usize,
     voters: &BTreeMap<u64, String>,
@@ -73,7 +75,8 @@ fn preferred_leader(
     able.get(group.checked_rem(able.len())?).copied()
 }
 
-/// Whether the voters of all groups are these controllers, or become so in time.
+/// Waits until exactly these controllers are the voters of all message groups. Returns `false` on
+/// timeout.
 pub(crate) async fn wait_for_voters(
     log: &MessageLog,
     desired: &BTreeMap<u64, String>,
@@ -191,8 +194,8 @@ mod tests {
             "it has no log yet"
         );
         assert_eq!(next(&found), Some(MembershipStep::Vote([1, 3, 4].into())));
-        // Former voters leave with that change. Learners that are not members of the metadata are
-        // removed.
+        // That change of voters has removed the former voters. A remaining learner that is not in
+        // the metadata group needs a removal step of its own.
         let found = members(&[1, 3, 4], &[2]);
         assert_eq!(next(&found), Some(MembershipStep::Remove(2)));
         assert_eq!(next(&members(&[1, 3, 4], &[])), None);

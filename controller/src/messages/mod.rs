@@ -23,10 +23,11 @@ pub(crate) mod sweep;
 
 use hearth_core::error::{Error, ErrorCode, NOT_DONE};
 
-/// The path at which controllers reach each other for these groups. A group's number follows it.
+/// The URL path prefix for Raft traffic of the message log's groups. The group's number follows it.
 pub(crate) const PATH: &str = "messages";
 
-/// Returns an error that allows a retry at another controller, because nothing happened.
+/// Returns an error that tells the caller that the request had no effect, and may be retried at
+/// another controller.
 fn retry_elsewhere_error(text: &str) -> Error {
     Error::new(ErrorCode::Unavailable, text).with_reason(NOT_DONE)
 }

@@ -1,5 +1,6 @@
-//! The service for gateways and operators' commands. Any controller commits a write. Only a group's
-//! leader leases, since leases expire by its clock, so a request for messages is forwarded to it.
+//! The message log's gRPC service, for gateways and operator commands. Any controller accepts
+//! writes. Requests to lease messages are forwarded to the group's leader, because lease expiry is
+//! measured by the leader's clock.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -29,15 +30,16 @@ use super::log::{MessageGroup, MessageLog};
 use crate::api::control::is_from_controller;
 use crate::api::forward::{ControllerChannels, forwarded, is_forwarded};
 
-/// Maximum targets that a consumer may skip. A consumer with more of them gets messages for which
-/// it has no capacity.
+/// Maximum number of targets that a consumer may exclude from a lease request. Further exclusions
+/// are ignored, so the consumer may get messages for which it has no capacity.
 const SKIP_MAX: usize = 256;
-/// Longest delay of the response to a forwarded request, beyond the wait that it asks for.
+/// Extra time allowed for a forwarded lease request, on top of the long-polling time that it asks
+/// for.
 const FORWARD_SLACK: Duration = Duration::from_secs(5);
 /// Maximum messages per listing.
 const LIST_MAX: usize = 1_000;
-/// Bytes of a payload beyond the largest content: a queue's message stores the lengths of its
-/// attributes there too.
+/// Bytes by which a payload may exceed the largest message content, because an SQS message also
+/// stores the lengths of its attributes in the payload.
 const FRAME_MAX_BYTES: usize = 1_024;
 
 #[derive(Clone, Debug)]
@@ -48,7 +50,7 @@ pub(crate) struct MessageLogService {
     pub(crate) stop: CancellationToken,
 }
 
-/// Rounds of a purge: enough for all messages that the log can hold.
+/// Maximum number of batches in one purge. It is enough for all messages that the log can hold.
 const PURGE_ROUNDS: usize = 1_000;
 
 type LeasedMessages = Pin<Box<dyn Stream<Item = Result<pb::LeasedMessage, Status>> + Send>>;
@@ -100,7 +102,8 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         let stored = group.consensus.commit(&command, request_body.payload).await;
         match stored.map_err(|error| to_status(&error))? {
             (number, Reply::Kept) => {
-                // The same message may have been stored before, with another number.
+                // Look up the message's sequence number, because a duplicate keeps the number under
+                // which it was first stored.
                 let number = group
                     .consensus
                     .read(|machine| machine.group().get(&id).map_or(number, |one| one.number));
@@ -253,7 +256,8 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         let target = target(request.into_inner().target.unwrap_or_default())?;
         let group = self.group_of(&target).await?;
         let up_to = group.consensus.applied_index();
-        // A message that is leased meanwhile is found in a later round.
+        // Purge in rounds. If a message is leased between the read and the commit of one round, a
+        // later round finds it again.
         for _ in 0..PURGE_ROUNDS {
             let changes: Vec<MessageChange> = group.consensus.read(|machine| {
                 let all = machine
@@ -309,7 +313,7 @@ impl MessageLogService {
         self.log.groups.get(number).ok_or_else(|| invalid("group"))
     }
 
-    /// Returns the group of a target once it has applied all that was committed before.
+    /// Returns the Raft group that holds a target's messages, after a read barrier on that group.
     async fn group_of(&self, target: &Target) -> Result<&MessageGroup, Status> {
         let group = &self.log.groups[self.log.group_of(target)];
         let read = group.consensus.read_index().await;
@@ -317,7 +321,7 @@ impl MessageLogService {
         Ok(group)
     }
 
-    /// Commits steps and returns whether each was applied.
+    /// Commits state changes (steps) of messages, and returns whether each was applied.
     async fn commit(
         &self,
         group: &MessageGroup,

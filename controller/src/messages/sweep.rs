@@ -1,7 +1,7 @@
-//! The tasks that keep the log small. Settled messages are removed after their retention time,
-//! queue messages are deleted after theirs, and snapshots are triggered by log size in bytes. Each
-//! group's log starts where the second newest snapshot ends. The group leader removes messages;
-//! every controller does the rest.
+//! Background tasks that keep the message log small. They remove settled messages and queue
+//! messages after their retention periods, and take a snapshot when the Raft log has grown by
+//! enough bytes. Each group's Raft log is then purged up to its second newest snapshot. Only a
+//! group's leader removes messages, while every controller takes snapshots and purges its own log.
 
 use std::time::Duration;
 
@@ -19,15 +19,15 @@ use crate::raft::Consensus;
 const EVERY: Duration = Duration::from_secs(1);
 /// Maximum messages removed by one command. Applying it takes milliseconds.
 const BATCH_MAX: usize = 1_000;
-/// Maximum consecutive commands.
+/// Maximum number of removal commands that one sweep commits in a row.
 const ROUNDS: usize = 20;
 
-/// Minimum bytes of records between two snapshots, shared by the groups. If a group holds more
-/// bytes than that, the threshold rises to its size, so that snapshots write no more than the log
-/// does.
+/// Minimum growth of the Raft logs between two snapshots, bytes, divided among the groups. If a
+/// group's state is larger than its threshold, the state's size becomes the threshold, so that
+/// snapshots never write more bytes than the log does.
 const SNAPSHOT_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Runs until `stop`.
+/// Periodically removes old messages and takes snapshots, until `stop` is cancelled.
 pub(crate) async fn run(
     log: MessageLog,
     keep: SettledRetention,
@@ -52,8 +52,9 @@ pub(crate) async fn run(
     }
 }
 
-/// Takes a snapshot if the log has grown by enough bytes, and drops the records that no snapshot
-/// needs. Raft would go by the number of commands, which says little about the size of the log.
+/// Takes a snapshot if the log has grown by enough bytes, and purges the log records that are no
+/// longer needed. Raft's own snapshot policy counts commands, which says little about the log's
+/// size in bytes.
 async fn snapshot(consensus: &Consensus<MessageMachine>, written: &mut u64, least: u64) {
     let (brought, held) = consensus.read(|m| (m.appended_bytes(), m.group().totals().bytes));
     if brought.saturating_sub(*written) >= least.max(held) {
@@ -67,9 +68,9 @@ async fn snapshot(consensus: &Consensus<MessageMachine>, written: &mut u64, leas
     }
 }
 
-/// Requeues messages with an expired lease, and removes settled ones after their retention time, if
-/// this controller leads the group. The grace period is polled every second, so that it knows since
-/// when this controller has been the leader.
+/// If this controller leads the group, requeues messages with an expired lease and removes settled
+/// messages after their retention time. It also polls the lease grace period every second, which is
+/// how leader outages are detected.
 async fn clean(group: &MessageGroup, keep: SettledRetention, now: UnixMs) {
     if !group.consensus.leadership().is_leader || group.leases.grace.ensure_granted().await.is_err()
     {

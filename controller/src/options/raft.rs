@@ -3,25 +3,25 @@
 use hearth_node::config::{HumanDuration, HumanSize};
 use serde::{Deserialize, Serialize};
 
-/// The Raft log.
+/// Settings for the Raft log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RaftOptions {
-    /// Time after which an operation gives up. Default 5s.
+    /// Timeout for a write or a linearizable read. Default 5s.
     pub request_timeout: HumanDuration,
     /// Commands between two snapshots. Default 5000 commands.
     pub snapshot_every: u64,
-    /// Commands kept behind the newest snapshot, at least 1.2 x `snapshot_every`. Default 6000
-    /// commands.
+    /// Number of commands before the newest snapshot that stay in the log, at least 1.2 x
+    /// `snapshot_every`. Default 6000 commands.
     pub keep_applied: u64,
     /// Largest size of the replicated state, which accounts and services share. Default 768MiB.
     pub state_bytes: HumanSize,
 }
 
 impl RaftOptions {
-    /// Returns the number of commands kept behind the newest snapshot. The snapshot before it can
-    /// replace it only if the log continues from there. Snapshots are taken a little later than they
-    /// are due.
+    /// Returns how many commands before the newest snapshot stay in the log. They must reach back
+    /// to the previous snapshot, so that it can replace a damaged newest one. The margin of a fifth
+    /// is needed because snapshots are taken a little later than they are due.
     pub(crate) fn retained_commands(&self) -> u64 {
         let between = self.snapshot_every.saturating_add(self.snapshot_every / 5);
         self.keep_applied.max(between)

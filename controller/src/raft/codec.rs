@@ -82,7 +82,7 @@ pub(crate) fn vote_from_pb(vote: Option<pb::RaftVote>) -> Result<Vote, CodecErro
     Ok(Vote::from_leader_id(leader_from_pb(leader), vote.committed))
 }
 
-/// Returns a node's id and address, without its disk.
+/// Builds the protobuf form of a node from its id and address, without a disk id.
 pub(crate) fn address_to_pb(node_id: u64, address: String) -> pb::RaftMember {
     pb::RaftMember {
         node_id,
@@ -177,8 +177,8 @@ pub(crate) fn entry_from_pb(entry: pb::RaftEntry) -> Result<Entry, CodecError> {
     Ok(Entry { log_id, payload })
 }
 
-/// Returns the part of a snapshot's header that openraft knows. Length and checksum belong to the
-/// file.
+/// Converts a snapshot's header into openraft's metadata. The length and the checksum are left out,
+/// because they describe only the file.
 pub(crate) fn snapshot_meta_from_pb(
     header: &pb::RaftSnapshotHeader,
 ) -> Result<SnapshotMeta, CodecError> {

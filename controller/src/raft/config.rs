@@ -9,12 +9,12 @@ use openraft::{Config, SnapshotPolicy};
 use super::options::Options;
 use crate::rules::election::{ElectionTiming, HEARTBEAT_MS};
 
-/// Deadline of one snapshot transfer, installation included. The time for the snapshot's size comes
-/// on top.
+/// Base timeout of one snapshot transfer, including its installation. Time in proportion to the
+/// snapshot's size is added to it.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
-/// The slowest connection over which a snapshot of any size still arrives.
+/// The minimum transfer rate that snapshot timeouts allow for, whatever the snapshot's size.
 pub(super) const SNAPSHOT_BYTES_PER_SECOND: u64 = 1_000_000;
-/// The maximum number of missing entries with which a new node may become a voter.
+/// Maximum number of log entries by which a learner may lag and still become a voter.
 const LAG_MAX: u64 = 20_000;
 /// Maximum number of entries in one append request; the bytes are limited in [`super::network`].
 const MAX_PAYLOAD_ENTRIES: u64 = 512;
@@ -30,28 +30,31 @@ pub(super) fn raft_config(
     let config = Config {
         cluster_name: options.cluster_id.clone(),
         heartbeat_interval: HEARTBEAT_MS,
-        // openraft also uses the upper time for the leader's lease, and the lower one for the
-        // deadline of a vote.
+        // openraft also uses `election_timeout_max` as the leader's lease, and
+        // `election_timeout_min` as the timeout of a vote request.
         election_timeout_min: timing.vote_ms,
         election_timeout_max: timing.lease_ms,
-        // A node that returns from a partition must not depose a healthy leader by a higher term.
+        // Enable pre-vote, so that a node which returns from a partition with a higher term does
+        // not depose a healthy leader.
         enable_pre_vote: Some(true),
-        // By openraft's default, a leader that was killed and restarted continues with its old
-        // vote. Entries are replicated while they are still being flushed. So the leader's log may
-        // then be shorter than the entries that the followers committed, and committed entries
-        // would be overwritten.
+        // Leader restore must stay off (except as a planted bug). With it, openraft's default, a
+        // leader that was killed and restarted resumes leading in its old term. Because entries are
+        // replicated while they are still being flushed, its log may then lack entries that the
+        // followers committed, and it would overwrite them.
         enable_leader_restore: Some(planted::is_planted(PlantedBug::LeaderRestoreOn)),
-        // A log that went backwards means a lost disk. Such a node joins again under a new id.
+        // Do not allow a follower's log to shrink: that means that it lost its disk, and it must
+        // rejoin under a new id.
         allow_log_reversion: Some(false),
-        // A node with better connections can then be elected (openraft #2080).
+        // A leader that has lost its quorum stays silent for this long, so that a node with better
+        // connectivity can be elected (openraft #2080).
         quorum_loss_probe_interval: Some(timing.probe_ms),
         max_payload_entries: MAX_PAYLOAD_ENTRIES,
         api_channel_size: Some(API_QUEUE),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every),
         max_in_snapshot_log_to_keep: options.keep_applied,
-        // The number of entries that a new node may lack when `add_learner` returns. It is more
-        // than a snapshot interval, unless intervals are measured in bytes and can have any number
-        // of commands.
+        // The number of entries by which a new node may still lag when `add_learner` returns. It is
+        // two snapshot intervals, but capped, because groups that take snapshots by size have an
+        // arbitrarily large interval.
         replication_lag_threshold: options.snapshot_every.saturating_mul(2).min(LAG_MAX),
         purge_batch_size: PURGE_BATCH.min(options.snapshot_every),
         install_snapshot_timeout: u64::try_from(SNAPSHOT_TIMEOUT.as_millis()).unwrap_or(u64::MAX),
@@ -75,7 +78,8 @@ mod tests {
 
     use super::*;
 
-    /// Without either setting, data or liveness is lost, and no other test fails at once.
+    /// With pre-vote off the cluster can lose liveness, and with leader restore on it can lose
+    /// data. No other test would notice either mistake at once.
     #[test]
     fn pre_vote_is_on_and_leader_restore_is_off() {
         let options = Options::new(1, "test", "/nowhere", BTreeMap::new());

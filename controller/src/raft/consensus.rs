@@ -36,7 +36,7 @@ use crate::rules::election;
 pub struct CommittedCommand {
     /// The command's index in the log.
     pub index: u64,
-    /// The machine's reply.
+    /// The state machine's reply to the command.
     pub reply: Vec<u8>,
 }
 
@@ -53,7 +53,7 @@ pub(super) struct ConsensusInner<M: Machine> {
     pub(super) measurements: Arc<Measurements>,
     pub(super) limits: Limits,
     pub(super) signals: Signals,
-    /// A lock that this node holds while it changes the membership.
+    /// Held while this node changes the membership, so that it runs only one change at a time.
     pub(super) changing: Arc<Mutex<()>>,
     pub(super) tasks: TaskTracker,
     pub(super) stop: CancellationToken,
@@ -61,7 +61,8 @@ pub(super) struct ConsensusInner<M: Machine> {
 
 /// The limits of a node.
 pub(super) struct Limits {
-    /// The time without a majority after which a leader no longer leads.
+    /// The leader's lease: a leader that has not heard from a majority for this long stops acting
+    /// as leader.
     pub(super) lease: Duration,
     pub(super) request_timeout: Duration,
     pub(super) max_command_bytes: usize,
@@ -73,7 +74,8 @@ pub(super) struct Signals {
     snapshots: watch::Receiver<StoredSnapshots>,
     pub(super) leadership: watch::Receiver<Leadership>,
     fatal: watch::Receiver<Option<String>>,
-    /// The reason to terminate the process, if the cluster knows this node with another disk.
+    /// Set to an error message if this node's disk id differs from the one that the cluster has
+    /// recorded for it. The process must then exit.
     pub(super) disk_lost: watch::Sender<Option<String>>,
     level: watch::Sender<u32>,
 }
@@ -208,9 +210,9 @@ impl<M: Machine> Consensus<M> {
         self.inner.initialize(members, members.len()).await
     }
 
-    /// Like [`Consensus::initialize`], but a minority of the members may be unreachable. Use it for
-    /// a group whose members are voters of another group that this node leads, so that none of them
-    /// has lost its log.
+    /// Like [`Consensus::initialize`], but tolerates an unreachable minority of the members. That
+    /// is safe only if none of them has lost its log. So use it only when all members are voters of
+    /// another Raft group that this node leads.
     pub async fn initialize_by_majority(
         &self,
         members: &BTreeMap<u64, String>,
@@ -226,9 +228,9 @@ impl<M: Machine> Consensus<M> {
         self.inner.propose(command.into(), false).await
     }
 
-    /// Does the same as [`Consensus::propose`] for an idempotent command: the machine executes it
-    /// once, however often it is in the log. The command is proposed again when its outcome is
-    /// unknown.
+    /// Like [`Consensus::propose`], but proposes the command again if its outcome is unknown. The
+    /// command must be idempotent: the state machine must execute it only once, however often it is
+    /// in the log.
     pub async fn propose_idempotent(
         &self,
         command: impl Into<Bytes>,
@@ -236,21 +238,21 @@ impl<M: Machine> Consensus<M> {
         self.inner.propose(command.into(), true).await
     }
 
-    /// Returns the highest level of commands that every member can read. It comes from the members'
-    /// last responses, or from the log. Members are polled periodically.
+    /// Returns the highest command level (version of the command set) that every member can read.
+    /// It is derived from periodic polls of the members, or from the commands already in the log.
     pub fn level(&self) -> u32 {
         let reported = *self.inner.signals.level.borrow();
         reported.max(self.inner.cell.read(Machine::proven_level))
     }
 
-    /// Waits until this node has everything that was committed before the call. [`Consensus::read`]
-    /// on this node then sees all of it. Returns the index it waited for.
+    /// Waits until this node has applied everything that was committed before the call, so that a
+    /// following [`Consensus::read`] is linearizable. Returns the log index that it waited for.
     pub async fn read_index(&self) -> Result<u64, ReadError> {
         self.inner.read_index().await
     }
 
     /// Reads this node's copy of the state, which may be stale; see [`Consensus::read_index`]. No
-    /// command is applied meanwhile, so `read` must be short and must not wait.
+    /// command can be applied during the call, so `read` must be short and must not block.
     pub fn read<T>(&self, read: impl FnOnce(&M) -> T) -> T {
         self.inner.cell.read(read)
     }
@@ -291,18 +293,18 @@ impl<M: Machine> Consensus<M> {
         self.leadership().leader
     }
 
-    /// Returns the leadership that this node knows of.
+    /// Returns the current term and leader, as far as this node knows.
     pub fn leadership(&self) -> Leadership {
         self.inner.signals.leadership.borrow().clone()
     }
 
-    /// Returns a receiver of the leadership.
+    /// Returns a receiver that is notified when the term or the leader changes.
     pub fn watch_leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.signals.leadership.clone()
     }
 
     /// Whether this node believes that it leads, but has not heard from a majority for so long that
-    /// another node may lead. Its leadership ends only when it hears of the other leader.
+    /// another node may have been elected. It steps down only when it hears from the new leader.
     pub fn has_lost_quorum(&self) -> bool {
         self.inner.has_lost_quorum()
     }
@@ -340,7 +342,8 @@ impl<M: Machine> Consensus<M> {
         self.inner.change_members(change, false).await
     }
 
-    /// Makes `voters` the only voters; they are members already. Former voters leave. Leader only.
+    /// Makes `voters`, which must already be members, the only voters. All other voters are removed
+    /// from the cluster. Leader only.
     pub async fn change_membership(&self, voters: BTreeSet<u64>) -> Result<(), MembershipError> {
         self.inner
             .change_members(ChangeMembers::ReplaceAllVoters(voters), false)
@@ -364,8 +367,8 @@ impl<M: Machine> Consensus<M> {
         transferred.map_err(|error| MembershipError::Stopped(error.to_string()))
     }
 
-    /// Transfers leadership, if this node has it, to the voter with the longest log. Returns when
-    /// that is done or is not possible soon.
+    /// If this node leads, transfers leadership to the voter with the longest log. Returns when the
+    /// transfer has completed or has failed to complete in time.
     pub async fn hand_over(&self) {
         self.inner.hand_over().await;
     }
@@ -376,9 +379,9 @@ impl<M: Machine> Consensus<M> {
         triggered.map_err(|error| MembershipError::Stopped(error.to_string()))
     }
 
-    /// Purges the log soon, up to the snapshot before the newest, so that the older snapshot can
-    /// still replace the newest. This is for groups with a [`Options::keep_applied`] that keeps
-    /// everything.
+    /// Requests a purge of the log up to the second newest snapshot. The later entries are kept, so
+    /// that this snapshot can replace a damaged newest one. Use it for groups whose
+    /// [`Options::keep_applied`] disables automatic purging.
     pub async fn purge_log(&self) -> Result<(), MembershipError> {
         let fallback = self.inner.signals.snapshots.borrow().fallback;
         let Some(upto) = fallback.filter(|upto| *upto > self.purged_index()) else {
@@ -394,7 +397,7 @@ impl<M: Machine> Consensus<M> {
         self.stop().await;
     }
 
-    /// Stops taking part, flushes, and closes the data directory.
+    /// Stops this Raft node, flushes its log and closes the data directory.
     pub async fn stop(&self) {
         self.inner.stop.cancel();
         if let Err(error) = self.inner.raft.shutdown().await {
@@ -408,12 +411,12 @@ impl<M: Machine> Consensus<M> {
     }
 }
 
-/// The interval between polls of the members' levels while some member has not responded. The next
-/// constant applies after that.
+/// Interval between polls of the members' command levels while some member has not responded yet.
+/// Once all have, `LEVEL_EVERY` applies.
 const LEVEL_SOON: Duration = Duration::from_millis(200);
 const LEVEL_EVERY: Duration = Duration::from_secs(2);
 
-/// Updates the level until the node stops.
+/// Periodically polls the members for the command level that they can read, until the node stops.
 async fn watch_level<M: Machine>(inner: Arc<ConsensusInner<M>>) {
     let mut known = BTreeMap::new();
     loop {
@@ -439,7 +442,8 @@ async fn watch_level<M: Machine>(inner: Arc<ConsensusInner<M>>) {
 /// The opened log, state machine and snapshots of a node.
 type OpenedStores<M> = (LogStore, StateMachine<M>, watch::Receiver<StoredSnapshots>);
 
-/// Opens the data on disk. Snapshots come first, because the log needs to know how far they reach.
+/// Opens the snapshots and the log on disk. The snapshots are opened first, because the log needs
+/// to know up to which index they reach.
 fn open<M: Machine>(
     options: &Options,
     cell: Arc<MachineCell<M>>,
@@ -498,7 +502,8 @@ mod tests {
         }
     }
 
-    /// The compiler checks the futures only where they are spawned, and the callers do that.
+    /// The compiler checks that a future is `Send` only where it is spawned, which happens outside
+    /// this module. This test makes it check here.
     #[test]
     fn all_operations_can_be_spawned() {
         fn is_send<T: Send>(_: &T) {}

@@ -1,4 +1,4 @@
-//! The errors of consensus. Each says whether anything happened.
+//! The errors of the consensus module. Each documents whether the operation may have had an effect.
 
 use std::path::PathBuf;
 
@@ -57,7 +57,7 @@ pub enum ProposeError {
     Level {
         /// The level of the command.
         needed: u32,
-        /// The level that all members can read.
+        /// The highest command level that all members can read.
         agreed: u32,
     },
     /// This node is stopping, or its peers cannot be reached. Nothing happened.
@@ -79,7 +79,8 @@ pub enum ReadError {
         /// The last known leader: id and address.
         leader: Option<(u64, String)>,
     },
-    /// The leader responded, but this node did not get the entries before the deadline.
+    /// The leader returned a read index, but this node did not apply the log up to it before the
+    /// deadline.
     #[error("this node has applied {applied}, the read needs {needed}")]
     Behind {
         /// The index that the read needs.
@@ -104,7 +105,7 @@ pub enum MembershipError {
     /// The node does not respond. Nothing happened.
     #[error("controller {node} does not respond")]
     Silent {
-        /// The node's id.
+        /// The id of the node that does not respond.
         node: u64,
     },
     /// An earlier change is not finished yet. Nothing happened.

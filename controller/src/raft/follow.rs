@@ -1,5 +1,5 @@
-//! Proposals and reads on any node. If this node leads, it executes them; otherwise it forwards
-//! them to the leader. It retries as long as it is certain that nothing happened.
+//! Serves proposals and linearizable reads on any node. The leader executes them itself, and other
+//! nodes forward them to the leader. A failed attempt is retried if it certainly had no effect.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -21,12 +21,14 @@ use super::peers::{Lane, never_sent, request};
 use super::types::{Command, TypeConfig};
 use super::watcher::Leadership;
 
-/// The first and the last pause between attempts; each pause doubles the previous one. A new leader
-/// needs a few milliseconds for its first heartbeats, an election several hundred. A leader change
-/// interrupts the pause, so long pauses cost time only when the same leader regains its quorum.
+/// The shortest and the longest pause between attempts, with exponential backoff in between. A new
+/// leader needs a few milliseconds for its first heartbeats, and an election takes several hundred.
+/// A change of leader ends the pause early, so a long pause adds latency only when the same leader
+/// regains its quorum.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LAST_PAUSE: Duration = Duration::from_millis(250);
-/// The time that a former leader gets for its remaining responses.
+/// How long to keep waiting for a forwarded request's response after another node has become
+/// leader.
 const LAST_WORD: Duration = Duration::from_millis(100);
 
 /// The reasons why a node did not execute a request.
@@ -52,8 +54,8 @@ impl RequestFailure {
     }
 }
 
-/// Schedules the attempts. The first starts as soon as a leader is known. After a rejection, the
-/// next starts after a pause, or immediately if the leader has changed.
+/// Decides when to retry a request. The first attempt starts as soon as a leader is known. After a
+/// rejection, the next attempt starts after a pause, or immediately if the leader has changed.
 struct RetrySchedule {
     pause: Duration,
     tried: Leadership,
@@ -83,8 +85,8 @@ impl RetrySchedule {
         }
     }
 
-    /// Waits for the pause. It ends early if there is a leader or a term that was not tried, and
-    /// the next pauses are short again.
+    /// Sleeps before the next attempt. If a leader or a term appears that has not been tried yet,
+    /// returns early and resets the backoff.
     async fn pause(&mut self) {
         let tried = &self.tried;
         let is_other = |now: &Leadership| now.leader.is_some() && now != tried;
@@ -106,8 +108,8 @@ impl<M: Machine> ConsensusInner<M> {
         if command.len() > self.limits.max_command_bytes {
             return Err(self.too_large(command.len()));
         }
-        // This is set while a command is in flight: if the deadline passes in that time, the
-        // outcome is unknown.
+        // Set while the command is in flight. If the deadline passes during that time, the
+        // command's outcome is unknown.
         let sent = AtomicBool::new(false);
         let tries = self.propose_somewhere(command, repeatable, &sent);
         match tokio::time::timeout(self.limits.request_timeout, tries).await {
@@ -171,7 +173,8 @@ impl<M: Machine> ConsensusInner<M> {
                 Some((id, address)) => {
                     let forward = self.forward(id, address, command.clone());
                     let late = || RequestFailure::Unknown(format!("node {id} leads no more"));
-                    // An idempotent command need not wait.
+                    // An idempotent command does not wait for a deposed leader's late response,
+                    // because it can safely be proposed again.
                     let grace = if repeatable {
                         Duration::ZERO
                     } else {
@@ -192,8 +195,8 @@ impl<M: Machine> ConsensusInner<M> {
                         unknown = Some(rejection.clone());
                     }
                     tokio::select! {
-                        // An earlier attempt may have had an effect, even if a later one certainly
-                        // had none.
+                        // If any earlier attempt had an unknown outcome, report that: it may have
+                        // had an effect even though the last attempt did not.
                         () = &mut leader_timeout => return Err(unknown.unwrap_or(rejection)),
                         () = tries.pause() => {}
                     }
@@ -232,8 +235,9 @@ impl<M: Machine> ConsensusInner<M> {
         }
     }
 
-    /// Waits for a leader's response. Returns `None` if another node has become leader and the
-    /// response did not arrive soon after. A stopped or partitioned leader never responds.
+    /// Waits for the leader's response to a forwarded request. Returns `None` if another node has
+    /// become leader and the response does not arrive soon after, because a stopped or partitioned
+    /// leader would never respond.
     async fn unless_deposed<T>(
         &self,
         id: u64,
@@ -279,8 +283,8 @@ impl<M: Machine> ConsensusInner<M> {
                 "this node is stopping".to_owned(),
             ));
         }
-        // The command could be written here but not committed, and the caller would wait without a
-        // response.
+        // Reject the command at once if the quorum is lost. Otherwise it would be appended here but
+        // not committed, and the caller would wait in vain.
         if self.has_lost_quorum() {
             return Err(RequestFailure::NotLeader(None));
         }
@@ -374,7 +378,7 @@ impl<M: Machine> ConsensusInner<M> {
         let message = pb::ReadIndexRequest {
             header: self.peers.header(node),
         };
-        // This is shorter than the whole deadline, so that the next leader can still be asked.
+        // Use only half of the request timeout, so that there is time left to ask a new leader.
         let timeout = self.limits.request_timeout / 2;
         let reply = client
             .read_index(request(message, timeout))
@@ -390,7 +394,7 @@ impl<M: Machine> ConsensusInner<M> {
     }
 }
 
-/// Returns a rejection in the wire format.
+/// Converts a request failure to its protobuf form.
 pub(super) fn rejection_to_pb(rejection: RequestFailure) -> pb::ForwardRefusal {
     use pb::forward_refusal::Kind;
     let (kind, leader, detail) = match rejection {
@@ -406,8 +410,8 @@ pub(super) fn rejection_to_pb(rejection: RequestFailure) -> pb::ForwardRefusal {
     }
 }
 
-/// Reads a rejection from the wire. An unknown rejection from a newer release counts as an unknown
-/// outcome.
+/// Converts a request failure from its protobuf form. An unrecognized kind, sent by a newer
+/// release, is treated as an unknown outcome.
 fn rejection_from_pb(rejection: pb::ForwardRefusal) -> RequestFailure {
     use pb::forward_refusal::Kind;
     match rejection.kind() {

@@ -20,14 +20,15 @@ use super::Consensus;
 use super::machine::Machine;
 use super::service::PeerService;
 
-/// The services by the group's number. `P` names the path.
+/// Routes Raft peer requests to the service of the group whose number is in the URL path. `P`
+/// provides the path's prefix.
 pub struct GroupsService<M: Machine, P> {
     groups: Arc<[RaftPeerServer<PeerService<M>>]>,
     path: PhantomData<fn() -> P>,
 }
 
 impl<M: Machine, P> GroupsService<M, P> {
-    /// The services of these groups.
+    /// Creates the router for the peer services of these Raft groups.
     pub fn new<'a>(groups: impl Iterator<Item = &'a Consensus<M>>) -> Self {
         Self {
             groups: groups.map(Consensus::peer_service).collect(),

@@ -1,5 +1,6 @@
-//! The replicated state machine as seen by consensus: bytes in, bytes out. This module has the
-//! trait of the machine and the cell in which consensus keeps it. The machine itself is elsewhere.
+//! The interface between consensus and the replicated state machine, whose commands and replies are
+//! opaque bytes here. This module defines the trait, and the cell in which consensus holds the
+//! state machine. The implementations are outside `raft`.
 
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -9,35 +10,36 @@ use tokio::sync::watch;
 /// A replicated state. It is pure, synchronous and deterministic. So every controller that applies
 /// the same commands in the same order has the same state.
 pub trait Machine: Sized + Send + Sync + 'static {
-    /// The level of the commands that this release can read. It rises with each command that the
-    /// release before cannot read. A command is proposed only when every member has its level
-    /// (`Consensus::level`).
+    /// The command level (version of the command set) that this release can read. It is raised
+    /// whenever a release adds a command that the previous release cannot read. A command is
+    /// proposed only when every member supports its level (`Consensus::level`).
     const LEVEL: u32 = 0;
 
-    /// Returns the highest level of the commands that were certainly applied. Every member can read
-    /// them, or it could not have applied the log. So a node that has just started need not hear
-    /// from all others first.
+    /// Returns the highest level of any command that is known to have been applied. Every member
+    /// must support that level in order to apply the log. So a node that has just started can use
+    /// it without first polling the other members.
     fn proven_level(&self) -> u32 {
         0
     }
 
-    /// Applies the command committed at `index` and returns its reply. The reply to an unreadable
-    /// command says so. This function never panics, because the command is in every log.
+    /// Applies the command committed at `index` and returns its reply. An unreadable command gets
+    /// an error reply. This function must never panic, because every node applies the same command
+    /// and would panic too.
     fn apply(&mut self, index: u64, command: &[u8]) -> Vec<u8>;
 
-    /// Returns the whole state, with a format version of its own.
+    /// Serializes the whole state. The bytes include their own format version.
     fn snapshot(&self) -> Vec<u8>;
 
-    /// Does the same as [`Machine::snapshot`] in two steps: a copy of the state now, and its bytes
-    /// later. More commands can be applied in between. The copy takes milliseconds, while the bytes
-    /// take a large part of a second.
+    /// Like [`Machine::snapshot`], but in two steps: copies the state now, and returns a function
+    /// that serializes the copy later. The copy takes milliseconds and the serialization a large
+    /// part of a second, during which more commands can be applied.
     fn freeze(&self) -> WriteSnapshot {
         let bytes = self.snapshot();
         Box::new(move || bytes)
     }
 
-    /// Reads a state that [`Machine::snapshot`] wrote. The reading takes as long as the writing. It
-    /// needs no machine, so others can still read the current one.
+    /// Deserializes a state that [`Machine::snapshot`] wrote, which is as slow as serializing it.
+    /// It does not borrow the state machine, so readers can use the current state meanwhile.
     fn thaw(bytes: &[u8]) -> Result<SwapState<Self>, RestoreError>;
 
     /// Replaces the state by one that [`Machine::snapshot`] wrote. After an error the state is as
@@ -48,24 +50,25 @@ pub trait Machine: Sized + Send + Sync + 'static {
     }
 
     /// Runs after a batch of commands (or a snapshot) was applied, before readers see the new
-    /// applied index. It is for counters and similar data; the state must not depend on it.
+    /// applied index. Use it for side effects such as metrics. The replicated state must not depend
+    /// on it.
     fn after_apply(&self) {}
 }
 
-/// A function that serializes a snapshot. It needs a blocking thread.
+/// A function that serializes a copy of the state. It is slow, so call it on a blocking thread.
 pub type WriteSnapshot = Box<dyn FnOnce() -> Vec<u8> + Send + Sync>;
 
-/// A function that puts a deserialized state into the machine. It then owns the old state, and a
-/// blocking thread has to drop it.
+/// A function that swaps a deserialized state into the state machine. Afterwards the function owns
+/// the old state, so drop it on a blocking thread.
 pub type SwapState<M> = Box<dyn FnMut(&mut M) + Send>;
 
-/// The error for a snapshot that the machine cannot read.
+/// The error for a snapshot that the state machine cannot read.
 #[derive(Debug, thiserror::Error)]
 #[error("snapshot cannot be read: {0}")]
 pub struct RestoreError(pub String);
 
-/// Rejects a snapshot of a state with commands of `level`, if this release cannot read them.
-/// Otherwise the release would drop the parts that it does not know.
+/// Rejects a snapshot whose command level is higher than this release supports. Otherwise this
+/// release would silently drop the parts of the state that it does not know.
 pub(crate) fn check_level<M: Machine>(level: u32) -> Result<(), RestoreError> {
     if level <= M::LEVEL {
         return Ok(());
@@ -77,15 +80,16 @@ pub(crate) fn check_level<M: Machine>(level: u32) -> Result<(), RestoreError> {
     Err(RestoreError(text))
 }
 
-/// The machine and the index up to which it has applied. The applier and the readers share it.
+/// The state machine and its applied index, shared between the task that applies commands and the
+/// readers.
 pub(super) struct MachineCell<M> {
     machine: RwLock<M>,
     applied: watch::Sender<u64>,
     panicked: watch::Sender<bool>,
 }
 
-/// A guard that reports a panic. openraft notices a panic of the machine only at its next task for
-/// the machine.
+/// A guard that reports a panic in the state machine immediately. openraft itself would notice the
+/// panic only when it next gives the state machine work.
 struct PanicGuard<'a>(&'a watch::Sender<bool>);
 
 impl Drop for PanicGuard<'_> {
@@ -105,9 +109,8 @@ impl<M: Machine> MachineCell<M> {
         })
     }
 
-    /// Runs `f` on the machine while no command is being applied. If the machine panicked in
-    /// `apply`, the Raft core (and so the process) has exited by then. The machine's lock does not
-    /// stay poisoned.
+    /// Runs `f` on the state machine while no command is being applied. Lock poisoning is ignored,
+    /// because a panic in `apply` stops the Raft core and with it the process.
     pub(super) fn read<T>(&self, f: impl FnOnce(&M) -> T) -> T {
         f(&self.machine.read().unwrap_or_else(PoisonError::into_inner))
     }
@@ -117,14 +120,14 @@ impl<M: Machine> MachineCell<M> {
         f(&mut self.machine.write().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Reports to readers that the machine now has everything up to `index`.
+    /// Notifies readers that the state machine has applied all entries up to `index`.
     pub(super) fn publish(&self, index: u64) {
         self.read(Machine::after_apply);
         self.applied.send_replace(index);
     }
 
-    /// Returns a receiver that gets true once the machine panicked. The contents of the machine are
-    /// then unknown.
+    /// Returns a receiver that becomes `true` if the state machine panics. Its state can then no
+    /// longer be trusted.
     pub(super) fn panicked(&self) -> watch::Receiver<bool> {
         self.panicked.subscribe()
     }

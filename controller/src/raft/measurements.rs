@@ -1,6 +1,6 @@
-//! This node's measurements for elections: the duration of the log's flushes, and the pauses
-//! between the leader's heartbeats. A task uses them to allow or delay this node's vote requests.
-//! The rules are in `crate::rules::election`.
+//! Measures the latencies that election timeouts adapt to: the duration of log flushes, and the
+//! gaps between the leader's heartbeats. A background task uses them to decide when this node may
+//! start an election. The rules are in `crate::rules::election`.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -16,12 +16,13 @@ use crate::rules::election::{self, RecentLatencies, WindowedMax};
 /// that waits for it.
 const SLOW_FLUSH_MS: u64 = 50;
 
-/// The measurements, which the log's writer, the peer service and the task share.
+/// Latency measurements for election timeouts, shared by the log writer, the peer service and the
+/// task that gates elections.
 #[derive(Debug)]
 pub(super) struct Measurements {
     clock: SharedClock,
     state: Mutex<MeasurementState>,
-    /// The signal for a new reason to wait.
+    /// Wakes the task that gates elections when there is a new reason to postpone an election.
     wakeup: Notify,
 }
 
@@ -29,7 +30,8 @@ pub(super) struct Measurements {
 struct MeasurementState {
     flush: WindowedMax,
     gap: WindowedMax,
-    /// The vote of the last leader that was heard from, and the time.
+    /// The Raft vote (term and node) of the last leader that sent a message, and the time of that
+    /// message.
     last: Option<(Vote, MonotonicMs)>,
     /// The time before which this node does not ask for votes.
     hold_until: MonotonicMs,
@@ -93,7 +95,7 @@ impl Measurements {
         }
     }
 
-    /// Records that an earlier run wrote the log, with other nodes: see
+    /// Postpones elections after this node has restarted as a member of a multi-node cluster: see
     /// [`election::START_TIMEOUT_MS`].
     pub(super) fn on_restart(&self) {
         let now = self.now();
@@ -111,7 +113,8 @@ impl Measurements {
         self.wakeup.notify_one();
     }
 
-    /// Returns the remaining time without a leader after which this node may request votes.
+    /// Returns how much longer this node must go without hearing from a leader before it may start
+    /// an election.
     fn time_until_election(&self) -> Duration {
         let timeout = election::leader_timeout_ms(self.measured());
         let now = self.now();
@@ -121,7 +124,8 @@ impl Measurements {
         Duration::from_millis(left.max(state.hold_until.since(now)))
     }
 
-    /// Calls `may_elect` at every change. Never returns.
+    /// Calls `may_elect` with whether this node may start an election, whenever that may have
+    /// changed. Never returns.
     pub(super) async fn gate_elections(&self, may_elect: impl Fn(bool)) {
         loop {
             let left = self.time_until_election();

@@ -1,5 +1,5 @@
-//! The role of a node in its group, and a member's replication progress. Readiness depends on the
-//! role. The leader needs both to let a learner vote.
+//! A node's role in its Raft group, and a member's replication progress. The role determines the
+//! node's readiness. The leader uses both to decide when to promote a learner to voter.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,7 +23,8 @@ pub enum MemberStatus {
     Removed,
     /// The node gets the log but does not vote.
     Learner,
-    /// The voters are being changed, and the node votes only before or only after the change.
+    /// A change of voters is in progress (joint consensus), and the node is a voter in only the old
+    /// or only the new configuration.
     Changing,
     /// The node votes.
     Voter,
@@ -64,15 +65,16 @@ struct ReplicationState {
     silence: Option<Duration>,
     /// The last entry that the member has.
     matched: Option<u64>,
-    /// The entry with the newest membership.
+    /// The index of the log entry that holds the newest membership.
     membership: Option<u64>,
     /// The last entry of the leader.
     last: Option<u64>,
 }
 
 impl ReplicationState {
-    /// Returns the member's progress. A member without the entry of its own membership does not
-    /// know yet that it is a member, however short the log is.
+    /// Returns the member's replication progress. A member counts as behind until it has the entry
+    /// with the newest membership, however small its lag, because until then it does not know that
+    /// it is a member.
     fn progress(self, max_lag: u64) -> Progress {
         if self.silence.is_none_or(|silence| silence > SILENT_AFTER) {
             return Progress::Silent;
@@ -92,7 +94,8 @@ impl<M: Machine> ConsensusInner<M> {
         MemberStatus::of(self.peers.node_id, metrics.membership_config.membership())
     }
 
-    /// Returns a member's progress. On a node that does not lead, every member is silent.
+    /// Returns a member's replication progress. Only the leader knows it, so on other nodes every
+    /// member is reported as silent.
     pub(super) fn progress(&self, id: u64) -> Progress {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let reported = metrics.heartbeat.as_ref().and_then(|all| *all.get(&id)?);

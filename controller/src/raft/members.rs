@@ -22,7 +22,8 @@ use super::watcher::disks;
 /// Timeout of a membership change. A change is one or two entries of the log, and a majority has to
 /// write them.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout of a leadership transfer. A longer one has no advantage over an election.
+/// Timeout of a leadership transfer. A transfer that takes longer would be no faster than an
+/// election.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The deadline for a peer's response on whether the cluster exists already.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -54,19 +55,19 @@ impl Members {
     }
 }
 
-/// A member's own report.
+/// A member's response to a status poll: its command level and its disk id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MemberReport {
     /// The level of the commands that the member can read.
     pub(super) level: u32,
-    /// The id of the member's disk. Empty: the member's release has no such ids.
+    /// The id of the member's disk. Empty if the member runs a release that has no disk ids.
     pub(super) disk: String,
 }
 
 type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
 impl<M: Machine> ConsensusInner<M> {
-    /// See [`super::Consensus::initialize`]. The given number of members must respond.
+    /// Implements [`super::Consensus::initialize`]. At least `needed` members must respond.
     pub(super) async fn initialize(
         &self,
         members: &BTreeMap<u64, String>,
@@ -76,8 +77,9 @@ impl<M: Machine> ConsensusInner<M> {
         if initialized.map_err(|error| MembershipError::Stopped(error.to_string()))? {
             return Ok(false);
         }
-        // A silent member may be part of a cluster that this node has forgotten. Also, its disk
-        // must be known before it can vote.
+        // Ask the members for their status first. A member that does not respond might belong to an
+        // existing cluster that this node has forgotten. Also, a member's disk id must be known
+        // before it can vote.
         let request = members.iter().map(async |(id, address)| {
             if *id == self.peers.node_id {
                 return Some((false, self.peers.disk.clone()));
@@ -91,7 +93,8 @@ impl<M: Machine> ConsensusInner<M> {
             .flatten()
             .any(|(initialized, _)| *initialized)
         {
-            // The leader will find this node if it is a member.
+            // The cluster exists already, so do not form another one. If this node is a member, the
+            // leader will contact it.
             return Ok(false);
         }
         let mut silent = members.keys().zip(&responses).filter(|(_, a)| a.is_none());
@@ -102,14 +105,16 @@ impl<M: Machine> ConsensusInner<M> {
         }
         let nodes = members.iter().zip(responses).map(|((id, addr), response)| {
             let addr = addr.clone();
-            // The leader records a silent member's disk id when that member responds.
+            // A member that did not respond starts with an empty disk id. The leader records the
+            // real id when that member responds.
             let disk = response.map(|(_, disk)| disk).unwrap_or_default();
             (*id, Member { addr, disk })
         });
         let nodes: BTreeMap<u64, Member> = nodes.collect();
         match self.raft.initialize(nodes).await {
             Ok(()) => Ok(true),
-            // A peer was faster, and its vote or log arrived here meanwhile.
+            // A peer formed the cluster first, and its vote or log entries have reached this node
+            // in the meantime.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(false),
             Err(RaftError::APIError(InitializeError::NotInMembers(error))) => {
                 Err(MembershipError::Rejected(error.to_string()))
@@ -118,8 +123,9 @@ impl<M: Machine> ConsensusInner<M> {
         }
     }
 
-    /// Returns the lowest level of commands that all members can read. It uses the members'
-    /// responses to this and to earlier queries, which are kept in `known`.
+    /// Polls all members and returns the lowest of their command levels, which all of them can
+    /// read. `known` keeps each member's latest response, and is used for members that do not
+    /// respond this time.
     pub(super) async fn level(&self, known: &mut BTreeMap<u64, MemberReport>) -> u32 {
         let members = self.members();
         let all: Vec<(u64, String)> = members.voters.into_iter().chain(members.learners).collect();
@@ -135,8 +141,8 @@ impl<M: Machine> ConsensusInner<M> {
                     },
                 ));
             }
-            // The query goes over every lane that an election needs: an existing connection saves
-            // the time to connect.
+            // Send the query over every lane (connection) that an election needs. That keeps those
+            // connections open, so an election does not have to wait for them.
             let lanes = [Lane::Control, Lane::Log, Lane::Forward];
             let request = lanes.map(|lane| self.peer_status(*id, address, lane));
             let replies = join_all(request).await;
@@ -175,7 +181,8 @@ impl<M: Machine> ConsensusInner<M> {
         let is_voter = stored.membership().voter_ids().any(|voter| voter == id);
         let known = stored.membership().get_node(&id);
         let Some(status) = self.peer_status(id, address, Lane::Control).await else {
-            // A voter may be offline for a while.
+            // Adding an existing voter succeeds even if it does not respond, because a voter may be
+            // temporarily offline.
             return if is_voter {
                 Ok(())
             } else {
@@ -239,8 +246,8 @@ impl<M: Machine> ConsensusInner<M> {
         .await
     }
 
-    /// Runs one change at a time on this node. openraft rejects overlapping changes on other nodes
-    /// (openraft #1351).
+    /// Runs a membership change under a lock, so that this node runs one at a time. openraft itself
+    /// rejects a change that overlaps with one from another node (openraft #1351).
     async fn serialised(
         &self,
         change: impl Future<Output = Result<(), MembershipError>>,
@@ -276,13 +283,15 @@ impl<M: Machine> ConsensusInner<M> {
             let effective = state.membership_state.effective();
             (effective.voter_ids().count(), disks(effective.membership()))
         });
-        // A stopped Raft serves no request.
+        // The read fails only if Raft has stopped. Empty defaults are then harmless, because no
+        // request is served.
         let (voters, disks) = membership.await.unwrap_or_default();
         self.peers.set_disk_ids(disks);
         voters
     }
 
-    /// Records the disks of members that were silent when the group was formed. Leader only.
+    /// Adds to the membership the disk ids of members that did not respond when the group was
+    /// formed. Leader only.
     pub(super) async fn adopt_disks(&self, known: &BTreeMap<u64, MemberReport>) {
         if !self.signals.leadership.borrow().is_leader {
             return;
@@ -307,7 +316,7 @@ impl<M: Machine> ConsensusInner<M> {
         }
         let ids: Vec<u64> = adopted.keys().copied().collect();
         let change = ChangeMembers::SetNodes(adopted);
-        // The next poll of the members retries this.
+        // A failure is only logged, because the next poll of the members tries again.
         match self.change_members(change, true).await {
             Ok(()) => tracing::info!(?ids, "the disk ids of the controllers were recorded"),
             Err(error) => tracing::debug!(?ids, %error, "the disk ids are not recorded yet"),
@@ -322,10 +331,11 @@ impl<M: Machine> ConsensusInner<M> {
         members
     }
 
-    /// Starts the second half of a membership change that a former leader started.
+    /// Completes a membership change that a former leader left in the joint consensus phase.
     pub(super) fn finish_joint_membership(self: &Arc<Self>) {
         let Ok(one) = Arc::clone(&self.changing).try_lock_owned() else {
-            // This node has its own change in progress, and that one has a second half too.
+            // This node is running a membership change of its own, which will also end the joint
+            // consensus phase.
             return;
         };
         let inner = Arc::clone(self);
@@ -348,8 +358,8 @@ impl<M: Machine> ConsensusInner<M> {
         });
     }
 
-    /// Transfers leadership to the voter with the longest log, before an orderly stop. This takes
-    /// milliseconds, while an election takes a second. A failure is ignored.
+    /// Transfers leadership to the voter with the longest log before a graceful shutdown, because a
+    /// transfer takes milliseconds and an election takes a second. A failure is ignored.
     pub(super) async fn hand_over(&self) {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let voters: BTreeSet<u64> = metrics.membership_config.membership().voter_ids().collect();
@@ -398,8 +408,8 @@ impl<M: Machine> ConsensusInner<M> {
     }
 }
 
-/// Rejects a node that cannot read the commands in the log. It would exit, or drop a part of a
-/// snapshot.
+/// Rejects a new node whose release cannot read the commands in the log. Such a node would exit, or
+/// drop parts of a snapshot.
 fn check_release(node: u64, level: u32, needed: u32) -> Result<(), MembershipError> {
     if level >= needed {
         return Ok(());
@@ -410,7 +420,8 @@ fn check_release(node: u64, level: u32, needed: u32) -> Result<(), MembershipErr
     )))
 }
 
-/// Checks that a new node is the member that the cluster knows by this id.
+/// Checks that a node being added is the same node as the existing member with its id: it has the
+/// same disk and, if it is a learner, the same address.
 fn check_known(
     id: u64,
     is_voter: bool,
@@ -421,7 +432,8 @@ fn check_known(
         let text = disk_lost(id, &known.disk, &found.disk);
         return Err(MembershipError::Rejected(text));
     }
-    // The cluster already reaches a voter, by this address or another.
+    // A voter's address need not match, because the cluster already reaches the voter, possibly at
+    // another address.
     if is_voter || known.addr == found.addr {
         return Ok(());
     }

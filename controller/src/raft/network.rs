@@ -26,15 +26,16 @@ use super::store::LogStore;
 use super::types::{LogId, Member, Snapshot, SnapshotData, TypeConfig, Vote};
 use super::{config, snapshot_file};
 
-/// Deadline of an append with entries. openraft's own deadline is the heartbeat interval. That is
-/// shorter than one slow fsync of the follower, or one full request on a slow link.
+/// Timeout of an append request that carries entries. It replaces openraft's own timeout, the
+/// heartbeat interval, which is too short for a slow fsync on the follower or a full request on a
+/// slow link.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// Size of the chunks of a snapshot.
 const SNAPSHOT_CHUNK_BYTES: usize = 256 * 1024;
 
 type RpcError = RPCError<TypeConfig>;
 
-/// The factory of the clients that openraft asks for.
+/// Creates the client through which openraft talks to each peer.
 #[derive(Debug, Clone)]
 pub(super) struct Network {
     pub(super) peers: Arc<Peers>,
@@ -57,7 +58,9 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Peer {
-        // openraft creates this client when a term starts, before the term's own entries.
+        // openraft creates this client at the start of a term, before appending any entry of that
+        // term. So the last log entry is the one that this leader had at its election, which the
+        // peer probably has too.
         let common = self
             .log
             .last()
@@ -88,14 +91,15 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 enum CommonEntry {
     /// The entry is not known; openraft searches for it.
     Unknown,
-    /// The entry may be this one.
+    /// The peer probably has this entry, but has not confirmed it yet.
     Guess(LogId),
     /// The peer accepted an append after this entry from the leader with this vote.
     Known(Vote, LogId),
 }
 
 impl CommonEntry {
-    /// Whether the peer has already confirmed everything in this request.
+    /// Whether the peer has already confirmed everything in this append request, so that it can be
+    /// acknowledged without sending it.
     fn covers(&self, rpc: &AppendEntriesRequest<TypeConfig>) -> bool {
         let last = rpc.entries.last().map(|entry| entry.log_id);
         match self {
@@ -105,7 +109,7 @@ impl CommonEntry {
     }
 }
 
-/// The client of one peer on one lane.
+/// openraft's client for one peer, on one lane (connection).
 #[derive(Debug)]
 pub(super) struct Peer {
     peers: Arc<Peers>,
@@ -141,8 +145,8 @@ impl Peer {
         }
     }
 
-    /// Asks whether the peer has the entries that the leader had at its election. openraft handles
-    /// any response other than yes or no.
+    /// Sends an empty append to ask whether the peer has all entries that the leader had at its
+    /// election. Any response other than success or conflict is returned for openraft to handle.
     async fn probe_common_entry(
         &mut self,
         vote: Vote,
@@ -302,7 +306,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     }
 }
 
-/// Returns the start message, then the body in chunks.
+/// Splits a snapshot into the messages that transfer it: a start message, then the body in chunks.
 fn snapshot_parts(
     start: pb::SnapshotStart,
     body: Bytes,
@@ -352,8 +356,8 @@ fn transfer_reply(
     })
 }
 
-/// Returns the error for openraft. After `Unreachable`, openraft waits longer before the next
-/// attempt than after other errors.
+/// Converts a gRPC status into openraft's error type. The choice of variant matters, because
+/// openraft backs off longer after `Unreachable` than after other errors.
 fn rpc_error(status: &Status) -> RpcError {
     match status.code() {
         Code::Unavailable | Code::FailedPrecondition => {

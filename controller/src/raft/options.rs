@@ -23,8 +23,9 @@ pub struct Options {
     pub cluster_id: String,
     /// The directory of this node's log and snapshots. It is created if it does not exist.
     pub data_dir: PathBuf,
-    /// The path under which peers of this group are reached, if a controller is a node of several
-    /// groups. Empty for the first group. For example `/messages/0`: see [`super::GroupsService`].
+    /// The URL path prefix at which this group's peers are reached, which distinguishes the Raft
+    /// groups on one controller. Empty for the first group, otherwise for example `/messages/0`:
+    /// see [`super::GroupsService`].
     pub path: String,
     /// Largest command that may be proposed, bytes. Default [`super::MAX_COMMAND_BYTES`], at most
     /// [`super::MAX_LARGE_COMMAND_BYTES`].
@@ -34,25 +35,25 @@ pub struct Options {
     pub peers: BTreeMap<u64, String>,
     /// The factory of connections to peers.
     pub dialer: Arc<dyn Dialer>,
-    /// The connections to peers. Groups with the same value share them.
+    /// The cache of connections to peers. Raft groups that are given the same cache share their
+    /// connections.
     pub channels: Arc<Channels>,
-    /// The storage of the log and the snapshots. Default: the machine's disk.
+    /// The storage for the log and the snapshots. Default: the host's disk.
     pub storage: Arc<dyn Storage>,
-    /// The clock for flushes and heartbeats. Default: the machine's clock.
+    /// The clock that times flushes and heartbeats. Default: the system clock.
     pub clock: SharedClock,
-    /// The source of the id of a new disk. Default: the system's randomness.
+    /// The random source from which a new disk's id is generated. Default: the system's randomness.
     pub random: SharedRandom,
     /// How long `propose` and `read_index` keep retrying. Default 5 s.
     pub request_timeout: Duration,
-    /// The time for which `propose` waits for a leader before it reports that nothing happened. The
-    /// caller can then ask another node, which may know a leader, since this node may be
-    /// partitioned. Default 5 s.
+    /// How long `propose` waits for a leader before it fails without any effect. This node may be
+    /// partitioned, so the caller can then try another node, which may know a leader. Default 5 s.
     pub leader_timeout: Duration,
     /// The number of commands between two snapshots. Default 5,000.
     pub snapshot_every: u64,
-    /// The number of applied commands that stay in the log behind the newest snapshot. So a node
-    /// that was offline for a moment needs no snapshot, and an older snapshot can replace a damaged
-    /// one. With [`u64::MAX`] only [`super::Consensus::purge_log`] shortens the log. Default 6,000.
+    /// The number of commands before the newest snapshot that stay in the log. They let a briefly
+    /// offline node catch up without a snapshot, and let an older snapshot replace a damaged one.
+    /// With [`u64::MAX`], only [`super::Consensus::purge_log`] shortens the log. Default 6,000.
     pub keep_applied: u64,
 }
 
@@ -103,11 +104,11 @@ impl Options {
     }
 }
 
-/// The ping timeout when little data is in flight ahead of the ping.
+/// The keep-alive ping timeout for connections on which pings are not queued behind bulk data.
 pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The factory of channels to peers. Channels connect at their first use and are cached. TLS and
-/// the simulation's network are added here.
+/// Creates gRPC channels to peers. Channels connect at their first use and are cached.
+/// Implementations of this trait add TLS or a simulated network.
 pub trait Dialer: Send + Sync + fmt::Debug + 'static {
     /// Returns a channel to `address` that connects at its first use.
     fn dial(&self, address: &str) -> Result<Channel, String> {

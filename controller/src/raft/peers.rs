@@ -15,24 +15,24 @@ use tonic::{Request, Status};
 
 use super::options::{Dialer, PING_TIMEOUT};
 
-/// Largest message from a peer, bytes: one read of the log, or one entry beyond it, with room for
-/// headers.
+/// Largest message from a peer, bytes. It has room for one batch read from the log, or one entry
+/// that exceeds the batch size, plus headers.
 pub(super) const MAX_MESSAGE_BYTES: usize = 4 * 1024 * 1024;
 
-/// The deadline for the response to a ping that waits behind a part of a snapshot. A peer lets
-/// others send 4 MiB at once. The slowest allowed connection
-/// ([`super::config::SNAPSHOT_BYTES_PER_SECOND`]) needs this time for that.
+/// The keep-alive ping timeout on the snapshot connection. A ping may be queued behind the 4 MiB
+/// that a peer accepts at once, and the slowest allowed connection
+/// ([`super::config::SNAPSHOT_BYTES_PER_SECOND`]) needs this long to send them.
 const SNAPSHOT_PING_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The kinds of messages that must not wait for each other. Each has its own connection: a snapshot
-/// would delay heartbeats.
+/// A class of Raft traffic. Each lane has its own connection to a peer, so that, for example, a
+/// snapshot transfer does not delay heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lane {
     /// Elections and heartbeats.
     Control,
-    /// Entries.
+    /// Replication of log entries.
     Log,
-    /// Snapshots.
+    /// Snapshot transfers.
     Snapshot,
     /// Forwarded commands and reads.
     Forward,
@@ -62,11 +62,11 @@ impl Channels {
 pub(super) struct Peers {
     pub(super) node_id: u64,
     pub(super) cluster_id: String,
-    /// The path of the group; `/` for the first one.
+    /// The URL path prefix of this Raft group; `/` for the first group.
     path: Uri,
     /// The id of this node's disk.
     pub(super) disk: String,
-    /// The ids of the nodes' disks in the membership.
+    /// The disk id that the membership records for each node.
     disks: Mutex<BTreeMap<u64, String>>,
     addresses: BTreeMap<u64, String>,
     dialer: Arc<dyn Dialer>,
@@ -161,11 +161,13 @@ impl Peers {
         })
     }
 
-    /// Rejects messages from or to a node that has lost its original disk. Such a node has
-    /// forgotten its promises, so it neither votes nor acknowledges.
+    /// Rejects a message if its sender or its recipient no longer has the disk that it joined with.
+    /// Such a node has forgotten its votes and the entries that it acknowledged, so it must not
+    /// vote or acknowledge again.
     pub(super) fn check_disks(&self, header: &pb::PeerHeader) -> Result<(), DiskMismatch> {
         let from = header.from_node;
-        // A sender of an earlier release sends no disk id.
+        // Skip the check if the sender's disk id is empty, because earlier releases do not send
+        // one.
         if let Some(known) = self.known_disk(from)
             && !header.from_disk.is_empty()
             && header.from_disk != known
@@ -181,7 +183,8 @@ impl Peers {
         }
         let text = disk_lost(self.node_id, &header.to_disk, &self.disk);
         if self.known_disk(self.node_id).as_ref() == Some(&self.disk) {
-            // This node's own log contradicts the sender, which has an older log.
+            // This node's own log confirms its disk id, so the sender's membership is outdated and
+            // this node need not exit.
             return Err(DiskMismatch::Theirs(text));
         }
         Err(DiskMismatch::Ours(text))
@@ -213,7 +216,8 @@ impl Peers {
     }
 }
 
-/// The node with a new disk, because of which a message is rejected.
+/// Says which of the two nodes has a disk id that differs from the recorded one, when a message is
+/// rejected for that reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum DiskMismatch {
     /// The other node has a different disk.
@@ -222,8 +226,8 @@ pub(super) enum DiskMismatch {
     Ours(String),
 }
 
-/// Returns the diagnosis for a node with a different log from the one the cluster knows, and the
-/// remedy.
+/// Returns the error message for a node whose disk id differs from the one that the cluster has
+/// recorded. It tells the operator how to fix that.
 pub(super) fn disk_lost(node: u64, known: &str, found: &str) -> String {
     format!(
         "controller {node} has lost its data: the cluster knows it by the disk {known}, and its data directory is that of {found}. \
@@ -236,7 +240,8 @@ pub(super) fn rejection(code: ErrorCode, message: impl Into<String>) -> Status {
     to_status(&Error::new(code, message.into()))
 }
 
-/// Returns a request with its deadline on the wire, so that the peer gives up as well.
+/// Wraps a message in a request with a gRPC timeout, so that the peer also stops working on it
+/// after that time.
 pub(super) fn request<T>(message: T, timeout: Duration) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(timeout);

@@ -1,6 +1,6 @@
-//! A data directory that starts with a snapshot created elsewhere, and the vote for it. The node
-//! that opens it is alone. It elects itself in a later term, and continues from the snapshot's
-//! index.
+//! Creates a Raft data directory from an existing snapshot of the state, with a matching vote. The
+//! node that opens it is the cluster's only member: it elects itself in a later term, and continues
+//! the log from the snapshot's index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,7 +28,7 @@ pub struct Seed {
     pub term: u64,
     /// The log index of the state.
     pub index: u64,
-    /// The machine's snapshot.
+    /// The serialized state of the state machine.
     pub state: Bytes,
 }
 

@@ -45,7 +45,7 @@ impl<M: Machine> fmt::Debug for PeerService<M> {
 }
 
 impl<M: Machine> PeerService<M> {
-    /// Returns the message, if the peer may send it.
+    /// Checks that the peer may send this request, and returns the request's message.
     fn authorize<T>(
         &self,
         request: Request<T>,
@@ -76,7 +76,7 @@ impl<M: Machine> PeerService<M> {
         })
     }
 
-    /// Does the same as [`PeerService::check`], for a request that does not depend on disks.
+    /// Like [`PeerService::check`], but does not compare disk ids.
     fn check_name(
         &self,
         caller: &Extensions,

@@ -1,5 +1,6 @@
-//! The directory of snapshots. A crash during a write leaves the old snapshot or the new one. The
-//! reader takes the newest complete snapshot. Two snapshots are kept.
+//! Stores Raft snapshots as files in a directory. Writes are atomic: a crash leaves either the old
+//! snapshot or the new one. The two newest snapshots are kept, and the newest complete one is
+//! loaded.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,8 +19,8 @@ const KEEP: usize = 2;
 const EXTENSION: &str = "snap";
 const TEMPORARY: &str = "tmp";
 const DAMAGED: &str = "damaged";
-/// Number of attempts to read the newest snapshot. It may be deleted before it is read, if two
-/// newer ones were written meanwhile.
+/// Maximum attempts to read the newest snapshot. An attempt fails if two newer snapshots are
+/// written, and the file is deleted, between listing and reading it.
 const TRIES: usize = 10;
 
 /// The reasons why snapshots cannot be used.
@@ -30,18 +31,17 @@ pub enum SnapshotError {
     Io {
         /// The action that failed.
         action: &'static str,
-        /// The file.
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    /// The log starts after the end of the readable snapshots.
+    /// The log has been purged beyond the newest readable snapshot, so the state cannot be rebuilt.
     #[error(
         "the log begins after entry {purged}, but no readable snapshot reaches it ({problem}); \
          move the data directory aside and let this controller rejoin under a new node id"
     )]
     Unusable {
-        /// The last entry that only a snapshot has.
+        /// The index of the last entry that was purged from the log.
         purged: u64,
         /// The problem with the newest snapshot.
         problem: String,
@@ -55,15 +55,15 @@ impl SnapshotError {
     }
 }
 
-/// The snapshots on disk.
+/// A summary of the snapshots that are currently on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct StoredSnapshots {
     /// The index of the newest snapshot.
     pub(super) newest: Option<u64>,
-    /// The size of the machine's state in the newest snapshot, bytes.
+    /// The size of the serialized state in the newest snapshot, bytes.
     pub(super) bytes: u64,
-    /// The index of the snapshot before the newest. It is known once a snapshot was written since
-    /// the start. It can replace the newest, if the log continues from there.
+    /// The index of the second newest snapshot, which can replace a damaged newest one if the log
+    /// reaches back to it. `None` until this process has written a snapshot.
     pub(super) fallback: Option<u64>,
 }
 
@@ -75,7 +75,8 @@ pub(super) struct SnapshotStore {
     /// The index of the newest snapshot that survives a crash.
     durable: Arc<watch::Sender<Option<u64>>>,
     retained: Arc<watch::Sender<StoredSnapshots>>,
-    /// The lock for writers: openraft may build one snapshot while another is installed.
+    /// Serializes writes of snapshots, because openraft may build one snapshot while it installs
+    /// another.
     writing: Arc<Mutex<()>>,
 }
 
@@ -107,8 +108,8 @@ impl SnapshotStore {
         self.retained.subscribe()
     }
 
-    /// Returns the newest complete snapshot, for startup. A damaged one is moved aside, and an
-    /// older one is used if the log goes back that far. Blocks.
+    /// Loads the newest complete snapshot at startup. A damaged snapshot is moved aside, and an
+    /// older one is used instead if the log reaches back to it. Blocks.
     pub(super) fn load(
         &self,
         purged: Option<&LogId>,
@@ -149,9 +150,9 @@ impl SnapshotStore {
         Ok(found)
     }
 
-    /// Returns the newest snapshot, for a peer. The call does not wait for a snapshot that is being
-    /// written, because no command is applied until it returns. A file gets its final name only
-    /// when it is complete. Blocks.
+    /// Reads the newest snapshot, to send it to a peer. It does not wait for a snapshot that is
+    /// being written, because no command can be applied until this call returns. That is safe
+    /// because a file gets its final name only when it is complete. Blocks.
     pub(super) fn newest(&self) -> io::Result<Option<(SnapshotMeta, Bytes)>> {
         let mut tries = 0;
         loop {
@@ -185,7 +186,7 @@ impl SnapshotStore {
         let (prefix, crc) = snapshot_file::frame(meta, body);
         let written = self.files.write_synced(&temporary, &[&prefix, body, &crc]);
         written.inspect_err(|_| {
-            // The temporary file must not keep a full disk full.
+            // Delete the partial file, so that it does not keep occupying space on a full disk.
             drop(self.files.remove(&temporary));
         })?;
         let path = temporary.with_extension(EXTENSION);
@@ -227,7 +228,8 @@ impl SnapshotStore {
 
     fn newest_first(&self) -> Result<Vec<PathBuf>, SnapshotError> {
         let mut files = self.files_with(EXTENSION)?;
-        // Names have a fixed width: index, then term.
+        // Sorting by file name sorts by age, because a name consists of the index and the term,
+        // both with a fixed width.
         files.sort_unstable_by(|a, b| b.cmp(a));
         Ok(files)
     }
@@ -297,7 +299,7 @@ mod tests {
             snapshots.save(&meta(index), &[1; 100]).unwrap();
             assert_eq!(*snapshots.durable().borrow(), Some(index));
         }
-        // An older snapshot that comes late is not kept.
+        // Saving a snapshot that is older than the newest one has no effect.
         snapshots.save(&meta(50), b"late").unwrap();
         let retained = StoredSnapshots {
             newest: Some(110),
@@ -328,7 +330,7 @@ mod tests {
         peer.join().unwrap();
     }
 
-    /// The machine's files, but the first file that is read was deleted just before.
+    /// The real file system, except that the first read fails as if the file had just been deleted.
     #[derive(Debug, Default)]
     struct DeletingFiles(AtomicBool);
 

@@ -1,5 +1,5 @@
-//! The format of a snapshot file: header length (u32, big-endian), header (protobuf), the machine's
-//! bytes, CRC-32 of everything before (u32, big-endian). This module has no IO.
+//! The format of a snapshot file: header length (u32, big-endian), header (protobuf), the
+//! serialized state, CRC-32 of everything before (u32, big-endian). This module has no IO.
 
 use bytes::Bytes;
 use hearth_proto::internal::v1::RaftSnapshotHeader;
@@ -10,12 +10,12 @@ use super::types::SnapshotMeta;
 
 /// The version of this format. A newer version is rejected.
 const FORMAT_VERSION: u32 = 1;
-/// Largest machine state that a peer may send, bytes. It limits the memory that a peer can make
-/// this node use. It is several times the size that states may reach (metadata see
-/// `crate::api::growth`, events `events.bytes`). A node that cannot accept the leader's
-/// state cannot take part.
+/// Largest snapshot body that a peer may send, bytes. It bounds the memory that a peer can make
+/// this node allocate. It is several times the largest allowed state (see `crate::api::size_quota`
+/// for metadata, and `messages.bytes` for messages), because a node that rejects the leader's
+/// snapshot cannot take part in the cluster.
 const MAX_RECEIVED_BYTES: u64 = 4 * 1024 * 1024 * 1024;
-/// Largest header, bytes: a membership of a few hundred nodes.
+/// Largest snapshot header, bytes. It is enough for a membership of a few hundred nodes.
 const MAX_HEADER_BYTES: usize = 64 * 1024;
 const CRC_BYTES: usize = 4;
 
@@ -45,8 +45,8 @@ pub(super) fn header(meta: &SnapshotMeta, body: &[u8]) -> RaftSnapshotHeader {
     }
 }
 
-/// Checks the header of a peer's snapshot before the body arrives. Returns the part that openraft
-/// knows.
+/// Checks the header of a peer's snapshot before its body arrives, and returns the snapshot's
+/// metadata for openraft.
 pub(super) fn check_announced(header: &RaftSnapshotHeader) -> Result<SnapshotMeta, FormatError> {
     if header.length > MAX_RECEIVED_BYTES {
         return Err(FormatError::TooLarge(header.length));
@@ -54,8 +54,9 @@ pub(super) fn check_announced(header: &RaftSnapshotHeader) -> Result<SnapshotMet
     check_header(header)
 }
 
-/// Checks a header, but not its length. This node must be able to read everything that it wrote, or
-/// its state is lost.
+/// Checks a snapshot header without applying the limit on the body's length. That limit applies
+/// only to peers, because this node must be able to read any snapshot that it wrote, or it would
+/// lose its state.
 fn check_header(header: &RaftSnapshotHeader) -> Result<SnapshotMeta, FormatError> {
     if header.format_version != FORMAT_VERSION {
         return Err(FormatError::Version(header.format_version));
@@ -137,7 +138,8 @@ mod tests {
             assert_eq!(check_announced(&header).is_ok(), is_taken);
             assert!(check_header(&header).is_ok());
         }
-        // A file with that header and no body has no other defect than the missing body.
+        // A local file with this oversized header is invalid only because its body is missing, not
+        // because of the announced length.
         let header = header.encode_to_vec();
         let mut file = u32::try_from(header.len()).unwrap().to_be_bytes().to_vec();
         file.extend_from_slice(&header);
@@ -145,7 +147,8 @@ mod tests {
         assert_eq!(parse(&file.into()), Err(FormatError::Truncated));
     }
 
-    /// A file that the first release with this format wrote. It is never written again.
+    /// A golden snapshot file, written by the first release with this format. It must never be
+    /// regenerated.
     const GOLDEN: &str = include_str!("golden/snapshot-1.hex");
 
     fn golden_meta() -> SnapshotMeta {

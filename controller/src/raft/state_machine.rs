@@ -1,5 +1,5 @@
-//! openraft's state machine traits, implemented with a [`Machine`] in memory and snapshot files.
-//! The machine knows the meaning of commands.
+//! Implements openraft's state machine traits with a [`Machine`] in memory and snapshot files on
+//! disk. Commands are opaque here: only the `Machine` interprets them.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use super::machine::{Machine, MachineCell, RestoreError, SwapState, WriteSnapsho
 use super::snapshot::SnapshotStore;
 use super::types::{LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, TypeConfig};
 
-/// The number of commands that are applied under one lock. Readers wait for no more than these.
+/// Maximum number of commands that are applied under one acquisition of the lock. It bounds how
+/// long readers wait.
 const APPLY_CHUNK: usize = 64;
 
 pub(super) struct StateMachine<M> {
@@ -25,7 +26,8 @@ pub(super) struct StateMachine<M> {
 }
 
 impl<M: Machine> StateMachine<M> {
-    /// Restores the machine from `snapshot`, or keeps it as it is. The log has the rest.
+    /// Creates the state machine, restored from `snapshot` if there is one. Later commands are then
+    /// replayed from the log.
     pub(super) fn load(
         cell: Arc<MachineCell<M>>,
         snapshots: SnapshotStore,
@@ -102,7 +104,8 @@ impl<M: Machine> RaftStateMachine<TypeConfig> for StateMachine<M> {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        // No command is applied between this line and the copy of the state: both run on this task.
+        // The metadata matches the copied state, because commands are applied on this same task and
+        // so none can be applied in between.
         Builder {
             meta: SnapshotMeta {
                 last_log_id: self.applied,
@@ -118,15 +121,16 @@ impl<M: Machine> RaftStateMachine<TypeConfig> for StateMachine<M> {
         meta: &SnapshotMeta,
         body: SnapshotData,
     ) -> io::Result<()> {
-        // The snapshot goes into memory first: an unreadable one must not replace a readable one on
-        // disk.
+        // Deserialize the snapshot before saving it, so that an unreadable snapshot never replaces
+        // a readable one on disk.
         let bytes = body.clone();
         let read = blocking::run(move || M::thaw(&bytes)).await?;
         let mut state = read.map_err(io::Error::other)?;
         self.install(meta, &mut state);
         let (snapshots, meta) = (self.snapshots.clone(), meta.clone());
         let save = move || {
-            // This is the old state; dropping a large one takes long.
+            // After the swap, `state` owns the old state. Drop it on this blocking thread, because
+            // dropping a large state is slow.
             drop(state);
             snapshots.save(&meta, &body)
         };
@@ -140,10 +144,10 @@ impl<M: Machine> RaftStateMachine<TypeConfig> for StateMachine<M> {
     }
 }
 
-/// A copy of the state, to be written while more commands are applied.
+/// Writes a snapshot from a copy of the state, so that more commands can be applied meanwhile.
 pub(super) struct Builder {
     meta: SnapshotMeta,
-    /// The copy, which the first build takes. Each builder has one.
+    /// Serializes the copy of the state. It can be used only once, so the first build takes it.
     write: Option<WriteSnapshot>,
     snapshots: SnapshotStore,
 }
@@ -174,7 +178,7 @@ mod tests {
     use super::*;
     use crate::raft::storage::MachineFiles;
 
-    /// A machine that records the thread that read it.
+    /// A state machine that records on which thread its snapshot was deserialized.
     #[derive(Debug, Default)]
     struct ThreadRecorder(Option<ThreadId>);
 
@@ -191,8 +195,8 @@ mod tests {
         }
     }
 
-    /// The snapshot may have hundreds of megabytes, and the runtime's threads have to respond to
-    /// heartbeats.
+    /// Deserializing a snapshot of hundreds of megabytes must not block the async runtime's
+    /// threads, which have to respond to heartbeats.
     #[tokio::test]
     async fn a_snapshot_of_a_peer_is_read_by_a_thread_that_may_block() {
         let dir = tempfile::tempdir().unwrap();

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use super::store::{FjallEngine, SledEngine};
 
-/// The key of a value of the log: index and part. So the order of the keys is the order of the log.
+/// The key of a value in the log database: the entry's index, then the part number. Keys therefore
+/// sort in log order.
 pub type LogKey = [u8; 10];
 /// A value to write, or `None` to delete its key.
 pub type LogChange = (LogKey, Option<Vec<u8>>);
@@ -27,18 +28,18 @@ pub trait Storage: Debug + Send + Sync + 'static {
     /// [`io::ErrorKind::InvalidData`].
     fn open_log(&self, dir: &Path) -> io::Result<Arc<dyn LogEngine>>;
 
-    /// Does the same as [`Storage::open_log`] for a log of messages, which has larger commands and
-    /// many more of them. It may be another kind of database (ADR 19).
+    /// Like [`Storage::open_log`], but for the message log, which has larger commands and many more
+    /// of them. It may use a different database engine (ADR 19).
     fn open_message_log(&self, dir: &Path) -> io::Result<Arc<dyn LogEngine>> {
         self.open_log(dir)
     }
 
-    /// Returns the files of the snapshots.
+    /// Returns the file system in which snapshots are stored.
     fn files(&self) -> Arc<dyn Files>;
 
-    /// Returns the length of the next sync of the log in simulated time. A task then writes the
-    /// log, and waits for this time before each sync. `None` for a real disk: its syncs block, so a
-    /// thread writes.
+    /// For a simulated disk, returns how long the next sync of the log takes in simulated time. The
+    /// log writer then runs as an async task and sleeps for that long before each sync. Returns
+    /// `None` for a real disk, whose syncs block and therefore run on a dedicated thread.
     fn simulated_sync(&self) -> Option<Duration> {
         None
     }
@@ -47,16 +48,16 @@ pub trait Storage: Debug + Send + Sync + 'static {
 /// The database of one node's log: a few markers (small key-value records) and an ordered tree of
 /// values.
 ///
-/// Reads see all written data, synced or not. When the machine stops, unsynced data may be lost,
-/// the newest first.
+/// Reads see all written data, synced or not. If the host crashes, unsynced data may be lost, the
+/// newest first.
 pub trait LogEngine: Send + Sync + 'static {
-    /// Returns a marker.
+    /// Returns the value of a marker (a small metadata record), or `None` if it is not set.
     fn mark(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
 
     /// Sets markers, and deletes those without a value. The change is atomic.
     fn set_marks(&self, marks: &[(&[u8], Option<&[u8]>)]) -> io::Result<()>;
 
-    /// Changes values. The change is atomic.
+    /// Writes and deletes log values in one atomic batch.
     fn write(&self, changes: Vec<LogChange>) -> io::Result<()>;
 
     /// Returns the values of a range of keys.
@@ -90,7 +91,7 @@ pub trait Files: Debug + Send + Sync + 'static {
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 }
 
-/// The machine's disk: sled for the log, plain files for snapshots.
+/// Storage on the host's real disk: sled for the log, and plain files for snapshots.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct MachineStorage;
 
@@ -108,7 +109,8 @@ impl Storage for MachineStorage {
     }
 }
 
-/// The part of a storage that holds the message log.
+/// Wraps a storage for the message log's Raft groups, so that opening a log uses the database
+/// engine for messages.
 #[derive(Debug, Clone)]
 pub struct MessageStorage(pub Arc<dyn Storage>);
 
@@ -126,7 +128,7 @@ impl Storage for MessageStorage {
     }
 }
 
-/// The machine's file system.
+/// The host's real file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct MachineFiles;
 

@@ -1,9 +1,8 @@
-//! The timers of a node: the heartbeats of a leader, and the time from which a follower asks for
-//! votes.
+//! The Raft timers of a node: a leader's heartbeat timer, and a follower's election timeout.
 //!
-//! openraft checks both by a tick every 20 ms. A controller is a node of five groups, and these
-//! ticks were most of its CPU time without load. So the tick runs only while this node may ask for
-//! votes, and a leader has a timer of its own.
+//! openraft drives both with a tick every 20 ms. A controller is a node of five Raft groups, and
+//! these ticks used most of its CPU time when idle. So openraft's tick runs only while this node
+//! may start an election, and a leader sends heartbeats from a separate timer.
 
 use std::sync::Arc;
 
@@ -24,8 +23,8 @@ pub(super) async fn run<M: Machine>(inner: Arc<ConsensusInner<M>>, clock: Shared
                 return;
             },
             () = lead(&inner, &clock), if is_leader => return,
-            // This delays votes if the node recently missed heartbeats of a healthy leader.
-            // openraft alone would wait for a shorter time.
+            // Postpone elections beyond openraft's own timeout if heartbeats of a healthy leader
+            // were recently delayed.
             () = inner.measurements.gate_elections(|may| allow_elections(&inner, may)), if !is_leader => {}
         }
     }
@@ -37,8 +36,9 @@ fn allow_elections<M: Machine>(inner: &ConsensusInner<M>, may_elect: bool) {
     config.tick(may_elect);
 }
 
-/// Sends heartbeats until Raft stops. The first one is sent immediately: the first entry of a term
-/// waits for a disk, and a follower that knows no leader may ask for votes meanwhile.
+/// Sends heartbeats until Raft stops. The first is sent immediately, because the term's first entry
+/// has to wait for a disk flush, and a follower that has not heard from the new leader might start
+/// an election in that time.
 async fn lead<M: Machine>(inner: &ConsensusInner<M>, clock: &SharedClock) {
     allow_elections(inner, false);
     while inner.raft.trigger().heartbeat().await.is_ok() {

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 
 openraft::declare_raft_types!(
-    /// The types of Hearth: commands and replies are bytes, and nodes have an id and an address.
+    /// Hearth's type configuration for openraft: commands and replies are bytes, and nodes have an
+    /// id and an address.
     pub(crate) TypeConfig:
         D = Command,
         R = Vec<u8>,
@@ -25,7 +26,7 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// Returns a node with an unknown disk.
+    /// Creates a member whose disk id is not known yet.
     #[cfg(test)]
     pub(crate) fn with_addr(addr: impl Into<String>) -> Self {
         Self {
@@ -65,7 +66,7 @@ pub(crate) type Entry = openraft::Entry<LeaderId, Payload>;
 pub(crate) type Membership = openraft::Membership<u64, Member>;
 pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, u64, Member>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, u64, Member>;
-/// The state machine's bytes, in memory. Metadata is small, and both sending and installing need
-/// all of it.
+/// The body of a snapshot: the serialized state, held in memory. It is not streamed, because the
+/// metadata is small and both sending and installing need all of it.
 pub(crate) type SnapshotData = Bytes;
 pub(crate) type Snapshot = openraft::Snapshot<LeaderId, u64, Member, SnapshotData>;

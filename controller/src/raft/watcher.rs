@@ -1,6 +1,6 @@
-//! The task that publishes openraft's metrics: the leader, and the reason why the node must exit.
-//! It also performs the leader's only duty at the start of its term: to finish a membership change
-//! that its predecessor started.
+//! A background task that watches openraft's metrics, and publishes the current leader and any
+//! fatal error. When this node becomes leader, the task also completes a membership change that the
+//! previous leader left unfinished.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use super::types::{Membership, TypeConfig};
 
 type Metrics = openraft::RaftMetrics<TypeConfig>;
 
-/// The leadership that this node knows of.
+/// The current term and leader, as far as this node knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leadership {
     /// The term of this node, which rises with every election.
     pub term: u64,
-    /// The leader's id and address, if one is known. A removed leader does not count, although
-    /// openraft names it until the next election.
+    /// The leader's id and address, if one is known. It is `None` for a leader that was removed
+    /// from the cluster, although openraft still reports that node until the next election.
     pub leader: Option<(u64, String)>,
-    /// Whether this node leads. Another node may already have replaced it without its knowledge. So
-    /// an action that must not happen twice needs a command, not this field.
+    /// Whether this node believes that it leads. Another node may already have replaced it, so an
+    /// action that must not happen twice has to commit a command instead of relying on this field.
     pub is_leader: bool,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct WatchSenders {
     pub(super) fatal: watch::Sender<Option<String>>,
 }
 
-/// Publishes the metrics until the node stops.
+/// Publishes the leadership and fatal errors from openraft's metrics, until the node stops.
 pub(super) async fn watch_metrics<M: Machine>(
     inner: Arc<ConsensusInner<M>>,
     watched: WatchSenders,

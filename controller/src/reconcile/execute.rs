@@ -10,10 +10,10 @@ use super::plan::{PendingVersion, ReconcileAction};
 use crate::leader::{LeaderTerm, TaskResult};
 use crate::state::command::Command;
 
-/// Number of images, and of archives, examined per account in addition to those in progress. The
-/// limit matters when thousands are waiting. It is larger than the number prepared concurrently,
-/// because functions without a suitable worker take no slot. Functions that are settled or
-/// abandoned free their slot.
+/// Maximum number of pending image functions, and separately of archive functions, that one pass
+/// examines per account, besides those already being prepared. It bounds the work when thousands
+/// are waiting. It exceeds the number of concurrent preparations, because a function without a
+/// suitable worker takes no preparation slot, and a settled or abandoned function frees its slot.
 const FUNCTIONS_EXAMINED: usize = 128;
 
 /// Returns the requirements of a function that waits for a worker.
@@ -44,7 +44,8 @@ impl LeaderTerm {
             let all: BTreeMap<_, _> = all.map(|w| (w.key.clone(), w)).collect();
             all.into_values().collect()
         });
-        // With a thousand workers the list is costly, so it is built only if needed.
+        // Build the list of workers only if a function is waiting, because that is costly with a
+        // thousand workers.
         let hosts = if unsettled.is_empty() {
             Vec::new()
         } else {

@@ -9,7 +9,8 @@ use hearth_core::provider::{Labels, WorkerPlacement};
 
 use super::plan::CandidateHost;
 
-/// "A pool with more than one permit is granted to at least two workers" (`hearth_core::permits`).
+/// Minimum number of workers over which a pool's permits are spread: "A pool with more than one
+/// permit is granted to at least two workers" (`hearth_core::permits`).
 const HOLDERS_MIN: usize = 2;
 
 /// A worker with an open session.
@@ -23,7 +24,8 @@ pub(crate) struct ObservedWorker {
     pub(crate) labels: Labels,
     /// Whether the worker drains, by its own report or by the operator's request.
     pub(crate) draining: bool,
-    /// The operator's request as the worker last received it in this session.
+    /// The operator's drain request as last sent to the worker in this session. `None` if nothing
+    /// has been sent yet.
     pub(crate) drain_sent: Option<bool>,
     /// The time of the newest report.
     pub(crate) last_heard: MonotonicMs,
@@ -33,13 +35,14 @@ pub(crate) struct ObservedWorker {
 }
 
 impl ObservedWorker {
-    /// Whether sandboxes for this placement may be created on the worker.
+    /// Whether this worker satisfies a function's placement constraint, so that it may run the
+    /// function's sandboxes.
     pub(crate) fn matches_placement(&self, place: Option<&WorkerPlacement>) -> bool {
         WorkerPlacement::allows(place, &self.labels)
     }
 
-    /// Whether the worker has sent a report in this session. The response to each report carries
-    /// the operator's request.
+    /// Whether the worker has sent a report in this session. `drain_sent` shows that, because the
+    /// leader responds to each report with the operator's drain request.
     pub(crate) fn has_reported(&self) -> bool {
         self.drain_sent.is_some()
     }
@@ -55,14 +58,14 @@ pub(crate) struct ProvisionedSandboxes {
     pub(crate) failure: Option<String>,
 }
 
-/// All workers with an open session, in the order in which they get work.
+/// All workers with an open session, with an index by load for choosing the least loaded ones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ObservedWorkers {
     workers: BTreeMap<NodeId, ObservedWorker>,
-    /// Invocations in flight as reported, and the permits granted since. Without the latter, all
-    /// work between two reports would go to one worker.
+    /// Each worker's load: its reported invocations in flight, plus the permits granted since that
+    /// report. Without the new permits, all work between two reports would go to the same worker.
     loads: BTreeMap<NodeId, u32>,
-    /// The same numbers as in `loads`, in order.
+    /// The entries of `loads`, sorted by load.
     by_load: BTreeSet<(u32, NodeId)>,
 }
 
@@ -129,12 +132,13 @@ impl ObservedWorkers {
         self.iter().filter(move |(_, w)| is_available(w, since))
     }
 
-    /// Returns workers for `LeaderPermits::plan_grow`: the `holders`, which already have permits,
-    /// and up to `others` of the workers with capacity, least loaded first. Capacity means free
-    /// memory. If no worker has free memory, every worker that is large enough has capacity, since
-    /// it can terminate idle sandboxes of other functions. A worker outside the function's `place`
-    /// has no capacity, nor has an `ejected` one. No requesting gateway would send there, but idle
-    /// permits there may move.
+    /// Returns the candidate workers for `LeaderPermits::plan_grow`: the `holders`, which already
+    /// have permits, and up to `others` workers with capacity, least loaded first.
+    ///
+    /// A worker has capacity if it has free memory. If none does, every worker that is large enough
+    /// counts, because it can terminate idle sandboxes of other functions. Workers outside the
+    /// function's `place` and `ejected` workers have no capacity, because no requesting gateway
+    /// would use them, but their idle permits may move to other workers.
     pub(crate) fn candidates(
         &self,
         memory_mib: u32,
@@ -156,7 +160,8 @@ impl ObservedWorkers {
         let mut chosen: BTreeMap<NodeId, &ObservedWorker> =
             usable().filter(|(_, w)| is_free(w)).take(others).collect();
         let anyone_free = !chosen.is_empty();
-        // If only one worker has capacity, a crowded one may still be the second holder.
+        // If too few workers have free memory, add workers that are large enough but full, so that
+        // the pool can still be spread over two workers.
         if chosen.len() < HOLDERS_MIN.min(others) {
             let large = usable().filter(|(_, w)| is_large(w));
             let lacking = if anyone_free { HOLDERS_MIN } else { others };
@@ -180,7 +185,7 @@ impl ObservedWorkers {
                 incarnation: observed.incarnation,
                 load: self.loads.get(&worker).copied().unwrap_or(0),
                 can_evict: is_usable && is_large(observed) && has_idle,
-                // `LeaderPermits` fills this in.
+                // A placeholder: `LeaderPermits` computes the number of idle permits.
                 idle_permits: 0,
                 has_capacity: is_usable && has_capacity,
             }

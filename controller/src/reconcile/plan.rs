@@ -23,36 +23,38 @@ use hearth_core::runtime::install_command;
 
 use crate::state::command::SettleOutcome;
 
-/// "GetFunction straight after an update must still show InProgress even if the work took no time."
+/// Minimum time before a creation or update completes. GetFunction straight after an update must
+/// still show `InProgress`, even if the work took no time.
 const SETTLE_AFTER_MS: u64 = 250;
-/// Time after which a worker that has not responded counts as slow or lost.
+/// Time after which a worker that has not finished preparing a version counts as slow or lost, and
+/// another worker is asked.
 const RETRY_AFTER_MS: u64 = 5_000;
-/// The same time for an image, which may take minutes to pull. Another worker would pull it too,
-/// and registries limit the number of requests.
+/// Timeout for preparing a container image, which may take minutes to pull. Asking another worker
+/// sooner would only repeat the pull, and registries limit the number of requests.
 const IMAGE_TIMEOUT_MS: u64 = 10 * 60 * 1_000;
-/// Age of a preparation up to which a late worker is waited for after a failure elsewhere. The late
-/// worker may still be preparing.
+/// If one worker has failed to prepare a version, a worker whose response is overdue is still
+/// waited for until the preparation is this old, because it may yet succeed.
 const LATE_MS: u64 = 60_000;
 /// Time after which a version fails if no connected worker is suitable. It is long enough for the
 /// workers to reconnect to a new leader one after the other, and short enough for a waiting user.
 const NOBODY_SUITS_MS: u64 = 3_000;
-/// Time after which a settlement that is still not in the state is proposed again.
+/// Delay before the command that completes a creation or update is proposed again, if it is still
+/// not in the state.
 const PROPOSE_AGAIN_MS: u64 = 1_000;
-/// Number of workers asked concurrently. With a second one, a lost host does not delay a
-/// deployment.
+/// Number of workers that are asked to prepare a version at the same time. Asking two means that
+/// one lost host does not delay a deployment.
 const CONCURRENT_WORKERS: usize = 2;
-/// Maximum concurrent preparations per kind; more wait. This bounds the messages of one tick.
-/// Images and archives are counted separately, so that images, which may take minutes, do not delay
-/// archives.
+/// Maximum concurrent preparations of images, and separately of archives. It bounds the orders that
+/// one tick sends. The two kinds are counted separately so that images, which may take minutes, do
+/// not delay archives.
 const PREPARING_MAX: usize = 256;
-/// Maximum concurrent preparations per kind and account. So a slow registry delays only its own
-/// users.
+/// Maximum concurrent preparations of images, and separately of archives, per account. It ensures
+/// that a slow registry delays only the accounts that use it.
 const ACCOUNT_PREPARING_MAX: usize = 64;
 
-/// A version that waits for a worker.
+/// A function version that waits for a worker to prepare its code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PendingVersion {
-    /// The key of the version.
     pub key: VersionKey,
     /// The runtime of the version; `None` for images.
     pub runtime: Option<String>,
@@ -65,15 +67,14 @@ pub(crate) struct PendingVersion {
 /// A worker that could prepare a version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CandidateHost {
-    /// The id of the worker.
     pub worker: NodeId,
     /// Memory not allocated to sandboxes, MB.
     pub free_memory_mib: u64,
-    /// Memory it has for sandboxes, MB.
+    /// Total memory that the worker provides for sandboxes, MB.
     pub memory_mib: u64,
-    /// Runtimes it has.
+    /// The Lambda runtimes that the worker supports.
     pub runtimes: Vec<String>,
-    /// Its labels.
+    /// The operator's labels for the worker, which placement constraints select by.
     pub labels: Labels,
 }
 
@@ -99,7 +100,7 @@ impl PendingVersion {
         self.runtime.is_none()
     }
 
-    /// Returns the time after which another worker is asked.
+    /// Returns how long to wait for a worker to prepare this version before asking another worker.
     fn timeout_ms(&self) -> u64 {
         if self.is_image() {
             IMAGE_TIMEOUT_MS
@@ -137,19 +138,19 @@ impl PendingVersion {
     }
 }
 
-/// A task for `execute`.
+/// An action that the plan has decided on, and that the `execute` module carries out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ReconcileAction {
     /// Ask a worker to unpack and check a version.
     Prepare {
-        /// The worker that is asked.
+        /// The worker that is to prepare the version.
         worker: NodeId,
         /// The version to prepare.
         key: VersionKey,
     },
     /// Propose the completion of a creation or update.
     Settle {
-        /// The version that is settled.
+        /// The version whose creation or update completes.
         key: VersionKey,
         /// The outcome of the creation or update.
         outcome: SettleOutcome,
@@ -160,7 +161,7 @@ pub(crate) enum ReconcileAction {
 struct PrepareAttempt {
     /// The time when the wait for the worker's response started.
     since: MonotonicMs,
-    /// The time of the last order to the worker.
+    /// The time at which the order to prepare was last sent to the worker.
     repeated: MonotonicMs,
     times: u32,
     prepare_result: Option<Result<(), StateReason>>,
@@ -180,11 +181,11 @@ struct Preparation {
     proposed: Option<MonotonicMs>,
 }
 
-/// The workers as one run of the plan sees them.
+/// The connected workers and their outstanding preparations, for one planning pass.
 struct WorkerSnapshot<'a> {
     hosts: &'a [CandidateHost],
     present: BTreeSet<NodeId>,
-    /// Preparations that each worker was asked for and has not responded to.
+    /// The number of unfinished preparations on each worker.
     preparing: BTreeMap<NodeId, usize>,
 }
 
@@ -216,16 +217,17 @@ impl<'a> WorkerSnapshot<'a> {
     }
 }
 
-/// The occupied preparation slots.
+/// Counts the preparations in progress, to enforce the limits on concurrent preparations.
 #[derive(Debug, Default)]
 struct PreparationSlots<'a> {
-    /// Counts by kind. The key is true for images.
+    /// The number of preparations of images (key `true`) and of archives (key `false`).
     kinds: BTreeMap<bool, usize>,
     accounts: BTreeMap<(bool, &'a AccountId), usize>,
 }
 
 impl<'a> PreparationSlots<'a> {
-    /// Returns the slots used by versions of the kind of `pending`, and those used by its account.
+    /// Returns two counters for the kind (image or archive) of `pending`: the preparations of all
+    /// accounts, and those of its own account.
     fn used_slots(&mut self, pending: &'a PendingVersion) -> (&mut usize, &mut usize) {
         let kind = pending.is_image();
         let account = (kind, &pending.key.account);
@@ -262,8 +264,8 @@ struct UnplaceableVersion {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Preparations {
     under_way: BTreeMap<VersionKey, Preparation>,
-    /// Versions without a suitable worker. There are also at most [`PREPARING_MAX`]: each soon
-    /// fails and frees its slot.
+    /// Versions for which no connected worker is suitable. There are at most [`PREPARING_MAX`],
+    /// which is enough because each soon fails and makes room for the next.
     unsuited: BTreeMap<VersionKey, UnplaceableVersion>,
 }
 
@@ -326,8 +328,8 @@ impl Preparations {
                 .entry(pending.key.clone())
                 .or_insert_with(|| Preparation::since(now));
             preparation.plan(pending, &mut workers, now, &mut actions);
-            // A version that no worker can prepare must not hold the slot of one that can be
-            // prepared.
+            // Release the preparation slot if no worker could be asked, so that this version does
+            // not block one that can be prepared.
             if preparation.attempts.is_empty() {
                 self.under_way.remove(&pending.key);
                 places.give_back(pending);
@@ -365,7 +367,8 @@ impl Preparations {
     }
 }
 
-/// Whether a proposal was made so recently that it may still reach the state.
+/// Whether a command was proposed so recently that it may still be committed, and need not be
+/// proposed again.
 fn is_proposed(at: Option<MonotonicMs>, now: MonotonicMs) -> bool {
     at.is_some_and(|at| now.since(at) < PROPOSE_AGAIN_MS)
 }
@@ -386,7 +389,7 @@ impl Preparation {
         now: MonotonicMs,
         actions: &mut Vec<ReconcileAction>,
     ) {
-        // A worker that left without responding will never respond.
+        // Stop waiting for workers that disconnected without responding, because they never will.
         self.attempts
             .retain(|id, a| a.prepare_result.is_some() || workers.present.contains(id));
         let responses = || {
@@ -433,8 +436,9 @@ impl Preparation {
         }
     }
 
-    /// Resends the order to workers whose response is late. The order or the response may have been
-    /// lost with the worker's session. A worker that is still preparing the version continues.
+    /// Resends the order to prepare to workers whose response is overdue, because the order or the
+    /// response may have been lost when a session closed. That is harmless for a worker that is
+    /// still preparing the version: it just continues.
     fn resend_orders(
         &mut self,
         pending: &PendingVersion,
@@ -476,7 +480,7 @@ impl Preparation {
         hosts
     }
 
-    /// Returns the reason why the version cannot be prepared, if that is final.
+    /// Returns the reason why the version cannot be prepared, or `None` if it may still succeed.
     fn failure(
         &self,
         suitable: &[&CandidateHost],
@@ -488,8 +492,8 @@ impl Preparation {
                 .values()
                 .filter_map(|a| a.prepare_result.as_ref())
         };
-        // One failure may be specific to that worker. It counts if a second worker fails too, or if
-        // there is no other worker.
+        // A single failure may be specific to one worker. So the version fails only if a second
+        // worker fails too, or if there is no other worker to ask.
         let failures = responses().count();
         let is_hopeless = now.since(self.since) >= LATE_MS;
         let is_over = |request: &PrepareAttempt| request.prepare_result.is_some() || is_hopeless;
@@ -648,7 +652,8 @@ mod tests {
         other.runtimes.clear();
         for now in [0, 10_000, 100_000] {
             assert_eq!(plan.plan(&f, &[], at(now)), []);
-            // The worker was connected for a moment and left again: the wait restarts.
+            // An unsuitable worker connects only briefly. The timeout restarts each time it leaves,
+            // so the version does not fail.
             let shortly = plan.plan(&f, std::slice::from_ref(&other), at(now + 1));
             assert_eq!(shortly, []);
         }

@@ -1,6 +1,6 @@
-//! Provisioned concurrency: its spread over workers, and its status. A worker's grant of a
-//! version's pool is its order to keep that many sandboxes. `hearth_core::permits` decides which
-//! workers get the grants.
+//! Spreads provisioned concurrency over workers, and computes its status. Granting a worker permits
+//! of a version's provisioned pool also tells it to keep that many sandboxes ready.
+//! `hearth_core::permits` decides which workers get the grants.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +15,11 @@ use super::observed::ObservedWorkers;
 use crate::leader::LeaderTerm;
 use crate::state::State;
 
-/// Pause per pool before the next search for workers for unplaced sandboxes. Each search examines
-/// all workers.
+/// Each pool that could not be placed adds this much to the pause before the next search for
+/// workers. The pause grows because each pool's search examines all workers.
 const UNPLACED_EACH_MS: u64 = 4;
-/// Shortest such pause. A worker reports its memory twice a second.
+/// Minimum pause between two searches for workers for unplaced pools. Searching more often would
+/// gain little, because workers report their memory only twice a second.
 const UNPLACED_MIN_MS: u64 = 250;
 
 fn is_check_due(unplaced: usize, checked_ago_ms: u64) -> bool {
@@ -51,8 +52,8 @@ fn needs(state: &State, pool: &PoolKey) -> Option<VersionRequirements> {
 struct AvailableMemory {
     /// Memory that no sandbox uses, not even an idle one.
     free_mib: u64,
-    /// Free memory, and the memory of idle and running sandboxes of other kinds, which can be
-    /// evicted.
+    /// Free memory, plus the memory that the worker could reclaim from idle and running sandboxes
+    /// that are not provisioned.
     whole_mib: u64,
 }
 
@@ -114,9 +115,9 @@ fn hosts(
     suitable.collect()
 }
 
-/// Returns workers for the part of a pool that no worker has yet. They are chosen by free memory.
-/// If no worker has enough, the memory that others could free up counts too. A worker that failed
-/// to create its sandboxes gets more only if no other worker can take them.
+/// Returns the candidate workers for the unplaced part of a provisioned pool, chosen by free
+/// memory. If no worker has enough, memory that could be reclaimed from other sandboxes counts too.
+/// A worker that failed to create its sandboxes is chosen only if no other worker can take them.
 fn hosts_for_more(
     observed: &ObservedWorkers,
     rooms: &BTreeMap<NodeId, AvailableMemory>,
@@ -143,9 +144,9 @@ fn hosts_for_more(
     whole
 }
 
-/// Moves provisioned concurrency away from workers on which its version may not run any more. An
-/// uneven spread is rebalanced only into free memory. Otherwise a ready sandbox might be terminated
-/// for a new one that does not fit.
+/// Plans to move provisioned concurrency away from workers on which its version may no longer run,
+/// and to even out its spread. For the latter, sandboxes move only to workers with free memory.
+/// Otherwise a ready sandbox might be terminated for a new one that does not fit.
 fn plan_rebalance(
     state: &State,
     observed: &ObservedWorkers,
@@ -158,14 +159,15 @@ fn plan_rebalance(
     for pool in table.provisioned() {
         if let Some(needs) = needs(state, pool) {
             let place = needs.place.as_ref();
-            // The labels of an absent worker are not known.
+            // A disconnected worker keeps its share, because its labels are unknown.
             let may_stay = |id| {
                 observed
                     .worker(id)
                     .is_none_or(|worker| worker.matches_placement(place))
             };
             permits.plan_leave(table, pool, may_stay, now);
-            // Shares of one sandbox are as even as they can be, on any workers.
+            // Rebalance only if some worker has more than one sandbox. Otherwise the spread is
+            // already as even as possible.
             let may_move = table.shares(pool).any(|(_, granted)| granted.n > 1);
             let hosts = if may_move {
                 hosts(observed, &rooms, &needs, |capacity| capacity.free_mib)
@@ -177,7 +179,7 @@ fn plan_rebalance(
     }
 }
 
-/// Returns the reason why nothing of a pool could be placed although there are workers.
+/// Returns the reason why none of the connected workers can take any sandbox of a provisioned pool.
 fn unplaced_reason(
     needs: &VersionRequirements,
     hosts: &[ProvisionHost],
@@ -226,8 +228,8 @@ fn status(
             status.failure = status.failure.or_else(|| provisioned.failure.clone());
         }
     }
-    // A grant is only the order to create sandboxes. AWS counts the sandboxes that completed their
-    // init phase.
+    // Report as allocated only the sandboxes that have completed their init phase, as AWS does. A
+    // grant alone is only the order to create them.
     status.allocated = status.available;
     status
 }
@@ -235,8 +237,8 @@ fn status(
 impl LeaderTerm {
     /// Grants the unassigned part of provisioned pools to workers.
     pub(super) fn provision(&mut self) {
-        // The shares of a worker's previous incarnation wait for that worker, which is about to
-        // come back. Other workers do not get them.
+        // Wait while a restarted worker's session is about to start, so that it gets back the
+        // shares of its previous incarnation before other workers take them.
         if self.is_life_beginning() {
             return;
         }
@@ -302,8 +304,8 @@ impl LeaderTerm {
         self.push_urgent(changes);
     }
 
-    /// Moves provisioned concurrency that is spread unevenly. Its shrinks are planned with all
-    /// others.
+    /// Rebalances provisioned concurrency that is spread unevenly over workers. The resulting
+    /// reductions of shares are planned together with all other reductions.
     pub(crate) fn rebalance(&mut self) {
         let now = self.now();
         let since = self.heard_since(now);
@@ -406,7 +408,7 @@ mod tests {
     /// 128 MB. Its capacity provider selects any worker.
     fn state() -> State {
         let mut commands = history();
-        // These commands create `f`.
+        // Keep only the commands that create the function `f`.
         commands.truncate(3);
         if let Command::CreateFunction { config, .. } = &mut commands[1] {
             config.place = Some(Box::new(place(Labels::new())));
@@ -475,8 +477,8 @@ mod tests {
         }
     }
 
-    /// The first worker has both sandboxes. The second is full of sandboxes of other functions, or
-    /// is not.
+    /// The first worker has both provisioned sandboxes. One may move to the second worker only if
+    /// that worker has enough free memory.
     #[test]
     fn ready_sandboxes_move_only_to_free_memory() {
         let state = state();
@@ -497,7 +499,8 @@ mod tests {
         }
     }
 
-    /// The provider changes, and selects only the second worker.
+    /// The capacity provider is changed to select only the second worker, so the sandboxes must
+    /// leave the first.
     #[test]
     fn provisioned_sandboxes_leave_workers_that_are_not_selected() {
         let (mut state, now) = (state(), MonotonicMs(0));

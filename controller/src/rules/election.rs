@@ -26,42 +26,46 @@
 
 use hearth_core::ids::MonotonicMs;
 
-/// The time between two heartbeats of a leader, milliseconds. It is also the leader's deadline for
-/// the response, so it is not shorter than a slow response.
+/// Interval between a leader's heartbeats, milliseconds. It is also the timeout for a heartbeat's
+/// response, so it must be long enough for a slow response.
 pub(crate) const HEARTBEAT_MS: u64 = 100;
-/// The time of a vote besides its two flushes: the round trip on a busy machine. Milliseconds.
+/// The network round trip of a vote request on a busy host, milliseconds. A vote takes this long
+/// plus two log flushes.
 const VOTE_WAY_MS: u64 = 100;
 /// The bounds of [`ElectionTiming::vote_ms`], milliseconds.
 const VOTE_MIN_MS: u64 = 250;
 const VOTE_MAX_MS: u64 = 500;
-/// The difference between the lease and the time of a vote, milliseconds. Random waits differ by up
-/// to this much, so that one candidate is usually first.
+/// The width of the range of random election timeouts, from `vote_ms` to `lease_ms`, in
+/// milliseconds. It is wide enough that one candidate usually starts well before the others.
 const SPREAD_MS: u64 = 350;
-/// The silence of a leader that lost its majority, in leases. Its followers may have heard from it
-/// as late as the end of its lease. They then wait for the lease, for their random wait, and
-/// perhaps for a second one. An earlier heartbeat would restart all these waits.
+/// How long a leader that has lost its majority stays silent, as a multiple of the lease. Its
+/// followers may have heard from it until its lease ended. Before they can elect a new leader, they
+/// must wait for that lease, a random election timeout, and perhaps a second one. An earlier
+/// heartbeat would restart these waits.
 const PROBE_LEASES: u64 = 3;
-/// The longest silence that any controller waits for before it asks for votes, milliseconds. The
-/// limit holds even after the worst measurements.
+/// Upper bound on how long a controller waits without a heartbeat before it starts an election,
+/// milliseconds, however high the measured latencies are.
 const TIMEOUT_MAX_MS: u64 = 1_200;
-/// How long a measurement counts, milliseconds: between one and two times this value.
+/// Length of a measurement window, milliseconds. A measurement is remembered for between one and
+/// two windows.
 const WINDOW_MS: u64 = 10_000;
 
 /// Election timeouts, milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ElectionTiming {
-    /// The shortest random wait after the lease, and the longest time of a vote.
+    /// The minimum random wait between the end of the lease and an election. It is also the timeout
+    /// of a vote request.
     pub(crate) vote_ms: u64,
-    /// The lease. A follower that heard from its leader denies votes for this time. A leader that
-    /// does not hear from a majority for this time accepts no writes. The lease is also the longest
-    /// random wait after it.
+    /// The leader's lease. A follower denies votes for this long after hearing from its leader, and
+    /// a leader accepts no writes if it has not heard from a majority for this long. It is also the
+    /// maximum random wait between the end of the lease and an election.
     pub(crate) lease_ms: u64,
-    /// The silence of a leader without a majority. A controller with better connections can be
-    /// elected in this time. Then the leader tries again.
+    /// How long a leader that has lost its majority stays silent before it tries again, so that a
+    /// controller with better connectivity can be elected.
     pub(crate) probe_ms: u64,
 }
 
-/// Returns the times of a controller with flushes of up to `flush_ms`.
+/// Returns the election timeouts for a controller whose log flushes take up to `flush_ms`.
 pub(crate) fn timing(flush_ms: u64) -> ElectionTiming {
     let vote_ms = flush_ms
         .saturating_mul(2)
@@ -75,31 +79,31 @@ pub(crate) fn timing(flush_ms: u64) -> ElectionTiming {
     }
 }
 
-/// The recent measurements of a controller.
+/// A controller's worst recent latencies, from which its election timeout is derived.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RecentLatencies {
-    /// Longest flush of its log, milliseconds.
+    /// Longest flush of the Raft log, milliseconds.
     pub(crate) flush_ms: u64,
     /// Longest pause between two heartbeats of one leader, milliseconds.
     pub(crate) gap_ms: u64,
 }
 
-/// The shortest time from a controller's start until it asks for votes, milliseconds. At that time
-/// the others may be about to elect a leader, or have one that will soon find this controller. A
-/// vote request of the new controller would end a term that it does not know yet.
+/// Minimum time from a controller's start until it may start an election, milliseconds. The other
+/// controllers may be about to elect a leader, or have one that will soon contact this controller.
+/// An earlier vote request would needlessly end that leader's term.
 pub(crate) const START_TIMEOUT_MS: u64 = 1_000;
 
-/// Returns the silence that a follower must have observed before it asks for votes, for any random
-/// wait.
+/// Returns the minimum time without a heartbeat before a follower may start an election, whatever
+/// its random wait is.
 pub(crate) fn leader_timeout_ms(measured: RecentLatencies) -> u64 {
     let gaps = measured.gap_ms.saturating_mul(3);
     let flushes = measured.flush_ms.saturating_mul(2);
     gaps.saturating_add(flushes).min(TIMEOUT_MAX_MS)
 }
 
-/// Returns the time for which a controller requests no votes after it has cast one, to itself or
-/// another. In this time the elected leader has to learn of the vote, persist that, and announce
-/// it. Each new term in between makes all controllers write again.
+/// Returns how long a controller must not start an election after it has voted, for itself or
+/// another. The candidate needs this time to learn of the vote, persist its victory and announce
+/// it. A new term in between would force all controllers to write their votes again.
 pub(crate) fn after_vote_ms(measured: RecentLatencies) -> u64 {
     let flushes = measured.flush_ms.saturating_mul(3);
     flushes
@@ -107,7 +111,8 @@ pub(crate) fn after_vote_ms(measured: RecentLatencies) -> u64 {
         .clamp(VOTE_MIN_MS, TIMEOUT_MAX_MS)
 }
 
-/// The largest recent measurement. A single event is forgotten after a while.
+/// The maximum of the recent measurements. It uses time windows, so that a single outlier is
+/// forgotten after a while.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WindowedMax {
     since: MonotonicMs,
@@ -163,14 +168,16 @@ mod tests {
         assert_eq!(timing(200), timing(u64::MAX));
     }
 
-    /// The conditions that openraft checks at its start, and the longest wait of a user.
+    /// For any flush duration, the timeouts must satisfy the conditions that openraft checks at
+    /// startup, and must keep a fail-over within 1,700 ms.
     #[test]
     fn all_times_fit_each_other() {
         for flush in 0..1_000 {
             let times = timing(flush);
             assert!(HEARTBEAT_MS < times.vote_ms && times.vote_ms < times.lease_ms);
             assert!(times.probe_ms >= 2 * times.lease_ms);
-            // A leader may lose five heartbeat responses before it doubts its majority.
+            // The lease is long enough for a leader to miss five heartbeat responses without losing
+            // it.
             assert!(times.lease_ms >= 6 * HEARTBEAT_MS);
             assert!(times.lease_ms + times.lease_ms <= 1_700);
         }

@@ -19,12 +19,13 @@ use crate::options::Options;
 use crate::raft::storage::{MessageStorage, Storage};
 use crate::raft::{Channels, Consensus, GroupsService, MAX_LARGE_COMMAND_BYTES};
 
-/// The maximum number of commands between two snapshots. It is so high that the size in bytes
-/// decides (`messages/sweep.rs`). A snapshot contains all payloads. A node that needs a snapshot
-/// must get it before the log entries after it are deleted.
+/// Number of commands after which Raft would take a snapshot by itself. It is so high that
+/// snapshots are triggered by the log's size in bytes instead (`messages/sweep.rs`). Frequent
+/// snapshots would be harmful: each contains all payloads, and a lagging node must receive one
+/// before the log entries after it are purged.
 const SNAPSHOT_EVERY: u64 = 1_000_000;
-/// Snapshots are any number of commands apart: the log is purged by where they end
-/// (`messages/sweep.rs`).
+/// Disables Raft's purging by number of commands. Snapshots may be any number of commands apart, so
+/// the log is purged up to a snapshot's index instead (`messages/sweep.rs`).
 const KEEP_APPLIED: u64 = u64::MAX;
 
 /// Registers [`PATH`] as the service name with the gRPC server.
@@ -37,9 +38,9 @@ impl tonic::server::NamedService for MessageServiceName {
 
 type MessagePeerService = GroupsService<MessageMachine, MessageServiceName>;
 
-/// Starts this controller's nodes of the groups. The number of groups is part of their cluster
-/// name, so a log or a controller with a different number is rejected. Otherwise messages would be
-/// looked up in the wrong group.
+/// Starts this controller's node in each Raft group of the message log. The number of groups is
+/// part of the groups' cluster name, so that a log or a controller with a different number is
+/// rejected. Otherwise messages would be looked up in the wrong group.
 pub(super) async fn start(
     options: &Options,
     dialer: &NetDialer,
@@ -76,7 +77,7 @@ pub(super) async fn start(
 }
 
 impl ControllerComponents {
-    /// The services for the groups' other nodes and for gateways.
+    /// Returns the message log's gRPC services: one for Raft peers, and one for gateways.
     pub(super) fn message_services(
         &self,
         controllers: &ControllerChannels,
@@ -148,7 +149,7 @@ mod tests {
 
     #[test]
     fn snapshots_are_made_by_bytes_where_messages_have_a_kilobyte() {
-        // The most that can be stored (`messages.bytes`), and so the most that lies between two
+        // The upper limit of `messages.bytes`, which also bounds the log's growth between two
         // snapshots.
         let max: u64 = 512 << 20;
         let brought = SNAPSHOT_EVERY.saturating_mul(1_000);

@@ -27,8 +27,8 @@ use crate::options::{BlobStoreKind, Options};
 use crate::promotion::LearnerPromoter;
 use crate::{encryption, leader};
 
-/// Largest accepted certificate message, also from callers without a certificate. A node's
-/// certificate request has a few hundred bytes.
+/// Largest message that the certificate service accepts. It is small because callers without a
+/// certificate can reach that service, and a real certificate request has only a few hundred bytes.
 const TRUST_MAX_BYTES: usize = 64 * 1024;
 
 impl ControllerComponents {

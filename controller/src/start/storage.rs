@@ -27,7 +27,8 @@ pub(super) async fn open(
     let (dir, random) = (options.data_dir.clone(), random.clone());
     let is_simulated = storage.simulated_sync().is_some();
     let open = move || {
-        // The backup is decrypted first. A start with a wrong key must not create the data key.
+        // Decrypt a pending backup first, so that a start with the wrong key fails before it
+        // creates the data key.
         let mut pending = PendingRestore::load(&dir).map_err(StartError::Restore)?;
         if let Some(pending) = &mut pending {
             pending
@@ -43,7 +44,8 @@ pub(super) async fn open(
         }
         Ok(storage)
     };
-    // A simulated disk does not block, and an additional task would change the schedule of every seed.
+    // Run inline on a simulated disk: it does not block, and an additional task would change the
+    // deterministic schedule of every simulation seed.
     if is_simulated {
         return open();
     }

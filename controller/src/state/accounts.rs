@@ -12,9 +12,9 @@ use super::State;
 /// The limits of an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountLimits {
-    /// The most concurrent executions.
+    /// Maximum number of concurrent executions.
     pub concurrency: u32,
-    /// The most code storage, in bytes.
+    /// Maximum total size of code, in bytes.
     pub code_storage_bytes: u64,
 }
 
@@ -28,18 +28,18 @@ impl Default for AccountLimits {
 }
 
 impl AccountLimits {
-    /// Returns the executions that are left for functions without a reservation. `reserved` is the
-    /// number of executions set aside in total.
+    /// Returns the concurrency that is left for functions without a reservation. `reserved` is the
+    /// total concurrency that the account has set aside for individual functions.
     pub fn unreserved(&self, reserved: u64) -> u32 {
         let left = u64::from(self.concurrency).saturating_sub(reserved);
         u32::try_from(left).expect("at most the limit, which is a u32")
     }
 
-    /// Checks that an account may go from `before` to `after` executions set aside in total. `what`
-    /// names the parameter.
+    /// Checks that an account may change its total reserved and provisioned concurrency from
+    /// `before` to `after`. `what` is the name of the request parameter, for the error message.
     pub(super) fn check_set_aside(&self, what: &str, before: u64, after: u64) -> Result<(), Error> {
-        // If an account's limit was lowered below its reservations, the reservations may still
-        // shrink.
+        // A decrease is always allowed, so that an account whose limit was lowered below its
+        // reservations can still reduce them.
         if after > before && self.unreserved(after) < limits::UNRESERVED_MIN {
             return Err(Error::new(
                 ErrorCode::InvalidParameterValue,
@@ -52,7 +52,7 @@ impl AccountLimits {
         Ok(())
     }
 
-    /// Checks that an account may go from `before` to `after` bytes of code.
+    /// Checks that an account's code storage may change from `before` to `after` bytes.
     pub(super) fn check_code(&self, before: u64, after: u64) -> Result<(), Error> {
         if after > before && after > self.code_storage_bytes {
             return Err(Error::new(

@@ -18,7 +18,7 @@ use hearth_core::provider::WorkerPlacement;
 use hearth_core::store::Transaction;
 use serde::{Deserialize, Serialize};
 
-/// The newest level of commands that this release can read.
+/// The newest command level (version of the command set) that this release can read.
 pub const LEVEL: u32 = 1;
 /// The level of the first release. Every controller can read its commands.
 pub const FIRST_LEVEL: u32 = 1;
@@ -26,21 +26,21 @@ pub const FIRST_LEVEL: u32 = 1;
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Sets the operator's settings. A new leader proposes them when they differ. The region is set
-    /// once.
+    /// Stores the operator's settings. A new leader proposes this command if its settings differ
+    /// from the stored ones. The region never changes once it is set.
     Configure {
         /// The region that ARNs carry.
         region: String,
-        /// The most concurrent executions of an account.
+        /// Maximum number of concurrent executions per account.
         concurrency_limit: u32,
-        /// The most code storage of an account, in bytes.
+        /// Maximum total size of code per account, in bytes.
         code_storage_bytes: u64,
     },
     /// Creates a function in the state `Pending`.
     CreateFunction {
         /// The owner.
         account: AccountId,
-        /// The function's name, which must be free.
+        /// The function's name. The account must not have a function with this name yet.
         name: FunctionName,
         /// The complete configuration.
         config: Box<FunctionConfig>,
@@ -50,7 +50,7 @@ pub enum Command {
         /// The ARN of the code signing configuration that the function's code must satisfy.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         code_signing: Option<String>,
-        /// The function's first revision.
+        /// The revision id of the new function.
         revision_id: String,
         /// The time of the proposal.
         at: UnixMs,
@@ -62,7 +62,7 @@ pub enum Command {
         name: FunctionName,
         /// The code, which is already in the blob store.
         code: CodeRef,
-        /// The instruction sets, if the request has them.
+        /// The instruction set architectures, if the request specifies them.
         architectures: Option<Vec<String>>,
         /// The expected revision: the update is rejected if the function has a different one.
         expected_revision: Option<String>,
@@ -91,13 +91,13 @@ pub enum Command {
         account: AccountId,
         name: FunctionName,
     },
-    /// Completes a creation or update. The command has no effect unless that change is still the
-    /// newest.
+    /// Completes a function's creation or update. It has no effect if a newer change of the
+    /// function has started since.
     SettleFunction {
         /// The owner.
         account: AccountId,
         name: FunctionName,
-        /// The generation of the change that completes.
+        /// The generation that identifies the creation or update to complete.
         generation: u64,
         outcome: SettleOutcome,
         /// The next revision.
@@ -129,7 +129,7 @@ pub enum Command {
     ThenPublish {
         /// The first command: `CreateFunction` or `UpdateFunctionCode`.
         first: Box<Self>,
-        /// The version's revision.
+        /// The revision id of the published version.
         revision_id: String,
     },
     /// Changes a function's versions, aliases or provisioned concurrency.
@@ -145,42 +145,39 @@ pub enum Command {
         /// The time of the proposal.
         at: UnixMs,
     },
-    /// Starts a worker's incarnation, or confirms it. The grants of the worker's earlier
-    /// incarnations become free.
+    /// Registers a worker's incarnation (one run of its process), or confirms a known one. Permits
+    /// granted to the worker's earlier incarnations become free.
     RegisterWorker {
-        /// The worker's id.
         worker: NodeId,
         registration: Registration,
     },
-    /// Changes the worker health: a worker fell silent, came back, or started to drain.
+    /// Records a change in a worker's health: it stopped responding, came back, or started to
+    /// drain.
     SetWorkerHealth {
-        /// The worker's id.
         worker: NodeId,
         /// The worker's incarnation that the change is about.
         incarnation: Incarnation,
-        /// Whether the leader hears from the worker.
+        /// Whether the leader currently receives the worker's heartbeats.
         reachable: bool,
-        /// Whether the worker finishes its work and accepts no more.
+        /// Whether the worker is draining: it finishes its work and accepts no more.
         draining: bool,
     },
     /// Removes a worker that the operator declared dead.
     ForgetWorker {
-        /// The worker's id.
         worker: NodeId,
     },
-    /// Starts a leader's term. From here on, changes of grants by earlier leaders are void. Without
-    /// this command, a deposed leader could forward a reclaim to its successor. That reclaim could
-    /// take the share of a worker that the successor has heard from meanwhile.
+    /// Starts a leader's term, after which grant changes proposed by earlier leaders are ignored.
+    /// Without this command, a deposed leader could forward a command that reclaims a silent
+    /// worker's permits, although the new leader has heard from that worker in the meantime.
     BeginTerm {
         /// The leader's Raft term.
         term: u64,
     },
-    /// Applies all grant changes of one tick.
+    /// Applies a batch of changes to the permits granted to workers.
     ChangeGrants {
-        /// The proposing leader's term. The changes are void unless it is the newest term that has
-        /// started.
+        /// The proposing leader's term. The changes are ignored if a newer term has started.
         term: u64,
-        /// The changes, each with its own result.
+        /// The grant changes. Each succeeds or fails on its own.
         changes: Vec<GrantChange>,
     },
     /// Creates a token with which one node may join.
@@ -203,16 +200,15 @@ pub enum Command {
         hash: String,
         /// The node's role: `controller`, `worker` or `gateway`.
         role: String,
-        /// The node's id.
         node: u64,
         /// The SHA-256 of the node's certificate request, in hex.
         request: String,
         /// The time of the proposal.
         at: UnixMs,
     },
-    /// Executes a client's command once, however often the command is proposed.
+    /// Wraps a client's command so that it is executed only once, however often it is proposed.
     Once {
-        /// The token that the client chose, different for each of its operations.
+        /// The idempotency token, which the client chooses anew for each operation.
         token: String,
         command: Box<Command>,
     },
@@ -221,7 +217,6 @@ pub enum Command {
     SetDrain {
         /// The node's role.
         role: ClusterRole,
-        /// The node's id.
         node: NodeId,
         /// Whether the node is to drain.
         drain: bool,
@@ -232,35 +227,39 @@ pub enum Command {
         account: AccountId,
         name: FunctionName,
         change: Box<FunctionSettingsChange>,
-        /// The next revision of a changed setting, and the id of a new one.
+        /// The new revision id of a setting that is changed, or the id of a setting that is
+        /// created.
         revision_id: String,
         /// The time of the proposal.
         at: UnixMs,
     },
-    /// Changes documents of an account, if all checks hold.
+    /// Applies a transaction to an account's documents, if all of the transaction's checks hold.
     Transact { transaction: Transaction },
-    /// Executes a command about a function, if the checks of a transaction hold. Its writes are
-    /// applied if the command is accepted.
+    /// Executes a function command and a document transaction atomically. The command runs only if
+    /// the transaction's checks hold, and the transaction's writes are applied only if the command
+    /// is accepted.
     WithDocuments {
-        /// The command.
+        /// The function command to execute.
         first: Box<Self>,
-        /// Checks and writes.
+        /// The checks and writes on documents that accompany the command.
         transaction: Transaction,
     },
-    /// Tells the functions that reference a capacity provider which workers it selects now.
+    /// Copies a capacity provider's current worker selector into all functions that reference that
+    /// provider.
     PlaceFunctions {
         /// The owner.
         account: AccountId,
         /// The provider and its selector.
         place: WorkerPlacement,
     },
-    /// Raises the level of commands. All members can read commands of the new level, and a node
-    /// that cannot read them will never be a member.
+    /// Raises the cluster's command level. It is proposed once all controllers can read commands of
+    /// the new level, and a node that cannot read them is never admitted afterwards.
     RaiseLevel {
-        /// The level of commands.
+        /// The new command level.
         level: u32,
     },
-    /// Gives the cluster an id under which it owns a blob store, unless the cluster has one.
+    /// Sets the id by which this cluster marks a shared blob store as its own. It has no effect if
+    /// the cluster already has such an id.
     OwnBlobs {
         /// The id, a UUID.
         id: String,
@@ -268,8 +267,8 @@ pub enum Command {
 }
 
 impl Command {
-    /// The first level of releases that can read the command. A new variant, or a new field that
-    /// must not be overlooked, needs a new level: [`LEVEL`] is raised by one.
+    /// Returns the lowest command level that a release needs to read this command. Adding a
+    /// variant, or a field that older releases must not ignore, requires raising [`LEVEL`] by one.
     pub fn since_level(&self) -> u32 {
         match self {
             Self::Once { command: first, .. }
@@ -281,7 +280,7 @@ impl Command {
     }
 }
 
-/// A role of a node. Ids of different roles may be equal.
+/// The role of a node in the cluster. Node ids are unique only within one role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ClusterRole {
     Controller,

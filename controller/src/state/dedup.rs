@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use super::State;
 use super::reply::Reply;
 
-/// The maximum number of stored outcomes, across all accounts. A gateway retries a command for ten
-/// seconds, and a cluster commits up to a thousand commands a second.
+/// Maximum number of stored outcomes, across all accounts. It covers a gateway's ten seconds of
+/// retries at the cluster's peak rate of a thousand commands a second.
 const OUTCOMES_MAX: usize = 16_384;
 /// Maximum stored length of a rejection message, in characters. Some messages quote the request,
 /// which may be long.
@@ -24,11 +24,12 @@ const REJECTION_MAX: usize = 512;
 /// The longest token that is stored. A UUID has 36 characters.
 pub(crate) const TOKEN_MAX: usize = 64;
 
-/// The part of a reply that is stored. A function is not stored, as it is in the state already.
+/// The part of a command's reply that is stored for deduplication. For a function only its name is
+/// stored, because the function itself is already in the state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum StoredOutcome {
-    /// A function, with the number of its last version then. Another client may have published a
-    /// version since.
+    /// The reply was a function. The number is that of its newest version at the time, which is
+    /// stored because another client may publish a version before the retry.
     Function(AccountId, FunctionName, u64),
     Transacted(Result<u64, Conflict>),
     Done,
@@ -73,9 +74,9 @@ impl DedupCache {
         self.order.is_empty()
     }
 
-    /// Returns the reply to a command that was executed before. A function is returned as it is
-    /// now, with the number that its last version had then. If the function was deleted since, the
-    /// reply is `Done`.
+    /// Rebuilds the reply to a command that was already executed with this token. A function is
+    /// returned in its current state, but with the newest version number from the original reply.
+    /// If the function has since been deleted, the reply is `Done`.
     pub(super) fn reply(&self, token: &str, state: &State) -> Option<Reply> {
         Some(match &**self.outcomes.get(token)? {
             StoredOutcome::Function(account, name, last_version) => state
@@ -154,8 +155,8 @@ mod tests {
         assert_eq!(state.apply(5, &once("b", create("f"))).0, rejected);
     }
 
-    /// A plain retry cannot solve this case: the second update would conflict with the first
-    /// update, still in progress.
+    /// Without deduplication, a retried update would be rejected because it conflicts with its own
+    /// first attempt, which is still in progress.
     #[test]
     fn an_update_in_progress_is_no_conflict_for_its_own_repetition() {
         let mut state = State::default();
@@ -169,7 +170,7 @@ mod tests {
         assert!(matches!(other, Reply::Refused(_)));
     }
 
-    /// Another client publishes between the two times that the command is proposed.
+    /// Another client publishes a version between the command's first proposal and its retry.
     #[test]
     fn a_repeated_publication_is_answered_with_its_own_version() {
         let mut state = State::default();

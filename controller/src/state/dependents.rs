@@ -1,5 +1,6 @@
-//! The dependents of a document: versions of functions that reference its ARN, such as that of a
-//! capacity provider. Subnets and security groups are referenced by their ids.
+//! Finds the function versions that depend on a resource (a document), such as a capacity provider.
+//! They reference it by its ARN, except for subnets and security groups, which they reference by
+//! id.
 
 use hearth_core::function::{Function, FunctionConfig, State as FunctionState};
 use hearth_core::ids::{AccountId, Version};
@@ -54,7 +55,8 @@ impl State {
         (found.map(owned).collect(), rest.next().is_some())
     }
 
-    /// Tells the functions that reference a capacity provider which workers it selects now.
+    /// Copies a capacity provider's current worker selector into all functions that reference that
+    /// provider.
     pub(super) fn place_functions(
         &mut self,
         index: u64,

@@ -23,14 +23,14 @@ type ByName = BTreeMap<FunctionName, Function>;
 #[serde(from = "StoredFunctions", into = "StoredFunctions")]
 pub struct Functions {
     accounts: BTreeMap<AccountId, ByName>,
-    /// The functions that wait for a worker, derived from `accounts`.
+    /// An index of the functions that wait for a worker to prepare them, derived from `accounts`.
     unsettled: UnsettledFunctions,
-    /// The sums over each account's functions, derived from `accounts`. Every command of an account
-    /// needs them.
+    /// Each account's usage, summed over its functions and derived from `accounts`. It is cached
+    /// because every command of the account needs it.
     totals: BTreeMap<AccountId, UsageTotals>,
 }
 
-/// The amounts that one function, or all functions of an account, use of the account's limits.
+/// How much of an account's limits one function uses, or all of its functions together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct UsageTotals {
     set_aside: u64,
@@ -46,7 +46,8 @@ impl UsageTotals {
         }
     }
 
-    /// Replaces one function's amounts: `before`, which the sums contain, by `after`.
+    /// Updates the totals after a function has changed: subtracts its old usage `before`, and adds
+    /// its new usage `after`.
     fn replace(&mut self, before: Self, after: Self) {
         self.set_aside = self.set_aside - before.set_aside + after.set_aside;
         self.code_bytes = self.code_bytes - before.code_bytes + after.code_bytes;
@@ -148,7 +149,8 @@ impl Functions {
         Ok(function)
     }
 
-    /// Starts an update that was checked. The previous version serves until the update has settled.
+    /// Starts an update of a function, which the caller must have validated. The previous code and
+    /// configuration keep serving invocations until the update completes.
     pub(super) fn begin_update(
         &mut self,
         account: &AccountId,
@@ -244,7 +246,7 @@ impl Functions {
         }))
     }
 
-    /// Returns a function, or AWS's 404.
+    /// Returns a function, or AWS's "not found" error (HTTP 404).
     pub fn find(
         &self,
         region: &str,
@@ -259,7 +261,7 @@ impl Functions {
         self.accounts.get(account)?.get(name)
     }
 
-    /// Changes a function, and updates the sums over its account.
+    /// Changes a function, and updates its account's usage totals.
     pub(super) fn edit<T>(
         &mut self,
         account: &AccountId,
@@ -338,8 +340,8 @@ impl Functions {
         u64::try_from(total).unwrap_or(u64::MAX)
     }
 
-    /// Returns the executions set aside for single functions of an account. These executions are
-    /// reserved, or provisioned without a reservation.
+    /// Returns the total concurrency that an account has set aside for individual functions: each
+    /// function's reserved concurrency, or its provisioned concurrency if it has no reservation.
     pub fn set_aside(&self, account: &AccountId) -> u64 {
         self.totals.get(account).map_or(0, |t| t.set_aside)
     }
@@ -374,8 +376,8 @@ pub(super) fn check_kind(function: &Function, code: &CodeRef) -> Result<()> {
     Err(Error::new(ErrorCode::InvalidParameterValue, rejected))
 }
 
-/// Rejects settings that the function cannot have. An image brings its own runtime, and everything
-/// that layers would bring.
+/// Rejects configuration changes that are invalid for this function. For example, a container image
+/// function cannot have a runtime or layers, because the image contains both.
 pub(super) fn check_patch(function: &Function, patch: &ConfigPatch) -> Result<()> {
     let has_layers = patch
         .layers
@@ -388,8 +390,8 @@ pub(super) fn check_patch(function: &Function, patch: &ConfigPatch) -> Result<()
             image::NOT_FOR_IMAGES,
         ));
     }
-    // A function may move from one capacity provider to another. A function without a capacity
-    // provider cannot get one.
+    // A function may switch from one capacity provider to another, but a function that was created
+    // without one cannot get one.
     if patch.provider().is_some() && function.latest.config.provider().is_none() {
         return Err(Error::new(
             ErrorCode::InvalidParameterValue,
@@ -416,7 +418,7 @@ fn settle(function: &mut Function, outcome: &SettleOutcome) {
     }
 }
 
-/// Returns a new function, before the first change is stamped on it.
+/// Returns a new function whose generation, time and revision id the caller still has to set.
 pub(super) fn new_function(
     account: &AccountId,
     name: &FunctionName,

@@ -1,4 +1,4 @@
-//! The commands of the golden files.
+//! The sample commands from which the golden log and snapshot files were generated.
 
 use std::collections::BTreeMap;
 

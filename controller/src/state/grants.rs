@@ -1,5 +1,6 @@
-//! The pools that are derived from accounts and reservations, and the longest invocation that each
-//! pool may hold. The arithmetic of grants is in `hearth_core::permits`.
+//! Derives concurrency pools from accounts and reservations, and tracks the longest time for which
+//! an invocation may hold a permit of each pool. The arithmetic of grants is in
+//! `hearth_core::permits`.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +10,14 @@ use hearth_core::name::FunctionName;
 use hearth_core::permits::GrantTable;
 use serde::{Deserialize, Serialize};
 
-/// The pools and their grants.
+/// The concurrency pools, and the permits that each worker is granted from them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grants {
     pub(super) table: GrantTable,
-    /// The longest timeout, in seconds, that any function had while it drew from the pool. A silent
-    /// worker's share is reclaimed only when an invocation of that length must have completed. A
-    /// lowered timeout does not lower this value, because longer invocations may still run.
+    /// The longest timeout, in seconds, that any function has had while using the account's
+    /// unreserved pool. A silent worker's permits are reclaimed only after an invocation of that
+    /// length must have completed. Lowering a function's timeout does not lower this value, because
+    /// longer invocations may still be running.
     unreserved_timeouts_s: BTreeMap<AccountId, u32>,
     reserved_timeouts_s: BTreeMap<AccountId, BTreeMap<FunctionName, u32>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -105,8 +107,8 @@ impl Grants {
         }
     }
 
-    /// Sets the pools of the function's provisioned concurrency to `desired`, all carved out of
-    /// `whole`. Pools that are not wanted any more are removed.
+    /// Sets the function's provisioned concurrency pools to `desired` (a limit per version). Their
+    /// permits are taken from the parent pool `whole`. Pools of other versions are removed.
     pub(super) fn set_provisioned(
         &mut self,
         account: &AccountId,
@@ -139,8 +141,9 @@ impl Grants {
         }
     }
 
-    /// Drops the timeouts of a function's pools when the pools have disappeared. A pool with grants
-    /// outlives its function, and its timeouts are kept as long.
+    /// Forgets the recorded timeouts of a function once its pools no longer exist. A deleted
+    /// function's pool remains while workers hold its permits, and the timeouts are kept until
+    /// then.
     fn drop_old_timeouts(&mut self, account: &AccountId, name: &FunctionName) {
         let pools = self.table.pools_of(account, name);
         for (provisioned, timeouts) in [

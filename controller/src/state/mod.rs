@@ -52,7 +52,7 @@ pub struct State {
     /// The pools and their grants.
     pub grants: Grants,
     pub nodes: Nodes,
-    /// The newest term in which a leader has started its work.
+    /// The Raft term of the newest leader that has committed the start of its term.
     pub leader_term: u64,
     /// The outcomes of the newest deduplicated commands.
     #[serde(default, skip_serializing_if = "DedupCache::is_empty")]
@@ -60,14 +60,14 @@ pub struct State {
     /// The tokens with which nodes join.
     #[serde(default, skip_serializing_if = "JoinTokens::is_empty")]
     pub join_tokens: JoinTokens,
-    /// Documents of services.
+    /// The resources of the services, stored as generic documents.
     #[serde(default, skip_serializing_if = "Documents::is_empty")]
     pub documents: Documents,
     /// The highest level of commands that all members can read, set by [`Command::RaiseLevel`].
     #[serde(default, skip_serializing_if = "is_zero")]
     pub level: u32,
-    /// The id under which the cluster owns a blob store that others could use too. It is empty
-    /// until the first [`Command::OwnBlobs`].
+    /// The id by which this cluster marks a shared blob store as its own, since other clusters
+    /// could use the same store. It is empty until the first [`Command::OwnBlobs`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub blob_owner: String,
 }
@@ -262,7 +262,8 @@ impl State {
         Ok(function.map_or_else(done, changed))
     }
 
-    /// Checks that `code` may replace the function's code. A dry run performs exactly this check.
+    /// Checks that `code` may replace the function's code. An update with `DryRun` runs only this
+    /// check.
     pub fn check_code_update(
         &self,
         account: &AccountId,
@@ -437,7 +438,7 @@ impl State {
     }
 
     fn forget_worker(&mut self, index: u64, worker: NodeId) -> ApplyOutcome {
-        // An unknown worker counts as forgotten.
+        // Ignore the error for an unknown worker, because there is then nothing to forget.
         let _unknown = self
             .grants
             .table
@@ -478,21 +479,21 @@ impl State {
             .set_unreserved(account, limit, GrantSequence(index));
     }
 
-    /// Bytes of code of an account: packages of functions, each version counting once, and blobs of
-    /// documents.
+    /// Returns an account's code storage in bytes: its functions' deployment packages, counted once
+    /// per version, plus the blobs that its documents reference.
     pub(super) fn code_bytes(&self, account: &AccountId) -> u64 {
         let documents = self.documents.blobs_of(account).map(|blob| blob.size_bytes);
         documents.fold(self.functions.code_bytes(account), u64::saturating_add)
     }
 
-    /// Digests of all blobs that something refers to.
+    /// Returns the digests of all blobs that functions or documents reference.
     pub fn digests(&self) -> BTreeSet<Digest> {
         self.blobs().into_keys().collect()
     }
 
-    /// All blobs that something refers to, with their sizes in bytes.
+    /// Returns all blobs that functions or documents reference, with their sizes in bytes.
     pub fn blobs(&self) -> BTreeMap<Digest, u64> {
-        // Images stay in their registries.
+        // Skip container images, because they are stored in their registries and not as blobs.
         let codes = self.functions.codes().filter(|code| code.image.is_none());
         let codes = codes.map(|code| (code.digest, code.size_bytes));
         let documents = self.documents.blobs();
@@ -501,7 +502,8 @@ impl State {
             .collect()
     }
 
-    /// Returns the pool that a function's invocations draw from; `None` for an unknown function.
+    /// Returns the concurrency pool from which a function's invocations take their permits, or
+    /// `None` for an unknown function.
     pub fn pool_of(&self, account: &AccountId, name: &FunctionName) -> Option<PoolKey> {
         self.functions.function(account, name).map(Function::pool)
     }

@@ -1,5 +1,5 @@
-//! The workers that have registered with the cluster. Their grants are in `grants`. The sandboxes
-//! that run on them are soft state.
+//! The workers that have registered with the cluster. Their permits are in `grants`. Their
+//! sandboxes are not part of the replicated state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ pub struct RegisteredWorker {
     /// Whether the leader heard from the worker recently. If not, gateways send nothing to the
     /// worker.
     pub reachable: bool,
-    /// Whether the worker finishes its work and accepts no more.
+    /// Whether the worker is draining: it finishes its work and accepts no more.
     pub draining: bool,
 }
 
@@ -26,7 +26,8 @@ pub struct RegisteredWorker {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Nodes {
     workers: BTreeMap<NodeId, RegisteredWorker>,
-    /// The nodes that the operator wants to drain. A node that comes back still drains.
+    /// The nodes that the operator has asked to drain. The request stays in effect when a node
+    /// restarts or reconnects.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     drains: BTreeSet<(ClusterRole, NodeId)>,
 }
@@ -112,9 +113,9 @@ impl State {
         (Reply::Done, vec![effect])
     }
 
-    /// Removes the nodes of a cluster that no longer exists. Its workers are forgotten, which frees
-    /// their grants, and they cannot come back in the same incarnation. Functions and limits stay.
-    /// This is for a restored backup, and is never applied from the log.
+    /// Removes the old cluster's nodes from a state that was restored from a backup. The workers
+    /// are forgotten, which frees their permits, and they cannot rejoin with the same incarnation.
+    /// Functions and limits are kept. No log command calls this.
     pub fn detach(&mut self, index: u64, term: u64) {
         let known = self.grants.table.workers().map(|(worker, _)| worker);
         let workers = known.chain(self.nodes.workers().map(|(worker, _)| worker));

@@ -1,6 +1,6 @@
-//! Provisioned concurrency: the checks of a request, and the pools that are derived from it. The
-//! leader decides which workers keep the sandboxes. Its decision follows from the grants of these
-//! pools.
+//! Validates requests for provisioned concurrency, and derives a concurrency pool for each
+//! provisioned version. The leader then chooses which workers keep the sandboxes, by granting them
+//! permits of these pools.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,8 @@ const UNPUBLISHED: &str =
 const ON_VERSION: &str = "Alias can't be used for Provisioned Concurrency configuration on an already Provisioned version";
 const ON_ALIAS: &str = "Version is pointed by a Provisioned Concurrency alias";
 
-/// Checks that a reservation covers the provisioned executions.
+/// Checks that a function's reserved concurrency, if it has any, is at least its total provisioned
+/// concurrency.
 pub(super) fn check_reserved(reserved: Option<u32>, provisioned: u64) -> Result<()> {
     match reserved {
         Some(reserved) if u64::from(reserved) < provisioned => Err(invalid(format!(
@@ -38,8 +39,8 @@ pub(super) fn check_reserved(reserved: Option<u32>, provisioned: u64) -> Result<
 }
 
 impl State {
-    /// Checks that an alias may point to this version. An alias's provisioned concurrency moves
-    /// with it.
+    /// Checks that an alias may be pointed at this version, given that the alias's provisioned
+    /// concurrency moves to that version too.
     pub(super) fn check_move(function: &Function, alias: &str, version: Version) -> Result<()> {
         let own = Qualifier::Alias(alias.to_owned());
         let Some(taken) = function.provisioned.get(&own) else {
@@ -144,7 +145,8 @@ impl State {
         by_version.insert(version, requested);
         let total: u64 = by_version.into_values().map(u64::from).sum();
         if let Some(reserved) = function.reserved_concurrency {
-            // The account's unreserved pool does not contain the reserved executions.
+            // With reserved concurrency, only the reservation limits the provisioned total, because
+            // it is already excluded from the account's unreserved pool.
             return if total > u64::from(reserved) {
                 Err(invalid(
                     "Requested Provisioned Concurrency should not be greater than the reservedConcurrentExecution for function",
@@ -159,7 +161,8 @@ impl State {
                 "Specified ConcurrentExecutions for function is greater than account's unreserved concurrency [{limit}]."
             )));
         }
-        // The changed copy of the function may have given up some executions already.
+        // Use the stored function's concurrency, because the account's total includes that value.
+        // `function` is a modified copy, which may already have less.
         let known = self.functions.function(&function.account, &function.name);
         let known = known.unwrap_or(function).dedicated_concurrency();
         let before = self.functions.set_aside(&function.account);
@@ -201,8 +204,8 @@ pub(super) fn check_scaling(function: &Function, version: u64, requested: u32) -
     Ok(())
 }
 
-/// Checks that the version can have provisioned concurrency. A version has at most one
-/// configuration of it: its own or an alias's.
+/// Checks that the version has no other provisioned concurrency configuration. It may have at most
+/// one, set either on the version itself or on an alias.
 fn check_single_config(function: &Function, qualifier: &Qualifier, version: u64) -> Result<()> {
     if let FunctionState::Pending | FunctionState::Failed(_) = function.versions[&version].state {
         let state = match function.versions[&version].state {

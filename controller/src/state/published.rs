@@ -26,13 +26,13 @@ pub(super) struct VersionStamp<'a> {
     pub(super) at: UnixMs,
 }
 
-/// Returns the published snapshots of a function.
+/// Returns the code and configuration of each published version of a function.
 pub(super) fn snapshots(function: &Function) -> impl Iterator<Item = &FunctionVersion> {
     function.versions.values().map(|v| &v.snapshot)
 }
 
-/// Settles the versions that were published from a change of `$LATEST`. They get the outcome of
-/// that change.
+/// Completes the versions that were published while a creation or update of `$LATEST` was in
+/// progress. They get the same outcome as that change.
 pub(super) fn settle(function: &mut Function, generation: u64, outcome: &SettleOutcome) {
     let waiting =
         |v: &&mut PublishedVersion| v.source == generation && v.state == FunctionState::Pending;
@@ -52,8 +52,8 @@ fn conflict(text: impl Into<String>) -> Error {
     Error::new(ErrorCode::ResourceConflict, text)
 }
 
-/// Returns true if nothing was updated since the last version. An update that changed nothing counts, as at
-/// AWS (getmoto/moto#8379).
+/// Whether `$LATEST` has not been updated since the last version was published. Even an update that
+/// changed nothing counts as an update, as at AWS (getmoto/moto#8379).
 fn is_published(function: &Function) -> bool {
     let last = function.versions.get(&function.last_version);
     last.is_some_and(|last| last.source == function.latest.generation)
@@ -86,7 +86,8 @@ impl State {
             ..
         }) = first
         else {
-            // No other command is proposed in this way.
+            // Do nothing for any other inner command, because none is ever proposed with
+            // `ThenPublish`.
             return Ok(done());
         };
         let at = *at;
@@ -107,8 +108,8 @@ impl State {
         Ok(changed(function))
     }
 
-    /// Checks that there is room for `bytes` of code twice: as the latest code, in place of the
-    /// code that it replaces, and as the version's code.
+    /// Checks that the account's code storage has room for code of size `bytes` counted twice: once
+    /// as `$LATEST`, where it replaces the current code, and once as the published version.
     fn check_code_twice(&self, account: &AccountId, name: &FunctionName, bytes: u64) -> Result<()> {
         let before = self.code_bytes(account);
         let known = self.functions.function(account, name);
@@ -140,7 +141,7 @@ impl State {
             latest_revision_id,
             at: *at,
         };
-        // All checks that may reject the command come before the first change.
+        // Work on a copy of the function, so that a rejected command leaves the state unchanged.
         let mut function = self.functions.find(&self.region, account, name)?.clone();
         if !self.change_function(&mut function, change, &stamp)? {
             return Ok((Reply::Function(Box::new(function)), Vec::new()));
@@ -233,7 +234,8 @@ impl State {
         }
     }
 
-    /// Checks that the function's document has room for one more version or alias.
+    /// Checks that the function's metadata stays within its size limit with one more version or
+    /// alias.
     fn check_published(&self, account: &AccountId, name: &FunctionName) -> Result<()> {
         let Some(function) = self.functions.function(account, name) else {
             return Ok(());
@@ -328,7 +330,7 @@ impl State {
         Ok(true)
     }
 
-    /// Checks that a version exists. The error is AWS's 404.
+    /// Checks that a version exists. Otherwise returns AWS's "not found" error (HTTP 404).
     pub(super) fn check_version(&self, function: &Function, version: Version) -> Result<()> {
         if function.version(version).is_some() {
             return Ok(());
@@ -372,7 +374,8 @@ impl State {
 fn publish(function: &mut Function, description: Option<&str>, stamp: &VersionStamp<'_>) {
     let state = match (&function.state, &function.update) {
         (FunctionState::Active, UpdateStatus::InProgress) => FunctionState::Pending,
-        // The code that failed is not the code that serves. A version has no other code to serve.
+        // After a failed update, `$LATEST` stays active by serving its previous code. The new
+        // version has only the code that failed, so it is failed.
         (FunctionState::Active, UpdateStatus::Failed(reason)) => {
             FunctionState::Failed(reason.clone())
         }

@@ -1,5 +1,6 @@
-//! The replies of `apply` to the proposer, and the effects that `apply` reports to its own node.
-//! Followers use the effects too, because every controller serves the catalog.
+//! The two results of applying a command: the reply for the proposer, and the effects, which tell
+//! the local node what changed in the catalog. Followers need the effects too, because every
+//! controller serves the catalog.
 
 use hearth_core::Error;
 use hearth_core::function::Function;
@@ -14,15 +15,17 @@ use serde::{Deserialize, Serialize};
 pub enum Reply {
     /// The function after the command.
     Function(Box<Function>),
-    /// The revision of all documents that the transaction wrote, or the check that did not hold.
+    /// The result of a transaction: the new revision of the documents that it wrote, or the check
+    /// that failed.
     Transacted(Result<u64, Conflict>),
-    /// The results of the changes, in their order.
+    /// The result of each grant change, in the order of the command.
     Grants(Vec<Result<GrantOutcome, GrantError>>),
     /// The command was executed, or it had no effect. There is no result.
     Done,
     /// The command was rejected and changed nothing.
     Refused(Error),
-    /// The sender is out of date: an older incarnation of a worker, or the leader of an older term.
+    /// The command was ignored because its sender is out of date: an older incarnation of a worker,
+    /// or the leader of an older term.
     Superseded,
     /// This controller is older than the proposer and does not know the command.
     Unreadable,

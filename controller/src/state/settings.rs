@@ -67,7 +67,9 @@ impl State {
     }
 }
 
-/// A function is always sent as a whole, including its attached settings.
+/// Rejects a change that grows the attached settings and leaves the function's metadata above its
+/// size limit. The limit is needed because a function is always sent as a whole, including these
+/// settings.
 fn check_size(function: &Function, before: usize) -> Result<()> {
     let has_grown = function.attached.metadata_bytes() > before;
     let bytes = document_bytes(function);

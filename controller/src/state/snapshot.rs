@@ -1,12 +1,12 @@
-//! The snapshot form of the state, with the version of its format. A golden file holds each version
-//! that was ever written, because each version must be readable for ever.
+//! The snapshot format of the replicated state, with a format version. Every version that was ever
+//! released must stay readable, so each has a golden file.
 
 use serde::{Deserialize, Serialize};
 
 use super::State;
 
-/// The version of the snapshot format. It is raised when fields with defaults cannot express a
-/// change.
+/// The version of the snapshot format. It must be raised for any change that cannot be expressed by
+/// adding fields with defaults.
 pub const FORMAT_VERSION: u32 = 1;
 
 /// The content of a snapshot file, as JSON.

@@ -12,7 +12,7 @@ use super::{ApplyOutcome, State, done};
 
 /// The maximum number of tokens at a time. Used and expired tokens count until they are removed.
 const TOKENS_MAX: usize = 1_000;
-/// The time for which used and expired tokens are remembered after their expiry, for a better error
+/// How long a join token is kept after its expiry, so that a late attempt gets a more helpful error
 /// than "unknown".
 const REMEMBERED_MS: u64 = 24 * 3_600_000;
 /// The maximum number of node names that are remembered as taken.
@@ -57,8 +57,8 @@ pub struct JoinAttempt<'a> {
 pub struct JoinTokens {
     /// The tokens by their hashes.
     tokens: BTreeMap<String, JoinToken>,
-    /// The names of the nodes that have joined, as `role/id`. No second node can take such a name
-    /// with a token that is for any node.
+    /// The names of the nodes that have joined, as `role/id`. A token that is not bound to a
+    /// specific node cannot be used to take one of these names.
     joined: BTreeSet<String>,
 }
 
@@ -78,9 +78,9 @@ impl JoinTokens {
         self.tokens.is_empty() && self.joined.is_empty()
     }
 
-    /// Checks that [`Self::admit`] would let the node in. The check runs on a copy of the entries
-    /// that it needs. The caller knows of more nodes than the state does: members of the consensus,
-    /// and gateways.
+    /// Checks that [`Self::admit`] would admit the node, without changing anything. `is_known` says
+    /// whether the node exists already. The caller provides it, because Raft members and gateways
+    /// are not recorded in the state.
     pub(crate) fn check(&self, joining: &JoinAttempt<'_>, is_known: bool) -> Result<()> {
         let name = format!("{}/{}", joining.role, joining.node);
         let token = self.tokens.get(joining.hash).cloned();
@@ -122,8 +122,9 @@ impl JoinTokens {
         Ok(())
     }
 
-    /// Lets one node join. The same request may come again, because its first response may have
-    /// been lost. The node is then admitted again: the request brings the same key and nothing new.
+    /// Redeems a join token for one node. Repeating the same request succeeds again, because the
+    /// first response may have been lost. That is safe, because the repeated request has the same
+    /// public key.
     pub(super) fn admit(&mut self, joining: &JoinAttempt<'_>, is_known: bool) -> Result<()> {
         let JoinAttempt {
             hash,
@@ -258,7 +259,7 @@ mod tests {
         tokens
             .admit(&joining("h", "worker", 7, "r", 1), false)
             .unwrap();
-        // The same request comes again, because its response may have been lost.
+        // Repeating the same request must succeed, because its first response may have been lost.
         tokens
             .admit(&joining("h", "worker", 7, "r", 2), false)
             .unwrap();

@@ -1,5 +1,5 @@
-//! The functions that wait for a worker, by account and kind. The functions of one group cannot
-//! hide the functions of another.
+//! An index of the functions that wait for a worker to prepare them. They are grouped by account
+//! and by kind (image or archive), so that a backlog in one group cannot starve the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,8 +10,8 @@ use hearth_core::name::FunctionName;
 /// An account, and whether the group holds its image functions (`true`) or its archive functions.
 type UnsettledGroup = (AccountId, bool);
 
-/// The functions with a creation or update in progress. No group is empty, so that equal states are
-/// equal.
+/// The functions with a creation or update in progress. Empty groups are removed, so that indexes
+/// with the same functions compare as equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct UnsettledFunctions(BTreeMap<UnsettledGroup, BTreeSet<FunctionName>>);
 

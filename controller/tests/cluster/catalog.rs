@@ -26,7 +26,7 @@ use crate::scripted_worker::ScriptedWorker;
 /// The kind of documents that readers mirror here.
 const WATCHED: &str = "test/watched";
 
-/// A reader's copy of the catalog.
+/// The copy of the catalog that a test client builds from the stream.
 #[derive(Default)]
 pub(crate) struct CatalogCopy {
     pub(crate) functions: BTreeMap<String, Function>,
@@ -226,7 +226,8 @@ async fn a_silent_worker_leaves_the_catalog_and_comes_back() {
         .await;
 }
 
-/// A client that names the functions it follows, and keeps the updates.
+/// A test client that subscribes to functions by name, as a worker does, and receives their
+/// updates.
 struct Follower {
     request_sender: mpsc::Sender<pb::FollowRequest>,
     update_stream: Streaming<pb::FollowUpdate>,
@@ -284,7 +285,7 @@ async fn a_worker_hears_of_what_it_follows_and_of_nothing_else() {
     let mut worker = Follower::start(cluster.channel(2)).await;
     worker.follow("f", &[]).await;
     let mut document = worker.next().await.functions;
-    // The controller may have been behind.
+    // The first update may lack the function, if the controller had not yet applied its creation.
     if document.is_empty() {
         document = worker.next().await.functions;
     }

@@ -37,7 +37,7 @@ async fn acknowledged_writes_and_sessions_survive_a_leaders_death() {
     }
     assert!(worker.acquire(&pool), "permits outlive the leader");
     until("a session with the new leader", async || {
-        // On a busy host there may be another leader by now.
+        // Look up the leader again, because a busy host may have caused another election.
         let leader = cluster.leader().await;
         (worker.known().leader == Some(leader)).then_some(())
     })
@@ -74,8 +74,8 @@ async fn a_stopped_leader_hands_over_and_returns_with_its_data() {
     cluster.function(leader, &get("f")).await;
 }
 
-/// The leader still believes that it leads. Gateways ask the next controller when one is
-/// unavailable, and stay with one that responds.
+/// A leader that has lost its majority still believes that it leads. It must fail capacity requests
+/// as unavailable, because gateways try the next controller only after such an error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_a_majority_soon_says_nothing_of_capacity() {
     let mut cluster = Cluster::start(3).await;
@@ -125,7 +125,8 @@ async fn status_names_every_node_and_who_is_there() {
     let leader = cluster.leader().await;
     let followers: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     cluster.kill(followers[0]);
-    // On a busy host a live controller may respond late, and another one may lead.
+    // Poll for the status, because on a busy host a live controller may respond late, or the leader
+    // may change.
     until("the status of those who are there", async || {
         let reply = cluster
             .execute(followers[1], &ControlRequest::ClusterStatus)

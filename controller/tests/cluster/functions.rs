@@ -6,7 +6,8 @@ use hearth_core::function::State;
 
 use crate::harness::{Cluster, account, code, create, delete, get, reserve, update_code};
 
-/// Every controller knows at once what another one acknowledged.
+/// A write that one controller has acknowledged is immediately visible through every other
+/// controller.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn functions_are_managed_through_any_controller() {
     let cluster = Cluster::start(3).await;
@@ -67,7 +68,8 @@ async fn code_that_was_not_put_is_rejected() {
         rejected.message.contains(&code(9).digest.to_string()),
         "{rejected:?}"
     );
-    // Two of three controllers lack the code. The third, which is offline, cannot form a majority.
+    // With one controller offline, the other two both lack the code. That proves that no majority
+    // has it, so the request is still rejected.
     let leader = cluster.leader().await;
     let (killed, request) = if leader == 3 { (2, 1) } else { (3, leader) };
     cluster.kill(killed);

@@ -32,11 +32,11 @@ use tokio::runtime::Runtime;
 /// machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const CLUSTER: &str = "test";
-/// The bytes for which the blob of [`code`] exists.
+/// The seed bytes for which the test cluster stores the blob of [`code`].
 const CODES: [u8; 2] = [1, 2];
 
-/// The loopback network with names. Controllers listen on free ports and are known by name before
-/// they have one.
+/// The loopback network with name resolution. Controllers listen on arbitrary free ports, so they
+/// refer to each other by name before the ports are known.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NamedNetwork(Arc<Mutex<BTreeMap<String, SocketAddr>>>);
 
@@ -55,7 +55,7 @@ impl Net for NamedNetwork {
     }
 }
 
-/// A machine clock that is skewed by this many milliseconds.
+/// The system clock, skewed by this many milliseconds.
 #[derive(Debug)]
 struct SkewedClock(i64);
 
@@ -128,7 +128,7 @@ impl Cluster {
         Self::start_with(size, |_| {}).await
     }
 
-    /// Does the same with other options.
+    /// Starts a cluster like `start`, after `edit` has changed each controller's options.
     pub(crate) async fn start_with(size: u64, edit: fn(&mut Options)) -> Self {
         let mut cluster = Self {
             edit,
@@ -148,8 +148,8 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a controller, on its old data if it had some. A controller that is not `first` waits
-    /// to be added.
+    /// Starts a controller, reusing its data directory if it has run before. If `first` is false,
+    /// it is not an initial member and waits to be added to the cluster.
     pub(crate) async fn start_node(&mut self, id: u64, first: bool) {
         let dir = self
             .dirs
@@ -279,8 +279,8 @@ impl Cluster {
         ClusterAdminClient::new(self.channel(id))
     }
 
-    /// Adds a controller as `hearth controllers add` does, which retries while the controller lacks
-    /// something. Returns the members.
+    /// Adds a controller as `hearth controllers add` does, retrying while the new controller still
+    /// lacks log entries or code. Returns the resulting members.
     pub(crate) async fn add(&self, via: u64, id: u64) -> Vec<pb::Member> {
         until("a new voter", async || {
             let add = pb::AddControllerRequest { id, addr: name(id) };
@@ -309,8 +309,9 @@ impl Cluster {
         client.put(tokio_stream::iter(parts)).await.unwrap();
     }
 
-    /// Runs one operation through controller `id`. Like a gateway, it retries if it is certain that
-    /// nothing happened: on a busy host there may be no leader for a while.
+    /// Runs one operation through controller `id`. Like a gateway, it retries after errors that
+    /// guarantee that the operation had no effect, because a busy host may leave the cluster
+    /// without a leader for a while.
     pub(crate) async fn execute(&self, id: u64, request: &ControlRequest) -> Result<ControlReply> {
         until("an operation that is done", async || {
             let call = convert::encode_request(request);

@@ -1,4 +1,4 @@
-//! Log groups: documents that every controller tells workers of.
+//! Tests that every controller serves the rules of log groups to workers.
 
 use std::collections::BTreeMap;
 
@@ -66,7 +66,7 @@ async fn every_controller_tells_workers_what_is_agreed_on() {
 
     let request = ["kept", "gone", "unknown"].map(key).to_vec();
     for id in 1..=3 {
-        // The controller may be behind.
+        // Poll, because this controller may not have applied the change yet.
         let received = until("both rules", async || {
             let received = rules(&cluster, id, request.clone()).await.unwrap();
             (received.len() == 2).then_some(received)

@@ -20,12 +20,14 @@ async fn a_cluster_grows_to_three_and_survives_its_first_controller() {
     cluster.function(3, &get("f")).await;
     cluster.kill(1);
     cluster.leader().await;
-    // The other controllers, too, have the code that was put when there was one controller.
+    // The added controllers must also have the code that was uploaded while the cluster had a
+    // single controller.
     cluster.function(2, &create("g")).await;
 
     let remove = pb::RemoveControllerRequest { id: 1 };
     let follower = cluster.follower().await;
-    // The groups of the message log may still elect their leaders. Any other error is a failure.
+    // Retry while the message log's groups are still electing their leaders. Any other error fails
+    // the test.
     let reply = until("the removal", async || {
         match cluster.admin(follower).remove_controller(remove).await {
             Err(status) if status.message().contains("message log has not followed") => None,
@@ -46,8 +48,8 @@ async fn a_cluster_grows_to_three_and_survives_its_first_controller() {
     .await;
 }
 
-/// openraft still names a removed leader until the next election. Requests in that time are not
-/// sent to it.
+/// openraft still reports a removed leader until the next election. Requests in that time must not
+/// be forwarded to it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_controller_says_so_right_after_the_leader_was_removed() {
     let mut cluster = Cluster::start(1).await;
@@ -69,13 +71,14 @@ async fn readiness(cluster: &Cluster, id: u64, expected: &str) -> String {
     .await
 }
 
-/// The command that added the learner has exited, and so has the leader of that time. Neither can
-/// finish the addition.
+/// The CLI command that added the learner has exited, and so has the leader that accepted it. The
+/// next leader must complete the promotion by itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_is_not_ready_and_the_next_leader_lets_it_vote() {
     let mut cluster = Cluster::start(3).await;
     cluster.function(1, &create("f")).await;
-    // A learner does not vote while it lacks code, and no controller has this code.
+    // Keep the learner from being promoted: it must have all code first, and no controller can
+    // supply this blob.
     let copies = [1, 2, 3].map(|id| cluster.blob_path(id, 1));
     let aside = |copy: &Path| copy.with_extension("aside");
     until("copies everywhere", async || {
@@ -93,7 +96,8 @@ async fn a_learner_is_not_ready_and_the_next_leader_lets_it_vote() {
         members.iter().any(|m| m.id == 4 && !m.voter).then_some(())
     });
     tokio::select! {
-        // The request ends with the command that sent it.
+        // Cancel the add request once the controller is a learner, as if the CLI command had
+        // exited.
         members = cluster.add(leader, 4) => panic!("{members:?}"),
         () = is_learner => {}
     }
@@ -111,14 +115,15 @@ async fn a_learner_is_not_ready_and_the_next_leader_lets_it_vote() {
     assert!(members.iter().any(|m| m.id == 4 && m.voter), "{members:?}");
 }
 
-/// Otherwise the command would retry, and so bring back the controller that an operator has just
-/// removed.
+/// A pending addition must fail when its controller is removed. Otherwise the CLI command would
+/// retry, and bring back the controller that an operator has just removed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_addition_ends_with_the_removal_of_its_controller() {
     let mut cluster = Cluster::start(1).await;
     cluster.function(1, &create("f")).await;
     cluster.start_node(2, false).await;
-    // The controller cannot store the code, as on a full disk, and so does not vote.
+    // Block the blob's directory with a file, so that the controller cannot store the code (as on a
+    // full disk) and stays a learner.
     fs::write(cluster.blob_path(2, 1).parent().unwrap(), "").unwrap();
     let (mut client, addr) = (cluster.admin(1), name(2));
     let adding = client.add_controller(pb::AddControllerRequest { id: 2, addr });

@@ -32,7 +32,7 @@ fn message(id: &str, name: &str, payload: &str) -> pb::AppendMessageRequest {
     }
 }
 
-/// Sends until a leader has accepted the message.
+/// Appends a message, retrying until a leader has accepted it.
 pub(crate) async fn append(cluster: &Cluster, at: u64, id: &str, payload: &str) {
     append_to(cluster, at, message(id, "f", payload)).await;
 }
@@ -79,8 +79,8 @@ async fn lease_by(
     Ok(leased)
 }
 
-/// Returns the response to a request. Each group has elections of its own, so one response does not
-/// show that the next request finds a leader. Like a gateway, this retries until there is one.
+/// Retries a request until it reaches a leader, as a gateway does, and returns the response. Any
+/// request may need this, because each Raft group has its own elections.
 async fn retry_until_leader<T>(request: impl AsyncFn() -> Result<T, Status>) -> Result<T, Status> {
     until("the groups have leaders", async || match request().await {
         Err(status) if status.code() == Code::Unavailable => None,
@@ -108,7 +108,7 @@ async fn change(
     Ok(reply.await?.into_inner().taken[0])
 }
 
-/// Returns the first message, when it can be leased.
+/// Waits until a message can be leased, and returns it.
 async fn leased(cluster: &Cluster, at: u64) -> Message {
     until("a message is leased", async || {
         lease(cluster, at, 1).await.ok()?.pop()
@@ -199,13 +199,14 @@ async fn a_settled_message_is_known_and_its_lease_is_over() {
     assert!(matches!(found.phase, MessagePhase::Settled { .. }));
 }
 
-/// The leader of the metadata forms the groups, whichever controller that is.
+/// The metadata leader forms the message log's groups, even if it is not the controller that formed
+/// the cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn groups_are_formed_without_the_first_controller() {
     let mut cluster = Cluster::start(3).await;
     cluster.kill(1);
-    // The first controller may have started to form the groups. The others start without any part
-    // of them.
+    // Delete the groups' data on the other controllers, because the first one may have started to
+    // form the groups before it was killed.
     for id in [2, 3] {
         cluster.stop(id).await;
         cluster.delete_groups(id);
@@ -217,11 +218,12 @@ async fn groups_are_formed_without_the_first_controller() {
     assert!(find(&cluster, 3, "r").await.is_some());
 }
 
-/// With another number of groups, messages of an existing log would be searched in the wrong group.
+/// The number of groups must not change for an existing log, because messages would then be looked
+/// up in the wrong group.
 #[test]
 fn the_number_of_groups_stays() {
     let dir = tempfile::tempdir().unwrap();
-    // Each run has a runtime of its own, which releases the data when it ends.
+    // Each run has its own runtime, so that dropping the runtime closes the data directory.
     let run = |groups| {
         let mut options = hearth_controller::Options {
             cluster_id: "c".into(),
@@ -248,8 +250,8 @@ fn the_number_of_groups_stays() {
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// Consumers continue while there is no controller, and can renew their leases for a while after
-/// the log is back.
+/// Consumers keep working while all controllers are down. They must be able to renew their expired
+/// leases for a while after the message log is back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_that_ended_while_the_log_was_away_can_be_renewed() {
     let mut cluster = Cluster::start_with(1, one_group).await;
@@ -309,8 +311,7 @@ async fn a_full_log_says_so_and_takes_messages_again_when_there_is_room() {
     assert_eq!(rejected().await, None);
 }
 
-/// Consumers wait for messages at the leader for many seconds. The leader's shutdown does not wait
-/// for them.
+/// Consumers long-poll the leader for many seconds. The leader's shutdown must not wait for them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_controller_ends_though_a_consumer_waits_there() {
     let mut cluster = Cluster::start_with(1, one_group).await;
@@ -324,12 +325,12 @@ async fn a_controller_ends_though_a_consumer_waits_there() {
         ..lease_request(0, 1)
     };
     let waiting = tokio::spawn(async move { client.lease(request).await });
-    // A second consumer waits behind the first for its own 50 ms. By then the first request has
-    // arrived.
+    // This second request waits for 50 ms, by which time the long-polling request has reached the
+    // controller.
     lease(&cluster, 1, 1).await.unwrap();
     cluster.stop(1).await;
-    // The response is an error. After an empty batch, the consumer would ask this controller again
-    // at once.
+    // The waiting consumer must get an error and not an empty batch, after which it would ask the
+    // stopping controller again at once.
     let rejected = waiting.await.unwrap().unwrap_err();
     assert_eq!(rejected.code(), Code::Unavailable);
 }

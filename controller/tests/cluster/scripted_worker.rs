@@ -28,19 +28,19 @@ const HEARTBEAT: Duration = Duration::from_millis(50);
 pub(crate) struct ScriptedState {
     permits: WorkerPermits,
     held: Vec<(PoolKey, Permit)>,
-    /// The orders to prepare, in the order in which they came.
+    /// The `Prepare` orders that the worker has received, in order of arrival.
     pub(crate) prepared: Vec<pb::Prepare>,
-    /// The controller the session is with.
+    /// The controller with which the worker has its session.
     pub(crate) leader: Option<u64>,
     /// Time at which the newest acknowledged heartbeat was sent.
     pub(crate) heard_at: MonotonicMs,
     pub(crate) is_superseded: bool,
     pub(crate) has_successor: bool,
-    /// Response to `Prepare`; `None` stays silent.
+    /// The result that the worker reports for a `Prepare` order. With `None`, it does not respond.
     pub(crate) prepare_result: Option<Result<(), String>>,
 }
 
-/// A worker that stops when it is dropped, without a message to the leader.
+/// A fake worker for tests. Dropping it stops it without notifying the leader, like a crash.
 pub(crate) struct ScriptedWorker {
     pub(crate) known: Arc<Mutex<ScriptedState>>,
     leaving: CancellationToken,
@@ -57,7 +57,7 @@ impl ScriptedWorker {
         Self::start_with(cluster, id, incarnation, 30_000).await
     }
 
-    /// Does the same with another TTL_w.
+    /// Starts a worker like `start`, with a custom lease duration (TTL_w).
     pub(crate) async fn start_with(
         cluster: &Cluster,
         id: u64,
@@ -132,7 +132,7 @@ impl ScriptedWorker {
         Self::acquire_of(&self.known, pool)
     }
 
-    /// Does the same for a worker without a connection.
+    /// Acquires a permit through a worker's state alone, for a worker that has no connection.
     pub(crate) fn acquire_of(known: &Mutex<ScriptedState>, pool: &PoolKey) -> bool {
         let mut known = known.lock().unwrap();
         match known.permits.try_acquire(pool, now()) {
@@ -165,7 +165,7 @@ struct SessionTask {
 }
 
 impl SessionTask {
-    /// Tries one controller after the other until one of them leads.
+    /// Tries the controllers in turn until it finds the leader, and runs the session there.
     async fn run(self) {
         loop {
             for (id, channel) in &self.channels {
@@ -186,7 +186,8 @@ impl SessionTask {
             let report = pb::WorkerReport {
                 report: Some(report),
             };
-            // The session ends with its stream of orders.
+            // Ignore a send failure, because the end of the session is detected on the stream of
+            // orders.
             let _ = reports.send(report).await;
         };
         send(Report::Register(self.register.clone())).await;
@@ -216,7 +217,8 @@ impl SessionTask {
                     }
                     if let Some(report) = self.on_order(order) {
                         send(report).await;
-                        // The hardest order for the leader: the report comes before any commit.
+                        // Send a heartbeat at once. This is the hardest timing for the leader,
+                        // because the report arrives before the change is committed.
                         heartbeat.reset_immediately();
                     }
                 }

@@ -56,7 +56,7 @@ async fn request_capacity(
     request: pb::NeedCapacityRequest,
 ) -> pb::NeedCapacityReply {
     until("an answer about capacity", async || {
-        // The leader may be about to change.
+        // The request may fail while the leader changes.
         let response = cluster.control(id).need_capacity(request.clone()).await;
         response.ok().map(tonic::Response::into_inner)
     })
@@ -72,7 +72,7 @@ async fn functions_and_updates_become_active_once_prepared() {
     active(&cluster, follower, "f").await;
     assert_eq!(worker.known().prepared[0].function, "f");
 
-    // The update cannot settle while the worker is silent.
+    // Make the worker ignore `Prepare` orders, so that the update stays in progress.
     worker.known().prepare_result = None;
     let updating = cluster.function(follower, &update_code("f", 2)).await;
     assert_eq!(updating.update, UpdateStatus::InProgress);
@@ -141,8 +141,8 @@ async fn capacity_is_granted_up_to_the_limit_and_not_beyond() {
     assert_eq!(response.outcome(), Outcome::NotFound);
 }
 
-/// The holder of the only permit does not keep up, so a gateway does not send to it. The gateway is
-/// not told that the limit is reached: the permit is idle, and moves to another worker.
+/// The gateway has ejected the overloaded worker that holds the only permit. The gateway must not
+/// be throttled, because that permit is idle and can move to another worker.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_permit_moves_away_from_a_worker_that_does_not_keep_up() {
     let cluster = Cluster::start(1).await;
@@ -176,8 +176,8 @@ async fn an_idle_permit_moves_away_from_a_worker_that_does_not_keep_up() {
     assert_eq!((first.ceiling(&pool), second.ceiling(&pool)), (0, 1));
 }
 
-/// A worker releases an idle permit, and reports that before the commit. Requests keep coming
-/// meanwhile. The permit is not in use, so no gateway is told that the limit is reached.
+/// A worker reports that it has released an idle permit, and capacity requests keep arriving before
+/// that release is committed. No gateway may be throttled, because the permit is not in use.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_permit_on_its_way_to_another_worker_is_waited_for() {
     let cluster = Cluster::start_with(1, |options| {
@@ -223,8 +223,8 @@ async fn a_permit_on_its_way_to_another_worker_is_waited_for() {
     }
 }
 
-/// The only permit is with a worker that has just lost its connection. The permit may be idle. So
-/// no gateway is told that the limit is reached before the worker has had time to come back.
+/// The worker with the only permit has just lost its connection. The permit may be idle, so no
+/// gateway may be throttled before the worker has had time to reconnect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_holder_that_lost_its_connection_is_waited_for() {
     let cluster = Cluster::start(1).await;
@@ -272,7 +272,8 @@ async fn a_pool_is_spread_over_two_workers() {
     assert!(sum <= 10, "{sum}");
 }
 
-/// A lower limit takes effect as permits become idle. Idle ones are returned at once.
+/// When a limit is lowered, the worker returns idle permits at once, and permits in use when they
+/// become idle.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lowered_limit_is_asked_back_from_the_worker() {
     let cluster = Cluster::start(1).await;
@@ -334,8 +335,8 @@ async fn a_forgotten_workers_permits_go_to_another() {
     .await;
 }
 
-/// A worker that stops gracefully need not be waited for: its permits are free before its session
-/// is over.
+/// A worker that stops gracefully releases its permits before its session ends, so the leader need
+/// not wait for its lease to expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_permits_of_a_worker_that_leaves_go_to_another_at_once() {
     let cluster = Cluster::start(1).await;
@@ -362,8 +363,8 @@ async fn the_permits_of_a_worker_that_leaves_go_to_another_at_once() {
     .await;
 }
 
-/// Silence alone frees a share as well, but only when the worker can no longer use it: TTL_w and
-/// the longest timeout have passed.
+/// A silent worker's permits are reclaimed too, but only when it can no longer be using them: after
+/// its lease (TTL_w) and the longest function timeout have passed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_silent_workers_permits_go_to_another_when_it_must_have_stopped() {
     const TTL_MS: u64 = 800;
@@ -395,8 +396,8 @@ async fn a_silent_workers_permits_go_to_another_when_it_must_have_stopped() {
         (living.ceiling(&pool) == 1).then_some(())
     })
     .await;
-    // The time counts from the last acknowledged heartbeat. On a busy host, the worker fell silent
-    // before it stopped.
+    // Measure from the last acknowledged heartbeat, because on a busy host the worker may have
+    // fallen silent before it was stopped.
     let heard_at = known.lock().unwrap().heard_at;
     let waited = SystemClock.monotonic_ms() - heard_at.0;
     assert!(waited >= TTL_MS + 1_000, "{waited} ms");

@@ -1,4 +1,4 @@
-//! The machine that consensus tests replicate, and a function that waits for a condition.
+//! The state machine that the consensus tests replicate, and a helper that waits for a condition.
 #![expect(unreachable_pub, reason = "this is a module of test binaries")]
 
 use std::time::Duration;
@@ -8,7 +8,7 @@ use hearth_controller::raft::{Machine, RestoreError, SwapState};
 /// Time within which every awaited condition becomes true.
 pub const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The machine that keeps all commands.
+/// A state machine that only records all applied commands.
 #[derive(Debug, Default)]
 pub struct Journal {
     commands: Vec<String>,

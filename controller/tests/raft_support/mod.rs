@@ -49,8 +49,8 @@ pub struct Cluster {
     dirs: BTreeMap<u64, TempDir>,
     running: BTreeMap<u64, Node>,
     snapshot_every: u64,
-    /// Ports of nodes that do not run. They are bound, so that no other process gets them, and not
-    /// listening.
+    /// Sockets that reserve the ports of stopped nodes. They are bound so that no other process
+    /// takes the port, but do not listen.
     reserved_ports: BTreeMap<u64, TcpSocket>,
     /// Time that a node waits for a leader.
     leader_timeout: Duration,
@@ -62,11 +62,11 @@ impl Cluster {
     }
 
     pub async fn with_snapshots_every(size: u64, snapshot_every: u64) -> Self {
-        // A busy host may cost an election at any time.
+        // Wait several seconds for a leader, because a busy host may cause an election at any time.
         Self::with(size, snapshot_every, Duration::from_secs(5)).await
     }
 
-    /// Starts nodes that report after a short time that there is no leader.
+    /// Starts a cluster whose nodes wait only briefly for a leader before they fail a request.
     pub async fn with_short_timeout(size: u64) -> Self {
         Self::with(size, 5_000, Duration::from_secs(1)).await
     }
@@ -129,8 +129,8 @@ impl Cluster {
         let started = runtime.spawn(async move {
             let consensus = Consensus::start(options, Journal::default()).await.unwrap();
             let router = Server::builder().add_service(consensus.peer_service());
-            // The listener was created in another runtime, and would depend on that runtime's
-            // reactor.
+            // Register the listener with this node's runtime. Otherwise it would depend on the
+            // reactor of the runtime that created it.
             let listener = TcpListener::from_std(listener).unwrap();
             let incoming = TcpListenerStream::new(listener);
             tokio::spawn(async move { router.serve_with_incoming(incoming).await.unwrap() });

@@ -5,7 +5,7 @@ use hearth_core::Arn;
 use crate::error::ServiceError;
 use crate::service::Service;
 
-/// The target of a request to one service.
+/// The parts of an ARN that identify the queue, topic, bucket or event bus that a request is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Target<'a> {
     /// The account that owns the target. Empty for a bucket.
@@ -23,15 +23,18 @@ pub(crate) fn parse(arn: &str, service: Service) -> Result<Target<'_>, ServiceEr
             resource,
             ..
         }) if id == service.id() => {
-            // Bucket names are globally unique. All other targets need a region and an account.
+            // Every ARN must have a region and an account, except a bucket's, because bucket names
+            // are globally unique.
             let is_placed = !region.is_empty() && !account.is_empty();
             let name = match service {
                 Service::EventBridge => resource.strip_prefix("event-bus/"),
                 Service::S3 => Some(resource),
                 Service::Sns | Service::Sqs => Some(resource).filter(|name| !name.contains(':')),
-                // A role's ARN belongs to IAM, not STS.
+                // Requests to KMS and STS have no target ARN to parse. A role's ARN belongs to IAM,
+                // not STS.
                 Service::Kms | Service::Sts => None,
-                // Requests to these services are forwarded unchanged.
+                // Requests to these services are forwarded unchanged, so their ARNs are never
+                // parsed here.
                 Service::DynamoDb | Service::Kinesis => None,
             };
             name.filter(|name| !name.is_empty() && (is_placed || service == Service::S3))

@@ -35,14 +35,14 @@ use crate::role::Sender;
 use crate::service::Service;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The response size limit, in bytes. Only objects may be larger. The services' own responses are a
-/// few hundred bytes.
+/// The default limit on a response's size, in bytes. Only S3 objects may be larger. Ordinary API
+/// responses are a few hundred bytes.
 pub(crate) const RESPONSE_MAX_BYTES: usize = 64 * 1024;
 
 /// The timeout for a response of hundreds of megabytes.
 const LARGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// All characters except RFC 3986's unreserved ones, in forms and in paths.
+/// The characters to percent-encode in forms and paths: all except RFC 3986's unreserved ones.
 pub(crate) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
@@ -52,14 +52,14 @@ pub(crate) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
 /// Sends requests. Shared by all services.
 #[derive(Debug)]
 pub(crate) struct Client {
-    /// The HTTP client. It is created on the first request, because it reads the system's CAs, and
-    /// a node that sends nothing need not have them.
+    /// The HTTP client. It is created on the first request, because creating it loads the system's
+    /// CA certificates, which a node that sends nothing need not have.
     http: OnceLock<reqwest::Client>,
     clock: SharedClock,
     random: SharedRandom,
 }
 
-/// The key that signs requests.
+/// The AWS credentials with which requests are signed.
 pub(crate) struct SigningCredentials {
     pub(crate) id: String,
     pub(crate) secret: SecretKey,
@@ -79,9 +79,11 @@ pub(crate) struct Endpoint {
     pub(crate) service: Service,
     url: Url,
     region: String,
-    /// The key. `None` for requests without a signature.
+    /// The credentials that the operator configured for this endpoint. `None` if requests are not
+    /// signed.
     pub(crate) key: Option<Arc<SigningCredentials>>,
-    /// Whether functions use the credentials of their roles instead of the key.
+    /// Whether requests on behalf of functions are signed with their roles' credentials instead of
+    /// `key`.
     pub(crate) as_role: bool,
     timeout: Duration,
 }
@@ -103,7 +105,7 @@ pub struct UnsignedRequest {
 }
 
 impl UnsignedRequest {
-    /// Returns a request to the endpoint itself.
+    /// Builds a POST request to the endpoint's own URL, without an additional path.
     pub fn post(content_type: &'static str, body: impl Into<Bytes>) -> Self {
         Self {
             method: Method::POST,
@@ -116,7 +118,8 @@ impl UnsignedRequest {
         }
     }
 
-    /// Builds a request for a large response from a path under the endpoint.
+    /// Builds a GET request for a path under the endpoint, with the size limit and timeout for a
+    /// large response.
     pub(crate) fn get(path: String, query: Option<String>, response_max_bytes: usize) -> Self {
         Self {
             method: Method::GET,
@@ -303,7 +306,8 @@ impl Client {
         .await
     }
 
-    /// Calls one of the cluster's own services as the sender's role, with the same retries.
+    /// Calls a service that Hearth itself implements, as the sender's role. Transient errors are
+    /// retried as for an external endpoint.
     pub(crate) async fn call_internal<'a, T, F>(
         &self,
         service: Service,
@@ -328,7 +332,7 @@ impl Client {
         get_or_try_init(&self.http, build).map_err(|reason| endpoint.unsendable(reason))
     }
 
-    /// Returns the body of a successful response.
+    /// Sends the request once, and returns the body of a successful response.
     async fn attempt(
         &self,
         endpoint: &Endpoint,
@@ -398,13 +402,14 @@ fn build() -> Result<reqwest::Client, String> {
     reqwest::Client::builder()
         .user_agent(concat!("hearth/", env!("CARGO_PKG_VERSION")))
         .connect_timeout(CONNECT_TIMEOUT)
-        // A redirect would lead to a host that the operator did not configure.
+        // Do not follow redirects, because they would lead to a host that the operator did not
+        // configure.
         .redirect(Policy::none())
         .build()
         .map_err(cause)
 }
 
-/// Returns the body up to the limit, and whether this is the whole body.
+/// Reads a response body up to the size limit. Also returns whether the body was read completely.
 async fn read_limited(
     response: &mut Response,
     limit_bytes: usize,

@@ -24,8 +24,9 @@ pub enum ServiceError {
         /// The kind of target that the ARN should name, such as "a queue".
         expected: &'static str,
     },
-    /// The target belongs to a different account than the function, and the service does not see
-    /// the function's identity. Nothing was sent.
+    /// The target belongs to another account than the function. That is not allowed, because the
+    /// request would use the operator's key, so the service could not check the function's
+    /// permissions. Nothing was sent.
     #[error(
         "{arn} is of another account than the function. That takes as_role in the table {} of the options",
         service.table()
@@ -35,8 +36,8 @@ pub enum ServiceError {
         /// The ARN of the target.
         arn: String,
     },
-    /// The function belongs to an account other than the operator's, and the service does not see
-    /// the function's identity. Nothing was sent.
+    /// The function does not belong to the operator's account. It may not use the service, because
+    /// the request would use the operator's key and not the function's identity. Nothing was sent.
     #[error(
         "{service} keeps the resources of account {owner} alone. A function of another account needs as_role in the table {} of the options",
         service.table()
@@ -53,8 +54,8 @@ pub enum ServiceError {
         /// The object's key.
         key: String,
     },
-    /// The endpoint needs credentials of the function's role, and there is no identity token for
-    /// them. Nothing was sent.
+    /// The endpoint requires the credentials of the function's role, but the function has no
+    /// identity token to exchange for them. Nothing was sent.
     #[error(
         "there is no identity of {role} for the request: the role must be there and trust lambda.amazonaws.com, and the gateways need iam.issuer and iam.session_key"
     )]
@@ -62,7 +63,7 @@ pub enum ServiceError {
         /// The role's ARN.
         role: String,
     },
-    /// The request could not be built, because of this node or of the options.
+    /// The request could not be built, because of a local failure or invalid options.
     #[error("a request to {service} cannot be built: {reason}")]
     Unsendable {
         /// The service that the request was for.
@@ -70,7 +71,8 @@ pub enum ServiceError {
         /// A human-readable reason.
         reason: String,
     },
-    /// The request timed out. The service may still have executed it.
+    /// The service could not be reached, or did not respond in time. It may still have executed the
+    /// request.
     #[error(
         "{service} cannot be reached: {reason}. Check url in the table {} of the options, and that a server is there",
         service.table()
@@ -87,7 +89,8 @@ pub enum ServiceError {
     )]
     Rejected {
         service: Service,
-        /// The HTTP status. It is 200 if only a single event was rejected.
+        /// The HTTP status. It is 200 if EventBridge accepted the request but rejected the event in
+        /// it.
         status: u16,
         /// The service's error code. Empty if the response has none.
         code: String,
@@ -116,8 +119,8 @@ pub enum ServiceError {
 }
 
 impl ServiceError {
-    /// Whether the queue does not exist. The error has the code of the JSON protocol, or that of
-    /// servers with the older protocol.
+    /// Whether the error means that the SQS queue does not exist. Both the JSON protocol's error
+    /// code and that of the older query protocol are recognized.
     pub fn is_queue_not_found(&self) -> bool {
         matches!(self, Self::Rejected { code, .. }
             if code == "QueueDoesNotExist" || code.ends_with("NonExistentQueue"))
@@ -128,8 +131,8 @@ impl ServiceError {
         matches!(self, Self::Rejected { code, .. } if code == "ResourceNotFoundException")
     }
 
-    /// Whether a shard has no record with the sequence number after which it was to be read. The
-    /// record is too old, or a new stream has the name of the old one.
+    /// Whether the error means that the shard has no record with the sequence number to read after.
+    /// Either the record has expired, or the stream was recreated under the same name.
     pub fn is_position_not_found(&self) -> bool {
         let codes = [
             "InvalidArgumentException",
@@ -139,16 +142,16 @@ impl ServiceError {
         matches!(self, Self::Rejected { code, .. } if codes.contains(&code.as_str()))
     }
 
-    /// Whether the caller lacks the permission. Not all services use the status 403 for this. SQS
-    /// also uses 403 for throttling.
+    /// Whether the error means that the caller lacks a permission. The HTTP status alone does not
+    /// tell, because not all services use 403 for that, and SQS also uses 403 for throttling.
     pub fn is_access_denied(&self) -> bool {
         let is_denied = matches!(self, Self::Rejected { status, code, .. }
             if *status == 403 || code.starts_with("AccessDenied"));
         is_denied && !self.is_retryable()
     }
 
-    /// Whether a smaller request may succeed. Each server has its own error and its own limit for
-    /// requests that are too large.
+    /// Whether the request may have failed because of its size, so that a smaller one may succeed.
+    /// Servers differ in their size limits and in the errors that they return.
     pub fn may_accept_smaller(&self) -> bool {
         let is_of_request =
             matches!(self, Self::Rejected { status, .. } if [200, 400, 413].contains(status));

@@ -9,7 +9,8 @@ use serde_json::Value;
 use crate::error::ServiceError;
 use crate::service::Service;
 
-/// The maximum length of a code or message, in bytes. Both are logged.
+/// The maximum length that is kept of an error's code or message, in bytes. It is limited because
+/// both are logged.
 const RETAINED_MAX_BYTES: usize = 1_024;
 
 /// Parses an error response body.
@@ -30,9 +31,9 @@ pub(crate) fn rejected(service: Service, status: u16, code: &str, message: &str)
     }
 }
 
-/// Returns the name of an error's shape. "If a : character is present, then take only the contents
-/// before the first : character in the value. If a # character is present, then take only the
-/// contents after the first # character in the value."
+/// Extracts the bare error name from an error type, as Smithy specifies: "If a : character is
+/// present, then take only the contents before the first : character in the value. If a # character
+/// is present, then take only the contents after the first # character in the value."
 /// <https://smithy.io/2.0/aws/protocols/aws-json-1_0-protocol.html>
 fn shape(kind: &str) -> &str {
     let kind = kind.split_once(':').map_or(kind, |(before, _)| before);
@@ -71,7 +72,8 @@ fn unescape(text: &str) -> String {
         ("&gt;", ">"),
         ("&quot;", "\""),
         ("&apos;", "'"),
-        // This entity comes last. Otherwise its result could be mistaken for another entity.
+        // Replace `&amp;` last. Otherwise the resulting `&` could be read as the start of another
+        // entity.
         ("&amp;", "&"),
     ];
     let plain = entities
@@ -135,7 +137,7 @@ mod tests {
             ),
             ("<Error><Code>Slow", "", ""),
             ("{\"__type\":\"Slow", "", ""),
-            // These documents come from another server.
+            // These bodies come from a server that is not the AWS service, such as a proxy.
             ("<html><h1>502 Bad Gateway</h1></html>", "", ""),
             ("[1]", "", ""),
             ("", "", ""),

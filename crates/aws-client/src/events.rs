@@ -1,5 +1,5 @@
-//! Events for the buses of an external server. Each request has one event, although the service would
-//! accept several.
+//! Sends events to the event buses of an external EventBridge server. Each request carries one
+//! event, although the API accepts several.
 
 use hearth_kit::TargetMessage;
 use hearth_kit::requests::{PutEvents, PutEventsResponse};

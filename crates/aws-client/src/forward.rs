@@ -15,12 +15,15 @@ use crate::error::ServiceError;
 use crate::service::Service;
 use crate::services::Services;
 
-/// The timeout for the response head, including the upload of a large object.
+/// Timeout for the response head of a forwarded S3 request. It includes the upload of a large
+/// object.
 const OBJECT_TIMEOUT: Duration = Duration::from_hours(1);
-/// The same for the other services. Long polling takes 20 seconds.
+/// Timeout for the response head of a request forwarded to any service other than S3. It allows for
+/// long polling, which takes up to 20 seconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Headers that belong to the connection or to the client's own signature.
+/// Headers that are not forwarded, because they describe the client's connection or belong to the
+/// client's signature.
 const REPLACED: [HeaderName; 9] = [
     AUTHORIZATION,
     CONNECTION,
@@ -68,7 +71,7 @@ impl Services {
 }
 
 impl Endpoint {
-    /// Returns the request for the endpoint, signed with its key.
+    /// Builds the request to forward to the endpoint, signed with the endpoint's credentials.
     fn forwarded_request(
         &self,
         request: Request<Body>,
@@ -100,8 +103,9 @@ impl Endpoint {
                 value.set_sensitive(true);
             }
         }
-        // The HTTP client would resolve the dots. A server decodes the slashes before it checks the
-        // signature.
+        // Percent-encode the slashes of a path with `.` or `..` segments, because the HTTP client
+        // would otherwise resolve those segments. The signature stays valid, because the server
+        // decodes the slashes before checking it.
         let path = parts.uri.path().to_owned();
         if has_dot_segment(&path) {
             let escaped = format!("/{}", path[1..].replace('/', "%2F"));

@@ -11,7 +11,7 @@ use crate::service::Service;
 
 const CONTENT_TYPE: &str = "application/x-amz-json-1.1";
 
-/// A key service.
+/// A client of AWS KMS or a compatible key management service.
 #[derive(Debug)]
 pub struct Kms {
     client: Client,

@@ -1,5 +1,5 @@
-//! A cache of service responses by name. When it is full, all entries are deleted, and each name
-//! costs one more request.
+//! A small cache of service responses, keyed by name. It is cleared when it becomes full, which
+//! only costs one more request per name.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};

@@ -24,8 +24,8 @@ pub struct ServicesOptions {
     pub dynamodb: EndpointOptions,
     /// Kinesis data streams. Gateways forward client requests.
     pub kinesis: EndpointOptions,
-    /// STS, which issues credentials for functions' roles. The other services need it where
-    /// `as_role` is set.
+    /// STS, which issues credentials for functions' roles. It is required if any other service sets
+    /// `as_role`.
     pub sts: StsOptions,
 }
 
@@ -57,12 +57,12 @@ pub struct EndpointOptions {
     pub url: String,
     /// Signing region. Default the cluster's.
     pub region: String,
-    /// Key that signs requests. Default none: requests are not signed.
+    /// Access key id for signing requests. Default none: requests are not signed.
     pub access_key_id: String,
-    /// Secret of the key.
+    /// Secret access key that belongs to `access_key_id`.
     pub secret_access_key: Secret,
-    /// Whether requests of functions are signed with credentials of their roles, from the endpoint
-    /// of STS, instead of the key. Default false.
+    /// Whether requests on behalf of functions are signed with their roles' credentials, obtained
+    /// from the STS endpoint, instead of the access key. Default false.
     pub as_role: bool,
     /// Timeout per attempt. There are up to three. Default 5s.
     pub timeout: HumanDuration,
@@ -81,7 +81,8 @@ impl Default for EndpointOptions {
     }
 }
 
-/// The tables as text, for the gateways' sample file. There they are below `endpoints`.
+/// Expands to the TOML text that documents these options in the gateway's sample configuration
+/// file, under `endpoints`.
 #[macro_export]
 macro_rules! endpoints_sample {
     () => {
@@ -180,13 +181,14 @@ impl ServicesOptions {
         Ok(())
     }
 
-    /// Whether an endpoint is set for a service, by the service's name in ARNs.
+    /// Whether an endpoint is configured for a service. `service` is the service's name as it
+    /// appears in ARNs.
     pub fn names(&self, service: &str) -> bool {
         let named = service::ALL.into_iter().find(|one| one.id() == service);
         named.is_some_and(|one| !self.for_service(one).url.is_empty())
     }
 
-    /// Returns the service's table.
+    /// Returns the endpoint options of a service.
     pub(crate) fn for_service(&self, service: Service) -> Cow<'_, EndpointOptions> {
         Cow::Borrowed(match service {
             Service::DynamoDb => &self.dynamodb,
@@ -226,7 +228,8 @@ impl EndpointOptions {
             return Err(rejected("timeout leaves no time for a response"));
         }
         if self.url.is_empty() {
-            // A key or region without a URL means that the operator forgot the URL.
+            // Reject credentials or a region without a URL, because the operator has probably
+            // forgotten the URL.
             if has_key || !self.region.is_empty() {
                 return Err(rejected("url is missing"));
             }

@@ -12,9 +12,10 @@ pub(crate) const BACKOFF: Backoff = Backoff {
     attempts: 3,
 };
 
-/// The throttling and server error codes, retryable with any status. They are those of AWS's
-/// clients, SQS's own, and those of single events, which EventBridge returns with status 200.
-/// `LimitExceededException` is left out, because it is not a throttle with most services.
+/// Error codes for throttling and server errors, which are retried whatever the HTTP status is. The
+/// list has the codes that AWS's SDKs retry, SQS's own codes, and the per-event codes that
+/// EventBridge returns with status 200. `LimitExceededException` is left out, because for most
+/// services it does not mean throttling.
 const RETRYABLE: &[&str] = &[
     "BandwidthLimitExceeded",
     "EC2ThrottledException",

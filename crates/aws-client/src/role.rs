@@ -1,5 +1,6 @@
-//! Credentials for functions' roles, for services that must see the identity of the caller. STS
-//! issues them in exchange for an identity token. AWS's STS and MinIO's do so. Source:
+//! Obtains credentials for functions' roles, for external services that must see the caller's
+//! identity. An STS server, such as AWS's or MinIO's, issues them in exchange for the function's
+//! identity token. Source:
 //! <https://docs.aws.amazon.com/STS/latest/APIReference/API_AssumeRoleWithWebIdentity.html>
 
 use std::fmt;
@@ -19,8 +20,8 @@ use crate::service::Service;
 use crate::services::Services;
 
 const CONTENT_TYPE: &str = "application/x-www-form-urlencoded; charset=utf-8";
-/// The maximum time that credentials are cached. If the service forgets them earlier, requests fail
-/// until then.
+/// Maximum time for which role credentials are cached. If the external service stops accepting them
+/// earlier, requests fail until the cache entry expires.
 const CACHE_TTL: Duration = Duration::from_secs(15 * 60);
 /// How long before expiry credentials are renewed.
 const RENEWED_BEFORE: Duration = Duration::from_secs(60);
@@ -31,7 +32,7 @@ pub struct Sender<'a> {
     pub account: &'a str,
     /// The ARN of the function's role.
     pub role: &'a str,
-    /// The name of the function. A session of an external STS has the same name.
+    /// The name of the function. It is also used as the role session name at an external STS.
     pub function: &'a str,
     /// Creates an identity token, for endpoints with `as_role`. The result is `None` if the function
     /// has no identity.
@@ -63,8 +64,9 @@ impl Services {
         &self,
         sender: &Sender<'_>,
     ) -> Result<Arc<SigningCredentials>, ServiceError> {
-        // The cache has separate entries for each account. The check that the function has this
-        // role runs only if there is no entry yet.
+        // Include the account in the cache key, so that another account's function cannot get these
+        // credentials by naming the same role. That the function really has the role is checked
+        // only on a cache miss.
         let name = format!("{} {} {}", sender.account, sender.role, sender.function);
         let now = self.client.now();
         if let Some(known) = self.role_keys.known(&name)
@@ -87,7 +89,8 @@ impl Services {
 
 fn form(sender: &Sender<'_>, token: &str) -> String {
     let mut form = String::from("Action=AssumeRoleWithWebIdentity&Version=2011-06-15");
-    // A session's name has at least two characters, but a function's name may have one.
+    // Pad a one-character function name with a hyphen, because a role session name needs at least
+    // two characters.
     let session = format!("{:-<2}", sender.function);
     let fields = [
         ("RoleArn", sender.role),

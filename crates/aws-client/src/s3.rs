@@ -13,11 +13,13 @@ use crate::service::Service;
 use crate::services::Services;
 
 const CONTENT_TYPE: &str = "application/json";
-/// The characters to escape in a path. The slashes of a key stay slashes of the path.
+/// The characters to percent-encode in an object's path. Slashes in the object key are left as they
+/// are.
 const ESCAPED_IN_PATH: &AsciiSet = &ESCAPED.remove(b'/');
 
 impl Services {
-    /// Puts a JSON object of a function into a bucket. An object with the same key is replaced.
+    /// Stores a JSON object in a bucket on behalf of a function, replacing any object with the same
+    /// key.
     ///
     /// # Errors
     /// See [`ServiceError`].
@@ -42,7 +44,7 @@ impl Services {
     }
 }
 
-/// The name of an object.
+/// Identifies an S3 object by its bucket, key and optional version.
 #[derive(Clone, Copy, Debug)]
 pub struct ObjectName<'a> {
     pub bucket: &'a str,
@@ -84,7 +86,8 @@ fn path(bucket: &str, key: &str) -> Result<String, ServiceError> {
     let is_bucket = bucket
         .chars()
         .all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
-    // URLs are resolved before they are sent. Such segments would then name another object.
+    // Reject keys with `.` or `..` segments, because the HTTP client resolves them and the URL
+    // would then name another object.
     let is_resolved = |segment: &str| matches!(segment, "." | "..");
     if !is_bucket || key.is_empty() || is_resolved(bucket) || key.split('/').any(is_resolved) {
         return Err(ServiceError::BadKey {

@@ -7,21 +7,21 @@ use hearth_core::Arn;
 /// A service of AWS, or of a server with the same protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Service {
-    /// Tables and their streams.
+    /// Amazon DynamoDB: tables and their streams.
     DynamoDb,
-    /// Event buses.
+    /// Amazon EventBridge: event buses.
     EventBridge,
-    /// Data streams.
+    /// Amazon Kinesis: data streams.
     Kinesis,
-    /// Encryption keys that never leave the service.
+    /// AWS Key Management Service: encryption keys that never leave the service.
     Kms,
-    /// Buckets.
+    /// Amazon S3: buckets and objects.
     S3,
-    /// Topics.
+    /// Amazon SNS: topics.
     Sns,
-    /// Queues.
+    /// Amazon SQS: queues.
     Sqs,
-    /// Role credentials.
+    /// AWS Security Token Service: role credentials.
     Sts,
 }
 
@@ -37,8 +37,8 @@ pub(crate) const ALL: [Service; 7] = [
 ];
 
 impl Service {
-    /// Returns the service of an ARN that a function may name: of a queue, topic, bucket, event bus
-    /// or stream.
+    /// Returns the service that an ARN belongs to, if it is the ARN of a queue, topic, bucket,
+    /// event bus or stream.
     pub(crate) fn from_arn(arn: &str) -> Option<Self> {
         let id = Arn::parse(arn)?.service;
         let named = [
@@ -52,8 +52,8 @@ impl Service {
         named.into_iter().find(|service| service.id() == id)
     }
 
-    /// Returns the service's name in ARNs, in the scope of signatures and in most tables of the
-    /// options.
+    /// Returns the service's name as it appears in ARNs and credential scopes. For most services it
+    /// also names the service's TOML table in the options.
     pub(crate) fn id(self) -> &'static str {
         match self {
             Self::DynamoDb => "dynamodb",
@@ -67,7 +67,7 @@ impl Service {
         }
     }
 
-    /// Returns the configuration table that holds the service's URL.
+    /// Returns the name of the TOML table in which the operator sets the service's URL.
     pub(crate) fn table(self) -> String {
         match self {
             Self::Kms => "environments.kms".to_owned(),
@@ -75,7 +75,8 @@ impl Service {
         }
     }
 
-    /// Returns the kind of target that the service has.
+    /// Returns the kind of resource that the service's ARNs name, such as "a queue", for error
+    /// messages.
     pub(crate) fn target(self) -> &'static str {
         match self {
             Self::DynamoDb => "a table",

@@ -24,7 +24,8 @@ pub struct Services {
     /// The credentials of roles by account, role and function.
     pub(crate) role_keys: NameCache<RoleKey>,
     endpoints: Vec<Endpoint>,
-    /// The operator's account. The servers behind the endpoints store only its resources.
+    /// The operator's account id. All resources on the external endpoints are treated as belonging
+    /// to this account.
     owner: String,
 }
 
@@ -53,7 +54,8 @@ impl Services {
         })
     }
 
-    /// Whether a service has an endpoint, or is one of the cluster's own.
+    /// Whether a service is available, either at a configured endpoint or as a service of Hearth
+    /// itself.
     pub fn has(&self, service: Service) -> bool {
         self.is_external(service)
             || matches!(service, Service::EventBridge | Service::Sns | Service::Sqs)
@@ -72,14 +74,14 @@ impl Services {
             .ok_or(ServiceError::NotConfigured { service })
     }
 
-    /// Checks that a function of an account may name this queue, topic, bucket, event bus or stream.
-    /// If a service gets all requests with one key, it does not see the function's account. The key
-    /// and all resources there are the operator's. So only functions of the operator's account may
-    /// use the service, with targets of this account. If the service has no endpoint, any target may
-    /// be named.
+    /// Checks that a function of `account` may use this queue, topic, bucket, event bus or stream.
+    /// If all requests to the service are signed with the operator's key, the service cannot tell
+    /// accounts apart, and all its resources are the operator's. So both the function and the
+    /// target must then belong to the operator's account. If the service has no endpoint, any
+    /// target is allowed.
     ///
     /// # Errors
-    /// `ForeignFunction` or `Foreign` if the function may not name the target.
+    /// `ForeignFunction` or `Foreign` if the function may not use the target.
     pub fn check_owner(&self, account: &str, arn: &str) -> Result<(), ServiceError> {
         let Some(service) = Service::from_arn(arn) else {
             return Ok(());
@@ -94,7 +96,7 @@ impl Services {
             let owner = self.owner.clone();
             return Err(ServiceError::ForeignFunction { service, owner });
         }
-        // The ARN of a bucket has no account.
+        // Accept an empty account too, because a bucket's ARN has none.
         if ["", account].contains(&Arn::parts(arn).account) {
             return Ok(());
         }
@@ -163,10 +165,10 @@ impl Services {
             .await
     }
 
-    /// Returns the endpoint for one action of a function on the resource `arn`. This is the only way
-    /// to an endpoint for a function, and it always involves the function's role. Servers with
-    /// `as_role` check the role themselves. For a server that sees only the operator's key, the
-    /// gateway checks it here.
+    /// Returns the endpoint through which a function may perform one action on the resource `arn`.
+    /// All requests of functions get their endpoint here, so the function's role is always
+    /// enforced. With `as_role`, the external server checks the role itself. Otherwise that server
+    /// sees only the operator's key, so the role is checked here.
     pub(crate) async fn endpoint_as(
         &self,
         service: Service,
@@ -182,7 +184,8 @@ impl Services {
                 Ok(cx.platform.authorize_external(cx, action, arn).await?)
             };
             authorized.await.map_err(|failure: CallError| {
-                // Readers would mistake a validation error for an invalid position.
+                // Report every client error as `AccessDenied`, because stream readers would mistake
+                // a validation error for an invalid shard position.
                 let (status, code) = match failure.status {
                     500.. => (503, "ServiceUnavailable"),
                     _ => (403, "AccessDenied"),

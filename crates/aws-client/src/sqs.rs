@@ -1,8 +1,8 @@
-//! Messages to queues and from them, in SQS's JSON protocol.
+//! Sends and receives queue messages in SQS's JSON protocol.
 //!
-//! An ARN names a queue, but a request needs the queue's URL, which SQS returns. The URL is only a
-//! value in requests to the configured endpoint. Its host is the server's own name for itself, and
-//! need not be reachable from here.
+//! Callers name a queue by its ARN, but requests need the queue's URL, which is looked up from SQS.
+//! That URL is only a request parameter and is never contacted: all requests go to the configured
+//! endpoint, so the URL's host need not be reachable.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -25,13 +25,13 @@ use crate::services::Services;
 pub const RECEIVED_MAX: usize = 10;
 /// The longest wait for messages. "Enter a value from 0 to 20 seconds."
 const RECEIVE_WAIT_MAX_S: u64 = 20;
-/// The number of attempts to delete the same messages. SQS may delete some of them and fail at
-/// others.
+/// Maximum attempts to delete a batch of messages. A retry is useful because SQS may delete only
+/// some of them.
 const DELETE_TRIES: u32 = 2;
 /// The largest response with messages: ten messages of 1 MiB each, as JSON.
 const MESSAGES_MAX_BYTES: usize = 32 * 1024 * 1024;
 
-/// A queue on which a sender may run an action.
+/// A queue, with the connection through which a sender is authorized to perform one action on it.
 struct Queue<'a> {
     services: &'a Services,
     sender: &'a Sender<'a>,
@@ -59,7 +59,8 @@ impl Services {
         };
         let is_cached = self.queue_urls.known(queue_arn).is_some();
         match send().await {
-            // The queue may have been created again, with another URL.
+            // Retry once if the cached queue URL was not found, because the queue may have been
+            // recreated with another URL.
             Err(error) if is_cached && error.is_queue_not_found() => send().await,
             result => result,
         }
@@ -85,7 +86,8 @@ impl Services {
             queue_url: &queue.url,
             max_number_of_messages: max_messages.clamp(1, RECEIVED_MAX),
             wait_time_seconds: wait_s,
-            // Other vendors' servers do not know the newer parameter for these attributes.
+            // Request the attributes with the older `AttributeNames` parameter, because
+            // SQS-compatible servers of other vendors do not know its replacement.
             attribute_names: &["All"],
             message_attribute_names: &["All"],
         };
@@ -175,9 +177,9 @@ impl Services {
         Ok(queue)
     }
 
-    /// Returns the queue's URL from SQS. If that request is denied, returns the URL that the queue
-    /// has at AWS. There a role may use a queue without the permission to request its URL, as with
-    /// `AWSLambdaSQSQueueExecutionRole`.
+    /// Looks up the queue's URL from SQS. If the lookup is denied, falls back to the URL that the
+    /// queue would have at AWS. The fallback is needed because AWS lets a role use a queue without
+    /// permission to look up its URL, as with `AWSLambdaSQSQueueExecutionRole`.
     async fn queue_url(
         &self,
         endpoint: &Endpoint,
@@ -198,7 +200,8 @@ impl Services {
 }
 
 impl Queue<'_> {
-    /// Sends a request. `wait` is the time for which the server may hold it.
+    /// Sends a request for this queue. `wait` is the long-polling time for which the server may
+    /// delay its response.
     async fn call<R: Request>(
         &self,
         request: &R,
@@ -221,7 +224,7 @@ impl Queue<'_> {
             .as_ref()
             .is_err_and(ServiceError::is_queue_not_found)
         {
-            // The queue may be created again, with another URL.
+            // Drop the cached queue URL, because the queue may be recreated with another URL.
             self.services.queue_urls.forget(self.arn);
         }
         response

@@ -20,7 +20,8 @@ const TIME: u64 = 1;
 const NANOS_PER_MILLI: i128 = 1_000_000;
 /// The maximum nesting depth, as in JSON.
 const DEPTH_MAX: usize = 128;
-/// The overhead of a string in bytes, including its share of an object member.
+/// The estimated memory overhead of a parsed string in bytes, including its share of the overhead
+/// of an object member.
 const STRING_BYTES: usize = 48;
 
 /// Whether the body of a request is in CBOR.
@@ -30,7 +31,8 @@ pub fn is_cbor_request(headers: &HeaderMap) -> bool {
     sent.is_some_and(|value| value.as_bytes().starts_with(CONTENT_TYPE.as_bytes()))
 }
 
-/// Returns a document in the form of awsJson1.1. `None` if it cannot be read.
+/// Converts a CBOR document to the equivalent awsJson1.1 value. Returns `None` if it cannot be
+/// parsed.
 #[must_use]
 pub fn read(document: &[u8]) -> Option<Value> {
     json(parse(document).ok()?, millis_to_seconds)
@@ -48,7 +50,8 @@ pub(crate) fn malformed() -> ApiError {
     ApiError::serialization("The body is not valid CBOR.")
 }
 
-/// Estimates a document's size as a JSON value, from its item headers (RFC 8949, 3).
+/// Estimates the memory that a CBOR document takes once parsed into a JSON value, by scanning only
+/// its item headers (RFC 8949, 3).
 pub(crate) fn parsed_size(document: &[u8]) -> usize {
     let limit = memory_limit(document.len());
     let (mut size, mut rest) = (0, document);
@@ -64,7 +67,8 @@ pub(crate) fn parsed_size(document: &[u8]) -> usize {
             .iter()
             .fold(start, |n, byte| (n << 8) | u64::from(*byte));
         let length = usize::try_from(argument).map_or(after.len(), |n| n.min(after.len()));
-        // Byte strings are briefly held in base64 as well.
+        // A byte string (major type 2) counts three times its length, because it is briefly held in
+        // base64 as well.
         let (skipped, bytes) = match major {
             2 => (length, STRING_BYTES + 3 * length),
             3 => (length, STRING_BYTES + length),
@@ -106,8 +110,8 @@ pub(crate) fn json(value: Cbor, time: fn(Cbor) -> Option<Value>) -> Option<Value
     })
 }
 
-/// Writes an awsJson1.1 document. Members with the name `blob` hold bytes, and timestamp members
-/// have names that end with `Timestamp`.
+/// Encodes an awsJson1.1 document as CBOR. Members whose name equals the `blob` argument are
+/// encoded as byte strings, and members whose names end with `Timestamp` as timestamps.
 #[must_use]
 pub fn write(document: &Value, blob: &str) -> Vec<u8> {
     let mut out = Vec::new();
@@ -164,7 +168,8 @@ mod tests {
         let has = |part: &[u8]| written.windows(part.len()).any(|window| window == part);
         assert!(has(b"\x64Data\x43\x00\xff\x07"));
         assert!(has(b"\x6cPartitionKey\x64AP8H"));
-        // The tag, and an integer of eight bytes.
+        // The expected encoding is the timestamp tag, followed by the milliseconds as an integer of
+        // eight bytes.
         let millis = 1_700_000_000_123_u64.to_be_bytes();
         assert!(has(&[&b"\xc1\x1b"[..], &millis].concat()));
     }

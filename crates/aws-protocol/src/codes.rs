@@ -36,14 +36,14 @@ pub const INVALID_SIGNATURE: ErrorCode = ErrorCode::new("InvalidSignatureExcepti
     .with_protocol_overrides(400, "SignatureDoesNotMatch", 403);
 pub const LIMIT_EXCEEDED: ErrorCode = ErrorCode::new("LimitExceededException", 400)
     .with_protocol_overrides(400, "LimitExceeded", 409);
-/// The form of a query request cannot be read.
+/// The form-encoded parameters of a request in the query protocol cannot be parsed.
 pub const MALFORMED_QUERY_STRING: ErrorCode = ErrorCode::new("MalformedQueryString", 404);
 pub const MISSING_AUTHENTICATION_TOKEN: ErrorCode = ErrorCode::new(
     "MissingAuthenticationTokenException",
     403,
 )
 .with_protocol_overrides(400, "MissingAuthenticationToken", 403);
-/// AWS has the operation, and Hearth does not.
+/// The operation exists at AWS, but Hearth does not implement it.
 pub const NOT_IMPLEMENTED: ErrorCode = ErrorCode::new("NotImplemented", 501);
 pub const REQUEST_ENTITY_TOO_LARGE: ErrorCode = ErrorCode::new(
     "RequestEntityTooLargeException",
@@ -52,7 +52,7 @@ pub const REQUEST_ENTITY_TOO_LARGE: ErrorCode = ErrorCode::new(
 .with_protocol_overrides(413, "RequestEntityTooLarge", 413);
 pub const REQUEST_TIMEOUT: ErrorCode = ErrorCode::new("RequestTimeoutException", 408)
     .with_protocol_overrides(408, "RequestTimeout", 408);
-/// A value's type does not match its member.
+/// A value in the request does not have the type that the API model declares for it.
 pub const SERIALIZATION: ErrorCode = ErrorCode::new("SerializationException", 400)
     .with_capital()
     .with_protocol_overrides(400, "ValidationError", 400);
@@ -64,6 +64,6 @@ pub const UNKNOWN_OPERATION: ErrorCode = ErrorCode::new("UnknownOperationExcepti
     .with_protocol_overrides(400, "InvalidAction", 400);
 pub const UNRECOGNIZED_CLIENT: ErrorCode = ErrorCode::new("UnrecognizedClientException", 403)
     .with_protocol_overrides(400, "InvalidClientTokenId", 403);
-/// A value violates a constraint of the model.
+/// A value violates a constraint of the API model, such as a length or a pattern.
 pub const VALIDATION: ErrorCode =
     ErrorCode::new("ValidationException", 400).with_protocol_overrides(400, "ValidationError", 400);

@@ -1,16 +1,19 @@
-//! The order in which AWS's messages list the members of an enumeration.
+//! Reproduces the order in which AWS's error messages list the values of an enumeration.
 //!
-//! AWS stores the members in Java hash tables, and a message lists them bucket by bucket. Both
-//! orders were worked out from recorded messages; the tests have some of them.
+//! AWS stores the values in Java hash tables, and a message lists them bucket by bucket. There are
+//! two variants: a fixed-size table for constraints of the API model, and `java.util.HashSet`. Both
+//! were worked out from recorded messages, some of which are in the tests.
 
-/// Buckets of the table that holds a model's enumeration. The table never grows.
+/// Number of buckets in the Java hash table that holds an enumeration of the API model. That table
+/// never grows.
 const MODEL_BUCKETS: u32 = 32;
 /// Fewest buckets of a `java.util.HashSet`.
 const SET_BUCKETS: u32 = 16;
 
-/// Returns the members in the order of messages about a model's constraint.
+/// Sorts an enumeration's values into the order in which AWS's validation errors list them.
 ///
-/// `members` are in the model's order. Within a bucket the last one comes first.
+/// `members` must be in the API model's order. Values that share a hash bucket are listed in
+/// reverse.
 pub(crate) fn in_model_error_order(members: &[&'static str]) -> Vec<&'static str> {
     let mut listed: Vec<&str> = members.iter().rev().copied().collect();
     listed.sort_by_key(|member| hash_code(member) % MODEL_BUCKETS);
@@ -21,7 +24,7 @@ pub(crate) fn in_model_error_order(members: &[&'static str]) -> Vec<&'static str
 /// order.
 pub fn in_hash_set_order(mut members: Vec<&'static str>) -> Vec<&'static str> {
     let mut buckets = SET_BUCKETS;
-    // The set doubles its table when more than three quarters are in use.
+    // A `HashSet` doubles its number of buckets when its load factor exceeds three quarters.
     while members.len() * 4 > buckets as usize * 3 {
         buckets *= 2;
     }
@@ -48,7 +51,8 @@ mod tests {
         text.split(' ').collect()
     }
 
-    /// Each case has the members in the model's order, then in the order of AWS's messages.
+    /// Each case lists an enumeration's values in the API model's order, and then in the order of
+    /// AWS's error message.
     #[test]
     fn members_are_listed_as_in_messages_of_aws() {
         for (model, message) in [
@@ -70,7 +74,7 @@ mod tests {
                 "POST GET HEAD OPTIONS PUT PATCH DELETE",
                 "HEAD POST PATCH DELETE PUT GET OPTIONS",
             ),
-            // Some of 27 members share a bucket, and the table has not grown.
+            // Some of these 27 values share a hash bucket, and the hash table must not grow.
             (
                 "Seconds Microseconds Milliseconds Bytes Kilobytes Megabytes Gigabytes Terabytes Bits Kilobits \
                  Megabits Gigabits Terabits Percent Count Bytes/Second Kilobytes/Second Megabytes/Second \
@@ -89,7 +93,8 @@ mod tests {
     #[test]
     fn a_set_grows_with_its_members() {
         assert_eq!(in_hash_set_order(members("b a")), ["a", "b"]);
-        // Both are in bucket 1 of 16, and in different buckets of 32.
+        // `Q` and `A` share hash bucket 1 while the set has 16 buckets, and are in different
+        // buckets once it has grown to 32.
         assert_eq!(in_hash_set_order(members("Q A")), ["Q", "A"]);
         let more = members("Q A b c d e f g h i j k l");
         let listed = in_hash_set_order(more);

@@ -15,18 +15,19 @@ pub struct ErrorCode {
     pub name: &'static str,
     /// The HTTP status.
     pub status: u16,
-    /// The body in restJson1.
+    /// The format of the error's body in the restJson1 protocol.
     pub body: ErrorBodyFormat,
-    /// Overrides for the other protocols, if they differ.
+    /// The name and statuses to use in the JSON and query protocols, if they differ from those in
+    /// restJson1.
     shared: Option<ProtocolOverrides>,
 }
 
 /// The members of an error's body in restJson1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ErrorBodyFormat {
-    /// Whether the message's member is `Message`, not `message`.
+    /// Whether the body's field for the message is spelled `Message` instead of `message`.
     pub has_capital: bool,
-    /// Whether the body has `Type`: `User` or `Service`.
+    /// Whether the body has a `Type` field, whose value is `User` or `Service`.
     pub has_type: bool,
     /// Whether the body may have `Reason`.
     pub has_reason: bool,
@@ -67,7 +68,7 @@ impl ErrorCode {
         self
     }
 
-    /// Writes the message's member with a capital letter.
+    /// Spells the body's field for the message as `Message` instead of `message`.
     #[must_use]
     pub const fn with_capital(mut self) -> Self {
         self.body.has_capital = true;
@@ -139,7 +140,7 @@ impl ApiError {
         }
     }
 
-    /// The parsed form of a request's body would take too much memory.
+    /// Returns the error for a request body that would take too much memory once parsed.
     pub fn too_many_values() -> Self {
         Self::request_entity_too_large("The request's document has too many values.")
     }
@@ -230,10 +231,11 @@ impl ApiError {
     }
 }
 
-/// The characters that are kept at each end of a message, which may quote megabytes of a request.
+/// The number of characters that are kept at each end of a long error message. Messages are
+/// shortened because they may quote megabytes of a request.
 const MESSAGE_END_CHARS: usize = 16 << 10;
 
-/// Returns a text without its middle if it has more than `retained` characters at each end.
+/// Shortens a long text to its first and last `retained` characters, with `...` between them.
 pub(crate) fn truncate_middle(text: String, retained: usize) -> String {
     if text.len() <= 2 * retained {
         return text;

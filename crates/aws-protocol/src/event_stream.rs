@@ -12,13 +12,14 @@ pub const CONTENT_TYPE: &str = "application/vnd.amazon.eventstream";
 
 /// The content type of a message with a document as its payload.
 const JSON: &str = "application/json";
-/// The type of a header with a string as its value.
+/// The type code of an event stream header whose value is a string.
 const STRING: u8 = 7;
 /// The bytes of the length fields and the CRC of a prelude.
 const PRELUDE_BYTES: usize = 12;
 const FRAMING_BYTES: usize = PRELUDE_BYTES + 4;
 
-/// Returns a message with raw bytes as its payload, from a member that is bound to the payload.
+/// Encodes an event whose payload is raw bytes, for an event shape that binds a blob member to the
+/// payload.
 #[must_use]
 pub fn bytes_event(event_type: &str, payload: &[u8]) -> Bytes {
     event(event_type, "application/octet-stream", payload)
@@ -32,14 +33,14 @@ pub fn json_event<T: Serialize>(event_type: &str, document: &T) -> Bytes {
     event(event_type, JSON, &payload)
 }
 
-/// Returns the first message of a response in an RPC protocol. It carries the output members other
-/// than the stream, of which there are none.
+/// Encodes the `initial-response` message with which an event stream starts in an RPC protocol. It
+/// would carry the output's members other than the stream, but is empty because there are none.
 #[must_use]
 pub fn initial_response() -> Bytes {
     event("initial-response", JSON, b"{}")
 }
 
-/// Returns the message that ends a response with an exception of the model.
+/// Encodes the message that ends an event stream with one of the API model's exceptions.
 #[must_use]
 pub fn exception<T: Serialize>(exception_type: &str, document: &T) -> Bytes {
     // Serializing a model shape cannot fail.
@@ -54,7 +55,7 @@ pub fn exception<T: Serialize>(exception_type: &str, document: &T) -> Bytes {
     )
 }
 
-/// Returns a response message with its payload.
+/// Encodes an event message with the given event type, content type and payload.
 #[must_use]
 pub fn event(event_type: &str, content_type: &str, payload: &[u8]) -> Bytes {
     message(
@@ -67,8 +68,8 @@ pub fn event(event_type: &str, content_type: &str, payload: &[u8]) -> Bytes {
     )
 }
 
-/// Returns a message. Header names have at most 255 bytes, and values at most 32 KiB. Here both are
-/// literals of this crate or names of the model.
+/// Frames one event stream message. Header names must have at most 255 bytes, and values at most 32
+/// KiB. All callers satisfy that, because they pass only literals or names from the API model.
 fn message(headers: &[(&str, &str)], payload: &[u8]) -> Bytes {
     let headers_len: usize = headers
         .iter()

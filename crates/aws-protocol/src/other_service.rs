@@ -1,5 +1,6 @@
-//! Requests for AWS services without a model here. This module finds the service that a request is
-//! for, and builds errors that each client of the service can read.
+//! Handles requests for AWS services for which Hearth has no API model. It identifies the service
+//! that a request is for, and builds error responses in a protocol that the service's clients can
+//! parse.
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
@@ -11,10 +12,10 @@ use crate::error::ApiError;
 use crate::router::query_pairs;
 use crate::{cbor, codes, sigv4};
 
-/// The services that respond with XML although a request has no form, by their names in credential
-/// scopes.
+/// The signing names of the services that use restXml. They need a list, because their requests
+/// look like restJson1 but their responses must be XML.
 const REST_XML: [&str; 3] = ["cloudfront", "route53", "s3"];
-/// The longest name that is echoed to the client.
+/// Maximum length of a service name that is echoed back in an error message.
 const NAME_MAX: usize = 64;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
@@ -24,10 +25,12 @@ const CBOR: &str = "rpc-v2-cbor";
 /// The content type of rpcv2Cbor.
 const RPC_CBOR: &str = "application/cbor";
 const TARGET: &str = "x-amz-target";
-/// Every request to S3 Control has this header, and none to S3.
+/// A header that distinguishes S3 Control from S3: every S3 Control request has it, and no S3
+/// request does.
 const ACCOUNT: &str = "x-amz-account-id";
 
-/// An AWS service without a model.
+/// An AWS service for which Hearth has no API model, with the protocol in which its clients expect
+/// errors.
 #[derive(Debug)]
 pub struct OtherService {
     name: String,
@@ -52,7 +55,7 @@ enum Protocol {
 }
 
 impl OtherService {
-    /// Returns S3, for a request that names no service because it is not signed.
+    /// Returns the value for S3, for use with unsigned requests, which do not name their service.
     pub fn s3() -> Self {
         Self {
             name: "s3".to_owned(),
@@ -60,9 +63,10 @@ impl OtherService {
         }
     }
 
-    /// Returns the service that a request is for, unless it is one of `local_services`.
+    /// Returns the service that a request is for, or `None` if it is one of `local_services`.
     ///
-    /// The credential scope names the service. An unsigned request may name one in its target.
+    /// The service is taken from the signature's credential scope, or from the `X-Amz-Target`
+    /// header of an unsigned request.
     pub fn from_request(parts: &Parts, local_services: &[&str]) -> Option<Self> {
         let name = sigv4::claimed_service(parts).or_else(|| targeted_service(parts))?;
         if local_services.contains(&name.as_str()) {
@@ -71,7 +75,8 @@ impl OtherService {
         let is_plain = |c: &char| c.is_ascii_alphanumeric() || "-._".contains(*c);
         Some(Self {
             protocol: protocol(parts, &name),
-            // Plain characters need no escaping in any protocol.
+            // Keep only plain characters of the name, so that it can be echoed in any protocol
+            // without escaping.
             name: name.chars().filter(is_plain).take(NAME_MAX).collect(),
         })
     }
@@ -93,7 +98,7 @@ impl OtherService {
             Protocol::Cbor { .. } | Protocol::Json { .. } => error.code().in_json(),
             Protocol::RestJson => (error.code().name, error.status()),
             Protocol::Xml | Protocol::Ec2 => error.code().in_query(),
-            // S3's code for an unknown access key.
+            // S3 has its own error code for an unknown access key.
             Protocol::S3 if error.code() == codes::UNRECOGNIZED_CLIENT => {
                 ("InvalidAccessKeyId", StatusCode::FORBIDDEN)
             }
@@ -137,14 +142,15 @@ fn header<'a>(parts: &'a Parts, name: &str) -> Option<&'a str> {
     parts.headers.get(name)?.to_str().ok()
 }
 
-/// Returns the service of a target, such as `DynamoDB_20120810` of `DynamoDB_20120810.ListTables`.
+/// Returns the service prefix of the `X-Amz-Target` header, such as `DynamoDB_20120810` for
+/// `DynamoDB_20120810.ListTables`.
 fn targeted_service(parts: &Parts) -> Option<String> {
     let (service, _) = header(parts, TARGET)?.split_once('.')?;
     Some(service.to_owned())
 }
 
-/// Returns the protocol of a request. The request itself shows the protocol, except that restXml
-/// and restJson1 look the same.
+/// Detects a request's protocol. `service` is needed only to tell restXml from restJson1, whose
+/// requests look the same.
 fn protocol(parts: &Parts, service: &str) -> Protocol {
     let content_type = header(parts, CONTENT_TYPE.as_str()).unwrap_or_default();
     let is_form = content_type.starts_with("application/x-www-form-urlencoded");

@@ -1,4 +1,5 @@
-//! Java regular expressions, matched by the `regex` crate, which has no look-around.
+//! Matches the Java regular expressions of API models with the `regex` crate. That crate has no
+//! look-around, so patterns that use it are rewritten.
 
 use std::sync::OnceLock;
 
@@ -7,7 +8,7 @@ use regex::Regex;
 /// A regular expression that a whole value has to match.
 #[derive(Debug)]
 pub struct Pattern {
-    /// The model's text, as messages show it.
+    /// The original Java pattern from the API model, which error messages quote.
     pub java: &'static str,
     compiled: OnceLock<Matcher>,
 }
@@ -50,12 +51,13 @@ impl Pattern {
 }
 
 const ARN_PREFIX: &str = r"(arn:(aws[a-zA-Z-]*)?:lambda:)?((eusc-)?[a-z]{2}((-gov)|(-iso([a-z]?)))?-[a-z]+-\d{1}:)?(\d{12}:)?(function:)?";
-/// The pattern of word characters that are not only digits.
+/// Matches a string of word characters and hyphens that does not consist only of digits.
 const NOT_NUMERIC: &str = "[0-9]*[a-zA-Z_-][0-9a-zA-Z_-]*";
 
-/// Returns a pattern for the `regex` crate, and a pattern for the values to exclude.
+/// Translates a Java pattern for the `regex` crate. Returns the pattern that values must match, and
+/// optionally one that they must not match.
 ///
-/// Patterns with look-around are rewritten by hand, so that they match exactly the same strings.
+/// Patterns with look-around have hand-written translations that match exactly the same strings.
 pub(crate) fn translated(java: &str) -> (String, Option<&'static str>) {
     let url_name = format!(
         "{ARN_PREFIX}{}",
@@ -118,8 +120,8 @@ fn ascii_classes(java: &str) -> String {
             ('d', true) => out.push_str("0-9"),
             ('w', false) => out.push_str("[a-zA-Z0-9_]"),
             ('w', true) => out.push_str("a-zA-Z0-9_"),
-            // `[\s\S]` means "any character" only while the two classes are complements of each
-            // other.
+            // Do not narrow `\s` if the pattern also has `\S`, because `[\s\S]` matches any
+            // character only while the two classes are complements.
             ('s', true) if !java.contains(r"\S") => out.push_str(r" \t\n\x0B\f\r"),
             (other, _) => {
                 out.push('\\');

@@ -8,11 +8,12 @@ use crate::model::{Operation, Segment};
 /// label that is an ARN with unescaped slashes adds a few.
 const MAX_SEGMENTS: usize = 32;
 
-/// A path label and its percent-decoded value.
+/// The name of a placeholder in a path template, and the percent-decoded value that it matched.
 pub type Label = (&'static str, String);
 
-/// Returns the operation of a method and a path, and the labels. The template with most literal
-/// segments wins. Among equal ones the template that requires most query parameters wins.
+/// Finds the operation for a method and a path, and returns it with the values of the path's
+/// placeholders (labels). If several templates match, the one with the most literal segments wins,
+/// and among those the one that requires the most query parameters.
 pub fn find(
     table: &'static [Operation],
     method: &str,
@@ -20,14 +21,14 @@ pub fn find(
     query: Option<&str>,
 ) -> Option<(&'static Operation, Vec<Label>)> {
     let path = path.strip_prefix('/')?;
-    // Older SDKs write the paths of collections with a trailing slash.
+    // Ignore a trailing slash, which older SDKs add to the paths of collections.
     let path = path.strip_suffix('/').unwrap_or(path);
     let segments: Vec<&str> = path.split('/').collect();
     if segments.len() > MAX_SEGMENTS {
         return None;
     }
-    // A label is normally one segment. If no template matches, an ARN may have several segments,
-    // because some clients and proxies do not escape its slashes.
+    // First match each label to exactly one path segment. If no template matches, let an ARN span
+    // several segments, because some clients and proxies do not escape its slashes.
     best(table, method, &segments, query, false)
         .or_else(|| best(table, method, &segments, query, true))
 }
@@ -59,9 +60,9 @@ fn best(
     best.map(|(_, operation, labels)| (operation, labels))
 }
 
-/// Whether the literal segments of a template match the path. Most templates do not match, and this
-/// is the cheap part of the comparison. A label with several segments shifts all segments after it.
-/// So only the segments before the first such label are compared.
+/// Whether a template's literal segments match the path. This cheap test rules out most templates.
+/// It compares only the segments before the first label that may span several segments, because the
+/// positions after that label are unknown.
 fn has_same_literals(template: &[Segment], path: &[&str], spread: bool) -> bool {
     let is_wide = |segment: &Segment| match segment {
         Segment::Literal(_) => false,
@@ -140,8 +141,8 @@ pub(crate) fn query_pairs(query: &str) -> impl Iterator<Item = (String, String)>
         .filter(|pair| !pair.is_empty())
         .filter_map(|pair| {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            // In a query a plus sign is a space. This is form encoding, which browsers write and
-            // AWS's SDKs do not.
+            // Decode a plus sign as a space, as in form encoding. Browsers encode spaces that way,
+            // although AWS's SDKs do not.
             let value = value.replace('+', " ");
             Some((decode(name)?, decode(&value)?))
         })

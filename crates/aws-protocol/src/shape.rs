@@ -1,16 +1,16 @@
-//! The shapes of members and the constraints of the model.
+//! Shapes: the data types of an API model, with their constraints.
 //!
-//! `validate` compares values with them, and `protocol` reads and writes members by them.
+//! `validate` checks values against them, and `protocol` uses them to decode and encode members.
 
 use crate::pattern::Pattern;
 
-/// One shape of a service model.
+/// A data type in a service's API model, with its constraints.
 #[derive(Debug)]
 pub struct Shape {
     pub name: &'static str,
-    /// Whether the values are secret. Messages never show them.
+    /// Whether values of this shape are secret, so that error messages must not show them.
     pub sensitive: bool,
-    /// Whether a member at any depth has another name in bodies than in the model.
+    /// Whether any member, at any depth, has a different name in JSON bodies than in the API model.
     pub is_renamed: bool,
     pub kind: ShapeKind,
 }
@@ -65,7 +65,7 @@ pub enum ShapeKind {
 #[derive(Debug)]
 pub struct Member {
     pub name: &'static str,
-    /// The name in a JSON body. Most models have the same name there.
+    /// The member's name in a JSON body. It is usually the same as its name in the API model.
     pub body_name: &'static str,
     pub shape: &'static Shape,
     pub required: bool,
@@ -85,7 +85,7 @@ pub enum Location {
     Query(&'static str),
     /// The status of the response.
     StatusCode,
-    /// A label of the path.
+    /// A placeholder (label) in the path template, by its name.
     Uri(&'static str),
 }
 
@@ -106,7 +106,7 @@ impl Shape {
         }
     }
 
-    /// Whether a member at any depth has another name in bodies.
+    /// Whether any member, at any depth, has a different name in JSON bodies than in the API model.
     pub(crate) fn has_renamed(kind: &ShapeKind) -> bool {
         match kind {
             ShapeKind::Structure { members } => members

@@ -111,8 +111,8 @@ impl<'de> Deserialize<'de> for Timestamp {
     }
 }
 
-/// The Debug form of a sensitive member. It shows only that the member is present or absent, and
-/// never the value.
+/// Stands in for a sensitive member in Debug output. It shows whether the member is present, but
+/// never its value.
 pub struct RedactedMember(pub bool);
 
 impl fmt::Debug for RedactedMember {

@@ -8,7 +8,7 @@ use crate::enumeration;
 use crate::error::{ApiError, truncate_middle};
 use crate::shape::{Shape, ShapeKind};
 
-/// The number of violations after which the check skips further values.
+/// Validation stops examining further values after this many violations.
 const VIOLATIONS_MAX: usize = 100;
 /// The characters that are kept at each end of a violation message. The message quotes values that
 /// may be megabytes long, and the violated constraint is at its end.
@@ -28,8 +28,9 @@ pub struct Violation {
     pub text: String,
 }
 
-/// Returns all violations in the order of the model's members. `payload_bytes` is the length of the
-/// raw payload. `None` if the input or the request has no payload.
+/// Returns all constraint violations of an input, in the order of the API model's members.
+/// `payload_bytes` is the length of the raw payload, or `None` if the input or the request has no
+/// payload.
 pub fn violations(
     shape: &'static Shape,
     members: &Map<String, Value>,
@@ -141,8 +142,9 @@ fn walk(shape: &'static Shape, value: &Value, path: &str, found: &mut Vec<Violat
     }
 }
 
-/// Finds the violations of a list's elements. AWS reports simple elements once for the list, with
-/// all their constraints. Structures are reported one by one, counted from 1.
+/// Collects the violations in a list's elements. As at AWS, invalid scalar elements yield one
+/// violation for the whole list, which names all element constraints. Structures are reported
+/// individually, numbered from 1.
 fn walk_elements(
     list: &'static Shape,
     member: &'static Shape,
@@ -215,7 +217,8 @@ fn violation(shape: &'static Shape, value: &Value, path: &str, constraint: &str)
     }
 }
 
-/// Builds a violation as `violation` does. It hides the collection if its elements are sensitive.
+/// Builds a violation for a list or map, like `violation`, but does not quote the collection if its
+/// elements are sensitive.
 fn collection_violation(
     shape: &'static Shape,
     element: &'static Shape,
@@ -239,10 +242,12 @@ fn violated_constraints(shape: &'static Shape, value: &Value) -> Vec<String> {
         .collect()
 }
 
-/// The shape of elements that may be null. In a recorded message AWS does not require a value.
+/// The name of the list element shape for which "Member must not be null" is left out of the
+/// constraints, as in a message recorded from AWS.
 const NULLABLE: &str = "SubnetId";
 
-/// Returns all constraints on an element, such as `[a, b, Member must not be null]`.
+/// Returns the list of constraints that AWS's message shows for a collection's elements, such as
+/// `[a, b, Member must not be null]`.
 fn element_constraints(shape: &'static Shape) -> String {
     let mut texts: Vec<String> = constraints(shape)
         .iter()
@@ -337,7 +342,7 @@ impl std::fmt::Display for Constraint {
             }
             Self::MaxInteger(n) => write!(f, "Member must have value less than or equal to {n}"),
             Self::MinInteger(n) => write!(f, "Member must have value greater than or equal to {n}"),
-            // Debug writes doubles as Java does: 2.0 keeps its fraction.
+            // Use Debug formatting, because it prints 2.0 with its fraction, as Java does.
             Self::MaxDouble(n) => write!(f, "Member must have value less than or equal to {n:?}"),
             Self::MinDouble(n) => {
                 write!(f, "Member must have value greater than or equal to {n:?}")

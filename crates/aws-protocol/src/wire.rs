@@ -20,7 +20,7 @@ pub struct Route {
     pub labels: Vec<Label>,
 }
 
-/// The members of an input by their names, and its raw body if the shape has one.
+/// A decoded input: its members by name, and its raw body if the input shape has a payload member.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct InputMembers {
     pub named: Map<String, Value>,
@@ -34,16 +34,16 @@ impl From<Map<String, Value>> for InputMembers {
     }
 }
 
-/// Removes the members that an input does not have. No handler reads them, so authorization must
-/// not trust them.
+/// Removes the members that the input shape does not declare. Otherwise authorization could be
+/// based on a member that no handler reads.
 fn keep_known(input: Option<&Shape>, named: &mut Map<String, Value>) {
     let known = || input.into_iter().flat_map(Shape::members);
     named.retain(|name, _| known().any(|member| member.name == name));
 }
 
 impl InputMembers {
-    /// Returns the members of a call that did not arrive over HTTP. A raw body is a member like any
-    /// other in such a call, as text.
+    /// Builds the input of an internal call, which did not arrive over HTTP. Such a call passes a
+    /// raw payload as an ordinary text member.
     pub fn from_internal_call(operation: &Operation, mut named: Map<String, Value>) -> Self {
         let raw = operation.input.and_then(Shape::raw_payload);
         let payload = raw.and_then(|member| match named.remove(member.name)? {
@@ -54,10 +54,10 @@ impl InputMembers {
         Self { named, payload }
     }
 
-    /// Returns the typed input.
+    /// Deserializes the members into the operation's typed input.
     ///
     /// # Errors
-    /// A member has another type.
+    /// A member has the wrong type.
     pub fn into_input<T: Input>(self) -> Result<T, ApiError> {
         let mut input: T = serde_json::from_value(Value::Object(self.named))
             .map_err(|error| ApiError::serialization(error.to_string()))?;
@@ -68,7 +68,8 @@ impl InputMembers {
     }
 }
 
-/// An output: its members as JSON text, and its raw body if the shape has one.
+/// A serialized output: its members as JSON text, and its raw body if the output shape has a
+/// payload member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SerializedOutput {
     /// The JSON text. Empty for an operation without output.
@@ -99,8 +100,8 @@ impl SerializedOutput {
         serde_json::from_slice(&self.json).unwrap_or_default()
     }
 
-    /// Returns the members for a caller that does not use HTTP. A raw body is a member like any
-    /// other for such a caller, as text.
+    /// Returns the output's members for an internal caller, which does not use HTTP. A raw payload
+    /// is included as an ordinary text member.
     pub fn of_call(&self, operation: &Operation) -> Map<String, Value> {
         let mut members = self.members();
         let raw = operation.output.and_then(Shape::raw_payload);
@@ -153,16 +154,16 @@ impl Model {
                     0
                 }
             }
-            // A form has a limited number of fields, which are copied into the members.
+            // Twice the body's size is enough for a form, because it has a limited number of
+            // fields, which are copied into the members.
             Protocol::Query { .. } | Protocol::Ec2 { .. } => 2 * body.len(),
         }
     }
 
-    /// Returns the members of a request. Each has the type of its shape. The constraints are not
-    /// checked.
+    /// Decodes the input members of a request, and checks their types but not their constraints.
     ///
     /// # Errors
-    /// The body cannot be read, or a member has another type.
+    /// The body cannot be parsed, or a member has the wrong type.
     pub fn members(
         &self,
         route: &Route,
@@ -228,8 +229,8 @@ impl Model {
         }
     }
 
-    /// Encodes an error response in the request's protocol. Clients of a service that originally
-    /// used the query protocol may ask for that protocol's status.
+    /// Encodes an error response in the request's protocol. If the service originally used the
+    /// query protocol, the client may request that protocol's HTTP status instead.
     pub fn rejection(&self, parts: &Parts, error: &ApiError, request_id: &str) -> Response<Bytes> {
         let mut response = self.for_request(parts).error_response(error, request_id);
         let mode = parts.headers.get("x-amzn-query-mode");

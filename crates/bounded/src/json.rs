@@ -1,7 +1,8 @@
-//! JSON with a limit on the memory of the parsed document.
+//! Parses JSON with a limit on the memory of the parsed document.
 //!
-//! The 7 bytes `{"":0},` take 700 bytes as a [`Value`], so a limit on the text is not enough. A scan
-//! that builds no values estimates the memory first. serde_json itself limits the depth to 128.
+//! Limiting the text's length is not enough, because the 7 bytes `{"":0},` take 700 bytes as a
+//! [`Value`]. So a scan that builds no values first estimates the memory. serde_json itself limits
+//! the depth to 128.
 
 use serde::Deserialize;
 use serde::de::Error as _;
@@ -12,17 +13,20 @@ use crate::memory_limit;
 /// Bytes of an object's first B-tree node, which has room for `NODE_MEMBERS` members.
 pub const OBJECT_BYTES: usize = 640;
 const NODE_MEMBERS: usize = 11;
-/// Bytes of each further member. Nodes may be half empty.
+/// Estimated bytes of each object member beyond the first B-tree node, allowing for half-empty
+/// nodes.
 const MEMBER_BYTES: usize = 128;
 /// Bytes of an array's first allocation, which has room for `FIRST_ELEMENTS` elements.
 pub const ARRAY_BYTES: usize = 144;
 const FIRST_ELEMENTS: usize = 4;
-/// Bytes of each further element, with the average spare capacity.
+/// Estimated bytes of each array element beyond the first allocation, including the average spare
+/// capacity.
 pub const ELEMENT_BYTES: usize = 48;
 /// Bytes that the allocator needs for a string, besides its content.
 pub const STRING_BYTES: usize = 32;
 
-/// A text of this length cannot reach the limit, so it is not scanned.
+/// A text up to this length cannot reach the memory limit, so its size is not estimated before
+/// parsing.
 const UNSCANNED_MAX_BYTES: usize = 64 << 10;
 /// The number of nesting levels that the scan tracks. serde_json builds no deeper values.
 const LEVELS_MAX: usize = 128;
@@ -67,15 +71,15 @@ fn check(text: &[u8]) -> Result<(), Error> {
     }
 }
 
-/// An open object or array in the scan.
+/// An object or array that the size scan has entered and not yet left.
 #[derive(Clone, Copy)]
 struct Level {
     is_object: bool,
     entries: usize,
 }
 
-/// Estimates the bytes of a text as a [`Value`]. The text need not be valid. The scan stops as soon
-/// as the estimate exceeds [`memory_limit`].
+/// Estimates how many bytes of memory a JSON text takes once parsed into a [`Value`]. The text need
+/// not be valid. The scan stops as soon as the estimate exceeds [`memory_limit`].
 #[must_use]
 pub fn parsed_size(text: &[u8]) -> usize {
     let limit = memory_limit(text.len());
@@ -134,7 +138,8 @@ fn string_length(text: &[u8]) -> usize {
     text.len()
 }
 
-/// Returns the bytes by which a collection with `before` entries grows with one more.
+/// Returns the estimated memory that one more entry adds to an object or array that has `before`
+/// entries.
 pub(crate) fn entry_size(is_object: bool, before: usize) -> usize {
     match (is_object, before) {
         (true, 0) => OBJECT_BYTES,

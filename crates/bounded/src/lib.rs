@@ -26,12 +26,13 @@ pub const fn memory_limit(input_bytes: usize) -> usize {
     input_bytes.saturating_mul(5).saturating_add(12 << 20)
 }
 
-/// An input needs more memory, depth or work than its limit allows.
+/// The error for an input that needs more memory, depth or work than its limit allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the input is too large or too complex")]
 pub struct LimitExceeded;
 
-/// The remaining bytes or steps of one evaluation. It is atomic so that a future can hold it.
+/// The remaining budget of bytes or steps for one evaluation. It is atomic so that a future can
+/// hold a shared reference to it and still be `Send`.
 #[derive(Debug)]
 pub struct Allowance(AtomicUsize);
 
@@ -41,10 +42,10 @@ impl Allowance {
         Self(AtomicUsize::new(amount))
     }
 
-    /// Subtracts an amount.
+    /// Subtracts an amount from the budget.
     ///
     /// # Errors
-    /// Less than the amount is left. Nothing is left afterwards.
+    /// The amount exceeds the remaining budget, which is then zero.
     pub fn spend(&self, amount: usize) -> Result<(), LimitExceeded> {
         let left = self.left().checked_sub(amount);
         self.0.store(left.unwrap_or(0), Relaxed);

@@ -1,7 +1,8 @@
 //! Regular expressions with limits on their size and on the work of a search.
 //!
-//! The `regex` crate does not backtrack, but the worst case of a search is still the size of the
-//! pattern times the length of the text. A search with too large a product is not started.
+//! The `regex` crate does not backtrack, but a search may still take time proportional to the
+//! pattern's size times the text's length. A search is rejected before it starts if that product is
+//! too large.
 
 pub use ::regex::{Captures, Error, escape};
 use regex_syntax::hir::{Hir, HirKind};
@@ -13,14 +14,15 @@ const COMPILED_MAX_BYTES: usize = 1 << 20;
 const CACHE_MAX_BYTES: usize = 256 << 10;
 /// The deepest nesting of groups and repetitions. The compiler recurses, with up to 12 KB of stack a level.
 const DEPTH_MAX: u32 = 64;
-/// The maximum number of Unicode classes in a pattern. The parser builds a table of kilobytes for
-/// each.
+/// Maximum number of Unicode classes in a pattern. It is limited because the parser builds a table
+/// of several kilobytes for each.
 const UNICODE_CLASSES_MAX: usize = 64;
-/// The maximum number of classes in a case-insensitive pattern with ranges beyond ASCII. The parser
-/// folds each character of a range, which takes milliseconds. Each operand of a set operation is a
-/// class.
+/// Maximum number of character classes in a case-insensitive pattern that has ranges beyond ASCII.
+/// It is limited because the parser case-folds every character of a range, which takes
+/// milliseconds. Each operand of a set operation counts as a class.
 const FOLDED_CLASSES_MAX: usize = 16;
-/// The largest product of positions and capture groups, which is the size of a search's tables.
+/// Limit on a pattern's number of positions (simultaneous matcher states) times its number of
+/// capture groups. That product determines the memory that a search needs.
 const SLOTS_MAX: usize = 100_000;
 /// The maximum number of steps in one search. A step takes up to 20 ns.
 pub const WORK_MAX: usize = 32_000_000;
@@ -48,7 +50,8 @@ impl Regex {
             .parse(&pattern);
         let tree = tree.map_err(|error| Error::Syntax(error.to_string()))?;
         let groups = tree.properties().explicit_captures_len();
-        // A plain literal is found by a substring search.
+        // A plain literal is cheap whatever its length, because the `regex` crate finds it by
+        // substring search.
         let positions = if tree.properties().is_literal() {
             1
         } else {
@@ -81,7 +84,8 @@ impl Regex {
         self.may_rescan
     }
 
-    /// Returns the library's pattern for a search in a text.
+    /// Returns the underlying `regex` crate pattern, after checking that searching `text` stays
+    /// within the work limit.
     ///
     /// # Errors
     /// The search may take more than [`WORK_MAX`] steps.
@@ -93,13 +97,15 @@ impl Regex {
         }
     }
 
-    /// Whether the text has a match. A text that is too long for this pattern has none.
+    /// Whether the pattern matches the text. Returns `false` if the search would exceed the work
+    /// limit.
     #[must_use]
     pub fn is_match(&self, text: &str) -> bool {
         self.searcher(text).is_ok_and(|regex| regex.is_match(text))
     }
 
-    /// Returns the groups of the first match. A text that is too long for this pattern has none.
+    /// Returns the capture groups of the first match. Returns `None` if there is no match, or if
+    /// the search would exceed the work limit.
     #[must_use]
     pub fn captures<'t>(&self, text: &'t str) -> Option<Captures<'t>> {
         self.searcher(text).ok()?.captures(text)
@@ -134,7 +140,8 @@ fn has_too_many_classes(pattern: &str) -> bool {
         || ignores_case && is_wide && unicode + count(&["[", "&&", "--", "~~"]) > FOLDED_CLASSES_MAX
 }
 
-/// Returns the number of positions that a search may be at simultaneously.
+/// Returns how many positions in the pattern (matcher states) a search may have to track at once,
+/// which bounds its work per character.
 fn positions(tree: &Hir) -> usize {
     match tree.kind() {
         HirKind::Empty | HirKind::Look(_) | HirKind::Class(_) => 1,

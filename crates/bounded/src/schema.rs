@@ -12,18 +12,20 @@ use serde_json::{Map, Value};
 use crate::java::JavaRegex;
 use crate::{Allowance, LimitExceeded, json};
 
-/// The maximum depth of a schema including its references, and of a validation.
+/// Maximum depth of a schema with its references followed, and maximum recursion depth of a
+/// validation.
 const DEPTH_MAX: usize = 200;
 /// The maximum number of steps in a validation. A step takes about 100 ns, in the dry run and the
 /// real one.
 const WORK_MAX: usize = 4_000_000;
-/// Bytes, or steps of a regular expression, that count as one step.
+/// This many bytes of text, or steps of a regular expression search, count as one validation step.
 const STEP_BYTES: usize = 16;
-/// The maximum number of patterns in a schema, and of their positions in total.
+/// Maximum number of regular expressions in a schema. `POSITIONS_MAX` limits their total size.
 const PATTERNS_MAX: usize = 256;
 const POSITIONS_MAX: usize = 20_000;
 
-/// A schema that is safe to compile.
+/// A JSON Schema whose depth, patterns and references were checked, so that the validator can
+/// safely compile it.
 #[derive(Debug)]
 pub struct Schema {
     root: Value,
@@ -144,8 +146,8 @@ fn members<'s>(
     members.into_iter().flatten()
 }
 
-/// Resolves a reference. Percent-encoding is rejected, because the validator would decode it and
-/// reach another subschema than the dry run.
+/// Resolves a `$ref` within the schema. Percent-encoded references are rejected, because the
+/// validator would decode them and reach a different subschema than the one checked here.
 fn resolve<'s>(root: &'s Value, reference: &str) -> Result<&'s Value, LimitExceeded> {
     let pointer = reference.strip_prefix('#').filter(|to| !to.contains('%'));
     pointer.and_then(|to| root.pointer(to)).ok_or(LimitExceeded)
@@ -154,7 +156,8 @@ fn resolve<'s>(root: &'s Value, reference: &str) -> Result<&'s Value, LimitExcee
 /// A walk over all subschemas that the root reaches.
 struct SchemaWalker<'s> {
     root: &'s Value,
-    /// The depth below each reference. A reference in progress has none, which breaks cycles.
+    /// The memoized depth of the subschema behind each `$ref`. A reference that is still being
+    /// visited counts as having no depth, which breaks cycles.
     heights: BTreeMap<&'s str, usize>,
     patterns: BTreeMap<String, Arc<JavaRegex>>,
     work: Allowance,
@@ -224,7 +227,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns a chain of definitions, each of which `link` builds from a reference to the next.
+    /// Returns a schema with a chain of `length` definitions. `link` builds each definition from a
+    /// reference to the next one.
     fn chain(length: usize, link: impl Fn(Value) -> Value) -> Value {
         let to = |n: usize| json!({"$ref": format!("#/definitions/{n}")});
         let links = (0..length).map(|n| (n.to_string(), link(to(n + 1))));

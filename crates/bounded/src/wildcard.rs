@@ -1,12 +1,13 @@
 //! Wildcard matching without backtracking.
 //!
-//! The segments between two `*` are searched once each, from left to right. A search takes linear
-//! time. For a segment with `?` it takes one step per character and 64 characters of the segment.
+//! The pattern is split at each `*`, and each segment is searched for once, from left to right, in
+//! linear time. If a segment contains `?`, each character of the text costs one step per 64
+//! characters of the segment.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// A part of a pattern. Each caller has its own syntax for them.
+/// One element of a wildcard pattern. Callers parse their own wildcard syntax into these tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Token<'a> {
     /// Any text, including the empty string.
@@ -32,7 +33,7 @@ pub fn tokenize<'a>(pattern: &'a str, tokens: &mut Vec<Token<'a>>) {
     }
 }
 
-/// Returns the tokens of literals with any text between them.
+/// Returns the pattern that matches these literals in order, with a `*` wildcard between each two.
 pub fn between(literals: impl IntoIterator<Item = String>) -> Vec<Token<'static>> {
     let pairs = literals.into_iter();
     let pairs = pairs.flat_map(|literal| [Token::Any, Token::Literal(literal.into())]);
@@ -92,7 +93,8 @@ fn after_segment<'t>(segment: &[Token<'_>], text: &'t str) -> Option<&'t str> {
         return Some(text);
     };
     let mut any = vec![0_u64; last / 64 + 1];
-    // The masks of characters are sparse, so that their memory is linear in the segment.
+    // Store only the nonzero words of each character's bit mask, so that memory stays linear in the
+    // segment's length.
     let mut masks: BTreeMap<char, Vec<(usize, u64)>> = BTreeMap::new();
     for (at, character) in expected.iter().enumerate() {
         let (word, bit) = (at / 64, 1 << (at % 64));

@@ -15,20 +15,21 @@ const KEY_MAX_BYTES: usize = 1_024;
 const LINES_MAX: usize = 10_000;
 const LINES_DEPTH: usize = 3;
 const LINES_PATH_MAX_BYTES: usize = 512;
-/// Bytes of a token in the scanner's queue.
+/// Estimated bytes of memory for one token in the YAML scanner's queue.
 const TOKEN_BYTES: usize = 128;
 
 const TOO_LARGE: &str = "The template has too many values.";
 const TOO_DEEP: &str = "The template is nested too deeply.";
 
-/// The rules in which the kinds of documents differ.
+/// The kind of YAML document, which determines how tags, numbers and duplicate keys are handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
-    /// `!Ref X` is `{Ref: X}`. A number whose form would be lost stays a string, such as `1.10`. Of
-    /// two equal keys, the last wins.
+    /// A CloudFormation template. `!Ref X` becomes `{Ref: X}`. A number that would not print the
+    /// same after parsing, such as `1.10`, stays a string. If a key is repeated, the last value
+    /// wins.
     CloudFormation,
-    /// Tags are ignored, and duplicate keys are rejected. The targets of `$ref` count as copies,
-    /// because an import copies them.
+    /// An OpenAPI definition. Tags are ignored, and duplicate keys are rejected. The target of each
+    /// `$ref` counts toward the limit on copied bytes, because importing the API copies it.
     OpenApi,
 }
 
@@ -36,7 +37,7 @@ pub enum Dialect {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct YamlTree {
     pub root: Value,
-    /// The lines of keys by their paths, such as `Resources/Table`, for the upper three levels.
+    /// The line number of each key in the top three levels, by its path, such as `Resources/Table`.
     pub lines: BTreeMap<String, usize>,
 }
 
@@ -62,8 +63,9 @@ pub fn parse(text: &str, dialect: Dialect) -> Result<YamlTree, String> {
     Ok(tree)
 }
 
-/// Charges the targets of all references below a value, whose key is `name`. The references of a
-/// schema are not charged: they become names of models.
+/// Counts the target of every `$ref` inside a value toward the limit on copied bytes. `name` is the
+/// value's key. References of a schema are not counted, because they become model names and are not
+/// copied.
 fn charge_references(
     root: &Value,
     value: &Value,
@@ -96,7 +98,8 @@ fn charge_references(
 }
 
 fn parse_text(text: &str, dialect: Dialect) -> Result<YamlTree, String> {
-    // JSON may have tabs between its tokens, which YAML forbids.
+    // Try to parse the text as JSON first, because JSON allows tabs between tokens and YAML does
+    // not.
     if text.trim_start().starts_with('{')
         && let Ok(root) = json::from_str(text)
     {
@@ -119,8 +122,9 @@ fn parse_text(text: &str, dialect: Dialect) -> Result<YamlTree, String> {
     Ok(YamlTree { root, lines })
 }
 
-/// Estimates the largest queue of the scanner. It queues all tokens of a flow collection before it
-/// emits the first event, because the collection may turn out to be a key.
+/// Estimates the peak memory of the YAML scanner's token queue. The scanner queues all tokens of a
+/// flow collection before it emits the first event, because the collection may turn out to be a
+/// mapping key.
 fn queued_size(text: &str) -> usize {
     let flow = text.find(['[', '{']).map_or("", |at| &text[at..]);
     let size = |byte: u8| match byte {
@@ -141,7 +145,8 @@ struct Reader<'t> {
     copies: Allowance,
 }
 
-/// The position of a value. The path is known for the upper levels only.
+/// A value's place in the YAML document: its nesting depth, and its path if it is in one of the top
+/// levels.
 #[derive(Clone, Copy)]
 struct Position<'p> {
     depth: usize,
@@ -186,12 +191,12 @@ impl<'t> Reader<'t> {
         Ok(value.clone())
     }
 
-    /// Returns the value that begins with an event.
+    /// Builds the value that starts with this parser event, consuming the events of its children.
     fn value(&mut self, event: Event<'t>, line: usize, at: Position<'_>) -> Result<Value, String> {
         if at.depth > DEPTH_MAX {
             return Err(TOO_DEEP.to_owned());
         }
-        // A tag wraps the value in an object, which is a level too.
+        // A tag such as `!Ref` wraps the value in an object, which adds one level of nesting.
         let inner = |tag: bool| Position {
             depth: at.depth + 1 + usize::from(tag),
             ..at
@@ -268,7 +273,8 @@ impl<'t> Reader<'t> {
                 value => drop(members.insert(key, value)),
             }
         }
-        // A merge key adds the members of other maps, unless the map has them itself.
+        // Apply YAML merge keys (`<<`): copy the members of the merged maps, except those that this
+        // map defines itself.
         for other in merged {
             let Value::Object(other) = other else {
                 return Err("Template format error: a merge key needs maps".to_owned());
@@ -293,7 +299,7 @@ impl<'t> Reader<'t> {
     }
 }
 
-/// Returns the long form of a CloudFormation function.
+/// Expands a CloudFormation short-form tag such as `!Ref X` into its long form, `{Ref: X}`.
 fn tagged(tag: &Tag, value: Value, dialect: Dialect) -> Value {
     if tag.handle != "!" || dialect != Dialect::CloudFormation {
         return value;
@@ -312,7 +318,7 @@ fn tagged(tag: &Tag, value: Value, dialect: Dialect) -> Value {
     Value::Object(Map::from_iter([(name, value)]))
 }
 
-/// Returns the value of a scalar without quotes.
+/// Converts an unquoted YAML scalar to a JSON null, boolean, number or string.
 fn plain(text: &str, dialect: Dialect) -> Value {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => return Value::Null,

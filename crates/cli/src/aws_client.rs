@@ -10,12 +10,13 @@ use time::OffsetDateTime;
 
 use crate::trial;
 
-/// The longest wait for a response. For Cost Explorer, the gateway calls all workers.
+/// Timeout for a gateway's response. It is long because a Cost Explorer request makes the gateway
+/// query all workers.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The region for which requests to global services are signed.
 const REGION: &str = "us-east-1";
 
-/// A client of global services, with the root's credentials.
+/// A client for a gateway's global AWS APIs, which signs requests with the root user's credentials.
 pub(crate) struct AwsClient {
     http: reqwest::Client,
     url: String,

@@ -1,5 +1,5 @@
-//! `hearth backup` and `hearth restore`: the file, its name and its progress. The controller crate
-//! defines the layout of the file.
+//! `hearth backup` and `hearth restore`: writes and reads the backup file, and reports the
+//! progress. The controller crate defines the layout of the file.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -25,10 +25,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::cli::{BackupArgs, BackupCommand, MembersArgs, RestoreArgs};
 use crate::{members, up};
 
-/// The longest silence of a controller before the backup fails. The controller may read a blob from
-/// another controller in this time.
+/// The backup fails if the controller sends no data for this long. The timeout is generous because
+/// the controller may have to fetch a blob from another controller first.
 const SILENCE: Duration = Duration::from_secs(60);
-/// The longest wait for a controller's response about the leader.
+/// The timeout of the request that asks a controller which member is the Raft leader.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(3);
 /// The time between two lines of progress.
 const LOG_INTERVAL_MS: u64 = 2_000;
@@ -54,15 +54,15 @@ pub(crate) async fn run(args: BackupArgs) -> anyhow::Result<()> {
         // An incomplete backup must not stay on the disk.
         let _ = std::fs::remove_file(&temporary);
     }
-    // Shells use this exit code for termination by a signal.
+    // Exit with 128 plus the signal's number, as shells report a process that a signal terminated.
     let outcome = outcome.unwrap_or_else(|signal| std::process::exit(128 + signal));
     println!("{}: {}\n{KEYS_ADVICE}", file.display(), summary(&outcome?));
     Ok(())
 }
 
-/// Returns a future for each signal that terminates this process. The result of the future is the
-/// signal's number. Signals that the process ignores since its start, as with `nohup`, are left
-/// out.
+/// Returns a future for each signal that terminates this process. The future resolves to the
+/// signal's number. Signals that were already ignored when the process started, as with `nohup`,
+/// are left out.
 fn termination_signals() -> anyhow::Result<FuturesUnordered<impl Future<Output = i32>>> {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let signals = FuturesUnordered::new();
@@ -84,14 +84,15 @@ fn termination_signals() -> anyhow::Result<FuturesUnordered<impl Future<Output =
     Ok(signals)
 }
 
-/// Whether a process with this `/proc/PID/status` ignores the signal.
+/// Whether a process ignores `signal`. `status` is the content of the process's `/proc/PID/status`.
 fn is_ignored(status: &str, signal: i32) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
     mask.is_some_and(|mask| (mask >> (signal - 1)) & 1 == 1)
 }
 
-/// The advice to keep the keys, because a backup is of little use without them.
+/// The message that tells the operator to keep the encryption keys, because a backup is of little
+/// use without them.
 const KEYS_ADVICE: &str = "\
 keep credentials.json of `hearth up`, or HEARTH_SESSION_KEY and the root credentials, in another place: they are not in the file, and \
 the backup cannot be restored without them";
@@ -107,10 +108,10 @@ fn summary(manifest: &Manifest) -> String {
     )
 }
 
-/// Returns the name that the file has until it is complete.
+/// Returns the temporary path to which the backup is written until it is complete.
 fn temporary_path(file: &Path) -> anyhow::Result<PathBuf> {
-    // Without this check the data would be written beside the directory, perhaps on a controller's
-    // own disk. In the end the file could not get its name.
+    // Reject a directory now. Otherwise the whole backup would be written next to it, perhaps on a
+    // controller's own disk, and only the final rename would fail.
     if file.is_dir() {
         bail!(
             "{} is a directory: name the file to create in it",
@@ -125,7 +126,8 @@ fn temporary_path(file: &Path) -> anyhow::Result<PathBuf> {
     Ok(file.with_file_name(temporary))
 }
 
-/// Writes, checks and syncs the file, and then gives it its final name.
+/// Downloads the backup to the temporary file, verifies and syncs that file, and then renames it to
+/// its final name.
 async fn download(
     at: &MembersArgs,
     temporary: &Path,
@@ -137,7 +139,7 @@ async fn download(
         temporary.to_owned(),
         Progress::new(clock, "checked").into_fn(),
     );
-    // The check runs on another thread, so that this one still reacts to signals.
+    // Verify the backup on a blocking thread, so that this task still reacts to signals.
     let verified = blocking::run(move || backup::verify(&received, &mut progress)).await?;
     let manifest = verified.context("the backup from the controller is incomplete")?;
     std::fs::rename(temporary, file).with_context(|| format!("writing {}", file.display()))?;
@@ -194,14 +196,16 @@ async fn receive(at: &MembersArgs, temporary: &Path, clock: &SharedClock) -> any
         .with_context(|| format!("writing {}", temporary.display()))
 }
 
-/// Waits until all data is on the disk. Only `flush` returns the result of the last write.
+/// Waits until all data is on the disk. `flush` is called first, because only it reports a failure
+/// of the last write.
 async fn synced(out: &mut tokio::fs::File) -> std::io::Result<()> {
     out.flush().await?;
     out.sync_all().await
 }
 
-/// Returns the leader. It has applied the most records. Only the leader can prevent the deletion of
-/// blobs in a shared store.
+/// Returns the address of the Raft leader and a channel to it. A backup prefers the leader because
+/// it has applied the most log records, and because only the leader can prevent the deletion of
+/// blobs in a shared blob store.
 async fn leader(at: &MembersArgs) -> anyhow::Result<(String, members::Channel)> {
     let (addr, channel) = members::find(at).await?;
     let mut client = ClusterAdminClient::new(channel.clone());
@@ -218,8 +222,8 @@ async fn leader(at: &MembersArgs) -> anyhow::Result<(String, members::Channel)> 
                 data_dir: at.data_dir.clone(),
                 tls_dir: at.tls_dir.clone(),
             };
-            // The leader need not be reachable from here: any controller can serve the backup,
-            // except for a shared store.
+            // If the leader is unreachable from here, fall back to the controller that responded.
+            // Any controller can serve the backup, unless the blob store is shared.
             Ok(members::find(&at).await.unwrap_or((addr, channel)))
         }
         Some(_) | None => Ok((addr, channel)),
@@ -271,8 +275,8 @@ pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     if let Some(account) = args.account_id.clone().or_else(|| only_account(&restored)) {
         cluster.account_id = account;
     }
-    // If other machines reach the address, `hearth up` will not run the controller. So it needs no
-    // cluster.json.
+    // Only `hearth up` needs cluster.json. With `--addr`, the restored controller is run by `hearth
+    // controller` instead, so the file is not written.
     if args.addr.is_none() {
         let bytes = serde_json::to_vec_pretty(&cluster).context("encoding cluster.json")?;
         write_atomic(&data_dir.join("cluster.json"), &bytes, 0o644)
@@ -282,9 +286,9 @@ pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Rejects an address that other machines cannot connect to. The address is stored in the cluster.
-/// Controllers that join later know this controller only by that address, even if its options name
-/// another one by then.
+/// Rejects a controller address that other machines cannot connect to. The address is stored in the
+/// cluster's metadata. Controllers that join later use only the stored address, even if this
+/// controller's options name another one by then.
 fn check_addr(addr: &str) -> anyhow::Result<()> {
     let is_host = |host: &str| host.starts_with('[') || !(host.is_empty() || host.contains(':'));
     let is_port = |port: &str| port.parse::<u16>().is_ok_and(|port| port > 0);
@@ -300,7 +304,7 @@ fn check_addr(addr: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the account of the functions, if they all belong to one account.
+/// Returns the account that owns the restored functions, if they all belong to one account.
 fn only_account(restored: &RestoreSummary) -> Option<String> {
     match restored.accounts.as_slice() {
         [account] => Some(account.to_string()),
@@ -308,16 +312,17 @@ fn only_account(restored: &RestoreSummary) -> Option<String> {
     }
 }
 
-/// The advice about the key of the backup, for controllers that `hearth up` does not run.
-/// `session_key` of the node crate derives the key.
+/// The message that tells the operator how to supply the session key that decrypts the backup, for
+/// controllers that `hearth up` does not run. It describes the key derivation that `session_key` in
+/// the node crate implements.
 const SESSION_KEY_ADVICE: &str = "\
 the controller decrypts the backup with the old cluster's HEARTH_SESSION_KEY: have it in the environment of the controller.
 `hearth up` makes it of the secret_access_key in credentials.json; with that as SECRET:
   printf 'hearth iam session key\\n' | openssl dgst -sha256 -hmac \"$SECRET\" -r | cut -d' ' -f1
 ";
 
-/// Returns the next steps for the operator. If other machines reach the address, the controller
-/// runs from a separate file.
+/// Returns the instructions that the operator sees after a restore. With `--addr` the controller is
+/// started from its own configuration file, and otherwise by `hearth up`.
 fn advice(
     args: &RestoreArgs,
     data_dir: &Path,
@@ -393,7 +398,7 @@ impl Progress {
                 self.reported_ms = now;
                 let mib = |bytes: u64| bytes / (1024 * 1024);
                 let (what, done, total) = (self.what, mib(done), mib(total));
-                // The terminal may be closed.
+                // Ignore a write error, because the terminal may have been closed.
                 let _ = writeln!(std::io::stderr(), "{what} {done} of {total} MiB");
             }
         }

@@ -1,4 +1,5 @@
-//! The command line. The TOML file of a role has all its other options.
+//! The command-line commands and flags. All other options of a node are in the TOML file of its
+//! role.
 
 mod up;
 

@@ -1,5 +1,5 @@
-//! The root credentials of a cluster on one machine. They come from the environment. Otherwise they
-//! are generated once and stored.
+//! The root credentials of a cluster on one machine. They are read from environment variables if
+//! those are set. Otherwise they are generated once and stored in a file.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// The environment variable with the access key id.
 pub(crate) const ACCESS_KEY_VAR: &str = "HEARTH_ACCESS_KEY_ID";
-/// The environment variable with the secret.
+/// The environment variable with the secret access key.
 pub(crate) const SECRET_VAR: &str = "HEARTH_SECRET_ACCESS_KEY";
 
 /// The environment variable with the key that encrypts session tokens.
@@ -20,20 +20,21 @@ const SESSION_KEY_VAR: &str = "HEARTH_SESSION_KEY";
 /// the nodes that it starts.
 pub(crate) const DERIVED_KEY_VAR: &str = "HEARTH_DERIVED_SESSION_KEY";
 
-/// Returns the key that `hearth up` has derived for this process. It is empty if `hearth up` did
-/// not start the process.
+/// Returns the session key that `hearth up` derived from the root credentials and passed to this
+/// process. It is empty if `hearth up` did not start the process.
 pub(crate) fn derived_key() -> Secret {
     Secret(std::env::var(DERIVED_KEY_VAR).unwrap_or_default())
 }
 
-/// Chooses the session key: from the options, else from the environment, else `derived`. If a key
-/// other than `derived` is chosen, `derived` is returned, because some stored ciphertexts may still
-/// need it.
+/// Sets `key` to the session key to use: its value from the options, else the environment variable,
+/// else `derived`. Returns `derived` if another key was chosen, because stored data may still be
+/// encrypted with the derived key.
 pub(crate) fn choose_session_key(key: &mut Secret, derived: &Secret) -> Option<Secret> {
     if key.0.is_empty() {
         key.0 = std::env::var(SESSION_KEY_VAR).unwrap_or_default();
     }
-    // Compose files and systemd units set a variable without a value to an empty string.
+    // An empty value counts as unset, because Compose files and systemd units set a variable
+    // without a value to an empty string.
     if key.0.is_empty() {
         key.clone_from(derived);
     }
@@ -90,7 +91,7 @@ pub(crate) fn load_or_create(file: &Path, node_env: &NodeEnv) -> anyhow::Result<
     }
 }
 
-/// Returns the key pair that a file has, if there is one.
+/// Returns the key pair that is stored in a credentials file, if there is one.
 pub(crate) fn stored(file: &Path) -> Option<Credentials> {
     let bytes = std::fs::read(file).ok()?;
     serde_json::from_slice(&bytes).ok()

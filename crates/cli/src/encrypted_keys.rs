@@ -1,5 +1,6 @@
-//! Decrypts the keys for environment variables. A key service (KMS) has encrypted them, so that no
-//! options file holds them in plaintext. They are decrypted once, before the controller starts.
+//! Decrypts the keys that protect functions' environment variables. These keys are themselves
+//! encrypted by a key management service (KMS), so that no options file holds them in plaintext.
+//! They are decrypted once, before the controller starts.
 
 use anyhow::Context as _;
 use hearth_aws_client::{EndpointOptions, Kms};
@@ -12,8 +13,8 @@ use crate::credentials::choose_session_key;
 /// The prefix of an encrypted key. The rest is KMS's `CiphertextBlob`.
 const ENCRYPTED_PREFIX: &str = "kms:";
 
-/// Completes a controller's keys from the environment and from the key service. `derived` is the key
-/// that `hearth up` derives from the root credentials.
+/// Fills in a controller's encryption keys from the environment, and decrypts those that KMS has
+/// encrypted. `derived` is the key that `hearth up` derives from the root credentials.
 pub(crate) async fn resolve(
     options: &mut Options,
     derived: &Secret,

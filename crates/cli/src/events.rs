@@ -20,12 +20,12 @@ mod entry;
 
 use entry::MessageEntry;
 
-/// The longest wait for a response from the controllers. A leader may have to be elected first.
+/// The timeout of a request to the controllers. It leaves time for a leader election.
 const DEADLINE: Duration = Duration::from_secs(8);
 /// The maximum number of events that one request redrives.
 const REDRIVEN: u32 = 1_000;
 
-/// The services that deliver messages, by their names in commands.
+/// The names by which the command line refers to the services that deliver messages.
 pub(crate) const SERVICES: [&str; 9] = [
     "lambda",
     "sns",
@@ -102,8 +102,8 @@ async fn redrive(log: &mut MessageLogHandle, request_ids: &[String]) -> anyhow::
     Ok(())
 }
 
-/// Runs all failed events again, the oldest first. Events that fail again in the meantime are not
-/// run once more.
+/// Redrives (retries) all failed events, the oldest first. Each event is redriven only once, even
+/// if it fails again while this function runs.
 async fn redrive_all(log: &mut MessageLogHandle, selection: &EventSelection) -> anyhow::Result<()> {
     let mut redriven = BTreeSet::<String>::new();
     loop {
@@ -124,7 +124,7 @@ async fn redrive_all(log: &mut MessageLogHandle, selection: &EventSelection) -> 
     }
 }
 
-/// A client of the message log, with the controller that serves the requests.
+/// A gRPC client of the message log, and the address of the controller that it is connected to.
 struct MessageLogHandle {
     addr: String,
     client: MessageLogClient<ClusterChannel>,
@@ -174,8 +174,9 @@ impl MessageLogHandle {
         Ok((entries.collect::<anyhow::Result<_>>()?, reply.truncated))
     }
 
-    /// Returns the message with an id. For the id that `PutEvents`, `Publish` or `SendMessage`
-    /// returned, these are the deliveries and the dead letters among the oldest messages.
+    /// Returns the message with this id. If the id is one that `PutEvents`, `Publish` or
+    /// `SendMessage` returned, returns the deliveries and dead letters that originate from it
+    /// instead. Only the oldest messages of the log are searched for those.
     async fn show(&mut self, request_id: &str) -> anyhow::Result<Vec<MessageEntry>> {
         let id = request_id.to_owned();
         let request = pb::FindMessageRequest { id };
@@ -227,7 +228,8 @@ fn shown(entries: &[MessageEntry], json: bool) -> anyhow::Result<String> {
     Ok(table)
 }
 
-/// Returns the kind and the name in a request for some messages.
+/// Converts the command line's filter into the target kind and target name by which the message log
+/// selects messages.
 fn kind_and_name(selection: &EventSelection) -> (&str, String) {
     match selection {
         EventSelection {
@@ -241,7 +243,7 @@ fn kind_and_name(selection: &EventSelection) -> (&str, String) {
             service: Some(name),
             ..
         } if name == "lambda" => (FUNCTIONS, String::new()),
-        // The log has the name of the service's client in the SDKs.
+        // The message log names a service as the AWS SDKs do, so `events` is `eventbridge` there.
         EventSelection {
             service: Some(name),
             ..

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::credentials;
 
-/// The longest wait for the API server. Kubernetes runs the command again after a failure.
+/// The timeout for the Kubernetes API server. After a failure, Kubernetes runs the command again.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// The length of the key that encrypts sessions and environment variables.
 const SESSION_KEY_CHARS: usize = 40;
@@ -52,7 +52,8 @@ pub(crate) async fn run(args: SecretsArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the keys that the chart's pods read.
+/// Generates the data of the root Secret, which the Helm chart's pods read: the root credentials
+/// and the session key.
 fn root(node_env: &NodeEnv) -> Value {
     let root = credentials::generate(node_env);
     json!({
@@ -62,7 +63,7 @@ fn root(node_env: &NodeEnv) -> Value {
     })
 }
 
-/// The API server, as a pod reaches it.
+/// A client of the Kubernetes API server, for use inside a pod.
 #[derive(Debug)]
 struct KubernetesApi {
     client: Client,
@@ -98,8 +99,8 @@ impl KubernetesApi {
     }
 
     async fn create(&self, name: &str, data: &Value) -> anyhow::Result<()> {
-        // The Secret has no labels. Argo CD finds the objects of an application by a label, and
-        // deletes those that the chart does not have.
+        // The Secret deliberately has no labels. Argo CD finds an application's objects by label,
+        // and would delete the Secret because it is not in the Helm chart.
         let secret = json!({
             "apiVersion": "v1",
             "kind": "Secret",

@@ -28,8 +28,8 @@ use crate::cli::{Cli, Command};
 
 fn main() -> ExitCode {
     let command = match Cli::parse().command {
-        // These commands run before any thread exists. Both enter namespaces, and a process with
-        // threads may not do that.
+        // These two commands run before any thread is started, because they enter Linux namespaces,
+        // which a multithreaded process may not do.
         Command::Spawner => return hearth_worker::sandbox::native::spawner::main(),
         Command::OciShim => return hearth_worker::sandbox::oci::shim::main(),
         command => command,
@@ -47,7 +47,7 @@ fn main() -> ExitCode {
     };
     let outcome = runtime.block_on(run(command));
     runtime.shutdown_timeout(std::time::Duration::from_secs(2));
-    // Tasks may have logged after the role has stopped.
+    // Flush the log again, because tasks may have logged after the node stopped.
     hearth_node::telemetry::flush_log();
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

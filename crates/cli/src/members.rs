@@ -19,14 +19,14 @@ pub(crate) type Channel = ClusterChannel;
 
 /// The longest wait for a controller's list of the members.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(3);
-/// The timeout of a removal. It waits for copies of code, so this is longer than the controllers'
-/// own limit.
+/// The timeout of a request to remove a controller. A removal waits until function code has been
+/// copied, so this timeout is longer than the one that the controllers apply themselves.
 const REMOVE_DEADLINE: Duration = Duration::from_secs(130);
-/// The timeout of one request to add a controller. The response normally comes sooner, and names
-/// the data that the controller still lacks.
+/// The timeout of one request to add a controller. The response normally arrives before the
+/// timeout, and names the data that the new controller still lacks.
 const ADD_DEADLINE: Duration = Duration::from_secs(45);
-/// The total timeout of all requests to add a controller. The new controller gets the log and the
-/// code of all functions.
+/// The total timeout of all requests to add a controller. It is long because the new controller
+/// must receive the Raft log and the code of all functions.
 const ADD_LIMIT: Duration = Duration::from_secs(600);
 /// The pause between two requests to add a controller.
 const ADD_PAUSE: Duration = Duration::from_secs(1);
@@ -63,9 +63,9 @@ fn check_response(
     }
 }
 
-/// Repeats the request until the new controller votes, and writes the reason for the wait to
-/// standard error. Each request continues the work of the earlier ones, even of those of another
-/// command.
+/// Repeats the request to add a controller until the new controller is a Raft voter, and prints
+/// what it is waiting for to standard error. Each request resumes the work of earlier requests,
+/// even those from an earlier run of the command.
 async fn add(
     at: &MembersArgs,
     request: pb::AddControllerRequest,
@@ -82,8 +82,8 @@ async fn add(
                         done => return check_response(&addr, done),
                     }
                 }
-                // Controllers may be restarted in the meantime, but one of them must respond
-                // initially.
+                // Fail if no controller responds to the first attempt. Later connection errors are
+                // retried, because controllers may be restarting.
                 Err(error) if shown.is_empty() => return Err(error),
                 Err(error) => error.to_string(),
             };
@@ -128,8 +128,8 @@ fn is_retryable(code: Code) -> bool {
     }
 }
 
-/// Returns the first controller that responds. It forwards requests to the leader if only the
-/// leader can handle them.
+/// Returns the address of the first controller that responds, and a channel to it. That controller
+/// need not be the leader, because it forwards requests that only the leader can handle.
 pub(crate) async fn find(at: &MembersArgs) -> anyhow::Result<(String, ClusterChannel)> {
     let (identity, addrs) = known(at)?;
     let net = operator::net(at.tls_dir.as_deref(), &at.data_dir)?;

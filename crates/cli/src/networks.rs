@@ -43,7 +43,7 @@ pub(crate) enum NetworksCommand {
     },
 }
 
-/// The cluster and the account.
+/// The options that select the cluster and the account that owns the networks.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct NetworkOwnerArgs {
     /// The account whose functions may join the networks.

@@ -15,9 +15,9 @@ use crate::cli::{DrainArgs, ForgetArgs, MembersArgs, NodesArgs};
 use crate::members::find;
 use crate::show;
 
-/// The longest wait for a response from the controllers. A leader may have to be elected first.
+/// The timeout of a request to the controllers. It leaves time for a leader election.
 const DEADLINE: Duration = Duration::from_secs(8);
-/// The time between two checks of a drain.
+/// The interval at which a draining node is polled for remaining work.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) async fn list(args: NodesArgs) -> anyhow::Result<()> {
@@ -56,8 +56,8 @@ pub(crate) async fn drain(args: DrainArgs) -> anyhow::Result<()> {
     let mut others = controllers.cycle();
     let check = async || {
         let received = summary(channel.clone()).await;
-        // The controller may be restarted in the meantime. If no other controller can be reached,
-        // the same one is asked again.
+        // The controller may be restarting, so switch to another one after an error. If no other
+        // controller can be reached, the same one is polled again.
         if received.is_err()
             && let Some(other) = others.next()
         {
@@ -81,8 +81,8 @@ pub(crate) async fn drain(args: DrainArgs) -> anyhow::Result<()> {
 }
 
 /// Waits until the node has no work left: a worker has no invocations and no sandboxes, and a
-/// controller is not the leader. For a gateway the number of its clients is not known here. Its
-/// `/metrics` report it.
+/// controller is not the leader. A gateway's open clients cannot be seen from here; only its
+/// `/metrics` endpoint reports them.
 async fn wait(
     node: &NodeSummary,
     limit: Duration,
@@ -115,7 +115,7 @@ fn not_done(node: &NodeSummary, left: RemainingWork, limit: Duration) -> String 
     }
 }
 
-/// Returns the message after the wait for a drain.
+/// Returns the message that is printed when the wait for a draining node is over.
 fn drained(node: &NodeSummary) -> String {
     match node.role.as_str() {
         "gateway" => format!(
@@ -131,8 +131,8 @@ fn drained(node: &NodeSummary) -> String {
 enum RemainingWork {
     Nothing,
     Work,
-    /// The node is silent. It may have exited, or it may still run functions while no controller
-    /// can reach it.
+    /// The leader has not heard from the node recently. The node may have exited, or it may still
+    /// run functions while no controller can reach it.
     Unknown,
 }
 
@@ -140,8 +140,8 @@ enum RemainingWork {
 /// reported to the leader. A new leader may not have received that report yet. A forgotten node has
 /// no work.
 fn remaining_work(node: &NodeSummary, applied: u64, summary: &ClusterSummary) -> RemainingWork {
-    // A controller that has just started may not know the leader. It may not know the node either,
-    // until it has applied as many records as `applied`.
+    // Keep waiting if the responding controller is behind, as after a restart. It may not know the
+    // leader, and it may not know the node until it has applied the log up to the index `applied`.
     if summary.leader.is_none() || summary.applied < applied {
         return RemainingWork::Work;
     }

@@ -28,13 +28,13 @@ use crate::cli::RoleArgs;
 use crate::trust::{self, CertificateRenewer, LocalNodeInfo};
 use crate::{credentials, encrypted_keys};
 
-/// The distance between the uid ranges of two workers on one machine.
+/// The offset between the sandbox uid ranges of two workers on one machine.
 const UID_STRIDE: u32 = 134_217_728;
 /// The maximum number of sandboxes per worker. With this number the uid ranges of 30 workers fit
 /// below 2^32.
 const SANDBOXES_MAX: u32 = 2_048;
-/// The timeout for a gateway to discover its own address. The names of the controllers are resolved
-/// for this.
+/// The timeout for a gateway to discover its own IP address. The discovery can be slow because it
+/// resolves the controllers' host names.
 const OWN_ADDRESS_LIMIT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn controller(args: RoleArgs) -> anyhow::Result<()> {
@@ -55,8 +55,8 @@ pub(crate) async fn controller(args: RoleArgs) -> anyhow::Result<()> {
     };
     info!(addr = %controller.addr, "the controller started");
     let outcome = tokio::select! {
-        // A fatal error is also reported as a failure, so it is checked first. A graceful shutdown
-        // is not possible then.
+        // Check for a fatal error first, because it also triggers the failure branch below, whose
+        // graceful shutdown is impossible after a fatal error.
         biased;
         reason = controller.fatal() => {
             telemetry.shutdown().await;
@@ -126,7 +126,7 @@ pub(crate) async fn gateway(args: RoleArgs) -> anyhow::Result<()> {
     outcome.map(drop)
 }
 
-/// The ways in which a node can be asked to stop.
+/// Whether a stop signal is for this node alone or for all nodes of the cluster.
 #[derive(Clone, Copy, Debug)]
 enum StopScope {
     /// SIGTERM: only this node stops.
@@ -136,16 +136,16 @@ enum StopScope {
     WithAll,
 }
 
-/// Returns the result of `starting`, or `None` if the stop signal (`stop`) comes first. The first
-/// process of a container loses signals that it does not listen for. Such a node would accept work
-/// until it is killed.
+/// Returns the result of `starting`, or `None` if the stop signal (`stop`) comes first. The signal
+/// must be handled during startup because PID 1 of a container loses signals that it has no handler
+/// for. A node that missed the signal would accept work until it is killed.
 pub(crate) async fn unless_stopped<T>(
     stop: impl Future,
     starting: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<Option<T>> {
     tokio::select! {
-        // `stop` listens only after it was polled, and the start may use the thread for a long
-        // time. So `stop` is polled first.
+        // Poll `stop` first, because it listens for signals only after its first poll, and
+        // `starting` may block the thread for a long time.
         biased;
         _ = stop => Ok(None),
         started = starting => started.map(Some),
@@ -169,7 +169,8 @@ async fn wait_for_stop_or_failure(
     }
 }
 
-/// Renews a node's certificate in time. Without a renewer it waits for ever.
+/// Runs the task that renews a node's certificate before it expires. If `keeper` is `None`, the
+/// future never completes.
 pub(crate) async fn keep(keeper: Option<CertificateRenewer>) {
     match keeper {
         Some(keeper) => keeper.run().await,
@@ -185,8 +186,8 @@ pub(crate) async fn controller_cert_renewer(
 ) -> anyhow::Result<Option<CertificateRenewer>> {
     let peers: Vec<String> = options.peers.values().cloned().collect();
     let own = [options.listen.clone(), options.advertise.clone()];
-    // A controller that is added to a running cluster knows the others by the addresses in
-    // `join_at`.
+    // A controller that is added to a running cluster finds the existing controllers through
+    // `join_at` instead of `peers`.
     let controllers = if options.tls.join_at.is_empty() {
         peers.clone()
     } else {
@@ -227,7 +228,8 @@ pub(crate) async fn worker_cert_renewer(
 }
 
 /// Returns the renewer of a gateway's certificate, as [`controller_cert_renewer`] does for a
-/// controller. The port for clients is left out, because nodes do not use it.
+/// controller. The gateway's listen address is not among the cluster addresses passed on, because
+/// only clients connect to it, not other nodes.
 pub(crate) async fn gateway_cert_renewer(
     options: &hearth_gateway::Options,
     node_env: &NodeEnv,
@@ -244,7 +246,7 @@ pub(crate) async fn gateway_cert_renewer(
     trust::prepare(&options.tls, me, node_env).await
 }
 
-/// Starts a worker with the native driver.
+/// Starts a worker with the native sandbox driver.
 pub(crate) async fn start_worker(
     mut options: hearth_worker::Options,
     node_env: &NodeEnv,
@@ -259,8 +261,8 @@ pub(crate) async fn start_worker(
     };
     let name = format!("{}-{}", options.cluster_id, options.node_id);
     let mut native = NativeConfig::new(spawner, &name);
-    // The worker does not know its number on this machine. Its id gives different ranges to the
-    // workers of one cluster.
+    // Workers on one machine need separate uid ranges. A worker does not know which other workers
+    // share its machine, so it derives the range from its node id.
     native.uid_base += u32::try_from(options.node_id % 30).unwrap_or(0) * UID_STRIDE;
     native.sandboxes_max = SANDBOXES_MAX;
     native.scratch_dir = Some(options.data_dir.join("scratch"));
@@ -276,13 +278,15 @@ pub(crate) async fn start_worker(
         .context("starting the worker")
 }
 
-/// Starts a gateway that reports its real address to operators.
+/// Starts a gateway. If no `advertise` address is configured, it first discovers the address to
+/// show to operators.
 pub(crate) async fn start_gateway(
     mut options: hearth_gateway::Options,
     node_env: NodeEnv,
 ) -> Result<hearth_gateway::Gateway, hearth_gateway::StartError> {
     if options.advertise.is_empty() {
-        // Nodes do not use this address. So a gateway that cannot find it still starts.
+        // The advertised address is only shown to operators and no node connects to it, so the
+        // gateway still starts if the discovery fails.
         let (listen, controllers) = (options.listen.to_string(), options.controllers.clone());
         let finding = blocking::run(move || reachable_addr(&listen, &controllers));
         if let Ok(Ok(Ok(Some(own)))) = tokio::time::timeout(OWN_ADDRESS_LIMIT, finding).await {
@@ -292,10 +296,9 @@ pub(crate) async fn start_gateway(
     hearth_gateway::start(options, node_env).await
 }
 
-/// Returns the address at which others reach a node that listens on all addresses. It is the
-/// address from which the node reaches a controller. Returns `None` for a node that listens on a
-/// single address. If there is no route to a controller, the result is an error. That can happen
-/// while a machine starts.
+/// Returns the address at which others can reach a node that listens on a wildcard address: the
+/// local IP address of its route to a controller. Returns `None` if the node listens on a specific
+/// address. Fails if there is no route to any controller, which can happen while the machine boots.
 fn reachable_addr(listen: &str, controllers: &[String]) -> anyhow::Result<Option<String>> {
     let Ok(listen) = listen.parse::<SocketAddr>() else {
         return Ok(None);
@@ -311,19 +314,22 @@ fn reachable_addr(listen: &str, controllers: &[String]) -> anyhow::Result<Option
             SocketAddr::V6(_) => "[::]:0",
         };
         let socket = UdpSocket::bind(any).ok()?;
-        // This sends nothing. The kernel only chooses the address that it would send from.
+        // Connecting the socket sends no packet. It only makes the kernel choose the source
+        // address.
         socket.connect(addr).ok()?;
         Some(socket.local_addr().ok()?.ip())
     };
     let ways = controllers.iter().filter_map(way_to);
-    // A controller on the same machine may have a loopback address in the options.
+    // Prefer a non-loopback source address. A controller on the same machine may be configured with
+    // a loopback address, which other machines cannot use.
     let own = ways.min_by_key(IpAddr::is_loopback).with_context(|| {
         format!("no way to a controller is known, and so not where others reach this node, which listens on {listen}: name that in `advertise`")
     })?;
     Ok(Some(SocketAddr::new(own, listen.port()).to_string()))
 }
 
-/// Returns the native driver, with the OCI runtimes of the options.
+/// Returns the worker's sandbox drivers: the native driver and the OCI runtimes that the options
+/// configure.
 fn drivers(
     options: &hearth_worker::Options,
     native: Arc<NativeDriver>,
@@ -385,8 +391,8 @@ pub(crate) async fn stop_signal_of_child() {
     stop_requested(true).await;
 }
 
-/// Waits for SIGTERM or Ctrl-C. If the supervisor has exited, the process exits immediately. That
-/// counts as a crash.
+/// Waits for SIGTERM or Ctrl-C. If `tied` is set and the supervisor exits, this process exits
+/// immediately, as in a crash.
 async fn stop_requested(tied: bool) -> StopScope {
     let (Ok(mut terminate), Ok(mut interrupt)) = (
         signal(SignalKind::terminate()),
@@ -416,8 +422,8 @@ async fn supervisor_exited() {
     }
 }
 
-/// Waits until the other end of a pipe is closed. No thread reads the pipe, because the runtime
-/// would wait for that thread when the process exits.
+/// Waits until the other end of a pipe is closed. This avoids a blocking read on a thread, because
+/// the async runtime would wait for that thread when the process exits.
 async fn closed(pipe: OwnedFd) {
     let Ok(mut pipe) = pipe::Receiver::from_owned_fd(pipe) else {
         return;

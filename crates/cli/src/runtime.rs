@@ -52,7 +52,7 @@ async fn install(args: &InstallArgs) -> anyhow::Result<()> {
         let installed = || image::source(&dir, name).map(|source| source.reference);
         args.image.clone().or_else(installed)
     };
-    // All names are looked up before the first pack is built.
+    // Resolve all runtime names first, so that an unknown name fails before any pack is built.
     for name in &args.names {
         if image_of(name).is_none() {
             runtimes::recipe::find(name)?;
@@ -77,8 +77,8 @@ async fn install(args: &InstallArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Reads the table `registries` of a worker's options. Those given to `hearth up` have it in their
-/// table `worker`.
+/// Reads the `registries` table from a TOML options file. The table is at the top level in a
+/// worker's file, and inside the `worker` table in the file for `hearth up`.
 fn registries(file: Option<&Path>) -> anyhow::Result<RegistryOptions> {
     let Some(file) = file else {
         return Ok(RegistryOptions::default());

@@ -1,7 +1,7 @@
 //! `hearth try`: creates a function, invokes it and deletes it. This shows whether a cluster works.
 //!
-//! The command uses gRPC with a gateway, as any client may. `helm test` runs it in a pod, and `make
-//! test-k8s` runs it as load.
+//! The command calls a gateway over gRPC, as any client may. `helm test` runs it in a pod, and
+//! `make test-k8s` uses it to generate load.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -35,11 +35,12 @@ const ACTIVE_WITHIN: Duration = Duration::from_secs(120);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum number of distinct errors that are printed.
 const ERRORS_SHOWN: usize = 10;
-/// The function's role on clusters that accept any. It does not exist.
+/// The ARN of a role that does not exist. It is the function's execution role on clusters that do
+/// not check roles.
 const UNCHECKED_ROLE: &str = "arn:aws:iam::000000000000:role/hearth-try";
 const TRUST_POLICY: &str = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":{"Service":"lambda.amazonaws.com"},"Action":"sts:AssumeRole"}]}"#;
-/// The maximum number of attempts to create the function. Another gateway may not know a new role
-/// yet.
+/// The maximum number of attempts to create the function. Retries are needed because a newly
+/// created role may not have reached every gateway yet.
 const CREATE_ATTEMPTS: usize = 50;
 const EVENT: &[u8] = br#"{"hearth":"try"}"#;
 
@@ -113,9 +114,9 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Returns the credentials from the variables for nodes. Otherwise returns those from the variables
-/// for AWS clients, which `hearth up` prints. The latter may be keys of AWS. So they are only sent
-/// to the gateway of `AWS_ENDPOINT_URL`, for which they were set.
+/// Returns the root credentials from Hearth's own environment variables, or else from the `AWS_*`
+/// variables that `hearth up` prints. The `AWS_*` variables may hold real AWS keys, so they are
+/// used only if `gateway` is the host of `AWS_ENDPOINT_URL`, for which they were set.
 pub(crate) fn root_credentials(gateway: &str) -> anyhow::Result<Credentials> {
     if let Some(root) = credentials::from_env()? {
         return Ok(root);
@@ -206,8 +207,8 @@ impl GatewayTarget {
         Ok(body)
     }
 
-    /// Creates the function. If the cluster enforces roles, this first creates one without
-    /// permissions, and sets `has_role`.
+    /// Creates the function. If the cluster enforces execution roles, this first creates a role
+    /// without permissions, and sets `has_role`.
     async fn create_with_role(
         &self,
         name: &str,
@@ -278,7 +279,7 @@ impl GatewayTarget {
         Ok(())
     }
 
-    /// Invokes the function once, with a new connection, as a client that has just started.
+    /// Invokes the function once over a new connection, as a newly started client would.
     async fn invoke(&self, name: &str) -> anyhow::Result<()> {
         let request = pb::InvokeRequest {
             function_name: name.to_owned(),
@@ -352,7 +353,8 @@ impl TrialResults {
         self
     }
 
-    /// Returns the text for people and for scripts. The first line starts with both numbers.
+    /// Formats the results for people and for scripts. The first line has the number of invocations
+    /// and the number of failures.
     fn text(&self) -> String {
         let failed: u64 = self.failed.values().sum();
         let mut text = format!("{} invocations, {failed} failed", self.done + failed);
@@ -363,7 +365,7 @@ impl TrialResults {
     }
 }
 
-/// Returns the handler and the archive of a function that returns its event.
+/// Returns the handler name and the zip archive of a function that echoes its event.
 fn program(runtime: &str) -> anyhow::Result<(&'static str, Vec<u8>)> {
     let (handler, file, code) = if runtime.starts_with("python") {
         (

@@ -37,7 +37,8 @@ pub(crate) struct UsageArgs {
     gateway: Option<String>,
 }
 
-/// The first day of a month, and of the next one: `2026-12-01`.
+/// A calendar month as two dates such as `2026-12-01`: its first day, and the first day of the next
+/// month.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Month {
     start: String,
@@ -113,13 +114,15 @@ fn list(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
-/// Returns the key of a usage type in the attributes. Two services may have the same type.
+/// Returns the key of a usage type in `Bill::attributes`. The key includes the service, because two
+/// services may have usage types of the same name.
 fn type_key(service: &str, usage_type: &str) -> String {
     format!("{service}/{usage_type}")
 }
 
 impl Bill {
-    /// Adds the response to a request that groups a service's usage by resource and usage type.
+    /// Adds the rows of a Cost Explorer response to the bill. The response has one service's usage,
+    /// grouped by resource and usage type.
     fn add(&mut self, service: &str, response: &Value) {
         for result in list(&response["ResultsByTime"]) {
             self.is_estimated |= result["Estimated"] == true;
@@ -184,7 +187,8 @@ impl Bill {
     }
 }
 
-/// Returns the account of an ARN, and the rest with the service: `lambda:function:f`.
+/// Splits an ARN into its account and a short resource name that starts with the service, such as
+/// `lambda:function:f`.
 fn split_arn(arn: &str) -> (&str, String) {
     match Arn::parse(arn) {
         Some(arn) => (arn.account, format!("{}:{}", arn.service, arn.resource)),
@@ -216,7 +220,8 @@ impl CostExplorerClient {
         Ok(response)
     }
 
-    /// Returns the bill of a month. `filters` are expressions that all hold.
+    /// Returns the bill of a month. It covers only usage that matches all of the Cost Explorer
+    /// expressions in `filters`.
     async fn bill(&self, month: &Month, by_day: bool, filters: &[Value]) -> anyhow::Result<Bill> {
         let period = json!({"Start": month.start, "End": month.end});
         let equals = |service: &str| json!({"Dimensions": {"Key": "SERVICE", "Values": [service]}});
@@ -277,7 +282,7 @@ pub(crate) async fn run(args: UsageArgs) -> anyhow::Result<()> {
 mod tests {
     use super::*;
 
-    /// Returns the response of a gateway about a function.
+    /// Returns a sample bill, built from a Cost Explorer response with the usage of one function.
     pub(super) fn bill() -> Bill {
         let arn = "arn:aws:lambda:eu-west-1:123456789012:function:f";
         let response = json!({

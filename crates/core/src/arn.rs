@@ -8,11 +8,11 @@ use crate::ids::AccountId;
 /// The parts of an ARN. The default has only empty parts, so it names no resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Arn<'a> {
-    /// `aws` for all resources of a cluster.
+    /// The partition, which is `aws` for all resources of a cluster.
     pub partition: &'a str,
     /// The service's namespace, such as `sqs`.
     pub service: &'a str,
-    /// Empty for global resources, such as roles and buckets.
+    /// The region. It is empty for global resources, such as roles and buckets.
     pub region: &'a str,
     /// The owner's account id. Empty for buckets and APIs, `aws` for AWS managed policies.
     pub account: &'a str,
@@ -39,7 +39,8 @@ impl<'a> Arn<'a> {
         Self::parse(text).unwrap_or_default()
     }
 
-    /// Splits the ARN of a resource of one service. Returns `None` for other texts.
+    /// Parses an ARN of the given service. Returns `None` if the text is not an ARN or belongs to
+    /// another service.
     pub fn parse_for(service: &str, text: &'a str) -> Option<Self> {
         Self::parse(text).filter(|arn| arn.service == service)
     }

@@ -45,7 +45,7 @@ pub enum ControlRequest {
         architectures: Option<Vec<String>>,
         /// The expected revision. The request is rejected for any other one.
         revision_id: Option<String>,
-        /// Whether the controller only checks the request and changes nothing.
+        /// Whether the controller only validates the request, without applying it.
         dry_run: bool,
     },
     /// Changes a function's configuration. The reply is [`ControlReply::Function`].
@@ -54,7 +54,7 @@ pub enum ControlRequest {
         account: AccountId,
         /// The function.
         name: FunctionName,
-        /// The request's fields.
+        /// The configuration fields to change.
         patch: ConfigPatch,
         /// The expected revision. The request is rejected for any other one.
         revision_id: Option<String>,
@@ -89,7 +89,7 @@ pub enum ControlRequest {
         account: AccountId,
         /// The function.
         name: FunctionName,
-        /// The limit.
+        /// The number of concurrent executions to reserve, or `None` to remove the reservation.
         reserved: Option<u32>,
     },
     /// Changes a function's tags. The reply is the function.
@@ -103,10 +103,10 @@ pub enum ControlRequest {
         /// Tags to remove.
         remove: Vec<String>,
     },
-    /// Creates or updates a function, and then publishes a version of it. The reply is that of
-    /// `first`.
+    /// Creates or updates a function, and then publishes a version of it. The reply is the same as
+    /// for the inner request `first`.
     ThenPublish {
-        /// `CreateFunction` or `UpdateFunctionCode`.
+        /// The request to apply before publishing: `CreateFunction` or `UpdateFunctionCode`.
         first: Box<Self>,
     },
     /// Changes a function's versions, aliases or provisioned concurrency. The reply is
@@ -119,7 +119,8 @@ pub enum ControlRequest {
         /// The change.
         change: VersionChange,
     },
-    /// Changes a function's other settings. The reply is [`ControlReply::Function`].
+    /// Changes a function's settings other than code and configuration, such as its resource policy
+    /// or URL. The reply is [`ControlReply::Function`].
     ChangeAttached {
         /// The owner.
         account: AccountId,
@@ -128,36 +129,37 @@ pub enum ControlRequest {
         /// The change.
         change: Box<FunctionSettingsChange>,
     },
-    /// Applies a transaction on documents. The reply is [`ControlReply::Transacted`].
+    /// Applies a transaction to the document store. The reply is [`ControlReply::Transacted`].
     Transact {
         /// The checks and writes.
         transaction: Transaction,
     },
-    /// Applies a function write if a transaction's checks pass. The transaction's writes are
-    /// applied if the function write is accepted. The reply is that of `first`, or
-    /// [`ControlReply::Transacted`] with the check that failed.
+    /// Applies a function write and a document transaction together. The function write is applied
+    /// only if the transaction's checks pass, and the transaction's writes only if the function
+    /// write is accepted. The reply is that of `first`, or [`ControlReply::Transacted`] with the
+    /// check that failed.
     WithDocuments {
         /// The function write.
         first: Box<Self>,
         /// The checks and writes.
         transaction: Transaction,
     },
-    /// Tells the functions that reference a capacity provider which workers it selects now. The
-    /// reply is [`ControlReply::Done`].
+    /// Copies a capacity provider's current worker selector into the functions that reference the
+    /// provider. The reply is [`ControlReply::Done`].
     PlaceFunctions {
         /// The owner.
         account: AccountId,
         /// The provider and its selector.
         place: WorkerPlacement,
     },
-    /// Lists the versions of functions that reference an ARN, such as that of a capacity provider,
-    /// by function, `$LATEST` first. The reply is [`ControlReply::Dependents`].
+    /// Lists the function versions that reference an ARN, such as that of a capacity provider. They
+    /// are sorted by function, with `$LATEST` first. The reply is [`ControlReply::Dependents`].
     ListDependents {
         /// The owner.
         account: AccountId,
-        /// The ARN.
+        /// The ARN of the referenced resource.
         arn: String,
-        /// Versions after this one.
+        /// The pagination cursor: only versions after this function and version are listed.
         after: Option<(FunctionName, Version)>,
         /// The maximum number of versions.
         limit: usize,
@@ -169,8 +171,8 @@ pub enum ControlRequest {
         /// The documents to read.
         query: DocumentQuery,
     },
-    /// Returns a function's provisioned concurrency, from the leader's reports of the workers. The
-    /// reply is [`ControlReply::Provisioned`].
+    /// Returns the status of a function's provisioned concurrency, based on the reports that
+    /// workers have sent to the leader. The reply is [`ControlReply::Provisioned`].
     GetProvisioned {
         /// The owner.
         account: AccountId,
@@ -186,15 +188,17 @@ pub enum ControlRequest {
     ClusterStatus,
 }
 
-/// A change of a function's versions, aliases or provisioned concurrency. It is stored in the log
-/// in this form: variants and fields keep their meaning, and are only ever added.
+/// A change of a function's versions, aliases or provisioned concurrency. This type is serialized
+/// into the Raft log, so variants and fields may be added, but never removed or given another
+/// meaning.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VersionChange {
-    /// Publishes `$LATEST`, unless nothing has changed since the last time.
+    /// Publishes `$LATEST` as a new version, unless it is unchanged since the last published
+    /// version.
     Publish {
         /// The expected digest of the code, in base64. The request is rejected for any other one.
         code_sha256: Option<String>,
-        /// The description of the version, in place of the function's own.
+        /// The description of the new version. If it is `None`, the function's description is used.
         description: Option<String>,
         /// The expected revision. The request is rejected for any other one.
         revision_id: Option<String>,
@@ -212,7 +216,8 @@ pub enum VersionChange {
         version: Version,
         /// Free text.
         description: String,
-        /// Traffic weights of other versions.
+        /// The share of the alias's invocations that goes to each additional version, by version
+        /// number.
         weights: BTreeMap<u64, Weight>,
     },
     /// Updates the alias fields that the request sets.
@@ -223,7 +228,8 @@ pub enum VersionChange {
         version: Option<Version>,
         /// Free text.
         description: Option<String>,
-        /// Traffic weights of other versions.
+        /// The share of the alias's invocations that goes to each additional version, by version
+        /// number.
         weights: Option<BTreeMap<u64, Weight>>,
         /// The expected revision. The request is rejected for any other one.
         revision_id: Option<String>,
@@ -264,14 +270,14 @@ pub enum ControlReply {
     Functions {
         /// The functions.
         functions: Vec<Function>,
-        /// Whether there are more after the last one.
+        /// Whether more functions follow after this page.
         more: bool,
     },
     /// Versions of functions that reference an ARN.
     Dependents {
         /// The versions with their states.
         versions: Vec<(FunctionName, Version, State)>,
-        /// Whether there are more after the last one.
+        /// Whether more versions follow after this page.
         more: bool,
     },
     /// The revision of all documents that the transaction wrote, or the check that failed.
@@ -294,8 +300,8 @@ pub enum ControlReply {
 }
 
 impl ControlReply {
-    /// The name of the variant, for logs and errors: the values may hold the environments of
-    /// functions.
+    /// Returns only the variant's name, for logs and errors. The fields are left out because they
+    /// may contain functions' environment variables.
     pub fn variant(&self) -> String {
         let shown = format!("{self:?}");
         shown.chars().take_while(|c| c.is_alphanumeric()).collect()
@@ -343,27 +349,28 @@ pub struct NodeSummary {
     pub addr: String,
     /// Whether the leader has heard from the node recently.
     pub alive: bool,
-    /// Running sandboxes (workers).
+    /// The number of running sandboxes. Only workers report it.
     pub sandboxes: u32,
-    /// Memory not allocated to a sandbox, MB (workers).
+    /// The memory that is not allocated to a sandbox, in MB. Only workers report it.
     pub free_memory_mib: u64,
-    /// Memory for sandboxes, MB (workers).
+    /// The total memory for sandboxes, in MB. Only workers report it.
     #[serde(default)]
     pub memory_mib: u64,
-    /// Invocations in flight (workers).
+    /// The number of invocations in flight. Only workers report it.
     #[serde(default)]
     pub in_flight: u32,
-    /// Whether the node finishes its work and accepts no more, or is about to do so.
+    /// Whether the node is draining or about to drain: it finishes its current work and accepts no
+    /// more.
     #[serde(default)]
     pub draining: bool,
-    /// Milliseconds since the leader last heard from the node. `None` if it never did in its term,
-    /// and for other roles.
+    /// Milliseconds since the leader last heard from the node. `None` if the leader has not heard
+    /// from it in the current Raft term, and for nodes that are not workers.
     #[serde(default)]
     pub silent_ms: Option<u64>,
-    /// The node's release, if it is known.
+    /// The Hearth release that the node runs, if it is known.
     #[serde(default)]
     pub release: String,
-    /// The labels by which capacity providers select the node (workers).
+    /// The labels by which capacity providers select the node. Only workers have labels.
     #[serde(default, skip_serializing_if = "Labels::is_empty")]
     pub labels: Labels,
 }

@@ -1,6 +1,6 @@
-//! The error of all Hearth's interfaces: a fixed set of codes, and a message for the user without
-//! internal details. The codes of the protocols are elsewhere: `crates/aws-protocol` for AWS
-//! errors, `proto/src/status.rs` for gRPC.
+//! The error type of all Hearth's interfaces: a code from a fixed set, and a message for the user
+//! without internal details. The codes are mapped to AWS errors in `crates/aws-protocol`, and to
+//! gRPC statuses in `proto/src/status.rs`.
 
 use serde::{Deserialize, Serialize};
 
@@ -36,7 +36,7 @@ pub enum ErrorCode {
     MalformedPolicy,
     /// The named resource does not exist. Nothing happened.
     NotFound,
-    /// AWS's model has the operation, but Hearth does not. Nothing happened.
+    /// AWS's API model has the operation, but Hearth does not implement it. Nothing happened.
     NotImplemented,
     /// A resource policy is over its limit. Nothing happened.
     PolicyTooLong,
@@ -83,7 +83,7 @@ impl Error {
             reason: None,
         }
     }
-    /// Whether the error guarantees that nothing happened, and another attempt may succeed.
+    /// Whether the error guarantees that the request had no effect, and a retry may succeed.
     pub fn is_not_done(&self) -> bool {
         self.code == ErrorCode::Unavailable && self.reason.as_deref() == Some(NOT_DONE)
     }
@@ -99,8 +99,8 @@ impl Error {
 /// send the same request to another node.
 pub const NOT_DONE: &str = "NotDone";
 
-/// The end of the message when a controller of an earlier release cannot read an operation.
-/// Gateways look for this text.
+/// The suffix of the error message that is returned when a controller of an earlier release cannot
+/// parse an operation. Gateways recognize that error by this text.
 pub const UPGRADE_FIRST: &str = "finish the upgrade first";
 
 /// A result with this error.

@@ -1,4 +1,4 @@
-//! Members of AWS's service model that are stored as they were sent.
+//! Request fields from AWS's API model that are stored as the client sent them.
 
 use std::collections::BTreeMap;
 

@@ -26,18 +26,22 @@ pub enum PackageType {
 /// The code of a version: an archive or an image, by digest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CodeRef {
-    /// SHA-256 of the archive, its name in the blob store; or of the image's manifest.
+    /// The SHA-256 of the zip archive, which is also its key in the blob store. For an image, the
+    /// SHA-256 of its manifest.
     pub digest: Digest,
-    /// Size of the archive, bytes. Zero for an image, which its registry stores.
+    /// The size of the zip archive in bytes. It is zero for an image, because images stay in their
+    /// registry.
     pub size_bytes: u64,
-    /// Size of the unpacked code, bytes, as the archive states it. Zero if this was not read.
+    /// The size of the unpacked code in bytes, as the archive declares it. Zero if the size was not
+    /// read from the archive.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub unpacked_bytes: u64,
-    /// The reference of a container image in the request. It may point to another image by now. The
-    /// digest decides which image is run.
+    /// The container image reference as given in the request. Its tag may have moved to another
+    /// image since, so `digest` decides which image is run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// The signers of the archive, if a gateway found a signature and knows signers.
+    /// The result of verifying the archive's code signature. It is set only if the gateway found a
+    /// signature and has signing profiles to check it against.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signed: Option<Signature>,
     /// ARN of the key that AWS would encrypt the archive with (`SourceKMSKeyArn`). Here it is only
@@ -47,8 +51,8 @@ pub struct CodeRef {
 }
 
 impl CodeRef {
-    /// Returns AWS's `CodeSha256`: the digest in base64 for an archive, the digits of the digest
-    /// for an image.
+    /// Returns AWS's `CodeSha256`: the digest in base64 for an archive, and in hexadecimal for an
+    /// image.
     pub fn code_sha256(&self) -> String {
         match self.image {
             Some(_) => self.digest.to_string(),
@@ -73,17 +77,17 @@ pub struct FunctionConfig {
     pub description: String,
     /// The invocation timeout, in seconds.
     pub timeout_s: u32,
-    /// Memory limit of a sandbox, MB; CPU is in proportion.
+    /// The memory limit of a sandbox, in MB. The sandbox's CPU share is proportional to it.
     pub memory_mib: u32,
     /// Size of /tmp, MB.
     pub ephemeral_storage_mib: u32,
-    /// The environment. `None` when the user never sent one; AWS shows that differently from an
-    /// empty one.
+    /// The environment variables. `None` if the user never set any, which AWS's API shows
+    /// differently from an empty map.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environment: Option<BTreeMap<String, String>>,
-    /// The encrypted environment, in place of `environment`. The log, snapshots and backups store
-    /// it in this form. Controllers decrypt it for the nodes that need it. An encrypted environment
-    /// anywhere else means that its key is missing.
+    /// The encrypted environment variables, in place of `environment`. The Raft log, snapshots and
+    /// backups store them in this form, and controllers decrypt them for the nodes that need them.
+    /// If this field is set anywhere else, the decryption key is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed_environment: Option<String>,
     /// How the code is packaged.
@@ -94,17 +98,18 @@ pub struct FunctionConfig {
     /// Layer version ARNs in the order they are merged.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub layers: Vec<String>,
-    /// The archives of the layers, in the same order. A deleted layer version stays with the
-    /// functions that reference it.
+    /// The archives of the layers, in the order of `layers`. A function keeps its archive even
+    /// after the layer version is deleted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub layer_contents: Vec<CodeRef>,
-    /// Fields that are validated and stored: name in the model -> its JSON text. Workers apply
-    /// `ImageConfig`. `DeadLetterConfig` is the destination of failed events. `TenancyConfig` says
-    /// that tenants share no sandbox. `VpcConfig` names their network. The others have no effect.
+    /// The remaining API fields, validated and stored as JSON text under their names in the API
+    /// model. Workers apply `ImageConfig`. `DeadLetterConfig` is the destination of failed events.
+    /// `TenancyConfig` gives each tenant its own sandboxes. `VpcConfig` names the sandboxes'
+    /// network. The other fields have no effect.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub kept: BTreeMap<String, String>,
-    /// The workers that the function may run on: the selection of its capacity provider. The
-    /// controllers update this copy when the provider changes.
+    /// The workers that the function may run on, as a copy of its capacity provider's selector. The
+    /// controllers update the copy when the provider changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub place: Option<Box<WorkerPlacement>>,
 }
@@ -136,7 +141,8 @@ impl FunctionConfig {
         provider(&self.kept)
     }
 
-    /// Returns the ARN of the queue or topic for failed events. An empty one removes it.
+    /// Returns the ARN of the dead-letter queue or topic for failed events. An empty ARN counts as
+    /// none, because that is how an update removes it.
     pub fn dead_letter(&self) -> Option<String> {
         #[derive(Deserialize)]
         #[serde(rename_all = "PascalCase")]
@@ -186,7 +192,8 @@ pub struct ConfigPatch {
     /// The layers that replace the current ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub layers: Option<NamedLayers>,
-    /// See [`FunctionConfig::place`]: that of the capacity provider, if `kept` names one.
+    /// The worker selector of the capacity provider, if `kept` names a provider. See
+    /// [`FunctionConfig::place`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub place: Option<Box<WorkerPlacement>>,
     /// See [`FunctionConfig::kept`]. A field in the request replaces the current one.
@@ -267,7 +274,7 @@ impl ConfigPatch {
     }
 }
 
-/// Whether a function can be invoked.
+/// The lifecycle state of a function, which determines whether it can be invoked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum State {
     /// The function is being created; invocations are rejected.
@@ -283,11 +290,11 @@ pub enum State {
 pub enum UpdateStatus {
     /// The function is still being created and was never updated.
     None,
-    /// The update is under way; the version before it still serves.
+    /// The update is in progress. Invocations still run the previous code and configuration.
     InProgress,
-    /// The updated version serves.
+    /// The update has completed. Invocations run the new code and configuration.
     Successful,
-    /// The update failed; the version before it still serves.
+    /// The update failed. Invocations still run the previous code and configuration.
     Failed(StateReason),
 }
 
@@ -303,9 +310,10 @@ pub struct StateReason {
 /// One version: a snapshot of code and configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FunctionVersion {
-    /// The version.
+    /// The version: `$LATEST` or a number.
     pub version: Version,
-    /// Log index of the last change. Together with the version it identifies a sandbox.
+    /// The Raft log index of the version's last change. Sandboxes are keyed by version and
+    /// generation, so a change leads to new sandboxes.
     pub generation: u64,
     /// The configuration.
     pub config: FunctionConfig,
@@ -317,7 +325,7 @@ pub struct FunctionVersion {
     pub revision_id: String,
 }
 
-/// A named resource owned by an account.
+/// A Lambda function with all its versions, aliases and settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Function {
     /// The owner.
@@ -349,10 +357,11 @@ pub struct Function {
     /// Aliases, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub aliases: BTreeMap<String, Alias>,
-    /// Provisioned concurrency, by the version or alias of the request.
+    /// The provisioned concurrency settings, by the version or alias that they were requested for.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub provisioned: BTreeMap<Qualifier, ProvisionedConcurrency>,
-    /// The other settings of the function, its versions and aliases.
+    /// The settings besides code and configuration, such as resource policies and URLs, of the
+    /// function, its versions and aliases.
     #[serde(default, skip_serializing_if = "FunctionSettings::is_empty")]
     pub attached: FunctionSettings,
     /// Log index of the newest change of versions, aliases, concurrency, tags or other settings.
@@ -377,7 +386,9 @@ impl Function {
         }
     }
 
-    /// Returns the pool that invocations of the function use when they find no provisioned permit.
+    /// Returns the function's on-demand concurrency pool: its reserved pool if it has reserved
+    /// concurrency, else the account's unreserved pool. Invocations use it when no provisioned
+    /// permit is free.
     pub fn pool(&self) -> PoolKey {
         match self.reserved_concurrency {
             Some(_) => PoolKey::reserved(&self.account, &self.name),

@@ -1,5 +1,5 @@
-//! Newtypes for identifiers, so that the compiler rejects an account in place of a function. The
-//! parser for names in requests is in `name`.
+//! Newtypes for identifiers, so that the compiler rejects mix-ups such as an account id in place of
+//! a function name. The parser for names in requests is in `name`.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -67,13 +67,13 @@ impl IdError {
     }
 }
 
-/// The twelve digits of an account, which owns functions. They are the first part of every key.
+/// A twelve-digit AWS account id. It is the first part of every resource's key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct AccountId(String);
 
 impl AccountId {
-    /// The digits of the platform's account: HEARTH on a telephone keypad.
+    /// The id of the platform's own account. Its first digits spell HEARTH on a telephone keypad.
     const PLATFORM: &'static str = "432784000000";
 
     /// Returns the account that owns the platform's own functions. No client is authenticated as
@@ -121,7 +121,7 @@ impl From<AccountId> for String {
     }
 }
 
-/// SHA-256 of a blob; its only name.
+/// The SHA-256 of a blob. Blobs are identified by this digest alone.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Digest(pub [u8; 32]);
@@ -199,25 +199,28 @@ macro_rules! number {
 
 display_as_inner!(AccountId);
 number!(
-    /// A node of the cluster. Its id is unique over all roles, and is never reused for another data
-    /// directory.
+    /// The id of a cluster node. It is unique across all roles, and is never reused for another
+    /// data directory.
     NodeId
 );
 number!(
-    /// One run of a worker process. A newer incarnation invalidates everything known about the
-    /// older one.
+    /// The number of one run of a worker process. A newer incarnation invalidates everything that
+    /// is known about the older one.
     Incarnation
 );
 number!(
-    /// Version of a grant: the log index of the entry that committed it.
+    /// The version of a grant of concurrency permits: the index of the Raft log entry that
+    /// committed the grant.
     GrantSequence
 );
 number!(
-    /// Monotonic milliseconds of one node's clock. They are comparable on that node alone.
+    /// A reading of one node's monotonic clock, in milliseconds. Values from different nodes cannot
+    /// be compared.
     MonotonicMs
 );
 number!(
-    /// Milliseconds since the Unix epoch. The proposer of a command sets them.
+    /// Milliseconds since the Unix epoch. In a Raft command, the node that proposes the command
+    /// sets the time.
     UnixMs
 );
 
@@ -292,7 +295,8 @@ impl TryFrom<String> for Version {
             return Ok(Self::Latest);
         }
         match value.parse() {
-            // `+1` and `01` are not versions: the displayed text must be the text of the request.
+            // Reject `+1` and `01`, so that a parsed version is always displayed exactly as it was
+            // written in the request.
             Ok(n) if n > 0 && !value.starts_with(['+', '0']) => Ok(Self::Number(n)),
             _ => Err(IdError {
                 what: "version",
@@ -316,15 +320,16 @@ impl From<Version> for String {
     }
 }
 
-/// The pool that a concurrency limit counts. An invocation uses exactly one pool.
+/// The key of a concurrency pool: a set of invocations that share one concurrency limit. An
+/// invocation counts against exactly one pool.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PoolKey {
     /// The owner.
     pub account: AccountId,
     /// The function that has the pool; `None` for the account's unreserved pool.
     pub function: Option<FunctionName>,
-    /// The published version with this provisioned concurrency; `None` for the function's reserved
-    /// pool.
+    /// The published version whose provisioned concurrency this pool is. `None` for a reserved or
+    /// unreserved pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provisioned: Option<u64>,
 }
@@ -380,17 +385,17 @@ pub struct VersionKey {
     pub function: FunctionName,
     /// The version.
     pub version: Version,
-    /// Log index of the last change of code or configuration. `$LATEST` gets new sandboxes after
-    /// each change.
+    /// The Raft log index of the last change of code or configuration. It is part of the key so
+    /// that `$LATEST` gets new sandboxes after each change.
     pub generation: u64,
-    /// The tenant that the sandboxes are for, if the function isolates tenants. `None` means the
-    /// version itself.
+    /// The tenant that the sandboxes are for, if the function isolates tenants. With `None`, the
+    /// key refers to the version as a whole.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<TenantId>,
 }
 
 impl VersionKey {
-    /// Returns the key of the version itself, for any tenant.
+    /// Returns this key with the tenant removed, so that it refers to the version as a whole.
     pub fn without_tenant(&self) -> Cow<'_, Self> {
         if self.tenant.is_none() {
             return Cow::Borrowed(self);

@@ -18,8 +18,8 @@ use crate::store::{Blob, DocumentType};
 /// Longest name of a layer, characters. The limit is from AWS's model.
 const NAME_MAX: usize = 140;
 
-/// The maximum number of statements in the policy of one version. The limit is ours. AWS limits the
-/// policy to 20 kB, and this number of statements stays below that.
+/// The maximum number of statements in the policy of one layer version. This limit is Hearth's own.
+/// It keeps the policy below AWS's size limit of 20 kB.
 pub const STATEMENTS_MAX: usize = 64;
 
 /// The name of a layer, unique in its account.
@@ -121,7 +121,7 @@ pub struct LayerVersion {
     pub description: LayerDescription,
     /// Time of the publication.
     pub created: UnixMs,
-    /// The policy for other accounts.
+    /// The resource policy that lets other accounts use this layer version.
     #[serde(default)]
     pub policy: LayerPolicy,
 }
@@ -138,17 +138,18 @@ impl DocumentType for LayerVersion {
 }
 
 impl LayerVersion {
-    /// The common prefix of a layer's document names.
+    /// Returns the prefix that the names of a layer's versions share in the document store.
     pub fn prefix(layer: &LayerName) -> String {
         format!("{layer}/")
     }
 
-    /// The name of the document: newer versions of a layer come before older ones.
+    /// Returns the name of a layer version in the document store. The version number is inverted,
+    /// so that newer versions sort before older ones.
     pub fn document_name(layer: &LayerName, version: u64) -> String {
         format!("{layer}/{:016x}", u64::MAX - version)
     }
 
-    /// The number of the version whose document has this name.
+    /// Parses the version number from a layer version's name in the document store.
     pub fn number(document: &str) -> Option<u64> {
         let (_, inverted) = document.split_once('/')?;
         let inverted = u64::from_str_radix(inverted, 16).ok()?;
@@ -156,7 +157,8 @@ impl LayerVersion {
     }
 }
 
-/// A layer. It remains when its versions are deleted, so that no number is reused.
+/// The record of a layer. It remains after all its versions are deleted, so that no version number
+/// is reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layer {
     /// The highest version number ever assigned.
@@ -237,8 +239,8 @@ impl LayerPolicy {
 pub struct LayerStatement {
     /// The principal: `*`, an account's number, or the ARN of an account's root.
     pub principal: String,
-    /// The organization that the account must belong to. There are no organizations here, so such a
-    /// statement allows no account.
+    /// The AWS organization that the account must belong to. Hearth has no organizations, so a
+    /// statement with this field allows no account.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub organization: Option<String>,
 }
@@ -260,10 +262,10 @@ impl LayerVersion {
         *account == self.account || statements.values().any(|s| s.allows(account))
     }
 
-    /// Adds a statement to the policy, which gets the revision `next`.
+    /// Adds a statement to the policy, and sets the policy's revision to `next`.
     ///
     /// # Errors
-    /// Another revision was expected, or the id is taken.
+    /// The current revision is not the expected one, or the statement id is taken.
     pub fn permit(
         &mut self,
         id: &str,
@@ -291,10 +293,10 @@ impl LayerVersion {
         Ok(())
     }
 
-    /// Removes a statement from the policy, which gets the revision `next`.
+    /// Removes a statement from the policy, and sets the policy's revision to `next`.
     ///
     /// # Errors
-    /// Another revision was expected, or there is no such statement.
+    /// The current revision is not the expected one, or there is no such statement.
     pub fn revoke(&mut self, id: &str, expected: Option<&str>, next: &str) -> Result<()> {
         self.policy.check_revision(expected)?;
         if self.policy.statements.remove(id).is_none() {

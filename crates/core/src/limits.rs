@@ -5,22 +5,23 @@
 pub const MEMORY_MIN_MIB: u32 = 128;
 /// Largest memory of a function, MB.
 pub const MEMORY_MAX_MIB: u32 = 10_240;
-/// Memory of a function without a setting, MB.
+/// The default memory of a function, in MB.
 pub const MEMORY_DEFAULT_MIB: u32 = 128;
 /// Memory at which a function has one whole vCPU, MB. "At 1,769 MB, a function has the equivalent
 /// of one vCPU."
 pub const MEMORY_PER_VCPU_MIB: u32 = 1_769;
-/// Timeout of a function without a setting, seconds.
+/// The default timeout of a function, in seconds.
 pub const TIMEOUT_DEFAULT_S: u32 = 3;
 /// Longest timeout that an operator can allow, seconds. It is AWS's limit.
 pub const TIMEOUT_MAX_S: u32 = 1_800;
-/// Longest init phase outside of an invocation, milliseconds.
+/// The timeout of a sandbox's init phase when it does not run as part of an invocation, in
+/// milliseconds.
 pub const INIT_TIMEOUT_MS: u64 = 10_000;
 /// Longest init phase for provisioned concurrency, milliseconds, unless the function's timeout is
 /// longer. "The time limit is 130 seconds or the configured function timeout (maximum 900 seconds),
 /// whichever is higher."
 pub const PROVISIONED_INIT_TIMEOUT_MS: u64 = 130_000;
-/// Size of /tmp of a function without a setting, MB.
+/// The default size of a function's /tmp, in MB.
 pub const EPHEMERAL_STORAGE_DEFAULT_MIB: u32 = 512;
 /// Largest /tmp, MB.
 pub const EPHEMERAL_STORAGE_MAX_MIB: u32 = 10_240;
@@ -51,29 +52,33 @@ pub const EVENT_RETRY_DELAY_MS: u64 = 60_000;
 pub const EVENT_BACKOFF_MIN_MS: u64 = 1_000;
 /// Longest wait after a throttle or system error, milliseconds.
 pub const EVENT_BACKOFF_MAX_MS: u64 = 300_000;
-/// Messages of one target that may wait or be leased, unless the operator sets another number.
-/// Hearth's own limit: AWS documents no limit for events.
+/// The default maximum number of queued or leased messages per target. The operator can change it.
+/// This limit is Hearth's own, because AWS documents no limit for events.
 pub const MESSAGES_PER_TARGET_DEFAULT: u32 = 100_000;
-/// Size of the message log, payloads included, bytes, unless the operator sets another. Hearth's
-/// own limit: it protects disk and memory.
+/// The default maximum size of the message log in bytes, payloads included. The operator can change
+/// it. This limit is Hearth's own, and protects disk and memory.
 pub const MESSAGE_LOG_BYTES_DEFAULT: u64 = 256 << 20;
-/// Approximate size of a message besides its payload and details, bytes. Hearth's own value: it
-/// limits the number of small messages.
+/// The fixed overhead in bytes that each message counts for, in addition to its payload and
+/// details. This value is Hearth's own, and bounds the number of small messages in the log.
 pub const MESSAGE_ENTRY_BYTES: u64 = 512;
-/// Messages that one request to the log may change. Hearth's own limit.
+/// The maximum number of messages that one request to the message log may change. This limit is
+/// Hearth's own.
 pub const MESSAGE_CHANGES_MAX: usize = 1_000;
 /// Longest id of a message, bytes. Hearth's own limit; a UUID has 36.
 pub const MESSAGE_ID_MAX_BYTES: usize = 64;
 /// Longest error message of a dead letter, bytes. "ErrorMessage (String): The first 1 KB of the
 /// error message."
 pub const DEAD_LETTER_MESSAGE_MAX_BYTES: usize = 1_024;
-/// Invocations of one function in one chain of requests. "If a function is invoked by the same
-/// triggering event more than 16 times, Lambda will stop the next invocation".
+/// The maximum number of invocations of one function in one chain of requests, for recursive loop
+/// detection. "If a function is invoked by the same triggering event more than 16 times, Lambda
+/// will stop the next invocation".
 pub const CHAIN_RUNS_MAX: u32 = 16;
-/// Functions of a chain that are counted. Hearth's own limit: it keeps the header short. A loop of
-/// more functions is not detected.
+/// The maximum number of distinct functions that recursive loop detection tracks in one chain of
+/// requests. This limit is Hearth's own, and keeps the trace header short. A loop of more functions
+/// is not detected.
 pub const CHAIN_FUNCTIONS_MAX: usize = 64;
-/// Longest trace header of an event, bytes. Hearth's own limit: it fits the longest chain.
+/// The maximum length of an event's trace header, in bytes. This limit is Hearth's own, and leaves
+/// room for the longest chain of functions that loop detection tracks.
 pub const TRACE_ID_MAX_BYTES: usize = 1_024;
 /// Largest archive in a request, bytes.
 pub const ZIPPED_MAX_BYTES: usize = 52_428_800;
@@ -96,8 +101,8 @@ pub const IMAGE_MANIFEST_MAX_BYTES: usize = 4 * 1024 * 1024;
 /// Largest request to the control API, bytes (base64 of the largest archive and the document around
 /// it).
 pub const CONTROL_REQUEST_MAX_BYTES: usize = 70_167_211;
-/// Largest request to an operation of the control API without an archive, bytes. Hearth's own
-/// limit: many times the largest policy or environment.
+/// The maximum size of a control API request that carries no zip archive, in bytes. This limit is
+/// Hearth's own, and is many times the size of the largest policy or environment.
 pub const DOCUMENT_REQUEST_MAX_BYTES: usize = 2 << 20;
 /// Largest environment, bytes of its JSON.
 pub const ENVIRONMENT_MAX_BYTES: usize = 4_096;
@@ -119,7 +124,7 @@ pub const IAM_USERS_MAX: usize = 5_000;
 pub const IAM_GROUPS_MAX: usize = 300;
 /// Maximum number of customer managed policies in an account.
 pub const IAM_POLICIES_MAX: usize = 1_500;
-/// Maximum number of versions of such a policy.
+/// Maximum number of versions of a customer managed policy.
 pub const IAM_POLICY_VERSIONS_MAX: usize = 5;
 /// Maximum number of policies attached to one role, user or group.
 pub const IAM_ATTACHED_MAX: usize = 10;
@@ -135,8 +140,8 @@ pub const IAM_INLINE_ROLE_MAX_CHARS: usize = 10_240;
 pub const IAM_INLINE_USER_MAX_CHARS: usize = 2_048;
 /// Maximum total length of a group's inline policies, in characters.
 pub const IAM_INLINE_GROUP_MAX_CHARS: usize = 5_120;
-/// Longest trust policy of a role, characters. AWS's default is 2,048; on request it allows up to
-/// this number.
+/// The maximum length of a role's trust policy, in characters. AWS's default quota is 2,048, which
+/// can be raised to this value on request.
 pub const IAM_TRUST_MAX_CHARS: usize = 4_096;
 /// Longest policy in a request for a session, characters.
 pub const SESSION_POLICY_MAX_CHARS: usize = 2_048;
@@ -153,13 +158,13 @@ pub const IAM_LIST_DEFAULT: usize = 100;
 pub const QUERY_REQUEST_MAX_BYTES: usize = 1 << 20;
 /// Concurrent executions of an account, unless the operator sets another number.
 pub const ACCOUNT_CONCURRENCY_DEFAULT: u32 = 1_000;
-/// Concurrent executions that always stay unreserved.
+/// The minimum number of an account's concurrent executions that must stay unreserved.
 pub const UNRESERVED_MIN: u32 = 100;
-/// Environments that a function may add in [`SCALE_OUT_SPAN_MS`], unless the operator sets another
-/// number. "1,000 execution environment instances every 10 seconds", refilled continuously, for
-/// each function.
+/// The default number of sandboxes that a function may add within [`SCALE_OUT_SPAN_MS`]. The
+/// operator can change it. AWS allows each function "1,000 execution environment instances every 10
+/// seconds", refilled continuously.
 pub const SCALE_OUT_DEFAULT: u32 = 1_000;
-/// See [`SCALE_OUT_DEFAULT`], milliseconds.
+/// The time window of the scale-out rate limit [`SCALE_OUT_DEFAULT`], in milliseconds.
 pub const SCALE_OUT_SPAN_MS: u64 = 10_000;
 /// Requests per second for each unit of concurrency, unless the operator sets another number. "10
 /// times your concurrency".
@@ -171,27 +176,33 @@ pub const SANDBOX_DESCRIPTORS: u64 = 1_024;
 /// Maximum number of processes and threads of a sandbox.
 pub const SANDBOX_PIDS: u32 = 1_024;
 
-/// Largest command in the metadata log, bytes. Hearth's own limit: the largest value of Secrets
-/// Manager fits. That is 65,536 bytes, as base64, encrypted, with its document.
+/// The maximum size of a command in the metadata Raft log, in bytes. This limit is Hearth's own. It
+/// fits the largest Secrets Manager value (65,536 bytes) after base64 encoding and encryption,
+/// together with its document.
 pub const COMMAND_MAX_BYTES: usize = 163_840;
-/// Largest metadata of one function's published versions and aliases together, bytes. Hearth's own
-/// limit: a function is one document, and every gateway and worker gets the whole of it. There is
-/// room for about 3,000 versions, or 400 with the largest environments.
+/// The maximum total size of the metadata of one function's published versions and aliases, in
+/// bytes. This limit is Hearth's own. It exists because a function is stored as one document, which
+/// every gateway and worker receives in full. There is room for about 3,000 versions, or 400 with
+/// the largest environments.
 pub const PUBLISHED_MAX_BYTES: usize = 2 * 1024 * 1024;
 /// Default page size of `ListFunctions`.
 pub const LIST_DEFAULT: usize = 50;
-/// Requests of one function that may wait in one gateway. Hearth's own limit: equal to the account
-/// limit, so that a burst waits for its cold starts and a flood is rejected.
+/// The maximum number of requests for one function that may wait in one gateway. This limit is
+/// Hearth's own. It equals the default concurrency limit of an account, so that a burst can wait
+/// for its cold starts while a larger flood is rejected.
 pub const QUEUE_PER_FUNCTION: usize = 1_000;
-/// Requests that may wait in one gateway, over all functions. Hearth's own limit: it protects
-/// memory at 6 MB payloads.
+/// The maximum number of requests that may wait in one gateway, across all functions. This limit is
+/// Hearth's own, and protects the gateway's memory, since a payload can have 6 MB.
 pub const QUEUE_PER_GATEWAY: usize = 10_000;
-/// Payload that one gateway may hold, bytes. Hearth's own limit.
+/// The maximum total size of the payloads that one gateway holds in memory, in bytes. This limit is
+/// Hearth's own.
 pub const PAYLOAD_BYTES_PER_GATEWAY: usize = 1 << 30;
-/// Payload of one frame between gateway and worker, bytes. Hearth's own limit: a 6 MB payload never
-/// delays small ones for long.
+/// The maximum payload of one frame between a gateway and a worker, in bytes. This limit is
+/// Hearth's own. Large payloads are split into frames so that a 6 MB payload never delays small
+/// ones for long.
 pub const FRAME_BYTES: usize = 65_536;
-/// The time without a renewal after which a worker serves no reserved pool (TTL_w), milliseconds.
+/// The duration of a worker's lease (TTL_w), in milliseconds. A worker that could not renew its
+/// lease for this long stops accepting invocations of functions with reserved concurrency.
 pub const WORKER_LEASE_MS: u64 = 30_000;
 
 /// Log groups of a Live Tail session: "You can include up to 10 log groups."

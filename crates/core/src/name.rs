@@ -134,8 +134,8 @@ pub struct FunctionRef {
 
 impl FunctionRef {
     /// Resolves a name, partial ARN or full ARN (each with an optional `:qualifier`) and the
-    /// separate `Qualifier` parameter. The text has already passed the model's pattern; this
-    /// function interprets it.
+    /// separate `Qualifier` parameter. The text must already have been validated against the
+    /// pattern in the Lambda API model.
     pub fn resolve(text: &str, qualifier: Option<&str>, scope: &NameScope) -> Result<Self, Error> {
         let invalid = || {
             Error::new(
@@ -174,8 +174,8 @@ impl FunctionRef {
             }
             (a, b) => a.or(b),
         };
-        // The model allows some names and qualifiers that no function can have: longer than 64
-        // characters, or with a dot.
+        // The Lambda API model's pattern allows some names and qualifiers that no function can
+        // have: longer than 64 characters, or with a dot.
         let unusual = |part: &str| {
             let known = |b: u8| b.is_ascii_alphanumeric() || b"-_.$".contains(&b);
             if part.is_empty() || !part.bytes().all(known) {
@@ -207,8 +207,8 @@ impl FunctionRef {
     }
 }
 
-/// Returns the region and the account of a function's name, and the rest of it. Every part before
-/// the name may be omitted, as in the model's pattern.
+/// Splits the colon-separated parts of a function reference into region, account and the rest.
+/// Every part before the function name may be omitted, as in the Lambda API model's pattern.
 fn locate<'a, 'b>(parts: &'b [&'a str]) -> (Option<&'a str>, Option<&'a str>, &'b [&'a str]) {
     let is_account = |part: &str| part.len() == 12 && part.bytes().all(|b| b.is_ascii_digit());
     let mut rest = match parts {
@@ -216,7 +216,8 @@ fn locate<'a, 'b>(parts: &'b [&'a str]) -> (Option<&'a str>, Option<&'a str>, &'
         all => all,
     };
     let mut region = None;
-    // An account follows a region. So a name with a qualifier is not read as a region.
+    // Treat the first part as a region only if an account id follows it. Otherwise the name in
+    // `name:qualifier` would be mistaken for a region.
     if let [first, account, _, ..] = rest
         && is_account(account)
     {

@@ -1,8 +1,8 @@
-//! Deliberately wrong rules, to test that the simulation finds them (`tests/sim`). Only the feature
-//! `planted-bugs` compiles them in, and no executable of this project enables it. Without the
-//! feature, every check here is false at compile time.
+//! Deliberately planted bugs, to test that the simulation finds them (`tests/sim`). Only the
+//! feature `planted-bugs` compiles them in, and no executable of this project enables it. Without
+//! the feature, every check here is false at compile time.
 
-/// A rule that can be broken.
+/// A deliberate bug that a simulation test can enable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum PlantedBug {
@@ -23,36 +23,38 @@ pub enum PlantedBug {
     IncarnationIgnored,
     /// A worker accepts grants from an earlier session with the leader.
     SessionIgnored,
-    /// The log is acknowledged before it is on disk.
+    /// A Raft log entry is acknowledged before it is on disk.
     AcknowledgedBeforeFsync,
-    /// A vote is granted but not written to disk.
+    /// A Raft vote is granted but not written to disk.
     VoteNotPersisted,
     /// A leader that restarts continues with its old vote (openraft's default).
     LeaderRestoreOn,
-    /// A controller renews without asking a quorum whether it still leads.
+    /// A controller renews a worker's lease without confirming with a quorum that it is still the
+    /// Raft leader.
     RenewalUnconfirmed,
     /// A sandbox may be used for another account's function of the same name.
     SandboxAcrossAccounts,
-    /// Reads are served from the local copy.
+    /// A controller serves reads from its local state without confirming that the state is up to
+    /// date.
     ReadsUnconfirmed,
     /// Grants are committed without a check of the limit.
     GrantsAboveLimit,
     /// A permit of an invocation that failed is not released.
     PermitLeaked,
-    /// A function continues to be served by its version before an update.
+    /// After an update, invocations of a function still run the code from before the update.
     OldVersionServed,
-    /// The log is purged before the snapshot is durable.
+    /// The Raft log is purged before the snapshot that replaces it is durable.
     SnapshotNotSynced,
     /// A transaction writes although the documents have changed since they were read.
     RevisionIgnored,
     /// The visibility timeout of a queue's messages is zero.
     HeldMessageLeased,
-    /// A queue delivers later messages of a group while a consumer holds earlier ones.
+    /// A FIFO queue delivers later messages of a message group while a consumer holds earlier ones.
     GroupOrderIgnored,
 }
 
 impl PlantedBug {
-    /// All wrong rules, in the order of the table in `tests/sim/README.md`.
+    /// All planted bugs, in the order of the table in `tests/sim/README.md`.
     pub const ALL: [Self; 21] = [
         Self::StaleGrantAccepted,
         Self::ShrinkBaseIgnored,
@@ -81,20 +83,20 @@ impl PlantedBug {
 #[cfg(feature = "planted-bugs")]
 static PLANTED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);
 
-/// Enables a wrong rule for the rest of the process.
+/// Enables a planted bug for the rest of the process's lifetime.
 #[cfg(feature = "planted-bugs")]
 pub fn plant(bug: PlantedBug) {
     PLANTED.store(bug as u8, std::sync::atomic::Ordering::Relaxed);
 }
 
-/// Whether the rule is broken in this process.
+/// Whether the bug is enabled in this process.
 #[cfg(feature = "planted-bugs")]
 #[must_use]
 pub fn is_planted(bug: PlantedBug) -> bool {
     PLANTED.load(std::sync::atomic::Ordering::Relaxed) == bug as u8
 }
 
-/// Whether the rule is broken in this process: never.
+/// Whether the bug is enabled in this process. Always false without the feature `planted-bugs`.
 #[cfg(not(feature = "planted-bugs"))]
 #[must_use]
 #[inline(always)]

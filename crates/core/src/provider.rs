@@ -20,7 +20,7 @@ pub const ARCHITECTURE_LABEL: &str = "architecture";
 /// The label with the type of a worker's machine. The operator chooses the value.
 pub const INSTANCE_TYPE_LABEL: &str = "instance-type";
 
-/// The names of the model fields that a provider stores.
+/// The names of the API request fields that are stored with a capacity provider.
 pub const STORED_FIELDS: [&str; 7] = [
     "CapacityProviderScalingConfig",
     "InstanceRequirements",
@@ -31,8 +31,9 @@ pub const STORED_FIELDS: [&str; 7] = [
     "VpcConfig",
 ];
 
-/// Longest selector, bytes. The limit is ours: every version that references the provider has a
-/// copy of the selector. The document with these copies is always sent whole.
+/// The maximum size of a worker selector, in bytes. This limit is Hearth's own. It exists because
+/// every function version that references the provider has a copy of the selector, and a function
+/// is always sent with all its versions.
 const SELECTOR_MAX_BYTES: usize = 512;
 
 /// Labels of a worker.
@@ -70,8 +71,8 @@ impl CapacityProvider {
         })
     }
 
-    /// Returns the provider updated with the fields that were sent. The scaling configuration keeps
-    /// its fields that were not sent.
+    /// Returns the provider updated with the fields that were sent. Within the scaling
+    /// configuration, fields that were not sent keep their values.
     pub fn updated(&self, fields: &ModelFields, at: UnixMs) -> Result<Self> {
         let mut members = self.members.clone().overridden_by(fields);
         let scaling = |members: &ModelFields| members.get::<Map<String, Value>>(SCALING);
@@ -98,8 +99,8 @@ impl CapacityProvider {
     }
 }
 
-/// Rejects fields with a selector that is too long. The check runs before a change is proposed,
-/// since every change in the log is applied.
+/// Rejects fields whose worker selector is too long. This check must run before the change is
+/// proposed, because a change that is in the Raft log is always applied.
 pub fn check_selector(fields: &ModelFields) -> Result<()> {
     let bytes = Selector::of(fields).metadata_bytes();
     if bytes > SELECTOR_MAX_BYTES {
@@ -139,7 +140,7 @@ impl PropagateTags {
     }
 }
 
-/// Checks the rules that the model's constraints do not express.
+/// Checks the rules that the constraints in AWS's API model do not cover.
 fn check(members: &ModelFields) -> Result<()> {
     let scaling: Map<String, Value> = members.get(SCALING).unwrap_or_default();
     let is_auto = scaling.get(MODE).is_some_and(|mode| mode == AUTO);
@@ -155,8 +156,8 @@ fn check(members: &ModelFields) -> Result<()> {
         ));
     }
     let tags: PropagateTags = members.get("PropagateTags").unwrap_or_default();
-    // The user expects these tags to select workers, but they would not. Without this error,
-    // functions would run on all workers.
+    // Reject explicit tags without the mode `Explicit`. The user expects them to select workers,
+    // but they would be ignored, so functions would run on all workers.
     if !tags.explicit_tags.is_empty() && !tags.is_explicit() {
         return Err(invalid(
             "ExplicitTags can be specified only when the Mode of PropagateTags is Explicit.",
@@ -296,7 +297,8 @@ pub fn own_provider<'a>(region: &str, account: &AccountId, arn: &'a str) -> Resu
     }
 }
 
-/// Returns AWS's error for a provider that does not exist. `asked` is the provider in the request.
+/// Returns AWS's error for a capacity provider that does not exist. `request` is the provider as
+/// the request names it.
 pub fn provider_not_found(request: &str) -> Error {
     Error::new(
         ErrorCode::NotFound,

@@ -22,7 +22,8 @@ pub enum Signature {
 }
 
 impl Signature {
-    /// Returns the version of the signing profile that is shown, which is the first.
+    /// Returns the ARN of the signing profile version that the API reports. If there are several
+    /// signatures, it is the first.
     pub fn profile(&self) -> Option<&str> {
         match self {
             Self::By(arns) => arns.first().map(String::as_str),
@@ -66,7 +67,8 @@ pub struct SigningFields {
 }
 
 impl SigningConfig {
-    /// Creates a new configuration. Its id comes from a UUID that the proposer chose.
+    /// Creates a code signing configuration. Its id is derived from `uuid`, which the proposer of
+    /// the Raft command chose.
     pub fn new(uuid: &str, members: &SigningFields, at: UnixMs) -> Self {
         let digits: String = uuid.chars().filter(|c| *c != '-').take(17).collect();
         let mut config = Self {

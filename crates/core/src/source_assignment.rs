@@ -1,7 +1,7 @@
-//! Assigns each mapping to one of the gateways that poll for work, so that a mapping's limits hold
-//! across the cluster and an idle queue is polled only once. Assignment uses highest random weight
-//! hashing (Thaler and Ravishankar, 1998), so that few mappings move when a gateway joins or
-//! leaves.
+//! Assigns each event source mapping to one of the gateways that poll for work, so that a mapping's
+//! limits hold across the cluster and an idle queue is polled only once. Assignment uses highest
+//! random weight hashing (Thaler and Ravishankar, 1998), so that few mappings move when a gateway
+//! joins or leaves.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -11,18 +11,19 @@ use crate::ids::{MonotonicMs, NodeId};
 /// Time without a request after which a gateway counts as absent, milliseconds. Gateways poll twice
 /// a second, so others take over a failed gateway's mappings within three seconds.
 const SILENT_MS: u64 = 2_000;
-/// The maximum gap between two requests that counts as silence. A leader that was paused has heard
-/// from no gateway, which does not make them absent.
+/// The cap on how much the time between two consecutive polls adds to each gateway's silence, in
+/// milliseconds. A longer gap can mean that the leader itself was paused, which must not make all
+/// gateways look absent.
 const GAP_MS: u64 = 1_000;
 /// How long a new leader waits for all gateways to poll.
 const SETTLE_MS: u64 = 2_500;
 
-/// The gateways that have polled the leader in a term.
+/// The gateways that have polled the Raft leader for event source mappings in its current term.
 #[derive(Clone, Debug, Default)]
 pub struct GatewayRoster {
     term: u64,
     since: MonotonicMs,
-    /// The time of the last request.
+    /// The time of the most recent poll by any gateway.
     last: MonotonicMs,
     /// The time since the last request of each gateway, milliseconds.
     silence_ms: BTreeMap<NodeId, u64>,
@@ -66,7 +67,7 @@ impl GatewayRoster {
     }
 }
 
-/// Returns which of `gateways` reads a mapping.
+/// Returns the gateway that is assigned to poll an event source mapping.
 pub fn reader(gateways: &[NodeId], mapping: &str) -> Option<NodeId> {
     let weight = |gateway: &&NodeId| {
         let mut hasher = DefaultHasher::new();

@@ -1,15 +1,16 @@
-//! Detects controllers that no longer receive the log because they are partitioned from the others
-//! or were removed while running. Clients can still reach them, but their state is stale. They
-//! report this to gateways and workers, which then switch to another controller.
+//! Detects controllers that no longer receive the Raft log because they are partitioned from the
+//! others or were removed while running. Clients can still reach them, but their state is stale.
+//! They report this to gateways and workers, which then switch to another controller.
 
 use crate::ids::MonotonicMs;
 
-/// How long a controller may lack the full log before it reports that it is behind, in
-/// milliseconds. Longer than an election.
+/// How long a controller may lag behind the Raft log before it reports that it is behind, in
+/// milliseconds. It is longer than a leader election.
 const BEHIND_AFTER_MS: u64 = 5_000;
 
-/// The minimum time between two controller switches for this reason, in milliseconds. Without a
-/// majority all controllers are behind, and each new one sends the gateway the whole catalog.
+/// The minimum time between two switches away from a controller that is behind, in milliseconds.
+/// Switches are rate-limited because without a Raft majority all controllers are behind, and after
+/// each switch the new controller sends the gateway the whole catalog.
 const LEAVE_EVERY_MS: u64 = 30_000;
 
 /// Whether a controller is behind. `caught_up_at` is the last time when the controller had the
@@ -18,13 +19,13 @@ pub fn is_behind(caught_up_at: MonotonicMs, now: MonotonicMs) -> bool {
     now.since(caught_up_at) > BEHIND_AFTER_MS
 }
 
-/// When a reader last switched away from a controller that was behind.
+/// The time when a gateway or worker last switched away from a controller that was behind.
 #[derive(Debug, Default)]
 pub struct ControllerFailover(Option<MonotonicMs>);
 
 impl ControllerFailover {
-    /// Whether the reader should switch to the next controller. `is_behind` is the current
-    /// controller's own report.
+    /// Whether a gateway or worker should switch to the next controller now. `is_behind` is the
+    /// current controller's report about itself.
     pub fn is_due(&mut self, is_behind: bool, now: MonotonicMs) -> bool {
         let was_long_ago = self.0.is_none_or(|left| now.since(left) >= LEAVE_EVERY_MS);
         let is_due = is_behind && was_long_ago;

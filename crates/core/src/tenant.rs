@@ -13,14 +13,15 @@ use crate::error::{Error, ErrorCode, Result};
 use crate::function::FunctionConfig;
 use crate::ids::IdError;
 
-/// Name of the model's field that isolates tenants. Its only mode is `PER_TENANT`, so its presence
-/// is enough.
+/// The name of the function configuration field that enables tenant isolation. Its only mode is
+/// `PER_TENANT`, so it is enough to test whether the field is present.
 pub const TENANCY_CONFIG: &str = "TenancyConfig";
 
 /// Longest tenant id, bytes.
 const ID_MAX_BYTES: usize = 256;
 
-/// The id of the tenant that an invocation is for. It is shared, since each invocation clones it.
+/// The id of the tenant that an invocation is for. The string is reference-counted, because each
+/// invocation clones it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct TenantId(Arc<str>);
@@ -76,9 +77,9 @@ impl FunctionConfig {
     }
 }
 
-/// Rejects a feature that a function with isolated tenants cannot have. "This is incompatible with:
-/// SnapStart, Provisioned Concurrency, Function URLs, Most Event sources". `what` is one of these,
-/// as the beginning of a sentence.
+/// Rejects a feature that cannot be combined with tenant isolation. "This is incompatible with:
+/// SnapStart, Provisioned Concurrency, Function URLs, Most Event sources". `what` names the
+/// feature, and begins the error message.
 pub fn check_shared(isolates_tenants: bool, what: &str) -> Result<()> {
     if !isolates_tenants {
         return Ok(());

@@ -18,8 +18,8 @@ pub struct PublishedVersion {
     pub snapshot: FunctionVersion,
     /// The generation of `$LATEST` that the version was published from.
     pub source: u64,
-    /// Whether the version can be invoked. The state follows that of `$LATEST` if `$LATEST` was
-    /// still being created.
+    /// Whether the version can be invoked. A version that was published while `$LATEST` was still
+    /// being created takes its state from `$LATEST`.
     pub state: State,
     /// The limits on the number of sandboxes, for a function with a capacity provider.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -32,8 +32,8 @@ pub struct PublishedVersion {
 pub struct Scaling {
     /// The number of sandboxes that are kept initialised: the version's provisioned concurrency.
     pub min: Option<u32>,
-    /// The maximum number of sandboxes, busy or not. Gateways apply it to the reports of the
-    /// workers, so several gateways together may exceed it for a moment.
+    /// The maximum number of sandboxes, busy or idle. Each gateway enforces it based on the
+    /// workers' reports, so several gateways together may briefly exceed it.
     pub max: Option<u32>,
 }
 
@@ -44,10 +44,11 @@ impl Scaling {
     }
 }
 
-/// The number of parts in a weight of 1.
+/// A weight of 1, expressed in billionths.
 const WHOLE: u32 = 1_000_000_000;
 
-/// A share of an alias' invocations, in billionths: the state holds no floating-point numbers.
+/// A share of an alias's invocations. It is stored in billionths, because the replicated state
+/// holds no floating-point numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Weight(u32);
@@ -73,7 +74,8 @@ impl Weight {
     }
 }
 
-/// A pointer to one version, or to two by weight.
+/// An alias: a name that points to one version, or splits invocations between two versions by
+/// weight.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alias {
     /// The version that the alias points to.
@@ -81,7 +83,7 @@ pub struct Alias {
     /// Free text, may be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// The shares of other versions; there is at most one.
+    /// The additional version and its share of the invocations. There is at most one entry.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub weights: BTreeMap<u64, Weight>,
     /// The revision, which changes with every mutation.
@@ -102,7 +104,8 @@ impl Alias {
         self.version
     }
 
-    /// Whether the alias points to a version, by weight or not.
+    /// Whether the alias points to `version`, as its main version or as its weighted additional
+    /// one.
     pub fn refers_to(&self, version: u64) -> bool {
         self.version == Version::Number(version) || self.weights.contains_key(&version)
     }
@@ -135,7 +138,8 @@ impl Pools {
 }
 
 impl Function {
-    /// Returns a version. For `$LATEST` it is the one that the API shows.
+    /// Returns a version. For `$LATEST`, this is the state that the API shows, which invocations
+    /// may not run yet.
     pub fn version(&self, version: Version) -> Option<&FunctionVersion> {
         match version {
             Version::Latest => Some(&self.latest),
@@ -143,7 +147,8 @@ impl Function {
         }
     }
 
-    /// Returns the version that a qualifier names. For an alias it is the one without a weight.
+    /// Returns the version that a qualifier names. For an alias, this is its main version, not the
+    /// weighted additional one.
     pub fn version_named(&self, qualifier: Option<&Qualifier>) -> Option<Version> {
         let version = match qualifier {
             None => Version::Latest,
@@ -159,7 +164,8 @@ impl Function {
         let resolved = self.provisioned.iter().filter_map(|(qualifier, expected)| {
             match self.version_named(Some(qualifier))? {
                 Version::Number(n) => Some((n, expected.requested)),
-                // The request for this was rejected.
+                // This cannot happen, because a request for provisioned concurrency on `$LATEST` is
+                // rejected.
                 Version::Latest => None,
             }
         });
@@ -197,14 +203,15 @@ impl Function {
         }
     }
 
-    /// Returns the log index of the newest change in this document. A larger index means a newer
-    /// document.
+    /// Returns the Raft log index of the function's newest change. Of two copies of a function, the
+    /// one with the larger index is newer.
     pub fn last_change(&self) -> u64 {
         self.latest.generation.max(self.changed)
     }
 
-    /// Whether a creation or update is in progress. Its completion does not raise the index. Of two
-    /// documents with the same [`Self::last_change`], the settled one is the newer.
+    /// Whether a creation or update is in progress. Completing it does not raise
+    /// [`Self::last_change`], so of two copies of a function with the same index, the one that is
+    /// no longer in progress is newer.
     pub fn is_unsettled(&self) -> bool {
         self.state == State::Pending || self.update == UpdateStatus::InProgress
     }
@@ -229,8 +236,8 @@ impl Function {
         versions.chain(aliases).sum::<usize>() + self.attached.metadata_bytes()
     }
 
-    /// Returns the approximate size of the copied data in `$LATEST` and the published versions,
-    /// bytes. [`FunctionVersion::metadata_bytes`] excludes it.
+    /// Returns the approximate size in bytes of the data that `$LATEST` and the published versions
+    /// copy from other resources, such as layers. [`FunctionVersion::metadata_bytes`] excludes it.
     pub fn copied_bytes(&self) -> usize {
         let published = self.versions.values().map(|v| &v.snapshot);
         let all = std::iter::once(&self.latest).chain(published);
@@ -255,8 +262,8 @@ impl FunctionVersion {
             + layers
     }
 
-    /// Returns the size of the copied data: the provider's selection, the archives of the layers,
-    /// and the signers of the code.
+    /// Returns the size in bytes of the data that is copied from other resources: the capacity
+    /// provider's selector, the layers' archive references, and the signers of the code.
     fn copied_bytes(&self) -> usize {
         let place = self.config.place.as_ref();
         let place = place.map_or(0, |place| {
@@ -429,9 +436,10 @@ mod tests {
         }
     }
 
-    /// Controllers reject a version based on these numbers, and controllers of all releases have to
-    /// agree. Other numbers need a new command level (`controller/src/state/command.rs`); below
-    /// that level the old numbers stay.
+    /// The computed sizes must not change between releases, because controllers reject a version
+    /// based on them, and controllers of different releases must agree. Changing them needs a new
+    /// command level (`controller/src/state/command.rs`), with the old sizes still used below that
+    /// level.
     #[test]
     fn a_functions_document_is_counted_alike_in_every_release() {
         let mut f = function(&[1]);

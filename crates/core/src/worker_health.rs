@@ -23,24 +23,25 @@
 
 use crate::ids::{MonotonicMs, NodeId};
 
-/// The shortest time between two heartbeats of a worker to a gateway, milliseconds. It applies
-/// until the gateway asks for another.
+/// The shortest interval between a worker's heartbeats to a gateway, in milliseconds. Workers use
+/// it until the gateway requests another interval.
 pub const HEARTBEAT_MS: u64 = 100;
 
-/// The longest time between two heartbeats, milliseconds. A stopped worker has to lose its traffic
-/// within two seconds.
+/// The longest interval between heartbeats, in milliseconds. It is bounded so that gateways stop
+/// sending to a frozen worker within two seconds.
 const HEARTBEAT_MAX_MS: u64 = 500;
 
-/// The length of the lease, in heartbeats. A worker may start invocations for this time after it
-/// sent the newest heartbeat that the gateway acknowledged. With four, a short scheduler delay has
-/// no effect.
+/// The length of a worker's lease, in heartbeat intervals. A worker may start invocations for this
+/// long after it sent the newest heartbeat that the gateway acknowledged. Four intervals are enough
+/// that a short scheduling delay does not end the lease.
 const LEASE_HEARTBEATS: u64 = 4;
 
 /// The lease at the shortest time between heartbeats, milliseconds.
 pub const LEASE_MS: u64 = HEARTBEAT_MS * LEASE_HEARTBEATS;
 
-/// The maximum number of heartbeats that a gateway reads per second, as long as
-/// [`HEARTBEAT_MAX_MS`] allows it. They take a tenth of a core, replies included.
+/// The target for the number of heartbeats that a gateway receives per second from all workers. It
+/// is exceeded only if the interval would otherwise be longer than [`HEARTBEAT_MAX_MS`]. This many
+/// heartbeats and their replies cost a tenth of a core.
 const HEARTBEATS_PER_S: u64 = 2_000;
 
 /// The interval of a worker's heartbeats to a gateway, and the lease that a reply grants.
@@ -73,8 +74,8 @@ impl HeartbeatInterval {
         Self::of_interval(expected.clamp(HEARTBEAT_MS, HEARTBEAT_MAX_MS))
     }
 
-    /// Returns the interval for a gateway's request. A gateway of an earlier release sends 0. An
-    /// out-of-range value is clamped.
+    /// Returns the heartbeat interval that a gateway requested, clamped to the valid range. A
+    /// gateway of an earlier release sends 0.
     pub fn requested(interval_ms: u64) -> Self {
         Self::of_interval(interval_ms.clamp(HEARTBEAT_MS, HEARTBEAT_MAX_MS))
     }
@@ -83,46 +84,49 @@ impl HeartbeatInterval {
 /// The time that a gateway waits beyond the lease, because clocks differ. Milliseconds.
 const LEASE_MARGIN_MS: u64 = 100;
 
-/// The lag at or above which a worker is slow, however slow the others are. Milliseconds.
+/// The lag at or above which a worker counts as slow, even if the other workers are slow too.
+/// Milliseconds.
 const SLOW_MS: u64 = 250;
 
-/// The lag below which a worker is not slow, however much faster the others are. Milliseconds.
+/// The lag below which a worker never counts as slow, even if the other workers are much faster.
+/// Milliseconds.
 const OUTLIER_MIN_MS: u64 = 50;
 
-/// The factor by which a slow worker lags more than the median of the others.
+/// A worker is a slow outlier if its lag is this many times the median lag of the other workers.
 const OUTLIER_FACTOR: u64 = 5;
 
-/// The minimum number of recently measured workers needed to know their usual delay, so that a few
-/// slow workers cannot determine it.
+/// The minimum number of recently measured workers from which the typical acknowledgement delay is
+/// computed, so that a few slow workers cannot dominate it.
 const USUAL_WORKERS_MIN: usize = 8;
 
 /// The time for which the delay of an acknowledgement counts as recent, milliseconds.
 const RECENT_MS: u64 = 1_000;
 
-/// The largest lag that the usual delay can excuse, milliseconds.
+/// The largest lag that is tolerated because the typical delay of all busy workers is just as high,
+/// in milliseconds.
 const EXCUSED_MAX_MS: u64 = 1_000;
 
-/// The time that an ejected worker must be healthy before it is probed, milliseconds. The time
-/// doubles with every relapse.
+/// How long an ejected worker must look healthy before it gets probe invocations, in milliseconds.
+/// The time doubles each time the worker is ejected again.
 const REST_MS: u64 = 250;
 
-/// The upper bound of that time, in milliseconds.
+/// The upper bound of `REST_MS` after its doublings, in milliseconds.
 const REST_MAX_MS: u64 = 8_000;
 
 /// The time that a worker must be healthy while it is probed, before the gateway trusts it again.
 /// Milliseconds.
 const PROBE_MS: u64 = 500;
 
-/// The time that a worker must be healthy before its relapses are forgotten, milliseconds.
+/// How long a worker must be healthy before its earlier ejections are forgotten, in milliseconds.
 const FORGIVEN_AFTER_MS: u64 = 30_000;
 
-/// The time between two checks of a worker's started invocations, milliseconds. A check
-/// acknowledges the invocations that were there at the last check and have no response yet. A
-/// shorter invocation is acknowledged only by its response.
+/// The interval at which a worker checks for running invocations to acknowledge, in milliseconds.
+/// Each check acknowledges those that were already running at the previous check. For a shorter
+/// invocation, the response serves as the acknowledgement.
 pub const TAKEN_CHECK_MS: u64 = 4;
 
-// A healthy worker acknowledges within two checks. That lag is too small for another worker to look
-// slow by comparison.
+// A healthy worker acknowledges an invocation within two checks. That delay must be so far below
+// the outlier threshold that it cannot make a worker look slow.
 const _: () = assert!(2 * TAKEN_CHECK_MS * OUTLIER_FACTOR < OUTLIER_MIN_MS);
 
 /// The health of a worker, which decides whether a gateway sends to it.
@@ -142,13 +146,13 @@ pub enum WorkerHealth {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResponseStats {
     heard_at: MonotonicMs,
-    /// The time of the last heartbeat. `None` before the first: a worker of an earlier release
-    /// sends none and acknowledges nothing.
+    /// The time of the last heartbeat, or `None` before the first. Workers of an earlier release
+    /// send neither heartbeats nor acknowledgements, so for them it stays `None`.
     heartbeat_at: Option<MonotonicMs>,
-    /// The end of the longest lease that a reply granted.
+    /// The latest expiry time of any lease that the gateway's heartbeat replies have granted.
     lease_until: MonotonicMs,
-    /// The intervals in the replies before and after the newest heartbeat. The worker may follow
-    /// either.
+    /// The heartbeat intervals that the gateway requested in its last two replies. The worker may
+    /// be using either one.
     intervals: [HeartbeatInterval; 2],
     lateness: u64,
     taken: u64,
@@ -184,7 +188,8 @@ impl ResponseStats {
             let late = now.since(before).saturating_sub(self.late_after_ms());
             self.lateness = average(self.lateness, late, 4);
         }
-        // A worker that gets no invocations is not measured, and its old measurements decay.
+        // Let the old measurements decay if there are no new ones, because a worker that gets no
+        // invocations cannot be measured.
         if !std::mem::take(&mut self.is_sampled) {
             self.taken = average(self.taken, 0, 4);
         }
@@ -193,9 +198,10 @@ impl ResponseStats {
         self.intervals = [self.intervals[1], interval];
     }
 
-    /// Returns the longest time between two heartbeats of a healthy worker. On a busy machine all
-    /// heartbeats are late now and then. At the shortest interval this shows in all workers, so
-    /// none looks slow. At a slower interval it shows in some workers, so these get more time.
+    /// Returns the gap between two heartbeats beyond which a worker counts as late. A busy machine
+    /// occasionally delays all heartbeats. At the shortest interval that affects every worker, so
+    /// none stands out. At a longer interval it affects only the workers whose heartbeat was due,
+    /// so longer intervals get extra tolerance.
     fn late_after_ms(&self) -> u64 {
         let interval_ms = self.intervals[0]
             .interval_ms
@@ -227,14 +233,15 @@ impl ResponseStats {
         self.heartbeat_at.is_some()
     }
 
-    /// Whether the worker can no longer start the invocations that it has not been given yet. Its
-    /// lease has expired, in any state of the worker and of the network.
+    /// Whether the worker's lease has definitely expired, whatever the state of the worker and the
+    /// network. The worker then cannot start any invocation that it has not read yet.
     pub fn is_lease_expired(&self, now: MonotonicMs) -> bool {
         self.sends_heartbeats() && now.0 >= self.lease_until.plus(LEASE_MARGIN_MS).0
     }
 
-    /// Returns the worker's lag behind its expected responses, milliseconds. `oldest_untaken_ms` is
-    /// the age of the oldest invocation that was sent in full and is not acknowledged.
+    /// Returns how far the worker is behind with its heartbeats and acknowledgements, in
+    /// milliseconds. `oldest_untaken_ms` is the age of the oldest invocation that was sent in full
+    /// and is not acknowledged.
     pub fn lag_ms(&self, oldest_untaken_ms: u64, now: MonotonicMs) -> u64 {
         if !self.sends_heartbeats() {
             return 0;
@@ -247,7 +254,8 @@ impl ResponseStats {
     }
 }
 
-/// Returns a moving average over about `weight` samples, in sixteenths.
+/// Updates a moving average over about `weight` samples. The average is in sixteenths of a
+/// millisecond.
 fn average(before: u64, sample_ms: u64, weight: u64) -> u64 {
     let sample = sample_ms.saturating_mul(16);
     (before.saturating_mul(weight - 1)).saturating_add(sample) / weight
@@ -275,7 +283,7 @@ pub struct HealthRecord {
     /// The current health.
     pub health: WorkerHealth,
     since: MonotonicMs,
-    /// The time since when the worker has not been slow.
+    /// The start of the current period in which the worker has not been slow.
     well_since: Option<MonotonicMs>,
     relapses: u32,
 }
@@ -293,9 +301,9 @@ pub struct HealthSample {
     pub recent_delay_ms: Option<u64>,
 }
 
-/// Evaluates all connected workers of a gateway. At most half of them are ejected, those with the
-/// largest lag. So a failure of the gateway or of the whole network ejects no worker for long, and
-/// a single worker always gets invocations.
+/// Updates the health of all workers that are connected to a gateway. At most half of them are
+/// ejected, those with the largest lag. So a problem of the gateway itself or of the whole network
+/// ejects no worker for long, and a gateway's only worker always gets invocations.
 pub fn evaluate_health(cases: &mut [HealthSample], now: MonotonicMs) {
     cases.sort_by_key(|case| (std::cmp::Reverse(case.lag_ms), case.worker));
     let lags: Vec<u64> = cases.iter().map(|case| case.lag_ms).collect();
@@ -317,10 +325,10 @@ pub fn evaluate_health(cases: &mut [HealthSample], now: MonotonicMs) {
     }
 }
 
-/// Returns the lag below which no worker is slow, because the busy workers are all that late. The
-/// gateway or the network is overloaded then. Idle workers have no lag, so each worker would look
-/// slow compared to them as soon as it gets an invocation. Its ejection would move permits and
-/// start sandboxes, which adds to the load.
+/// Returns the lag up to which no worker counts as slow because all busy workers are that late,
+/// which means that the gateway or the network is overloaded. Without this allowance, any worker
+/// with an invocation would look slow compared to the idle ones, which have no lag. Ejecting it
+/// would move permits and start sandboxes, and so add to the load.
 fn excused_ms(cases: &[HealthSample]) -> u64 {
     let mut delays: Vec<u64> = cases.iter().filter_map(|c| c.recent_delay_ms).collect();
     if delays.len() < USUAL_WORKERS_MIN {
@@ -337,8 +345,8 @@ fn is_slow(lags: &[u64], index: usize) -> bool {
     if lag >= SLOW_MS {
         return true;
     }
-    // This is the better of the two median values of the others: with two others, one of them may
-    // be slow as well.
+    // Take the median lag of the other workers. Of two middle values use the lower one, because
+    // with only two other workers, one of them may be slow as well.
     let middle = (lags.len() - 1) / 2;
     let Some(median) = lags.get(if middle < index { middle } else { middle + 1 }) else {
         return false;
@@ -377,8 +385,9 @@ impl HealthRecord {
         }
     }
 
-    /// Lets a worker receive invocations. `cannot_be_spared` says that the worker is slow, or was
-    /// recently, but the others are worse.
+    /// Moves a worker that is not to be ejected towards `Healthy`. If `cannot_be_spared` is set,
+    /// the worker is or recently was slow but the others are worse, so it becomes healthy without
+    /// probing.
     fn admit(&mut self, cannot_be_spared: bool, now: MonotonicMs) {
         let next = match self.health {
             _ if cannot_be_spared => WorkerHealth::Healthy,
@@ -616,9 +625,10 @@ mod tests {
             }
         }
 
-        /// The most important property: an invocation is never both given to another worker and
-        /// started later. It holds for any delays of heartbeats, replies and frames, and for any
-        /// intervals. Real time is the gateway's clock; the worker's clock has an offset.
+        /// Tests the most important property: an invocation that was given to another worker is
+        /// never also started by the first. This holds for any delays of heartbeats, replies and
+        /// frames, and for any intervals. The test uses the gateway's clock as real time, and the
+        /// worker's clock has an offset.
         #[test]
         fn an_invocation_given_to_another_worker_never_begins_here(
             offset in 0_u64..1_000_000,
@@ -687,7 +697,7 @@ mod tests {
         }
     }
 
-    /// A slower interval is neither lateness nor silence. A stopped worker is still detected within
+    /// A longer heartbeat interval does not count as lag. A stopped worker is still detected within
     /// two seconds.
     #[test]
     fn the_lag_depends_on_the_heartbeat_interval() {
@@ -703,8 +713,8 @@ mod tests {
         assert!(responses.lag_ms(0, now.plus(2 * SLOW_MS)) >= SLOW_MS);
     }
 
-    /// On a busy machine no heartbeat arrives for a moment. Only a few of many workers had to send
-    /// one in that time.
+    /// On a busy machine no heartbeat arrives for a moment. With a long interval, only a few of the
+    /// many workers were due to send one in that time, and they must not be ejected.
     #[test]
     fn a_moment_without_heartbeats_ejects_nobody_at_a_slow_interval() {
         let interval = HeartbeatInterval::for_worker_count(1_000);

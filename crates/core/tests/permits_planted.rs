@@ -1,6 +1,6 @@
-//! The permits simulation with bugs planted inside the product's own code (`hearth_core::planted`).
-//! `permits_simulation` breaks the rules from outside. This test needs the feature `planted-bugs`,
-//! and `make sim NAME=mutants` runs it.
+//! The permit simulation with bugs planted inside the product's own code (`hearth_core::planted`).
+//! In contrast, `permits_simulation` disables safeguards from the outside. This test needs the
+//! feature `planted-bugs`, and `make sim NAME=mutants` runs it.
 
 #![cfg(feature = "planted-bugs")]
 #![expect(
@@ -41,7 +41,8 @@ mod tests {
         invariants::every_pool_with_a_limit_serves(&world)
     }
 
-    /// All bugs are in one test, as a bug is planted for the whole process.
+    /// One test covers all bugs, because planting a bug affects the whole process, including tests
+    /// that run in parallel.
     #[test]
     fn every_broken_rule_of_permits_is_noticed() {
         let mut missed = Vec::new();

@@ -67,7 +67,8 @@ mod tests {
         assert_eq!(log(7), log(7));
     }
 
-    /// Returns the first seed with which an invariant fails, because the safeguard is missing.
+    /// Returns the first random seed for which an invariant fails while the given safeguard is
+    /// disabled.
     fn first_failing_seed(sabotage: Sabotage) -> Option<u64> {
         (0..200).find(|seed| run(*seed, sabotage).is_err())
     }

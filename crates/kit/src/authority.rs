@@ -1,5 +1,5 @@
-//! The permissions of a caller. The account itself may do everything in the account. Users and
-//! sessions of roles may do what their policies allow.
+//! Evaluates a caller's permissions. An account's root user may do everything in the account. Users
+//! and role sessions may do what their policies allow.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -17,8 +17,8 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::{Caller, Directory, DirectoryEntry, Identity, Tags};
 
-/// The permissions of the account itself. Its federated users have them too, limited by their
-/// session policies.
+/// The allow-all policy of an account's root user. Federated users that the root user creates have
+/// it too, limited by their session policies.
 static ALL: LazyLock<Policy> = LazyLock::new(|| {
     let all = r#"{"Statement":{"Effect":"Allow","Action":"*","Resource":"*"}}"#;
     Policy::parse_identity(all).expect("the text is a policy")
@@ -109,8 +109,8 @@ pub fn visit_policies(directory: &Directory, caller: &Caller, mut visit: impl Fn
     }
 }
 
-/// Returns the end of a denial's message: the statement that denies the request, or the one that does not
-/// allow it because of an unknown key.
+/// Returns the suffix of a denial's error message. It names the statement that denies the request,
+/// or the one that would allow it if an unknown condition key could be evaluated.
 fn explain(policies: &[(&str, &Policy)], effect: Effect, request: &Request<'_>) -> Option<String> {
     let mut causes = policies.iter();
     let (name, cause) =
@@ -156,12 +156,13 @@ fn evaluate_policies<T>(
     } else {
         Arn::parts(access.resource).account
     };
-    // "This key is included in the request context for most services' actions." S3 has an older one,
-    // too.
+    // Set `aws:ResourceAccount`: "This key is included in the request context for most services'
+    // actions." S3 also has the older equivalent `s3:ResourceAccount`.
     let keys = ["aws:resourceaccount", "s3:resourceaccount"];
     context.extend(keys.map(|key| (key, owner)));
     let (arn, role_arn) = (caller.arn(), caller.role_arn());
-    // Some policies name a service of one region: `logs.us-east-1.amazonaws.com`.
+    // Some policies name a service by its regional principal, such as
+    // `logs.us-east-1.amazonaws.com`, so match that name too.
     let regional = match &caller.identity {
         Identity::Service { name, .. } => name.strip_suffix(".amazonaws.com"),
         _ => None,
@@ -193,7 +194,8 @@ fn read(records: &[Arc<DirectoryEntry>]) -> Vec<&Policy> {
     all.collect()
 }
 
-/// The records of all policies that apply to a caller. A deleted policy allows nothing.
+/// The directory entries of all policies that apply to a caller. A policy that was deleted allows
+/// nothing.
 struct CallerPolicies<'c> {
     identity: Vec<Arc<DirectoryEntry>>,
     boundary: Option<Vec<Arc<DirectoryEntry>>>,
@@ -201,7 +203,8 @@ struct CallerPolicies<'c> {
 }
 
 impl<'c> CallerPolicies<'c> {
-    /// Collects the records. Returns `None` if some of them are not known yet.
+    /// Looks up the caller's policies in the directory. Returns `None` if this gateway has not
+    /// received some of them yet.
     fn for_caller(directory: &Directory, caller: &'c Caller) -> Option<Self> {
         let account = &caller.account;
         let identity = identity(directory, caller);
@@ -219,7 +222,8 @@ impl<'c> CallerPolicies<'c> {
                 let arns = policies.arns.iter();
                 let named = arns.filter_map(|arn| directory.policy(account, arn));
                 let named: Vec<_> = named.collect();
-                // A policy that has not arrived yet might deny the request.
+                // Do not decide while the directory is still loading, because a policy that has not
+                // arrived yet might deny the request.
                 if named.len() < policies.arns.len() && !directory.is_complete() {
                     return None;
                 }
@@ -272,19 +276,19 @@ impl<'c> CallerPolicies<'c> {
 pub struct ConditionContext(Vec<(Cow<'static, str>, Cow<'static, str>)>);
 
 impl ConditionContext {
-    /// Returns the keys of every request, signed or not: its source address, its region and its
-    /// time.
+    /// Returns the condition keys that every request has, signed or not: its source IP address, its
+    /// region and its time.
     pub fn for_any_request(source: Option<IpAddr>, region: &str, unix_ms: u64) -> Self {
         let mut facts = Self::default();
         facts.add("aws:currenttime", date(unix_ms));
         facts.add("aws:epochtime", (unix_ms / 1_000).to_string());
-        // Many policies deny `{"Bool":{"aws:SecureTransport":"false"}}`. Gateways speak HTTP behind
-        // the operator's proxy, so the operator alone decides on TLS. Such a denial would reject
-        // every request.
+        // Always report a secure transport. Gateways speak plain HTTP behind the operator's proxy,
+        // which handles TLS. Many policies deny `{"Bool":{"aws:SecureTransport":"false"}}`, and
+        // would otherwise reject every request.
         facts.add("aws:securetransport", "true");
         facts.add("aws:requestedregion", region);
-        // Keys that AWS always sets are false here rather than absent, because policies deny
-        // `{"Bool":{"aws:ViaAWSService":"false"}}`.
+        // Set the keys that AWS always sets to false instead of omitting them. Otherwise policies
+        // that deny `{"Bool":{"aws:ViaAWSService":"false"}}` would have no effect.
         facts.add("aws:viaawsservice", "false");
         if let Some(ip) = source {
             facts.add("aws:sourceip", ip.to_canonical().to_string());
@@ -292,7 +296,7 @@ impl ConditionContext {
         facts
     }
 
-    /// Returns the keys of a caller's requests.
+    /// Returns the condition keys that describe a caller, which are the same for all its requests.
     pub fn for_caller(directory: &Directory, caller: &Caller, region: &str, unix_ms: u64) -> Self {
         let mut facts = Self::for_any_request(caller.source, region, unix_ms);
         if let Identity::Service { name, source_arn } = &caller.identity {
@@ -300,7 +304,8 @@ impl ConditionContext {
             facts.add("aws:principalservicename", name.as_str());
             facts.add("aws:sourcearn", source_arn.as_str());
             facts.add("aws:sourceaccount", caller.account.as_str());
-            // The default policy of a topic admits alarms by this older key.
+            // An SNS topic's default policy tests the legacy key `aws:SourceOwner` instead of
+            // `aws:SourceAccount`. Set it so that CloudWatch alarms can publish to such a topic.
             if name == "cloudwatch.amazonaws.com" {
                 facts.add("aws:sourceowner", caller.account.as_str());
             }
@@ -316,7 +321,7 @@ impl ConditionContext {
         if caller.issued_ms.is_some() {
             facts.add("aws:multifactorauthpresent", "false");
         }
-        // 0 means that the token does not contain the time.
+        // An issue time of 0 means that the session token does not record when it was issued.
         if let Some(issued_ms) = caller.issued_ms.filter(|at_ms| *at_ms > 0) {
             facts.add("aws:tokenissuetime", date(issued_ms));
         }
@@ -348,8 +353,8 @@ impl ConditionContext {
         self.0.push((key.into(), value.into().into()));
     }
 
-    /// Declares that a key, or a prefix of keys, was evaluated. Without a value it is then absent, and not
-    /// unknown.
+    /// Declares that a condition key, or a prefix of keys, was evaluated for this request. If the
+    /// key has no value, policies then treat it as absent instead of unknown.
     pub fn declare(&mut self, key: impl Into<Cow<'static, str>>) {
         self.0.push((KNOWN.into(), key.into()));
     }
@@ -365,7 +370,8 @@ impl ConditionContext {
         self.add("aws:tagkeys", tag);
     }
 
-    /// Adds the tags of the request's resource. Some services have a second key of their own for them.
+    /// Adds the tags of the requested resource as `aws:ResourceTag` keys. Some services also have a
+    /// service-specific condition key for the same tags.
     pub fn add_resource_tags(&mut self, service: &str, tags: &Tags) {
         let own = format!("{service}:resourcetag");
         for (tag, value) in tags {
@@ -387,7 +393,7 @@ impl ConditionContext {
     }
 }
 
-/// Returns a time in the form that conditions compare.
+/// Formats a timestamp for the date operators of policy conditions.
 fn date(unix_ms: u64) -> String {
     let seconds = i64::try_from(unix_ms / 1_000).ok();
     let time = seconds.and_then(|at| OffsetDateTime::from_unix_timestamp(at).ok());
@@ -493,8 +499,8 @@ mod tests {
         assert!(!context.contains(&("aws:principaltag/team", "red")));
     }
 
-    /// AWS always sets these keys. If a key were absent, the policies that deny based on it would
-    /// have no effect.
+    /// AWS always sets these condition keys. If one were absent, policies that deny requests based
+    /// on it would have no effect.
     #[test]
     fn callers_are_no_services_and_sessions_have_no_second_factor() {
         let with_key = Caller {
@@ -528,6 +534,7 @@ mod tests {
     }
 
     /// A starting gateway receives a user before the user's groups, boundary and attached policies.
+    /// It must allow nothing until it has those, because they may deny the request.
     #[test]
     fn nothing_is_allowed_before_all_that_may_deny_is_known() {
         let caller = caller(5_000);

@@ -15,21 +15,23 @@ use crate::{
     AccessQuery, ArnScope, Context, Error, InputMembers, PermissionEvaluator, Permissions, Service,
 };
 
-/// The function that names the resources of a request, by ARN. Its arguments are the scope, the
-/// operation and the members of the input. Policies are evaluated for each of the resources. An
-/// empty list stands for `*`. If AWS requires a resource for the action, each `Deny` of the
-/// service's resources then applies.
+/// A function that returns the ARNs of the resources that a request accesses. Its arguments are the
+/// region and account, the operation's name and the input's members. Policies are evaluated for
+/// each ARN, and an empty list stands for `*`. If the list is empty although AWS requires a
+/// resource for the action, every `Deny` on one of the service's resources applies.
 pub type ResourceArnsFn = fn(ArnScope<'_>, &str, &Map<String, Value>) -> Vec<String>;
 
-/// The function that authorizes requests for a service with custom rules. It replaces the default
-/// check on each of the [`ResourceArnsFn`]. It may run again with more condition keys.
+/// A function that authorizes requests for a service with custom rules. It replaces the default
+/// policy check on each ARN from the [`ResourceArnsFn`]. It may be called again for the same
+/// request once more condition keys are known.
 pub type AuthorizeFn =
     for<'a> fn(&'a Context, &'static Operation, &'a InputMembers) -> AuthorizeFuture<'a>;
 /// The future that a custom authorization function returns.
 pub type AuthorizeFuture<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
 
-/// The function that reads the tags of one of the service's resources, in the context of its owner.
-/// A missing resource has no tags. `None` leaves the tags unknown.
+/// A function that reads the tags of one of the service's resources, in the context of the
+/// resource's owner. A missing resource has no tags. A result of `None` means that the tags are
+/// unknown.
 pub type ReadTags = for<'a> fn(&'a Context, Arn<'a>) -> TagsFuture<'a>;
 /// The result of [`ReadTags`].
 pub type TagsFuture<'a> = Pin<Box<dyn Future<Output = Result<Option<Tags>, Error>> + Send + 'a>>;
@@ -65,22 +67,25 @@ impl Service {
         self
     }
 
-    /// Sets the service's condition keys. Any other keys that AWS has are treated as unknown.
+    /// Sets the service-specific condition keys that Hearth evaluates. Any other keys that AWS has
+    /// for the service are treated as unknown.
     #[must_use]
     pub fn with_keys(mut self, keys: ConditionKeys) -> Self {
         self.access.keys = keys;
         self
     }
 
-    /// Sets the source of `aws:ResourceTag`. Without one, the key is unknown.
+    /// Sets the function that reads a resource's tags for the condition key `aws:ResourceTag`.
+    /// Without such a function, the key is unknown.
     #[must_use]
     pub fn with_resource_tags(mut self, tags: ReadTags) -> Self {
         self.access.tags = Some(tags);
         self
     }
 
-    /// Requires the permission for the operation `tag` if a request of one of `creating` has tags.
-    /// Otherwise a caller could choose tags that give others more permissions.
+    /// Requires the permission for the tagging operation `tag` if a request for one of the
+    /// operations in `creating` has tags. Otherwise a caller could choose tags that give others
+    /// more permissions.
     #[must_use]
     pub fn tagging_on_create(mut self, tag: &'static str, creating: &[&'static str]) -> Self {
         let pairs = creating.iter().map(|create| (*create, tag));
@@ -108,8 +113,8 @@ impl Service {
         }
     }
 
-    /// Checks that the caller may run an operation with these members, and may pass each role that they
-    /// name.
+    /// Checks that the caller may run an operation with this input, and may pass each role that the
+    /// input names (`iam:PassRole`).
     ///
     /// # Errors
     /// The caller's policies do not allow it, or documents cannot be read.
@@ -157,7 +162,8 @@ impl Service {
         members: &InputMembers,
     ) -> Result<(), Error> {
         let service = self.namespace();
-        // Their operations are about roles, and do not pass them to a service.
+        // IAM and STS need no `iam:PassRole` check, because their operations act on roles instead
+        // of passing them to a service.
         if matches!(service, "iam" | "sts") {
             return Ok(());
         }
@@ -172,8 +178,8 @@ impl Service {
 }
 
 impl Context {
-    /// Checks the action of an operation on each of some resources without resource policies, or on
-    /// `*` if there are none.
+    /// Checks that the caller may perform an operation on each of the given resources, or on `*` if
+    /// there are none. Resource policies are not considered.
     ///
     /// # Errors
     /// The caller's policies do not allow it.

@@ -10,11 +10,11 @@ use hearth_core::policy::Policy;
 /// The caller of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// The account that the request is about.
+    /// The account in which the request operates.
     pub account: AccountId,
     /// The caller's identity within the account.
     pub identity: Identity,
-    /// The source address of the request, for conditions.
+    /// The source IP address of the request, for policy conditions.
     pub source: Option<IpAddr>,
     /// The time at which the request's session token was issued. Long-term credentials have none.
     pub issued_ms: Option<u64>,
@@ -23,11 +23,12 @@ pub struct Caller {
 /// The caller's identity within the account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Identity {
-    /// No identity: an unsigned request, or work that a service has not given an identity yet.
+    /// No identity: an unsigned request, or internal work for which a service has not assumed an
+    /// identity yet.
     Anonymous,
-    /// The account itself, using the operator's credentials.
+    /// The account's root user, authenticated with the operator's credentials.
     Root,
-    /// A user, by an access key or a session.
+    /// An IAM user, authenticated with an access key or a session token.
     User {
         /// Name of the user.
         name: String,
@@ -46,24 +47,26 @@ pub enum Identity {
         id: String,
         /// Name of the session.
         session: String,
-        /// The policies that the session was created with. They must allow an action, too.
+        /// The session policies, if the session was created with any. An action must be allowed by
+        /// them as well as by the role.
         policies: Option<Arc<SessionPolicies>>,
         /// The session's own tags, and its source identity.
         attributes: Arc<SessionAttributes>,
     },
-    /// A federated user. Its session was created by a user or by the account itself.
+    /// A federated user, whose session was created by an IAM user or by the account's root user.
     Federated {
         /// Name of the federated user.
         name: String,
-        /// Name of the user who created the session. `None`: the account itself.
+        /// The name of the IAM user who created the session, or `None` for the account's root user.
         user: Option<String>,
-        /// The policies that the session was created with. They must allow an action, too.
+        /// The session policies. An action must be allowed by them as well as by the policies of
+        /// the session's creator.
         policies: Arc<SessionPolicies>,
         /// The session's own tags.
         attributes: Arc<SessionAttributes>,
     },
-    /// A service of this cluster that acts for one of its resources, such as a topic. The policies of
-    /// the resources that it uses must allow it.
+    /// A service of this cluster that acts on behalf of one of its resources, such as SNS for a
+    /// topic. It can access another resource only if that resource's policy allows it.
     Service {
         /// The service as policies name it: `sns.amazonaws.com`.
         name: String,
@@ -75,14 +78,14 @@ pub enum Identity {
 /// The policies of a session.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct SessionPolicies {
-    /// The policy that came with the request.
+    /// The inline session policy from the request that created the session.
     pub inline: Option<Policy>,
     /// The ARNs of managed policies.
     pub arns: Vec<String>,
 }
 
 impl Caller {
-    /// Returns the account itself as a caller.
+    /// Returns an account's root user as a caller.
     pub fn root(account: AccountId) -> Self {
         Self {
             account,
@@ -100,7 +103,7 @@ impl Caller {
         }
     }
 
-    /// Returns the session in which a service uses a role.
+    /// Returns the caller for a service that has assumed a role: a role session named `hearth`.
     pub fn service_as(account: &AccountId, role: &IamEntity) -> Self {
         Self {
             identity: Identity::Role {
@@ -126,7 +129,7 @@ impl Caller {
         }
     }
 
-    /// Whether the caller is the account itself.
+    /// Whether the caller is the account's root user.
     pub fn is_root(&self) -> bool {
         self.identity == Identity::Root
     }

@@ -1,9 +1,9 @@
-//! The condition keys of a request: its tags, the members that policies can test, and the tags of
-//! its resources.
+//! The condition keys of a request: its tags, the input members that policies can test, and the
+//! tags of its resources.
 //!
 //! [`Service::authorize`](crate::Service::authorize) adds them to every authorization query that a
-//! service makes. The tags of a resource may need IO. So they are unknown at first, which never
-//! grants access, and are read only if the request is then denied.
+//! service makes. Reading a resource's tags may need IO, so they are first treated as unknown,
+//! which never grants access. They are read only if the request is then denied.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -20,10 +20,11 @@ use crate::{AccessQuery, Context, Error, PermissionEvaluator, Permissions};
 /// The tags of a resource, by key.
 pub type Tags = BTreeMap<String, String>;
 
-/// Condition keys in lower case, each with the input member that has its values:
-/// `("lambda:subnetids", "VpcConfig.SubnetIds")`. A path continues in each item of a list.
+/// A service's condition keys in lower case, each with the path of the input member that supplies
+/// its values: `("lambda:subnetids", "VpcConfig.SubnetIds")`. A path through a list applies to all
+/// its items.
 ///
-/// An operation without that member leaves the key unknown. An empty path declares that the key is
+/// For an operation without that member, the key is unknown. An empty path declares that the key is
 /// absent unless the service's own authorization sets it.
 pub type ConditionKeys = &'static [(&'static str, &'static str)];
 
@@ -36,15 +37,16 @@ const TAG_MEMBERS: [&str; 6] = [
     "UserPoolTags",
     "TagSpecifications.Tags",
 ];
-/// The maximum number of resources per request whose tags are read. `DeleteAlarms` has 100.
+/// The maximum number of resources per request whose tags are read. It leaves room for
+/// `DeleteAlarms`, which can name 100 alarms.
 const RESOURCES_MAX: usize = 128;
 
-/// The maximum number of policy evaluations for one request, which is authorized before its lists
-/// are validated.
+/// The maximum number of policy evaluations for one request. The limit is needed because a request
+/// is authorized before the lengths of its lists are validated.
 const QUESTIONS_MAX: usize = 10_000;
 
-/// The maximum number of values of one member that become condition keys. Every policy denies a
-/// request with that many, so no value that is left out can matter.
+/// The maximum number of values of one input member that are added to a condition key. Dropping the
+/// rest is safe, because every policy denies a request with this many values as oversized.
 const VALUES_MAX: usize = 10_000;
 
 /// Returns the values at a path of members, at most [`VALUES_MAX`].
@@ -97,7 +99,8 @@ fn request_keys(
     facts
 }
 
-/// Adds a map of tags, one tag with a key and a value, or the key of a tag that is removed.
+/// Adds the condition keys for a request's tags. `tags` is a map of tags, one tag with a key and a
+/// value, or the key of a tag to remove.
 fn add_request_tags(facts: &mut ConditionContext, tags: &Value, is_map: bool) {
     let text = |names: [&str; 3]| names.iter().find_map(|name| tags.get(name)?.as_str());
     match tags {
@@ -123,7 +126,8 @@ pub(crate) fn has_tags(input: &Map<String, Value>) -> bool {
 /// A caller's permissions with the condition keys of one request.
 pub(crate) struct RequestPermissions {
     caller: Permissions,
-    /// The service whose actions have the keys of the request.
+    /// The service that the request is for. The request's condition keys apply only to this
+    /// service's actions.
     service: &'static str,
     keys: ConditionContext,
     resources: Mutex<ResourceTags>,
@@ -131,16 +135,18 @@ pub(crate) struct RequestPermissions {
 
 #[derive(Default)]
 struct ResourceTags {
-    /// The keys with the tags of each resource that was looked up.
+    /// For each resource whose tags were read, the condition keys for those tags.
     loaded: BTreeMap<String, ConditionContext>,
-    /// The resource of the last query that was denied without its tags.
+    /// The resource of the last authorization query that was denied while the resource's tags were
+    /// unknown.
     requested: Option<String>,
     /// The number of authorization queries so far.
     questions: usize,
 }
 
 impl RequestPermissions {
-    /// Adds only the tags of resources.
+    /// Wraps a caller's permissions so that they also evaluate resource tags. No condition keys
+    /// from a request's input are added.
     pub(crate) fn new(caller: Permissions) -> Self {
         Self {
             caller,
@@ -150,7 +156,7 @@ impl RequestPermissions {
         }
     }
 
-    /// Adds the keys of an operation's input, too.
+    /// Adds the condition keys from an operation's input.
     pub(crate) fn with_input(
         mut self,
         service: &'static str,
@@ -169,7 +175,8 @@ impl RequestPermissions {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads the tags that the last denied query lacked. Returns whether to retry.
+    /// Reads the resource tags that were unknown in the last denied authorization query. Returns
+    /// whether the authorization should be retried.
     pub(crate) async fn load_tags(&self, cx: &Context) -> Result<bool, Error> {
         let requested = self.resources().requested.take();
         let Some(resource) = requested.filter(|_| self.resources().loaded.len() < RESOURCES_MAX)

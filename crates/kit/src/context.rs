@@ -16,8 +16,8 @@ use crate::{
     WatchedDocument, journal,
 };
 
-/// The maximum transaction attempts before a request is rejected. Each conflict means that another
-/// writer was faster.
+/// The maximum number of attempts to commit a transaction before the request is rejected. An
+/// attempt fails if a concurrent writer changed the same documents first.
 const ATTEMPTS: usize = 20;
 /// The page size of [`Context::each`].
 const SCANNED: usize = 200;
@@ -33,7 +33,8 @@ pub struct RequestInfo {
     pub trace_id: String,
 }
 
-/// The caller of one request, and the platform.
+/// The context that a handler gets with each request: the caller, its permissions, and access to
+/// the platform.
 #[derive(Clone, Debug)]
 pub struct Context {
     /// The caller.
@@ -46,19 +47,19 @@ pub struct Context {
     pub region: Arc<str>,
     /// The platform.
     pub platform: Arc<dyn Platform>,
-    /// The name under which a journal records what this request creates. [`Context::undo`] reads
-    /// it.
+    /// If set, each transaction of this request also writes a journal entry under this name, which
+    /// records what it created. [`Context::undo`] reads that journal.
     pub journal: Option<Arc<str>>,
 }
 
 impl Context {
-    /// Returns the account that the request is about.
+    /// Returns the account in which the request operates.
     pub fn account(&self) -> &AccountId {
         &self.caller.account
     }
 
-    /// Whether a domain is one at which clients reach the cluster itself. No account may have it,
-    /// since it would get other accounts' requests.
+    /// Whether a domain name is one at which clients reach the cluster itself. No account may claim
+    /// such a domain, because it would then receive other accounts' requests.
     pub fn is_cluster_domain(&self, domain: &str) -> bool {
         let host = |address: &str| {
             let host = address.split_once("://").map_or(address, |(_, host)| host);
@@ -89,14 +90,15 @@ impl Context {
     /// Returns a service-specific component of this node.
     ///
     /// # Panics
-    /// The node was built without the component. Tests start every kind of node.
+    /// If the node was built without the component. The tests would catch that, because they start
+    /// every kind of node.
     pub fn part<T: Send + Sync + 'static>(&self) -> &T {
         let part = self.platform.parts().get::<T>();
         part.expect("a node is built with the parts of its services")
     }
 
-    /// Calls an operation that a tenant's template, integration or schedule names, with the
-    /// caller's permissions. `input` and the result are objects with the members by their names.
+    /// Calls an operation that a tenant names at run time, in a template, integration or schedule,
+    /// with the caller's permissions. `input` and the result are JSON objects keyed by member name.
     /// All other calls use [`Self::send`].
     ///
     /// # Errors
@@ -179,7 +181,8 @@ impl Context {
             for (key, document) in page.documents {
                 found.push(StoredDocument::read(key, document)?);
             }
-            // A page ends early when documents are large.
+            // A page may not hold all requested documents if they are large, so continue after the
+            // last name that was read.
             let last = found
                 .last()
                 .map(|last: &StoredDocument<T>| last.name.as_str());
@@ -260,11 +263,11 @@ impl Context {
         (0..ATTEMPTS).map(move |_| TransactionBuilder::new(account.clone()))
     }
 
-    /// Commits a transaction. Returns `false` if a document has changed since it was read. Then
-    /// nothing was written.
+    /// Commits a transaction. Returns `false`, without writing anything, if a document has changed
+    /// since it was read.
     ///
     /// # Errors
-    /// A condition with an error of its own does not hold, or the controllers do not respond.
+    /// A transaction check that was given its own error fails, or the controllers do not respond.
     pub async fn commit(&self, plan: TransactionBuilder) -> Result<bool, Error> {
         let (mut transaction, mut rejections) = plan.into_parts();
         if let Some(journal) = &self.journal {
@@ -283,7 +286,7 @@ impl Context {
 
 /// Converts a stored time to an AWS JSON timestamp.
 pub fn timestamp(unix_ms: u64) -> Timestamp {
-    // The platform's clock never passes the year 9999.
+    // The fallback is never used, because the conversion fails only after the year 9999.
     Timestamp::from_unix_ms(unix_ms).unwrap_or(Timestamp(OffsetDateTime::UNIX_EPOCH))
 }
 

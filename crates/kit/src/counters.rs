@@ -1,5 +1,6 @@
-//! The values that services count for CloudWatch, such as the messages of a queue. Counting takes a
-//! lock for a moment and never waits. A gateway writes the values to the workers a little later.
+//! The CloudWatch metric values that services record, such as the number of messages sent to a
+//! queue. Recording only takes a lock briefly and never waits for IO. The gateway sends the
+//! buffered values to the workers shortly afterwards.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -23,7 +24,7 @@ pub struct MetricScope<'a> {
 }
 
 impl MetricScope<'_> {
-    /// Returns the keys of a metric, one for each list of dimensions.
+    /// Returns the series keys of a metric, one for each dimension set.
     pub fn keys(&self, account: &AccountId, name: &str, unit: &str) -> Vec<SeriesKey> {
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         let key = |dimensions: &&[(&str, &str)]| {
@@ -39,13 +40,13 @@ impl MetricScope<'_> {
 }
 
 impl Counters {
-    /// Changes or reads the table.
+    /// Runs `change` on the metric buffer while holding its lock.
     pub fn with<T>(&self, change: impl FnOnce(&mut MetricBuffer) -> T) -> T {
         change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Adds values at a timestamp. Each has a name, a unit and a value. Values are dropped if the
-    /// table is full.
+    /// Records metric values at a timestamp. Each entry has a name, a unit and a value. Values are
+    /// dropped if the metric buffer is full.
     pub fn count(
         &self,
         account: &AccountId,

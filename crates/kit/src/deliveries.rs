@@ -31,35 +31,37 @@ use crate::{Context, Error};
 const LEASE: Duration = Duration::from_mins(1);
 /// The timeout of an attempt. It is shorter than the lease.
 const ATTEMPT_MAX: Duration = Duration::from_secs(45);
-/// The timeout for writing a delivery to the log if it failed permanently on the first attempt.
+/// The timeout for recording a delivery in the message log after its first attempt failed
+/// permanently.
 const RECORD_MAX: Duration = Duration::from_millis(500);
 /// The backoff after an attempt that timed out.
 const AFTER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before a delivery that this release cannot handle is leased again. During an upgrade,
 /// newer gateways can handle it.
 const AFTER_UNKNOWN: Duration = Duration::from_mins(1);
-/// The time after which such a delivery is abandoned, in milliseconds.
+/// The time after which a delivery that this release cannot handle is abandoned, in milliseconds.
 const UNKNOWN_MAX_MS: u64 = 86_400_000;
-/// The longest wait for a due delivery.
+/// The long-poll timeout of a request that leases due deliveries.
 const WAIT: Duration = Duration::from_secs(10);
-/// The same wait while deliveries to some receivers are being skipped.
+/// The shorter long-poll timeout that is used while some receivers are skipped because they are at
+/// their concurrency limit.
 const SHORT_WAIT: Duration = Duration::from_millis(100);
-/// The backoff after a failed request to the log.
+/// The backoff after a failed request to the message log.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The maximum number of concurrent attempts for each group of the log.
+/// The maximum number of concurrent delivery attempts for each Raft group of the message log.
 const ATTEMPTS: usize = 64;
 /// The maximum number of concurrent attempts per receiver. At this limit no more of its deliveries
 /// are leased.
 const ATTEMPTS_OF_ONE: usize = 16;
 
-/// A delivery.
+/// A message that a service must deliver to a receiver, with retries.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    /// The service that sends it: the name of its client, such as `sns`.
+    /// The sending service, by the name of its SDK client, such as `sns`.
     pub service: &'static str,
     /// The name of the receiver, such as the ARN of a subscription. Receivers are served in turn.
     pub to: String,
-    /// The details that the service's function needs.
+    /// Service-specific details for the service's delivery handler.
     pub details: JsonBody,
     /// The content, at most 1 MiB.
     pub payload: Bytes,
@@ -72,9 +74,9 @@ pub struct DeliveryAttempt {
     pub id: String,
     /// The name of the receiver.
     pub to: String,
-    /// The details.
+    /// Service-specific details for the service's delivery handler.
     pub details: JsonBody,
-    /// The content.
+    /// The message to deliver.
     pub payload: Bytes,
     /// The number of this attempt. The first one is 1.
     pub number: u32,
@@ -99,15 +101,16 @@ pub enum DeliveryOutcome {
         /// The reason, for operators.
         reason: String,
     },
-    /// The delivery failed permanently. If the log has the delivery, it is kept there for a
-    /// redrive. The service itself sends it to a dead-letter queue.
+    /// The delivery failed permanently. If it is stored in the message log, it is kept there for a
+    /// redrive. Sending it to a dead-letter queue is up to the service.
     Failed {
         /// The reason, for operators.
         reason: String,
     },
 }
 
-/// A service's function that performs one attempt, in the context of the receiver's owner.
+/// A service's delivery handler, which performs one attempt in the context of the account that owns
+/// the receiver.
 pub type DeliverFn = for<'a> fn(&'a Context, &'a DeliveryAttempt) -> DeliveryFuture<'a>;
 /// The future of an attempt.
 pub type DeliveryFuture<'a> = Pin<Box<dyn Future<Output = DeliveryOutcome> + Send + 'a>>;
@@ -122,9 +125,9 @@ struct LeasedDelivery {
 }
 
 impl Context {
-    /// Runs the first attempt of a delivery. If it needs a retry, it is stored in the log. A
-    /// delivery that fails permanently right away is not an error. It is stored for operators if
-    /// that is quick and the log is at least half empty.
+    /// Runs the first attempt of a delivery, and stores the delivery in the message log if it needs
+    /// a retry. A permanent failure of the first attempt is not an error. Such a delivery is stored
+    /// for operators to inspect, provided that the write is quick and the log is at most half full.
     ///
     /// # Errors
     /// The log does not accept a delivery that needs a retry.
@@ -137,7 +140,8 @@ impl Context {
             number: 1,
             age: Duration::ZERO,
         };
-        // The first attempt has no more permissions than later ones.
+        // Drop the caller's identity, so that the first attempt has no more permissions than the
+        // retries.
         let anonymous = self.in_account(self.account());
         let (after, failure, is_rejected) =
             match attempt_with_timeout(&anonymous, deliver, &attempt).await {
@@ -175,9 +179,9 @@ impl Context {
             .await
     }
 
-    /// Enqueues a delivery once, with a delay. The id (1 to 64 bytes) deduplicates it: a repeated
-    /// id is the same delivery, whatever its content. The log forgets an id some minutes after its
-    /// delivery completes. The delivery starts its own trace, as scheduled runs do.
+    /// Enqueues a delivery with a delay, unless one with the same id (1 to 64 bytes) exists,
+    /// whatever its content. The message log forgets an id some minutes after its delivery
+    /// completes. The delivery starts its own trace, as scheduled runs do.
     ///
     /// # Errors
     /// The log does not accept the delivery.
@@ -248,8 +252,8 @@ async fn attempt_with_timeout(
     }
 }
 
-/// Processes the deliveries in the log. Every gateway runs this for its whole lifetime. `find`
-/// returns the function of a service.
+/// Processes the deliveries in the message log. Every gateway runs this for its whole lifetime.
+/// `find` returns a service's delivery handler.
 pub async fn work(cx: &Context, find: impl Fn(&str) -> Option<DeliverFn> + Sync) {
     let groups = loop {
         match cx.platform.messages().groups().await {
@@ -260,7 +264,7 @@ pub async fn work(cx: &Context, find: impl Fn(&str) -> Option<DeliverFn> + Sync)
     join_all((0..groups).map(|group| serve(cx, group, &find))).await;
 }
 
-/// Processes the deliveries of one group.
+/// Processes the deliveries in one Raft group of the message log.
 async fn serve(cx: &Context, group: u32, find: &(impl Fn(&str) -> Option<DeliverFn> + Sync)) {
     let mut attempts = FuturesUnordered::new();
     let mut busy: BTreeMap<Target, usize> = BTreeMap::new();
@@ -387,7 +391,8 @@ fn failed(reason: String) -> DeliveryOutcome {
     DeliveryOutcome::Failed { reason }
 }
 
-/// Returns the outcome of a delivery that only another release can handle.
+/// Returns the outcome for a delivery that this release cannot handle: it is left for a gateway of
+/// another release, and eventually abandoned.
 fn unknown(cx: &Context, message: &Message, reason: String) -> DeliveryOutcome {
     let since = message.progress.counted_from.0;
     if cx.platform.unix_ms().saturating_sub(since) > UNKNOWN_MAX_MS {
@@ -464,8 +469,9 @@ mod tests {
 
     const RECEIVER: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 
-    /// Sends the attempt's id and number to the receiver. It responds with the delay before the
-    /// next attempt in seconds, or `null`. The delay is negative if the delivery was not due yet.
+    /// A test delivery handler that sends the attempt's id and number to the receiver function. The
+    /// receiver responds with `null` to accept it, or with the delay before the next attempt in
+    /// seconds. A negative delay means that the delivery was not due yet.
     fn send_to_receiver<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
         Box::pin(async move {
             let invocation = Invocation {
@@ -506,9 +512,9 @@ mod tests {
         }
     }
 
-    /// Returns a platform, and the attempts that the receiver has seen. The receiver accepts a
-    /// delivery at the attempt `taken_at`. Each delay is 10 seconds. The second attempt is not due
-    /// yet.
+    /// Returns a test platform with a receiver, and the list of attempts that the receiver has
+    /// seen. The receiver accepts attempt number `taken_at`. It asks for a 10-second delay after
+    /// each earlier attempt, and reports the second as not due yet.
     fn receiver(taken_at: usize) -> (Arc<InMemoryPlatform>, Arc<Mutex<Vec<String>>>) {
         let service = Service::new(&crate::tests::MODEL, |_, _, _| Vec::new())
             .with_delivery_handler(send_to_receiver);

@@ -1,6 +1,6 @@
-//! The directory of the identities and policies in all accounts, with their parsed documents. Each
-//! request signed with an access key or a role session reads it. It is a view of the watched
-//! documents of IAM.
+//! The directory of the IAM identities and policies in all accounts, with their parsed policy
+//! documents. It is a view of the IAM documents that each gateway mirrors in memory, because every
+//! request signed with an access key or a role session reads it.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -11,14 +11,16 @@ use hearth_core::policy::Policy;
 
 use crate::{Mirror, StoredDocument, WatchedDocument};
 
-/// An entity with its parsed documents. A document that cannot be parsed has no effect.
+/// An IAM entity with its parsed policy documents. A policy document that cannot be parsed has no
+/// effect.
 #[derive(Debug)]
 pub struct DirectoryEntry {
-    /// The entity as the controllers have it.
+    /// The IAM entity as the controllers store it.
     pub entity: IamEntity,
-    /// The policies of an identity, or the effective version of a policy.
+    /// The parsed policies. For an identity, these are its own policies. For a managed policy, this
+    /// is its effective version.
     pub policies: Vec<Policy>,
-    /// The name of each of these policies.
+    /// The name of each entry of `policies`.
     names: Vec<String>,
     /// The trust policy of a role.
     pub trust: Option<Policy>,
@@ -75,8 +77,8 @@ impl Directory {
         Self(mirror)
     }
 
-    /// Whether the directory is complete. Then an entity that is not in it does not exist. Before
-    /// that, the update may not have arrived yet.
+    /// Whether the directory has received a complete snapshot. If so, an entity that is not in the
+    /// directory does not exist. If not, the entity may exist and not have arrived yet.
     pub fn is_complete(&self) -> bool {
         self.0.is_complete()
     }
@@ -87,7 +89,8 @@ impl Directory {
         (record.entity.name == key.name()).then_some(record)
     }
 
-    /// Returns the user of an active access key, and the key's encrypted secret.
+    /// Returns the user who owns an active access key, with the user's account and the key's
+    /// encrypted secret.
     pub fn user_of(&self, key_id: &str) -> Option<(AccountId, Arc<DirectoryEntry>, String)> {
         let (account, record) = self.0.by_id::<IamEntity>(key_id)?;
         let IamKind::User { keys, .. } = &record.entity.kind else {
@@ -107,10 +110,12 @@ impl Directory {
         (record.entity.arn(account) == arn).then_some(record)
     }
 
-    /// Returns the records with the policies of an identity: its own record, attached policies, and
-    /// those of a user's groups. Returns `None` if one of them is not known yet, because it might
-    /// deny. Groups with members and attached policies are never deleted, so the missing record
-    /// will arrive.
+    /// Returns the records that hold the policies of an identity: its own record, its attached
+    /// policies, and the records of a user's groups.
+    ///
+    /// Returns `None` if this gateway has not received one of the records yet, because that record
+    /// might deny the request. The missing record will arrive, since groups with members and
+    /// attached policies are never deleted.
     pub fn records_of(
         &self,
         account: &AccountId,
@@ -127,17 +132,17 @@ impl Directory {
         Some(found)
     }
 
-    /// Returns the policies with these ARNs, which are attached or are a boundary. Returns `None`
-    /// if one of them is not known yet. Such policies are never deleted, so the missing one will
-    /// arrive.
+    /// Returns the policies with these ARNs, each of which is attached to an identity or is its
+    /// permissions boundary. Returns `None` if this gateway has not received one of them yet. The
+    /// missing policy will arrive, since a policy in use is never deleted.
     pub fn used_policies<'a>(
         &self,
         account: &AccountId,
         arns: impl IntoIterator<Item = &'a String>,
     ) -> Option<Vec<Arc<DirectoryEntry>>> {
         arns.into_iter()
-            // An AWS managed policy that only a newer release has will never arrive. It is left
-            // out: these policies only allow.
+            // Skip an AWS managed policy that only a newer Hearth release knows, because it will
+            // never arrive. Skipping is safe: AWS managed policies only allow and never deny.
             .filter(|arn| {
                 policy_key_from_arn(account, arn).is_some() || of_aws().contains_key(*arn)
             })

@@ -1,4 +1,5 @@
-//! Typed documents: what a service stores, as its own Rust types.
+//! Typed access to the document store: a service reads and writes its documents as its own Rust
+//! types.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,19 +16,21 @@ use crate::{Error, secret_members};
 /// A document read from the store, with its metadata.
 #[derive(Clone)]
 pub struct StoredDocument<T> {
-    /// Its name within its kind.
+    /// The document's name, which is unique within its kind.
     pub name: String,
-    /// Its revision when it was read.
+    /// The document's revision at the time it was read.
     pub revision: u64,
-    /// The document.
+    /// The document's deserialized content.
     pub value: T,
-    /// Its tags.
+    /// The document's tags.
     pub tags: BTreeMap<String, String>,
-    /// Its secret part in plaintext, unless the value has it ([`DocumentType::SECRET`]).
+    /// The document's secret part in plaintext. For a type with secret members
+    /// ([`DocumentType::SECRET`]), the secret part is merged into `value` instead.
     pub secret: Option<String>,
 }
 
-/// Leaves out the secret part, and the value, which may have secret members.
+/// The debug output omits the secret part and also the value, because the value may have secret
+/// members.
 impl<T> fmt::Debug for StoredDocument<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut output = f.debug_struct("StoredDocument");
@@ -79,8 +82,9 @@ impl<T: DocumentType> StoredDocument<T> {
     }
 }
 
-/// A transaction that a handler builds. Each condition may have an error, which the caller gets if
-/// the condition does not hold. If a condition without an error does not hold, the handler retries.
+/// A builder for a handler's transaction on documents. Each precondition may have an error
+/// attached. If a precondition fails, the caller gets its error, or the handler retries if it has
+/// none.
 #[derive(Debug)]
 pub struct TransactionBuilder {
     transaction: Transaction,
@@ -100,7 +104,8 @@ impl TransactionBuilder {
         }
     }
 
-    /// Returns the transaction, to be committed together with a change to a function.
+    /// Returns the finished transaction, so that the caller can commit it together with a change to
+    /// a Lambda function.
     pub fn into_transaction(self) -> Transaction {
         self.transaction
     }
@@ -114,7 +119,7 @@ impl TransactionBuilder {
         self.rejections.push(rejection);
     }
 
-    /// Requires that the document has not changed since it was read.
+    /// Adds the precondition that the document has not changed since it was read.
     pub fn unchanged<T: DocumentType>(&mut self, found: &StoredDocument<T>) {
         self.check(
             TransactionCheck::Revision(found.key(), found.revision),
@@ -122,7 +127,7 @@ impl TransactionBuilder {
         );
     }
 
-    /// Requires fewer than `max` documents with names that start with `prefix`.
+    /// Adds the precondition that fewer than `max` documents have a name that starts with `prefix`.
     pub fn require_fewer_than<T: DocumentType>(
         &mut self,
         prefix: &str,
@@ -133,19 +138,21 @@ impl TransactionBuilder {
         self.check(TransactionCheck::Fewer(prefix, max), Some(rejection));
     }
 
-    /// Requires that no document's name starts with `prefix`.
+    /// Adds the precondition that no document's name starts with `prefix`.
     pub fn require_none<T: DocumentType>(&mut self, prefix: &str, rejection: Error) {
         let prefix = KeyPrefix::new(T::KIND, prefix);
         self.check(TransactionCheck::Empty(prefix), Some(rejection));
     }
 
-    /// Requires that no function of the account refers to this ARN. The handler has already queried
-    /// for such functions.
+    /// Adds the precondition that no Lambda function of the account refers to this ARN. The
+    /// precondition has no error attached, so use it only in a handler that has already queried for
+    /// such functions.
     pub fn unused(&mut self, arn: &str) {
         self.check(TransactionCheck::Unused(arn.to_owned()), None);
     }
 
-    /// Does the same as [`Self::unused`] for a handler that has not queried first.
+    /// Adds the same precondition as [`Self::unused`], but fails with `rejection` instead of
+    /// retrying. This is for a handler that has not queried the functions first.
     pub fn unused_or(&mut self, arn: &str, rejection: Error) {
         self.check(TransactionCheck::Unused(arn.to_owned()), Some(rejection));
     }
@@ -212,8 +219,8 @@ impl TransactionBuilder {
         self.transaction.writes.extend(writes);
     }
 
-    /// Deletes a document unconditionally. A document that guards this one is checked in the same
-    /// transaction, so that the value need not be read.
+    /// Deletes a document by name, without reading it and without checking its revision. The caller
+    /// is expected to check another document that guards this one in the same transaction.
     pub fn remove<T: DocumentType>(&mut self, name: &str) {
         self.transaction.writes.push(DocumentWrite {
             key: Key::new(T::KIND, name),
@@ -225,17 +232,18 @@ impl TransactionBuilder {
 /// A document to write.
 #[derive(Clone, Copy)]
 pub struct NewDocument<'a, T> {
-    /// Its name within its kind.
+    /// The document's name, which is unique within its kind.
     pub name: &'a str,
-    /// The document.
+    /// The document's content.
     pub value: &'a T,
-    /// Its tags.
+    /// The document's tags.
     pub tags: &'a BTreeMap<String, String>,
-    /// Its secret part, in plaintext.
+    /// The document's secret part, in plaintext.
     pub secret: Option<&'a str>,
 }
 
-/// Leaves out the secret part, and the value, which may have secret members.
+/// The debug output omits the secret part and also the value, because the value may have secret
+/// members.
 impl<T> fmt::Debug for NewDocument<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut output = f.debug_struct("NewDocument");

@@ -10,14 +10,13 @@ use crate::Error;
 pub struct CallError {
     /// The error's code, such as `ResourceNotFoundException`.
     pub code: String,
-    /// The error's message.
     pub message: String,
     /// The HTTP status.
     pub status: u16,
 }
 
 impl CallError {
-    /// Creates a failure.
+    /// Creates an error from its code, message and HTTP status.
     pub fn new(code: impl Into<String>, message: impl Into<String>, status: u16) -> Self {
         Self {
             code: code.into(),
@@ -33,13 +32,13 @@ impl CallError {
         is_throttled || matches!(self.status, 429 | 500..)
     }
 
-    /// Whether the resource of the call does not exist.
+    /// Whether the call failed because the resource that it names does not exist.
     pub fn is_not_found(&self) -> bool {
         let codes = ["NotFound", "NoSuch", "NonExistent", "DoesNotExist"];
         self.status == 404 || codes.iter().any(|code| self.code.contains(code))
     }
 
-    /// Whether the resource of the call exists already.
+    /// Whether the call failed because the resource that it names exists already.
     pub fn is_already_exists(&self) -> bool {
         let codes = [
             "AlreadyExists",

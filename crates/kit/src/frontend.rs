@@ -14,26 +14,28 @@ use crate::{Caller, Context, Mirror, Permissions};
 /// The future of a frontend's response.
 pub type FrontendFuture<'a> = Pin<Box<dyn Future<Output = Response<Bytes>> + Send + 'a>>;
 
-/// The URLs that a service serves itself.
+/// An HTTP handler for URLs that a service serves outside the AWS API, such as the URLs of API
+/// Gateway's APIs.
 #[derive(Clone, Copy)]
 pub struct HttpFrontend {
-    /// The name of these requests in metrics and in the audit log.
+    /// The name under which this frontend's requests appear in metrics and in the audit log.
     pub name: &'static str,
     /// The maximum body size. The body is read before the client is authenticated.
     pub body_max_bytes: usize,
     /// Returns the account that owns the request's URL, or `None` if the request is not for this
     /// frontend. It is called for every request to the cluster, so it must be fast.
     pub owner: fn(&Mirror, &Parts) -> Option<AccountId>,
-    /// Handles a request. The context belongs to the URL's owner, with the client's IP address as
-    /// the caller's source. The client is not authenticated yet.
+    /// Handles a request whose client is not authenticated yet. The context is that of the account
+    /// that owns the URL, and its source IP address is the client's.
     pub serve: for<'a> fn(&'a Context, Request<Bytes>) -> FrontendFuture<'a>,
 }
 
 impl HttpFrontend {
-    /// The body limit of APIs: "Payload size: 10 MB".
+    /// The body limit of requests to API Gateway's APIs: "Payload size: 10 MB".
     /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/limits.html>
     pub const API_BODY_MAX_BYTES: usize = 10 << 20;
-    /// The body limit of sign-ins, links and signals, which have a few tokens and attributes.
+    /// The body limit of frontends whose requests carry only a few tokens and attributes, such as
+    /// sign-ins, links and signals.
     pub const SMALL_BODY_MAX_BYTES: usize = 128 << 10;
 }
 
@@ -43,12 +45,12 @@ impl fmt::Debug for HttpFrontend {
     }
 }
 
-/// A request extension with the raw bytes of an HTTP/1 request head. The parsed head only has
-/// lowercase header names.
+/// A request extension with the raw bytes of an HTTP/1 request head. They preserve the case of
+/// header names, which the parsed head converts to lower case.
 #[derive(Clone)]
 pub struct RawRequestHead(pub Bytes);
 
-/// Leaves out the bytes, which may have credentials.
+/// The debug output omits the bytes, because they may contain credentials.
 impl fmt::Debug for RawRequestHead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RawRequestHead").finish_non_exhaustive()
@@ -64,14 +66,14 @@ impl RawRequestHead {
     }
 }
 
-/// The signer of a request to a frontend.
+/// The authenticated identity that signed a request to a frontend.
 #[derive(Clone, Debug)]
 pub struct Signer {
-    /// The identity.
+    /// The identity that signed the request.
     pub caller: Caller,
     /// The identity's permissions.
     pub permissions: Permissions,
-    /// The access key that signed.
+    /// The id of the access key that signed the request.
     pub access_key_id: String,
 }
 
@@ -87,15 +89,16 @@ pub struct StreamedInvocation {
     pub function_arn: String,
     /// The tenant, for a function with tenant isolation.
     pub tenant_id: Option<String>,
-    /// Whether a role of the service may invoke the function. Otherwise the function's policy
-    /// decides.
+    /// Whether the invocation is already authorized through a role that the service uses. If false,
+    /// the function's resource policy must allow it.
     pub is_allowed: bool,
-    /// The event.
+    /// The event that the function is invoked with.
     pub payload: Bytes,
 }
 
-/// The node component with the cluster's other host names, such as those of load balancers. No
-/// account may have them.
+/// The node component that lists additional host names at which clients reach the cluster, such as
+/// those of load balancers. No account may claim one as its own domain, because it would then
+/// receive other accounts' requests.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterNames(pub Vec<String>);
 

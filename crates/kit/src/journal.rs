@@ -1,6 +1,6 @@
-//! The journal of work that another node may have to restart. Each transaction of such work records
-//! the documents that it creates. The other node can then delete them first, so nothing is created
-//! twice.
+//! An undo journal for multi-transaction work that another node may have to restart. Each
+//! transaction records the documents that it creates. The restarting node deletes those documents
+//! first, so that nothing is created twice.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,8 @@ impl DocumentType for JournalEntry {
     const KIND: &'static str = "kit/made";
 }
 
-/// Adds a journal entry to a transaction that creates something. `name` is the entry's own name.
+/// Adds a journal entry named `name` that lists the documents that the transaction creates. Does
+/// nothing if the transaction creates none.
 pub(crate) fn add_journal_entry(transaction: &mut Transaction, name: String) {
     let checks = &transaction.checks;
     if !checks
@@ -31,7 +32,8 @@ pub(crate) fn add_journal_entry(transaction: &mut Transaction, name: String) {
     {
         return;
     }
-    // Documents that were not read before count as created.
+    // A written document counts as created unless the transaction checks its revision, which shows
+    // that it was read before.
     let was_read = |key: &Key| {
         let is_of = |check: &TransactionCheck| matches!(check, TransactionCheck::Revision(known, _) if known == key);
         checks.iter().any(is_of)
@@ -56,7 +58,8 @@ pub(crate) fn add_journal_entry(transaction: &mut Transaction, name: String) {
 }
 
 impl Context {
-    /// Deletes the documents that were created under a journal name, and their journal entries.
+    /// Undoes the work recorded under the name `journal`: deletes the documents that it created,
+    /// and its journal entries.
     ///
     /// # Errors
     /// The controllers do not respond.
@@ -64,7 +67,8 @@ impl Context {
         self.clear(&format!("{journal}/"), true).await
     }
 
-    /// Deletes the entries of all journal names that start with `prefix`. The documents stay.
+    /// Makes recorded work permanent: deletes the entries of all journals whose names start with
+    /// `prefix`, and keeps the created documents.
     ///
     /// # Errors
     /// The controllers do not respond.

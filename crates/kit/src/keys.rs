@@ -1,14 +1,16 @@
-//! Customer managed keys of other services' resources, such as secrets and queues.
+//! Access checks for resources that are configured with a customer managed KMS key, such as secrets
+//! and queues.
 //!
-//! The cluster's own key encrypts all stored data. A resource's KMS key controls the access to it, as on
-//! AWS: the key must be enabled, and the caller must be allowed to use it.
+//! The KMS key does not encrypt the resource, because the cluster's own key encrypts all stored
+//! data. It only controls access to the resource, as on AWS: the KMS key must be enabled, and the
+//! caller must be allowed to use it.
 
 use hearth_aws_protocol::types::Blob;
 
 use crate::requests::{Decrypt, Encrypt, GenerateDataKey};
 use crate::{CallError, Context};
 
-/// The use of a key that a request needs.
+/// The KMS action that a request needs on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyUse {
     /// `kms:Encrypt`.
@@ -20,7 +22,7 @@ pub enum KeyUse {
 }
 
 impl Context {
-    /// Returns the ARN for a key's id, alias or ARN in a resource of this account.
+    /// Returns the ARN of a KMS key that a resource of this account names by id, alias or ARN.
     pub fn key_arn(&self, key: &str) -> String {
         if key.is_empty() || key.starts_with("arn:") {
             key.to_owned()

@@ -328,7 +328,7 @@ impl Platform for InMemoryPlatform {
         self.call_external(service, request)
     }
 
-    /// The test's fake external server handles all web requests, as the service `web`.
+    /// Web requests go to the test's fake external server, under the service name `web`.
     async fn fetch(
         &self,
         request: Request<Bytes>,
@@ -340,7 +340,8 @@ impl Platform for InMemoryPlatform {
         "this-gateway:9100".to_owned()
     }
 
-    /// The test's fake external server stands in for all other gateways, as the service `gateway`.
+    /// Requests to other gateways go to the test's fake external server, under the service name
+    /// `gateway`.
     async fn relay(
         &self,
         _: &str,
@@ -349,7 +350,7 @@ impl Platform for InMemoryPlatform {
         self.call_external("gateway", request)
     }
 
-    /// Every request counts as signed by the owner.
+    /// Treats every request as signed by the account's owner.
     fn signer(&self, _: &str, _: &Head, _: &Bytes) -> std::result::Result<Signer, crate::Error> {
         let account = "123456789012".parse().expect("12 digits are an account");
         Ok(Signer {
@@ -369,11 +370,12 @@ impl Platform for InMemoryPlatform {
         self.state().now_ms
     }
 
-    /// Fills the buffer with different bytes each time, but with the same bytes in each run.
+    /// Fills the buffer with deterministic pseudo-random bytes: they differ between calls, but
+    /// repeat in each test run.
     fn fill_random(&self, buffer: &mut [u8]) {
         let mut state = self.state();
         for chunk in buffer.chunks_mut(8) {
-            // SplitMix64.
+            // This is the SplitMix64 pseudo-random generator.
             state.drawn = state.drawn.wrapping_add(0x9e37_79b9_7f4a_7c15);
             let mut mixed = state.drawn;
             mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -19,7 +19,7 @@ use crate::messages::{
 };
 use crate::{InMemoryPlatform, Platform as _};
 
-/// The log: one group.
+/// The in-memory message log. Unlike the controllers' log, it has only one group.
 #[derive(Debug, Default)]
 pub(crate) struct InMemoryMessageLog(Mutex<State>);
 
@@ -28,7 +28,7 @@ struct State {
     group: MessageGroupState,
     payloads: BTreeMap<u64, Bytes>,
     order: RoundRobin,
-    /// The number of commands so far.
+    /// The number of commands applied to the log so far.
     index: u64,
 }
 

@@ -1,5 +1,6 @@
-//! The message log as services see it: messages that one service stores for another until they are
-//! processed. `hearth_core::messages` has the rules, and the controllers store the log.
+//! The services' interface to the message log, which holds messages from one service to another
+//! until they are processed. The controllers store the log, and its rules are in
+//! `hearth_core::messages`.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -13,29 +14,31 @@ pub use hearth_core::messages::{
 };
 use hearth_core::store::JsonBody;
 
-/// A message for the log.
+/// A message to append to the message log.
 #[derive(Clone, Debug)]
 pub struct OutgoingMessage {
-    /// The sender-chosen id, 1 to 64 bytes. A repeated id refers to the same message.
+    /// The id that the sender chose, 1 to 64 bytes. Messages with the same id count as one message.
     pub id: String,
     /// The receiver.
     pub target: Target,
-    /// Details for the target's service. The log does not read them.
+    /// Metadata for the target's service. It is opaque to the message log.
     pub details: JsonBody,
     /// The content, at most 1 MiB.
     pub payload: Bytes,
-    /// The time before a consumer can lease the message.
+    /// The delay before a consumer can lease the message.
     pub delay: Duration,
 }
 
-/// The queue's options for one of its messages.
+/// The retention, ordering and deduplication options of a message that is sent to a queue.
 #[derive(Clone, Debug)]
 pub struct MessageOptions {
     /// The time after which the log deletes the message.
     pub keep: Duration,
-    /// The group whose messages keep their order. `None` if the queue is unordered.
+    /// The message group, within which messages are delivered in order. `None` if the queue is
+    /// unordered.
     pub group: Option<String>,
-    /// The deduplication id, shared across all targets. The log remembers it for five minutes.
+    /// The deduplication id, which the log remembers for five minutes. All targets share one
+    /// namespace of these ids.
     pub unique: Option<String>,
 }
 
@@ -48,16 +51,17 @@ pub struct SendReceipt {
     pub number: u64,
 }
 
-/// The messages that a consumer requests.
+/// The selection of messages that a consumer wants to lease.
 #[derive(Clone, Debug)]
 pub enum LeaseSource {
-    /// Messages of all targets of one kind in one group.
+    /// The messages in one group of the message log, for all targets of one kind.
     Group {
         /// The number of the group.
         number: u32,
         /// Service and kind of the targets.
         kind: String,
-        /// Targets with messages that the consumer cannot accept now. At most 256 are honored.
+        /// Targets to skip, because the consumer cannot accept their messages now. At most 256 are
+        /// honored.
         skip: BTreeSet<Target>,
     },
     /// Messages of one target.
@@ -71,7 +75,7 @@ pub struct LeaseRequest {
     pub from: LeaseSource,
     /// The maximum number of messages.
     pub count: u32,
-    /// How long they are hidden from other consumers.
+    /// How long the leased messages are hidden from other consumers.
     pub lease: Duration,
     /// The longest wait for the first message.
     pub wait: Duration,
@@ -82,24 +86,23 @@ pub struct LeaseRequest {
 pub struct QueueLease {
     /// The number of the message's group.
     pub group: u32,
-    /// The message.
+    /// The message's metadata, without its payload.
     pub message: Message,
-    /// The content.
     pub payload: Bytes,
 }
 
 /// The message log.
 #[async_trait]
 pub trait Messages: Debug + Send + Sync {
-    /// Returns the number of groups, which never changes.
+    /// Returns the number of groups that the message log is divided into. The number never changes.
     async fn groups(&self) -> Result<u32>;
 
-    /// Stores a message, once for each id. When this returns, the message survives the loss of any
-    /// machine. The error is `AlreadyExists` if another message has the id.
+    /// Stores a message, idempotently by its id. When this returns, the message survives the loss
+    /// of any machine. The error is `AlreadyExists` if a different message has the same id.
     async fn append(&self, message: OutgoingMessage) -> Result<()>;
 
-    /// Stores a message that only operators need, as `append` does. The log rejects it unless it is
-    /// at least half empty.
+    /// Stores a low-priority message, which only operators need. It works like `append`, except
+    /// that the log rejects the message if it is more than half full.
     async fn append_optional(&self, message: OutgoingMessage) -> Result<()> {
         self.append(message).await
     }
@@ -113,11 +116,11 @@ pub trait Messages: Debug + Send + Sync {
     /// Deletes all messages that a target has now.
     async fn purge(&self, target: &Target) -> Result<()>;
 
-    /// Leases due messages and counts an attempt of each.
+    /// Leases the messages that are due, and increments the attempt count of each.
     async fn lease(&self, requested: LeaseRequest) -> Result<Vec<QueueLease>>;
 
     /// Applies state changes to leased messages of a group, at most
-    /// [`MESSAGE_CHANGES_MAX`](hearth_core::limits::MESSAGE_CHANGES_MAX). Returns for each whether
-    /// the lease still held.
+    /// [`MESSAGE_CHANGES_MAX`](hearth_core::limits::MESSAGE_CHANGES_MAX). Returns, for each change,
+    /// whether its lease was still valid.
     async fn change(&self, group: u32, changes: &[MessageChange]) -> Result<Vec<bool>>;
 }

@@ -21,8 +21,8 @@ pub trait WatchedDocument: DocumentType {
     /// Builds the view of a document. Its secret part never reaches a mirror.
     fn view(found: StoredDocument<Self>) -> Self::View;
 
-    /// Returns the ids by which a reader finds the document before it knows the account, such as
-    /// access key ids. An id belongs to at most one document.
+    /// Returns the ids, such as access key ids, by which the document can be looked up without
+    /// knowing its account. An id belongs to at most one document.
     fn ids(_view: &Self::View) -> Vec<String> {
         Vec::new()
     }
@@ -34,7 +34,7 @@ type AnyView = Arc<dyn Any + Send + Sync>;
 /// Builds the view and the ids of a document.
 type BuildViewFn = fn(Key, Document) -> Option<(AnyView, Vec<String>)>;
 
-/// A kind of documents that is mirrored.
+/// A kind of document that gateways mirror.
 #[derive(Clone, Copy, Debug)]
 pub struct WatchedKind {
     name: &'static str,
@@ -42,12 +42,13 @@ pub struct WatchedKind {
 }
 
 impl WatchedKind {
-    /// Returns the kind of a type.
+    /// Returns the watched kind for the document type `T`.
     pub fn of<T: WatchedDocument>() -> Self {
         Self {
             name: T::KIND,
             read: |key, document| {
-                // A document from a later release is skipped, as if it did not exist.
+                // Skip a document that cannot be decoded, such as one from a later release, as if
+                // it did not exist.
                 let view = T::view(StoredDocument::read(key, document).ok()?);
                 let ids = T::ids(&view);
                 Some((Arc::new(view), ids))
@@ -59,12 +60,12 @@ impl WatchedKind {
 /// A document in a mirror.
 #[derive(Clone)]
 struct MirrorEntry {
-    /// Log index of the newest change that is known.
+    /// The log index of the document's newest known change.
     revision: u64,
-    /// Number of the last snapshot that had the document.
+    /// The sequence number of the last snapshot that contained the document.
     snapshot: u64,
-    /// The view, or `None` if this gateway deleted the document and the stream has not reported
-    /// that yet.
+    /// The view, or `None` if this gateway deleted the document and the catalog stream has not
+    /// reported the deletion yet.
     view: Option<AnyView>,
     ids: Vec<String>,
 }
@@ -101,14 +102,15 @@ struct DocumentsOfKind {
 #[derive(Clone, Default)]
 struct State {
     kinds: HashMap<&'static str, DocumentsOfKind>,
-    /// Log index up to which the stream has reported everything. A document that is missing did not
-    /// exist then.
+    /// The log index up to which the catalog stream has reported all changes. A document that is
+    /// not in the mirror did not exist at that index.
     reported_index: u64,
-    /// Number of the snapshot that arrived last or is arriving.
+    /// The sequence number of the snapshot that is being received, or else of the last one
+    /// received.
     snapshot: u64,
     is_partial: bool,
     is_complete: bool,
-    /// The number of changes so far.
+    /// The number of changes applied to the mirror so far.
     version: u64,
 }
 
@@ -116,8 +118,8 @@ struct State {
 #[derive(Default)]
 pub struct Mirror {
     kinds: BTreeMap<&'static str, BuildViewFn>,
-    /// The documents. Readers take no lock, since each signed request reads. A writer copies what
-    /// it changes.
+    /// The mirrored documents. Reads take no lock, because every signed request reads them. A
+    /// writer copies the parts that it changes and swaps in the new state.
     state: ArcSwap<State>,
     writer: Mutex<()>,
 }
@@ -131,7 +133,7 @@ impl std::fmt::Debug for Mirror {
     }
 }
 
-/// One update of the catalog's stream.
+/// One update that the catalog stream delivers to the mirror.
 #[derive(Debug, Default)]
 pub struct Update {
     /// Log index of the update.
@@ -145,7 +147,7 @@ pub struct Update {
 }
 
 impl Mirror {
-    /// Creates an empty mirror of some kinds.
+    /// Creates an empty mirror for the given kinds of documents.
     pub fn new(kinds: impl IntoIterator<Item = WatchedKind>) -> Self {
         Self {
             kinds: kinds
@@ -179,7 +181,8 @@ impl Mirror {
         self.state().version
     }
 
-    /// Whether a complete snapshot has arrived. Until then a document that is missing may exist.
+    /// Whether a complete snapshot has arrived. Until then, a document that is not in the mirror
+    /// may still exist in the store.
     pub fn is_complete(&self) -> bool {
         self.state().is_complete
     }
@@ -189,21 +192,23 @@ impl Mirror {
         self.state().get::<T>(account, name)
     }
 
-    /// Returns the document with an id of [`WatchedDocument::ids`], and its account.
+    /// Looks up a document by one of the ids that [`WatchedDocument::ids`] returns. Returns the
+    /// document and its account.
     pub fn by_id<T: WatchedDocument>(&self, id: &str) -> Option<(AccountId, Arc<T::View>)> {
         let state = self.state();
         let (account, name) = state.kinds.get(T::KIND)?.ids.get(id)?;
         Some((account.clone(), state.get::<T>(account, name)?))
     }
 
-    /// Returns the owner of an id in another service's kind of documents.
+    /// Returns the account that owns the document with this id. The kind is given by name, so that
+    /// a service can look up another service's documents.
     pub fn owner(&self, kind: &str, id: &str) -> Option<AccountId> {
         let state = self.state();
         let (account, _) = state.kinds.get(kind)?.ids.get(id)?;
         Some(account.clone())
     }
 
-    /// Returns the documents of an account with names that begin with `prefix`, by name.
+    /// Returns the documents of an account whose names begin with `prefix`, sorted by name.
     pub fn all<T: WatchedDocument>(
         &self,
         account: &AccountId,
@@ -267,8 +272,9 @@ impl Mirror {
         });
     }
 
-    /// Applies the documents that this gateway wrote. The controllers' response may arrive late, so
-    /// newer changes are never overwritten.
+    /// Applies a transaction that this gateway committed, without waiting for the catalog stream.
+    /// Documents with a newer revision are not overwritten, because the controllers' response may
+    /// arrive after later changes.
     pub fn apply_local_write(&self, transaction: &Transaction, revision: u64) {
         let written = transaction.writes.iter().map(|write| ChangedDocument {
             account: transaction.account.clone(),
@@ -287,8 +293,8 @@ impl Mirror {
         });
     }
 
-    /// Records that the controllers' log has restarted: all known documents are older than the next
-    /// ones.
+    /// Records that the controllers' log indexes have restarted from zero. All known revisions are
+    /// reset, so that every later update counts as newer.
     pub fn mark_log_restarted(&self) {
         self.change(|state| {
             state.reported_index = 0;
@@ -300,7 +306,8 @@ impl Mirror {
         });
     }
 
-    /// Decodes a document before the mirror is locked. Returns `None` if its kind is not mirrored.
+    /// Decodes a changed document, which is done before the mirror's write lock is taken. Returns
+    /// `None` if its kind is not mirrored.
     fn read(&self, changed: ChangedDocument) -> Option<Change> {
         let ChangedDocument {
             account,
@@ -323,7 +330,7 @@ impl Mirror {
     }
 }
 
-/// A decoded change.
+/// A decoded change of one document, ready to be applied to the mirror.
 struct Change {
     kind: &'static str,
     account: AccountId,
@@ -351,7 +358,8 @@ impl State {
         let known = own.get(&change.name);
         let is_older = match &known {
             Some(known) => known.revision > change.revision,
-            // The stream would have reported the document, unless it was deleted since.
+            // A local write is stale if the stream has already passed its revision. The document is
+            // missing here, so it must have been deleted since.
             None => !is_of_stream && change.revision <= self.reported_index,
         };
         if is_older {
@@ -388,8 +396,8 @@ impl State {
         own.insert(place.1, known);
     }
 
-    /// Removes the documents that the complete snapshot as of `index` did not have, except for
-    /// those that this gateway wrote since.
+    /// Removes the documents that were not in the complete snapshot taken at log index `index`.
+    /// Documents that this gateway wrote after that index are kept.
     fn finish_snapshot(&mut self, index: u64) {
         let snapshot = self.snapshot;
         for of_kind in self.kinds.values_mut() {
@@ -573,7 +581,7 @@ mod tests {
             completes: false,
             ..snapshot(20, vec![])
         });
-        // Written at 10, and deleted by others at 15.
+        // This gateway wrote the document at index 10, and another gateway deleted it at index 15.
         mirror.apply_local_write(&written("a", Some(content("a", "10"))), 10);
         mirror.apply(Update {
             completes: true,

@@ -4,7 +4,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-/// Returns the token of the page after an item.
+/// Returns the token for the page that follows the item named `last`.
 pub fn token(last: &str) -> String {
     URL_SAFE_NO_PAD.encode(last)
 }
@@ -14,8 +14,8 @@ pub fn after(token: &str) -> Option<String> {
     String::from_utf8(URL_SAFE_NO_PAD.decode(token).ok()?).ok()
 }
 
-/// One page of a list that is not in the order of its documents' names. It accepts the items in any
-/// order and keeps those of the page.
+/// A builder for one page of a list that is sorted by something other than the document name. It
+/// accepts the items in any order and keeps only those that belong on the page.
 #[derive(Debug)]
 pub struct SortedPage<T> {
     after: Option<String>,
@@ -26,8 +26,8 @@ pub struct SortedPage<T> {
 }
 
 impl<T> SortedPage<T> {
-    /// Creates an empty page of at most `limit` items after those of a token. Returns `None` if the
-    /// token is invalid.
+    /// Creates an empty page for at most `limit` items that come after the position in `token`.
+    /// Returns `None` if the token is invalid.
     pub fn new(token: Option<&str>, is_descending: bool, limit: usize) -> Option<Self> {
         let after = match token {
             Some(token) => Some(after(token)?),

@@ -1,5 +1,4 @@
-//! The permissions of a caller, for a handler that determines itself which resources a request is
-//! about.
+//! Permission checks for handlers that must work out themselves which resources a request accesses.
 
 use std::fmt;
 use std::sync::Arc;

@@ -40,8 +40,9 @@ pub trait Platform: Debug + Send + Sync {
     /// Returns the permissions of a caller.
     fn permissions(&self, caller: &Caller) -> Permissions;
 
-    /// Checks an action on a resource of an external server, such as a bucket or a stream, with the
-    /// resource's policy and tags. This is for requests that do not pass through [`Self::send`].
+    /// Authorizes an action on a resource of an external server, such as a bucket or a stream,
+    /// taking the resource's policy and tags into account. This is for requests that do not pass
+    /// through [`Self::send`].
     async fn authorize_external(
         &self,
         cx: &Context,
@@ -49,8 +50,9 @@ pub trait Platform: Debug + Send + Sync {
         arn: &str,
     ) -> std::result::Result<(), Error>;
 
-    /// Returns the session in which a service uses a role for the resource `source_arn`. `None`: the
-    /// account has no such role, or the role does not trust the service.
+    /// Returns the caller and permissions with which a service acts when it assumes a role on
+    /// behalf of the resource `source_arn`. Returns `None` if the account has no such role, or the
+    /// role does not trust the service.
     fn assume_role(
         &self,
         account: &AccountId,
@@ -59,8 +61,8 @@ pub trait Platform: Debug + Send + Sync {
         source_arn: &str,
     ) -> Option<(Caller, Permissions)>;
 
-    /// Returns the tags of a resource of any service, in the context of its owner. `None`: the
-    /// service does not know them.
+    /// Returns the tags of a resource of any service. `owner` is a context of the account that owns
+    /// the resource. Returns `None` if the resource's service does not know its tags.
     async fn tags(&self, owner: &Context, arn: Arn<'_>)
     -> std::result::Result<Option<Tags>, Error>;
 
@@ -82,7 +84,8 @@ pub trait Platform: Debug + Send + Sync {
     /// Returns the resource types of all services, including those at external servers.
     fn resource_types(&self) -> &ResourceTypes;
 
-    /// Returns a user or a session of a role, with its permissions. `None`: the account has neither.
+    /// Returns the caller and permissions of the user or role session that an ARN names. Returns
+    /// `None` if the account has no such user or role.
     fn identity(&self, account: &AccountId, arn: &str) -> Option<(Caller, Permissions)>;
 
     /// Sends a request to an external server that the operator configured for a service, such as
@@ -95,7 +98,7 @@ pub trait Platform: Debug + Send + Sync {
         request: Request<Bytes>,
     ) -> std::result::Result<Response<Bytes>, CallError>;
 
-    /// Sends a request to a web server that an account specified, such as the issuer of tokens. The
+    /// Sends a request to a web server that an account specified, such as a token issuer. The
     /// operator decides which hosts may be reached. Redirects are not followed.
     async fn fetch(
         &self,
@@ -120,7 +123,7 @@ pub trait Platform: Debug + Send + Sync {
         body: &Bytes,
     ) -> std::result::Result<Signer, Error>;
 
-    /// Waits. Returns immediately in [`crate::InMemoryPlatform`].
+    /// Sleeps for the given time. Returns immediately in [`crate::InMemoryPlatform`].
     async fn wait(&self, time: Duration);
 
     /// Returns the time of the wall clock in milliseconds since 1970.
@@ -141,12 +144,12 @@ pub struct ServiceCall<'a> {
     pub input: Map<String, Value>,
 }
 
-/// An invocation that a service requests.
+/// A service's request to invoke a Lambda function.
 #[derive(Clone, Copy, Debug)]
 pub struct Invocation<'a> {
     /// The service as policies name it: `secretsmanager.amazonaws.com`.
     pub service: &'a str,
-    /// The account of the resource, which must be the function's account too.
+    /// The account that owns the source resource. The function must be in the same account.
     pub account: &'a AccountId,
     /// ARN of the resource that the function is invoked for.
     pub source_arn: &'a str,
@@ -159,7 +162,7 @@ pub struct Invocation<'a> {
 /// A function's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvocationOutput {
-    /// The response, or the document of the error.
+    /// The function's response, or its error document if it failed.
     pub payload: Bytes,
     /// Whether the function failed.
     pub is_error: bool,

@@ -34,9 +34,10 @@ impl Context {
         self.with_identity(Caller::anonymous(account.clone()), Permissions::none())
     }
 
-    /// Returns the context of work that a service does for one of the account's resources, such as a
-    /// topic. `service` is its name in policies: `sns.amazonaws.com`. The policies of the resources that
-    /// it uses must allow it.
+    /// Returns a context in which a service acts as its service principal on behalf of one of the
+    /// account's resources, such as a topic. `service` is the principal's name:
+    /// `sns.amazonaws.com`. The resource policy of each resource that it accesses must allow that
+    /// principal.
     #[must_use]
     pub fn as_service_principal(&self, service: &str, source_arn: &str) -> Self {
         let caller = Caller::service(self.account(), service, source_arn);
@@ -69,9 +70,10 @@ impl Context {
         Ok(self.with_identity(caller, permissions))
     }
 
-    /// Returns the context of the caller who started an operation that outlasts its request. `arn` is
-    /// that of a user or role of this account, or `None` for the account's root. `session` has the
-    /// attributes of a role's session. A caller that was deleted since has no permissions.
+    /// Restores the context of the caller who started a long-running operation, after the request
+    /// has completed. `arn` is that of a user or role of this account, or `None` for the account's
+    /// root. `session` has the attributes of a role's session. If the user or role has been deleted
+    /// since, the context has no permissions.
     #[must_use]
     pub fn resume_as(&self, arn: Option<&str>, session: &SessionAttributes) -> Self {
         let Some(arn) = arn else {
@@ -82,7 +84,8 @@ impl Context {
         };
         if let Identity::Role { attributes, .. } = &mut caller.identity {
             *attributes = session.clone().into();
-            // The credentials were temporary. Their issue time is not stored.
+            // Mark the credentials as temporary. Their real issue time was not stored, so 0 stands
+            // in for it.
             caller.issued_ms = Some(0);
         }
         let permissions = self.platform.permissions(&caller);
@@ -182,7 +185,8 @@ struct ForwardAccessSession {
 }
 
 impl ForwardAccessSession {
-    /// Adds this service to the chain. Later services of the chain have added their keys already.
+    /// Evaluates a query with this service added to the `aws:CalledVia` condition keys. Services
+    /// later in the call chain have added their keys already.
     fn evaluate<T>(
         &self,
         question: &AccessQuery<'_>,
@@ -214,7 +218,7 @@ impl PermissionEvaluator for ForwardAccessSession {
     }
 }
 
-/// Returns the roles that the members of an input name, at any depth.
+/// Returns the role ARNs that an input passes to the service, in members at any depth.
 pub(crate) fn passed_roles<'a>(shape: &Shape, input: &'a Map<String, Value>) -> Vec<&'a str> {
     let mut roles = Vec::new();
     for member in shape.members() {
@@ -248,7 +252,8 @@ fn collect_roles<'a>(shape: &Shape, value: &'a Value, roles: &mut Vec<&'a str>) 
     }
 }
 
-/// Whether a member has the ARN of a role, by the names that AWS's models use.
+/// Whether a member holds a role ARN, judged by the member names that AWS's API models use for
+/// roles.
 fn is_role(member: &str) -> bool {
     let endings = ["RoleArn", "RoleARN", "roleArn", "SnsCallerArn"];
     member == "Role" || endings.iter().any(|ending| member.ends_with(ending))

@@ -1,7 +1,7 @@
 //! The typed requests that services send to each other with [`Context::send`].
 //!
-//! A type has only the members that its callers use, so a service needs no dependency on another
-//! service. A test of the gateway compares [`samples`] with AWS's models.
+//! They are declared here so that no service depends on another service's crate. Each type has only
+//! the members that its callers use. A test of the gateway compares [`samples`] with AWS's models.
 
 use std::collections::BTreeMap;
 
@@ -40,8 +40,9 @@ fn remove_nulls(value: &mut Value) {
     }
 }
 
-/// Declares a request for each `Operation { members } -> Response`, by service and spelling of members.
-/// Requests do not implement `Debug`, because they can contain secrets.
+/// Declares a request type for each `Operation { members } -> Response`. Declarations are grouped
+/// by service and by the casing of member names. Requests do not implement `Debug`, because they
+/// can contain secrets.
 macro_rules! requests {
     ($($service:literal in $case:literal {
         $($name:ident { $($(#[$attribute:meta])* $member:ident: $kind:ty),* $(,)? } -> $response:ty;)*
@@ -169,7 +170,8 @@ requests! {
     }
 }
 
-/// The input of `firehose:PutRecord`. Kinesis has an operation of the same name.
+/// The input of `firehose:PutRecord`. The type is not named after the operation, because Kinesis
+/// has a `PutRecord` too.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct PutFirehoseRecord<'a> {
@@ -216,7 +218,7 @@ structures! { (Clone, Debug, Default, Serialize)
     Receipt<'a> { receipt_handle: &'a str }
     /// A record for Kinesis or, without a partition key, for Firehose.
     StreamRecord<'a> { data: Blob, partition_key: Option<&'a str> }
-    /// The isolation of a function's tenants.
+    /// The tenant isolation mode of a function.
     TenancyConfig<'a> { tenant_isolation_mode: &'a str }
     /// A message for a topic.
     TopicMessage<'a> {
@@ -234,14 +236,16 @@ structures! { (Clone, Debug, Default, Deserialize, Serialize)
 }
 
 structures! { (Debug, Default, Deserialize)
-    /// The output of a batch. Queues and topics list the failed entries, and streams list all.
+    /// The output of a batch operation. SQS and SNS list only the failed entries, in `failed`.
+    /// Kinesis and Firehose list a result for every entry, in `records`.
     BatchResponse {
         failed: Option<Vec<BatchError>>,
         #[serde(default, alias = "RequestResponses")] records: Vec<EntryResult>,
     }
     /// An entry of a batch that a queue or a topic rejected.
     BatchError { id: String, code: Option<String>, message: Option<String> }
-    /// A new key, in plain and encrypted form, and the ARN of the key that encrypts it.
+    /// A data key from KMS, in plaintext and encrypted, with the ARN of the KMS key that encrypted
+    /// it.
     DataKey { plaintext: Blob, ciphertext_blob: Blob, key_id: String }
     /// The result of one entry for a bus or a stream.
     EntryResult { error_code: Option<String>, error_message: Option<String> }
@@ -269,9 +273,10 @@ structures! { (Debug, Default, Deserialize)
     QueueAttributes { #[serde(default)] attributes: BTreeMap<String, String> }
     /// The output of [`GetQueueUrl`].
     QueueUrl { queue_url: String }
-    /// The output of [`ReceiveMessage`]. Some servers send null for an empty queue.
+    /// The output of [`ReceiveMessage`]. `messages` is optional, because some SQS servers send null
+    /// for an empty queue.
     ReceiveMessageResponse { messages: Option<Vec<QueueMessage>> }
-    /// A secret. Binary secrets have no text.
+    /// A secret of Secrets Manager. `secret_string` is absent for a binary secret.
     Secret { #[serde(rename = "ARN")] arn: String, secret_string: Option<String> }
     /// The output of [`SendMessage`].
     SendMessageResponse { message_id: String }
@@ -286,7 +291,8 @@ pub type Attributes = BTreeMap<String, MessageAttribute>;
 pub enum EventTime {
     /// Seconds since 1970.
     Seconds(u64),
-    /// A time from a tenant's configuration, which the bus validates.
+    /// A timestamp as text, taken unchecked from a tenant's configuration. The event bus validates
+    /// it.
     Text(String),
 }
 
@@ -307,7 +313,6 @@ pub enum InvocationType {
 pub struct LogEvent {
     /// Milliseconds since 1970.
     pub timestamp: u64,
-    /// The text.
     pub message: String,
 }
 
@@ -323,7 +328,7 @@ impl MessageAttribute {
 }
 
 impl<T> BatchEntry<T> {
-    /// Returns entries whose ids are their indices.
+    /// Builds the entries of a batch, and uses each entry's index as its id.
     pub fn numbered(entries: impl Iterator<Item = T>) -> Vec<Self> {
         let number = |(index, entry): (usize, T)| Self {
             id: index.to_string(),
@@ -365,7 +370,7 @@ impl<'a> Invoke<'a> {
 }
 
 impl<'a> GetSecretValue<'a> {
-    /// Creates a request for the current version.
+    /// Creates a request for the current version of a secret.
     pub fn current(secret_id: &'a str) -> Self {
         Self {
             secret_id,
@@ -381,7 +386,8 @@ impl Context {
     /// The operation's errors, or `InternalFailure` if the response lacks a member.
     pub async fn send<R: Request>(&self, request: &R) -> Result<R::Response, CallError> {
         let output = self.call(R::SERVICE, R::OPERATION, request.to_json());
-        // The parser's error is left out, because it can quote a secret.
+        // The JSON parser's error is not passed to the caller, because it can quote a secret from
+        // the response.
         serde_json::from_value(output.await?.into()).map_err(|_| {
             let text = format!("The response to {} is invalid.", R::OPERATION);
             CallError::new("InternalFailure", text, 500)

@@ -18,8 +18,8 @@ pub(crate) fn split<T: DocumentType>(value: &T) -> Result<(JsonBody, Option<Stri
     Ok((JsonBody::from_value(&body)?, secret))
 }
 
-/// Reads a value from the body of a document, and takes its secret members from the secret part. A
-/// body that has them itself is readable too.
+/// Deserializes a document's body, and merges in the secret members from its secret part. A body
+/// that still contains its secret members inline can be read too.
 pub(crate) fn join<T: DocumentType>(
     body: &JsonBody,
     secret: &mut Option<String>,
@@ -63,7 +63,7 @@ fn take(value: &mut Value, path: &[&str]) -> Value {
     }
 }
 
-/// Adds what [`take`] returned to a value of the same form.
+/// Merges a part that [`take`] extracted back into a value of the same structure.
 fn put(value: &mut Value, part: Value) {
     match (value, part) {
         (_, Value::Null) => {}

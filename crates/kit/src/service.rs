@@ -50,10 +50,11 @@ impl ArnScope<'_> {
     }
 }
 
-/// A function that validates an input instead of the model's constraints.
+/// A custom input validator, which replaces the check of the API model's constraints.
 pub type ValidateFn = fn(&'static Operation, &InputMembers) -> Result<(), Error>;
 
-/// A function that finds the operation of a request from its head, instead of the model's table.
+/// A custom router, which finds a request's operation from its head. It replaces the routing table
+/// of the API model.
 type RouterFn = fn(&http::request::Parts) -> Result<Route, Error>;
 
 /// The maximum size of a request's body.
@@ -66,7 +67,8 @@ pub struct BodyLimit {
 }
 
 impl BodyLimit {
-    /// The limit of most operations. An OpenAPI document for an API has up to 6 MB.
+    /// The body limit of most operations. It is large enough for an OpenAPI document, which has up
+    /// to 6 MB.
     pub const DEFAULT: Self = Self::new(6 << 20);
 
     /// Creates a limit whose message names no operation.
@@ -102,7 +104,8 @@ pub type BackgroundTaskFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// A function that adds a component to a node's components.
 type AddComponentFn = fn(NodeComponents) -> NodeComponents;
 
-/// A service's hooks, besides its handlers.
+/// The optional callbacks and settings with which a service extends the gateway, in addition to its
+/// operation handlers.
 #[derive(Clone, Copy, Default)]
 struct ServiceHooks {
     router: Option<RouterFn>,
@@ -126,10 +129,10 @@ pub struct Service {
     /// The handlers with a streamed response.
     streams: BTreeMap<&'static str, BoxedStreamHandler>,
     hooks: ServiceHooks,
-    /// Why Hearth does not support some operations.
+    /// The reason why Hearth does not support an operation, by operation name.
     lacking: BTreeMap<&'static str, &'static str>,
     watched: Vec<WatchedKind>,
-    /// The service's own node components, which start empty.
+    /// The functions that add the service's own components to a node, each with its default value.
     parts: Vec<AddComponentFn>,
 }
 
@@ -221,7 +224,8 @@ impl Service {
         self.parts.iter().fold(parts, |parts, have| have(parts))
     }
 
-    /// Sets a router that is faster than the model's table, and has the same results.
+    /// Sets a custom router. It must give the same results as the routing table of the API model,
+    /// and exists only to be faster.
     #[must_use]
     pub fn with_router(mut self, router: RouterFn) -> Self {
         self.hooks.router = Some(router);
@@ -248,7 +252,8 @@ impl Service {
         self
     }
 
-    /// Returns the body limit of an operation. `None` stands for an operation that is not known yet.
+    /// Returns the body limit of an operation. Pass `None` if the request's operation has not been
+    /// determined yet, to get the default limit.
     pub fn body_limit(&self, operation: Option<&'static str>) -> BodyLimit {
         match (self.hooks.body_limit, operation) {
             (Some(limit), Some(operation)) => limit(operation),
@@ -401,7 +406,8 @@ impl Service {
         I: Input + Send + 'static,
         F: for<'a> Handler<'a, I> + Copy + Send + Sync + 'static,
     {
-        // This closure is compiled once for each of several hundred operations, so it does little.
+        // Keep this closure small, because it is compiled separately for each of several hundred
+        // operations.
         let run: BoxedHandler = Box::new(move |cx, members| match members.into_input() {
             Ok(input) => Box::pin(handler.call(cx, input).map(serialize)),
             Err(error) => failed(error),
@@ -411,7 +417,8 @@ impl Service {
     }
 
     /// Adds one handler for several operations that differ only in their resource kind, such as
-    /// `TagRole` and `TagUser`. It takes the operation's name, and the members by their names.
+    /// `TagRole` and `TagUser`. The handler receives the operation's name and the untyped input
+    /// members.
     #[must_use]
     pub fn on_each(
         mut self,
@@ -434,7 +441,7 @@ impl Service {
         self.handlers.keys().chain(self.streams.keys()).copied()
     }
 
-    /// Returns the unsupported operations that have a reason, by reason.
+    /// Returns the unsupported operations for which a reason was recorded, grouped by that reason.
     pub fn reasons(&self) -> BTreeMap<&'static str, Vec<&'static str>> {
         let mut reasons: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (operation, reason) in &self.lacking {
@@ -479,7 +486,7 @@ impl Service {
         run(cx, members).await
     }
 
-    /// Checks the constraints of an input. Afterwards it has all required members.
+    /// Validates an input against its constraints. An input that passes has all required members.
     ///
     /// # Errors
     /// The service's error for a violated constraint.

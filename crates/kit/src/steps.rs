@@ -2,8 +2,8 @@
 
 use crate::{Context, DocumentType, Error, StoredDocument, page, too_many_writers};
 
-/// The maximum number of documents that one page of a list examines. If the filter of a list
-/// matches few of them, its pages are short, so that no request reads the whole store.
+/// The maximum number of documents that are examined for one page of a list, so that no request
+/// reads the whole store. If the list's filter matches few of them, the page is short.
 const EXAMINED: usize = 2_000;
 /// The number of documents that are read at once.
 const BATCH: usize = 500;
@@ -32,10 +32,10 @@ impl Context {
         Err(too_many_writers())
     }
 
-    /// Returns one page of a list in name order, and the token of the next page. The list has the
-    /// documents with names that start with `prefix` and from which `take` builds an item. `after`
-    /// is the name in the token of the previous page ([`page::after`]). A page may be short, or
-    /// even empty, while there is a next one.
+    /// Returns one page of a list in name order, and the token of the next page. Only documents
+    /// whose names start with `prefix` are listed. `take` converts a document to an item, or skips
+    /// it. `after` is the name in the token of the previous page ([`page::after`]). A page may be
+    /// short, or even empty, although a next page exists.
     pub async fn list<T: DocumentType, I>(
         &self,
         prefix: &str,

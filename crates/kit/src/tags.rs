@@ -19,12 +19,13 @@ const KEY_MAX_CHARS: usize = 128;
 const VALUE_MAX_CHARS: usize = 256;
 const RESERVED_PREFIX: &str = "aws:";
 
-/// The reason why tags are rejected. `Display` has a message for services that have none from AWS.
+/// The reason why tags are rejected. `Display` gives a default message, for services without a
+/// known AWS message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TagError {
     /// The resource would have more than 50 tags.
     TooMany,
-    /// The tag with this key has an empty or long key, or a long value.
+    /// The tag with this key has an empty key, a key that is too long, or a value that is too long.
     Length(String),
     /// A key starts with `aws:`.
     Reserved,
@@ -46,7 +47,8 @@ impl fmt::Display for TagError {
     }
 }
 
-/// The differences between services in their validation of tags.
+/// The service-specific parts of tag validation: the errors, whether duplicate keys are rejected,
+/// and the allowed reserved prefix.
 #[derive(Clone, Copy, Debug)]
 pub struct TagRules {
     error: fn(TagError) -> Error,
@@ -64,14 +66,16 @@ impl TagRules {
         }
     }
 
-    /// Rejects a request that has a key twice. Otherwise the last value wins.
+    /// Makes the rules reject a request that has the same key twice. Without this option, the last
+    /// value wins.
     #[must_use]
     pub const fn with_unique_keys(mut self) -> Self {
         self.has_unique_keys = true;
         self
     }
 
-    /// Accepts the reserved keys that start with `prefix`.
+    /// Makes the rules accept keys that start with `prefix`, although keys with `aws:` are
+    /// otherwise reserved.
     #[must_use]
     pub const fn allowing(mut self, prefix: &'static str) -> Self {
         self.allowed_prefix = Some(prefix);
@@ -152,7 +156,8 @@ impl TagChange {
     }
 }
 
-/// Reads a member. One that is absent is empty, and one of another type is an error.
+/// Deserializes a member. An absent member gives the default value, and a member of the wrong type
+/// is an error.
 fn typed<T: DeserializeOwned + Default>(value: &Value) -> Result<T, Error> {
     let read = Option::<T>::deserialize(value).map(Option::unwrap_or_default);
     read.map_err(|error| Error::serialization(error.to_string()))
@@ -165,18 +170,18 @@ pub struct TagRequest {
     pub resource: String,
     /// The type of the resource, if the operation has the member `ResourceType`.
     pub resource_type: Option<String>,
-    /// `None` lists the tags.
+    /// The change to apply, or `None` if the request only lists the tags.
     pub change: Option<TagChange>,
     rules: TagRules,
 }
 
-/// The function that finds the resource of a request, applies the request and returns the tags.
-/// Most end with [`Context::apply_tags`].
+/// A handler for tag operations: it finds the request's resource, applies the change and returns
+/// the resulting tags. Most handlers delegate to [`Context::apply_tags`].
 pub type TagHandler = for<'a> fn(&'a Context, TagRequest) -> BoxFuture<'a, Result<Tags, Error>>;
 
 impl TagRequest {
-    /// Reads a validated input. The operations of all services have the same form: a required string
-    /// names the resource, and a list or a map has the tags or their keys.
+    /// Parses the validated input of any service's tag operation. All such inputs have the same
+    /// form: a required string names the resource, and a list or a map has the tags or their keys.
     fn parse(
         operation: &Operation,
         input: &Map<String, Value>,
@@ -237,7 +242,7 @@ fn collection(shape: Option<&Shape>) -> Option<&'static Member> {
     })
 }
 
-/// Returns the names of the key and the value in a list of tags.
+/// Returns the member names that an element of a tag list uses for the tag's key and for its value.
 fn pair_names(list: &Member) -> Option<[&'static str; 2]> {
     match list.shape.kind {
         ShapeKind::List { member, .. } => match member.members() {

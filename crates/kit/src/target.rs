@@ -15,7 +15,7 @@ use crate::{CallError, Context};
 
 /// The maximum batch size in bytes. This is the limit of SNS; the other services accept more.
 const BATCH_MAX_BYTES: usize = 256 * 1_024;
-/// The bytes that a service may count for an entry in addition to its content.
+/// The bytes that a target service may count for each batch entry in addition to its content.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// The kinds of resources that accept messages.
@@ -49,7 +49,8 @@ pub struct Target<'a> {
 pub struct TargetMessage<'a> {
     /// The content. Only streams accept bytes that are not UTF-8.
     pub body: &'a [u8],
-    /// The message group of a queue or topic, the partition key of a Kinesis stream, or the log stream.
+    /// A key whose meaning depends on the target: the message group for a queue or topic, the
+    /// partition key for a Kinesis stream, or the log stream's name for a log group.
     pub key: Option<&'a str>,
     /// The deduplication id for a FIFO queue or topic.
     pub deduplication_id: Option<&'a str>,
@@ -61,7 +62,8 @@ pub struct TargetMessage<'a> {
     pub trace_header: Option<&'a str>,
     /// The time of a log event in milliseconds since 1970. The default is the current time.
     pub unix_ms: Option<u64>,
-    /// The envelope for a bus. Its bus and detail are replaced.
+    /// The event fields that are used if the target is an event bus. The bus name is replaced by
+    /// the target, and the detail by the message's body.
     pub envelope: BusEvent,
 }
 
@@ -123,7 +125,8 @@ impl<'a> TargetMessage<'a> {
         }
     }
 
-    /// Returns an upper bound of the bytes that the message counts for in a batch without attributes.
+    /// Returns an upper bound of the message's size as the batch size limit counts it, assuming
+    /// that the message has no attributes.
     fn size(&self) -> usize {
         let event = &self.envelope;
         let texts = event.resources.iter();
@@ -132,7 +135,7 @@ impl<'a> TargetMessage<'a> {
     }
 }
 
-/// Returns the number of messages in the first batch, which is at least one.
+/// Returns how many of the leading messages fit into one batch. The result is at least one.
 fn batch_len(kind: TargetKind, messages: &[TargetMessage<'_>]) -> usize {
     let max_entries = match kind {
         TargetKind::Function => 1,
@@ -149,7 +152,8 @@ fn batch_len(kind: TargetKind, messages: &[TargetMessage<'_>]) -> usize {
 }
 
 impl<'a> Target<'a> {
-    /// Creates a target. A string that names no supported resource fails when a message is sent.
+    /// Creates a target from an ARN, without validating it. If the ARN names no supported resource,
+    /// sending a message fails.
     pub fn new(text: &'a str) -> Self {
         let arn = Arn::parts(text);
         Self { text, arn }
@@ -175,7 +179,8 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// Returns the URL of a queue. Servers read only its path.
+    /// Returns the URL of the target queue. The host name is always AWS's, which is harmless
+    /// because SQS servers read only the path.
     pub fn queue_url(&self) -> String {
         let Arn {
             region,
@@ -205,8 +210,9 @@ impl<'a> Target<'a> {
         self.send(&cx, message).await
     }
 
-    /// Checks that the caller may configure this target for [`Self::send_as`]. Hearth cannot read the
-    /// policies of an external SQS server, so the caller must be allowed to send to its queues.
+    /// Checks that the caller may configure this resource as a target of [`Self::send_as`]. For a
+    /// queue on an external SQS server, the caller needs `sqs:SendMessage`, because Hearth cannot
+    /// read that queue's policy at delivery. Other targets need no check.
     ///
     /// # Errors
     /// The caller's policies do not allow it.
@@ -271,7 +277,8 @@ impl<'a> Target<'a> {
     }
 
     /// Sends messages in as few requests as possible, and returns the indices of those that the
-    /// target did not accept. No request follows a failed one, so messages keep their order.
+    /// target did not accept. Sending stops after the first failed request, so that messages keep
+    /// their order.
     ///
     /// # Errors
     /// The errors of [`Self::send`], if the first request fails.
@@ -354,7 +361,7 @@ impl<'a> Target<'a> {
         Ok(BatchResponse::default())
     }
 
-    /// Writes messages to the log stream that the first one names.
+    /// Writes all messages of a batch to the log stream that the first message names.
     async fn write_log(&self, cx: &Context, batch: &[TargetMessage<'_>]) -> Result<(), CallError> {
         let now_ms = cx.platform.unix_ms();
         let events = batch.iter().map(|message| LogEvent {

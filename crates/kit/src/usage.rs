@@ -1,5 +1,6 @@
-//! The usage that services count for the bill, such as the messages of a queue. Counting takes a
-//! lock for a moment and never waits. A gateway writes the usage to the workers a little later.
+//! Usage metering for billing, such as the number of messages sent to a queue. Recording usage only
+//! adds to an in-memory buffer under a brief lock. The gateway sends the buffered usage to the
+//! workers a little later.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,8 +10,8 @@ use hearth_core::usage::{BillableItem, HOUR_S, UsageRecord};
 
 use crate::Context;
 
-/// The maximum number of buffered amounts. Each is for one resource and one hour. The limit is
-/// Hearth's own.
+/// The maximum number of usage counters in the buffer. Each counter is for one resource and one
+/// hour. The limit is Hearth's own.
 const AMOUNTS_MAX: usize = 100_000;
 
 /// The node component that buffers usage not yet sent to a worker.
@@ -22,7 +23,8 @@ impl UsageBuffer {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds usage. A new amount is dropped if the buffer is full.
+    /// Adds usage to its counter. If the counter does not exist yet and the buffer is full, the
+    /// usage is dropped.
     pub fn add(&self, mut used: UsageRecord) {
         let amount = std::mem::take(&mut used.amount);
         let mut amounts = self.amounts();
@@ -50,8 +52,8 @@ impl UsageBuffer {
 }
 
 impl Context {
-    /// Counts usage that an account pays for. The resource has neither region nor account:
-    /// `sqs:orders`. A node without the component [`UsageBuffer`] counts nothing.
+    /// Records usage that an account pays for. `resource` must be given without region and account,
+    /// as in `sqs:orders`. On a node without the component [`UsageBuffer`], this does nothing.
     pub fn record_usage(&self, owner: &AccountId, item: BillableItem, resource: &str, amount: u32) {
         let Some(unbilled) = self.platform.parts().get::<UsageBuffer>() else {
             return;

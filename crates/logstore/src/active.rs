@@ -1,5 +1,5 @@
-//! The segments that events are appended to. Each group has at most one, and only some of them have
-//! an open file.
+//! Active segments: the segments that events are still appended to. Each log group has at most one.
+//! Only some active segments keep their file open, because the number of open files is limited.
 
 use std::fs::File;
 use std::io;
@@ -31,14 +31,15 @@ pub(crate) struct ActiveSegment {
     file: Option<File>,
     /// The offset at which the written records end.
     end: u64,
-    /// The streams of the segment, with the events that are not flushed yet.
+    /// The summary of each log stream in the segment, including events that are not flushed yet.
     table: StreamTable,
     pending: BytesMut,
-    /// The changes of the streams since the last flush.
+    /// The per-stream summaries of the events added since the last flush.
     rows: Vec<(StreamName, StreamRow)>,
     /// Whether there is written data that is not durable yet.
     pub(crate) is_dirty: bool,
-    /// The last use of the segment, as a count of all uses.
+    /// The value of the writer's use counter when this segment was last used. It identifies the
+    /// least recently used file.
     pub(crate) used: u64,
 }
 
@@ -49,7 +50,7 @@ impl ActiveSegment {
         let mut out = BytesMut::new();
         header.put(&mut out);
         if let Err(error) = file.write_all_at(&out, 0) {
-            // A failed attempt must not use space on a full disk.
+            // Remove the partial file, so that it does not use space if the disk is full.
             let _ = std::fs::remove_file(&path);
             return Err(error);
         }
@@ -85,8 +86,9 @@ impl ActiveSegment {
         &self.table
     }
 
-    /// Returns the number of a stream, and whether the stream is new. Events that arrive together
-    /// mostly belong to one stream.
+    /// Returns the number of a log stream in this segment, and whether the stream is new. The
+    /// previous event's stream is checked first, because consecutive events mostly belong to the
+    /// same stream.
     fn number_of(&self, stream: &StreamName) -> (u32, bool) {
         match self.rows.last() {
             Some((last, row)) if last == stream => (row.number, false),
@@ -146,11 +148,11 @@ impl ActiveSegment {
         Ok((self.end, std::mem::take(&mut self.rows)))
     }
 
-    /// Cleans up after a failed flush. The pending events are dropped, and the table is reset to
-    /// the written events.
+    /// Cleans up after a failed flush: drops the pending events, and resets the stream table to
+    /// `table`, which describes the written events.
     ///
-    /// The next flush overwrites any data past the end. It also reopens the file, because the
-    /// failed file may not be one of those that are counted as open.
+    /// The next flush overwrites any partial data past the end. The file is closed here and
+    /// reopened by that flush, because it may not be counted against the limit of open files.
     pub(crate) fn roll_back(&mut self, table: StreamTable) {
         self.drop_file();
         self.pending.clear();
@@ -167,7 +169,8 @@ impl ActiveSegment {
         Ok(())
     }
 
-    /// Closes the file. The segment stays open.
+    /// Closes the file descriptor. The segment stays active, and events can still be appended to
+    /// it.
     pub(crate) fn drop_file(&mut self) {
         self.file = None;
     }

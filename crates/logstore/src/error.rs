@@ -1,5 +1,5 @@
-//! The errors of opening a store. Later errors never reach the callers that append events: events
-//! that cannot be written are counted and logged.
+//! The errors of opening a store. Errors after that never reach the callers that append events:
+//! events that cannot be written are counted and logged instead.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! Events before and after they are stored, and the key of a group.
+//! The types of log events, before and after they are stored, and the key that identifies a log
+//! group.
 
 use bytes::Bytes;
 use hearth_core::ids::AccountId;
@@ -13,8 +14,8 @@ pub const MESSAGE_MAX_BYTES: usize = EVENT_MAX_BYTES - EVENT_OVERHEAD_BYTES;
 /// The largest timestamp that a [`EventPosition`] can hold.
 const TIMESTAMP_MAX_MS: u64 = (1 << 48) - 1;
 
-/// The bits of an ingestion number below its milliseconds: enough for a million events per
-/// millisecond.
+/// The number of low bits in an ingestion number that count events within one millisecond. The
+/// higher bits hold the time. This is enough for a million events per millisecond.
 const NUMBER_BITS: u32 = 20;
 
 /// A log group of an account.
@@ -73,13 +74,13 @@ impl PageEvent for StoredEvent {
     }
 }
 
-/// Returns the ingestion number of the next event. `last` is the number before it, and `now_ms` is
-/// the time. Numbers grow even if the clock goes back.
+/// Returns the ingestion number for the next event, given the previous event's number `last` and
+/// the current time. Numbers increase even if the clock goes back.
 pub(crate) fn next_number(last: u64, now_ms: u64) -> u64 {
     last.saturating_add(1).max(first_number(now_ms))
 }
 
-/// Returns the smallest number of an event that arrived at a time or later.
+/// Returns the smallest ingestion number that an event can have if it arrived at `ms` or later.
 pub(crate) fn first_number(ms: u64) -> u64 {
     ms.min(u64::MAX >> NUMBER_BITS) << NUMBER_BITS
 }
@@ -89,7 +90,8 @@ pub(crate) fn number_ms(number: u64) -> u64 {
     number >> NUMBER_BITS
 }
 
-/// Returns the line that a stream gets in place of dropped events.
+/// Returns the notice that is written to a log stream in place of dropped events. It says how many
+/// were dropped.
 pub(crate) fn lost_line(events: u64) -> String {
     let (noun, verb) = if events == 1 {
         ("event", "was")
@@ -139,7 +141,8 @@ mod tests {
             assert!(length <= MESSAGE_MAX_BYTES && length > MESSAGE_MAX_BYTES - 3);
             assert!(text.is_char_boundary(length));
         }
-        // Bytes that are not UTF-8 are truncated at any offset.
+        // A message that is not UTF-8 has no character boundaries, so it is cut exactly at the
+        // limit.
         assert_eq!(kept(&vec![0x80; MESSAGE_MAX_BYTES + 9]), MESSAGE_MAX_BYTES);
     }
 

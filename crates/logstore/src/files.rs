@@ -34,8 +34,8 @@ pub(crate) fn reopen(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).open(path)
 }
 
-/// Closes a segment: writes footer and trailer after the records, and makes everything durable,
-/// including the file's name.
+/// Closes a segment: writes the footer and trailer after the records, and syncs both the file and
+/// its directory entry to disk.
 pub(crate) fn seal(
     file: &File,
     path: &Path,
@@ -53,7 +53,8 @@ pub(crate) fn seal(
         .map_or(Ok(()), |folder| File::open(folder)?.sync_all())
 }
 
-/// Deletes a segment's file, and the folders that are empty then. The account's folder stays.
+/// Deletes a segment's file, and any parent folders that become empty, except for the account's
+/// folder.
 pub(crate) fn delete(root: &Path, path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -63,7 +64,7 @@ pub(crate) fn delete(root: &Path, path: &Path) -> io::Result<()> {
     let below = folders.take_while(|folder| folder.parent().is_some_and(|up| up != root));
     for folder in below {
         if !folder.starts_with(root) || fs::remove_dir(folder).is_err() {
-            // The folder is not empty.
+            // Stop at the first folder that cannot be removed, which means that it is not empty.
             break;
         }
     }

@@ -14,7 +14,7 @@ use crate::plan::{GroupInfo, LimitExcess, SegmentInfo};
 use crate::selection::StreamSelection;
 use crate::table::{StreamRow, StreamTable};
 
-/// A segment.
+/// The index entry of one segment file.
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
     /// The offset at which the written records end.
@@ -23,7 +23,8 @@ pub(crate) struct Segment {
     /// Whether events may still be appended.
     pub(crate) is_active: bool,
     pub(crate) table: StreamTable,
-    /// Checkpoints at some record boundaries. A segment from before the store was opened has none.
+    /// Checkpoints at some record boundaries, which let readers of new events skip ahead. A segment
+    /// that was written before the store was opened has none.
     pub(crate) marks: Vec<SegmentCheckpoint>,
 }
 
@@ -34,7 +35,7 @@ impl Segment {
     }
 }
 
-/// A group that has events.
+/// A summary of a log group that has stored events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupSummary {
     pub name: GroupName,
@@ -59,7 +60,7 @@ impl DescribeEntry for GroupSummary {
     }
 }
 
-/// A stream that has events.
+/// A summary of a log stream that has stored events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamSummary {
     pub name: StreamName,
@@ -90,22 +91,24 @@ pub(crate) struct SegmentExtent {
     pub(crate) seq: u64,
     /// The offset at which the records ended when the reader was created.
     pub(crate) end: u64,
-    /// The times of the first and the last event of the reader's streams.
+    /// The times of the first and the last event in this segment that belong to the streams being
+    /// read.
     pub(crate) first_ms: u64,
     pub(crate) last_ms: u64,
 }
 
 type Segments = BTreeMap<u64, Segment>;
 
-/// The index of a store. Its sums are kept up to date, so that checks of the limits are cheap.
+/// The in-memory index of a store. It keeps running totals of the sizes on disk and in memory, so
+/// that checking the size limits is cheap.
 #[derive(Debug, Default)]
 pub(crate) struct StoreIndex {
     groups: BTreeMap<GroupKey, Segments>,
-    /// The number of times that a group without segments got its first one.
+    /// The number of times that a log group without segments got its first segment.
     started: u64,
     retention: BTreeMap<GroupKey, RetentionDays>,
-    /// The horizons of groups that have segments. Events that were ingested before the horizon are
-    /// deleted.
+    /// The deletion horizon of each log group that has segments. Events ingested before that time
+    /// count as deleted.
     horizons: BTreeMap<GroupKey, u64>,
     bytes: u64,
     index_bytes: u64,
@@ -176,8 +179,9 @@ impl StoreIndex {
         };
     }
 
-    /// Deletes the events that were ingested before a time. Readers no longer get them from now on.
-    /// Returns false if they were deleted before, or if the group has no segments.
+    /// Sets a group's deletion horizon, so that readers no longer get the events ingested before
+    /// `before_ms`. Returns false, and changes nothing, if the horizon is already that late or the
+    /// group has no segments.
     pub(crate) fn set_horizon(&mut self, key: &GroupKey, before_ms: u64) -> bool {
         let is_new = self.groups.contains_key(key) && self.horizon(key) < before_ms;
         if is_new {
@@ -186,14 +190,15 @@ impl StoreIndex {
         is_new
     }
 
-    /// Returns the horizon of a group: events that were ingested before it are deleted. 0: no
-    /// events are deleted.
+    /// Returns a group's deletion horizon: events ingested before that time count as deleted.
+    /// Returns 0 if no events are deleted.
     pub(crate) fn horizon(&self, key: &GroupKey) -> u64 {
         self.horizons.get(key).copied().unwrap_or(0)
     }
 
-    /// Returns the first time after the ingestion of all events of a group, even if the clock was
-    /// wrong then. 0: the group has no events.
+    /// Returns the millisecond after the latest ingestion time of a group's events, or 0 if the
+    /// group has no events. The result comes from the stored events, so it holds even if the clock
+    /// was wrong when they arrived.
     pub(crate) fn ingested_by(&self, key: &GroupKey) -> u64 {
         let segments = self.groups.get(key).into_iter().flatten();
         let totals = segments.map(|(_, segment)| segment.table.total());
@@ -232,7 +237,8 @@ impl StoreIndex {
         self.groups.keys().cloned().collect()
     }
 
-    /// Returns the number of times that a group got its first events.
+    /// Returns the number of times that a log group without events got its first ones. A change
+    /// shows that there may be a new group.
     pub(crate) fn groups_started(&self) -> u64 {
         self.started
     }
@@ -250,7 +256,7 @@ impl StoreIndex {
         (self.bytes, self.index_bytes, segments)
     }
 
-    /// Returns the amount above the limits if `more` is added to the store.
+    /// Returns by how much the store would exceed its disk and memory limits if it grew by `more`.
     pub(crate) fn excess(&self, more: LimitExcess, limits: LimitExcess) -> LimitExcess {
         LimitExcess {
             bytes: (self.bytes + more.bytes).saturating_sub(limits.bytes),
@@ -258,7 +264,8 @@ impl StoreIndex {
         }
     }
 
-    /// Returns the groups, and the data needed for decisions about their segments.
+    /// Returns the keys of all log groups, and for each the metadata needed to decide which
+    /// segments to delete.
     pub(crate) fn group_infos(&self) -> (Vec<GroupKey>, Vec<GroupInfo>) {
         let facts = |(seq, segment): (&u64, &Segment)| SegmentInfo {
             seq: *seq,
@@ -275,7 +282,7 @@ impl StoreIndex {
         (keys, self.groups.iter().map(group).collect())
     }
 
-    /// Returns the groups of an account by name.
+    /// Returns the log groups of an account, sorted by name.
     pub(crate) fn groups(&self, account: &AccountId) -> Vec<GroupSummary> {
         let of_account = self.groups.keys().filter(|key| key.account == *account);
         let summary = |key: &GroupKey| {
@@ -304,7 +311,7 @@ impl StoreIndex {
         of_account.filter_map(summary).collect()
     }
 
-    /// Returns the streams of a group by name.
+    /// Returns the streams of a log group, sorted by name.
     pub(crate) fn streams(&self, key: &GroupKey) -> Vec<StreamSummary> {
         let mut rows: BTreeMap<&StreamName, StreamRow> = BTreeMap::new();
         let horizon = self.horizon(key);
@@ -328,7 +335,7 @@ impl StoreIndex {
     }
 
     /// Returns the segments of a group that may have events of these streams within the bounds.
-    /// Only the segments' times are compared.
+    /// Only each segment's time range is checked, so a returned segment may have no such event.
     pub(crate) fn extents(
         &self,
         key: &GroupKey,
@@ -350,14 +357,14 @@ impl StoreIndex {
     }
 }
 
-/// Whether some of these events may be visible, because they are not deleted.
+/// Whether at least one of the events that `row` summarizes may be newer than the deletion horizon.
 fn is_visible(row: &StreamRow, horizon: u64) -> bool {
     number_ms(row.last_ingested) >= horizon
 }
 
-/// Returns the visible part of some events, or `None` if there is none. If only a part of the
-/// events is deleted, the counts are too high, because only reading the events would give the exact
-/// number. The times are never before the horizon.
+/// Returns the summary of those events in `row` that are newer than the deletion horizon, or `None`
+/// if there are none. The times are never before the horizon. If only some events are deleted, the
+/// counts stay too high, because exact counts would require reading the events.
 fn after_horizon(row: &StreamRow, horizon: u64) -> Option<StreamRow> {
     (row.events > 0 && is_visible(row, horizon)).then(|| StreamRow {
         first_ms: row.first_ms.max(horizon.min(row.last_ms)),

@@ -1,8 +1,8 @@
-//! Reads new events: those that arrived after a known one. A reader polls for them, and each poll's
-//! cost is proportional to the events it returns.
+//! Reads the events that arrived after a given ingestion number, for readers that poll for new
+//! events. The cost of a poll is proportional to the events that it returns.
 //!
-//! All groups of a store share one arrival order, so one number says how far a reader has read all
-//! its groups.
+//! All groups of a store share one sequence of ingestion numbers, so a single number is the
+//! reader's cursor for all its groups.
 
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind};
@@ -20,7 +20,8 @@ use crate::record::{HEADER_BYTES, Record, Scanner};
 
 /// The distance between two checkpoints of a segment, in bytes.
 const MARK_BYTES: u64 = 64 * 1024;
-/// The bytes of records in one response. The last part may be larger.
+/// The target size of the records in one response to a poll. The response ends at a checkpoint, so
+/// it may be somewhat larger.
 const NEWS_BYTES: u64 = 8 << 20;
 
 /// A checkpoint between two records of a segment. The events before it have numbers up to
@@ -32,7 +33,8 @@ pub(crate) struct SegmentCheckpoint {
 }
 
 impl Segment {
-    /// Adds a checkpoint at the current end, if the last one is far enough before it.
+    /// Adds a checkpoint at the current end of the segment, if enough bytes were written since the
+    /// last checkpoint.
     pub(crate) fn mark(&mut self) {
         let last = self.marks.last().map_or(HEADER_BYTES, |mark| mark.offset);
         if self.end >= last + MARK_BYTES {
@@ -47,7 +49,9 @@ impl Segment {
         }
     }
 
-    /// Returns the last number and the bytes of each part that has events after a number.
+    /// Returns the parts of the segment, delimited by checkpoints, that have events with an
+    /// ingestion number above `after`. Each part is given as its last ingestion number and its size
+    /// in bytes.
     fn parts(&self, after: u64) -> Vec<(u64, u64)> {
         if self.marks.is_empty() {
             let from = first_number(self.opened_ms).max(after);
@@ -63,13 +67,14 @@ impl Segment {
         parts
     }
 
-    /// Returns an offset before all events after a number.
+    /// Returns a file offset from which a scan finds all events with an ingestion number above
+    /// `after`.
     fn offset_after(&self, after: u64) -> u64 {
         let known = self.marks.iter().take_while(|mark| mark.ingested <= after);
         known.last().map_or(HEADER_BYTES, |mark| mark.offset)
     }
 
-    /// Returns the streams in the order of their numbers.
+    /// Returns the names of the segment's log streams, indexed by stream number.
     fn streams(&self) -> Vec<Option<StreamName>> {
         let mut streams = vec![None; self.table.rows().count()];
         for (name, row) in self.table.rows() {
@@ -82,8 +87,8 @@ impl Segment {
     }
 }
 
-/// Returns the parts of a segment without checkpoints, as if its events had arrived evenly after
-/// the number `from`.
+/// Estimates the parts of a segment that has no checkpoints, by assuming that its events arrived
+/// evenly after the ingestion number `from`.
 fn even_parts(from: u64, last: SegmentCheckpoint) -> Vec<(u64, u64)> {
     let count = (last.offset / MARK_BYTES).max(1);
     let step = last.ingested.saturating_sub(from) / count;
@@ -91,7 +96,8 @@ fn even_parts(from: u64, last: SegmentCheckpoint) -> Vec<(u64, u64)> {
     (0..count).map(part).collect()
 }
 
-/// Returns the number up to which the parts fit into a response. One part always does.
+/// Returns the ingestion number at which a response must end to stay near its size limit. The
+/// response always includes at least one part.
 fn until(mut parts: Vec<(u64, u64)>, settled: u64) -> u64 {
     parts.sort_unstable();
     let mut bytes = 0_u64;
@@ -103,7 +109,7 @@ fn until(mut parts: Vec<(u64, u64)>, settled: u64) -> u64 {
     first_over.map_or(settled, |(last, _)| settled.min(*last))
 }
 
-/// The rest of a segment that has new events.
+/// The range of a segment's file that contains events that the reader has not seen yet.
 #[derive(Debug)]
 struct UnreadExtent {
     group: GroupName,
@@ -111,12 +117,12 @@ struct UnreadExtent {
     from: u64,
     end: u64,
     streams: Vec<Option<StreamName>>,
-    /// Events that arrived before this time are deleted.
+    /// The group's deletion horizon: events that arrived before this time count as deleted.
     horizon: u64,
 }
 
-/// An iterator over new events: a part of a group at a time, in the order of arrival. Reading
-/// blocks. Events that are deleted in the meantime or cannot be read are skipped.
+/// A blocking iterator over new events. It yields one part of one log group at a time, in the order
+/// of arrival. Events that are deleted in the meantime or cannot be read are skipped.
 #[derive(Debug)]
 pub struct NewEventsIter {
     unread: IntoIter<UnreadExtent>,
@@ -162,8 +168,8 @@ impl NewEventsIter {
         }
     }
 
-    /// Returns the number of the last event that this response can contain. The next response
-    /// starts after it.
+    /// Returns the ingestion number of the last event that this iterator can yield. The next poll
+    /// continues after that number.
     pub fn until(&self) -> u64 {
         self.until
     }

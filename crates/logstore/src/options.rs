@@ -2,22 +2,23 @@
 
 use crate::table::TABLE_MAX_BYTES;
 
-/// The sizes and times of a store. The process with the store maps its own options to these.
+/// The size limits and intervals of a log store. The process that embeds the store fills them in
+/// from its own configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreOptions {
-    /// The node's number. It distinguishes events that several nodes ingested at the same time. It
-    /// stays the same for the life of the directory.
+    /// The node's number, which distinguishes events that different nodes ingested at the same
+    /// time. It must not change for the life of the store's directory.
     pub source: u32,
-    /// The maximum size of all files together. Default 1 GiB; at least four segments and two
-    /// queues.
+    /// The maximum size of all files together. It must be at least four times `segment_bytes` plus
+    /// twice `queue_bytes`. Default 1 GiB.
     pub max_bytes: u64,
     /// The size in bytes at which a segment is closed. Default 8 MiB.
     pub segment_bytes: u64,
     /// The age at which a segment is closed, so that retention finds whole segments to delete.
     /// Default 12 hours.
     pub segment_age_ms: u64,
-    /// The maximum bytes that may wait to be written, and a third of them for one group. Further
-    /// events are dropped and counted. Default 16 MiB.
+    /// The maximum bytes of events that may wait to be written. One log group may use a third of
+    /// that. Further events are dropped and counted. Default 16 MiB.
     pub queue_bytes: usize,
     /// The maximum estimated bytes of memory for the index of segments and their streams. Default
     /// 64 MiB.
@@ -25,8 +26,9 @@ pub struct StoreOptions {
     /// The maximum number of files that the writer keeps open. Default 64. A reader has one file
     /// open at a time.
     pub open_files: usize,
-    /// The time after which written data is made durable. It takes longer if the disk needs more
-    /// time for all groups. A power cut loses the data from this interval. Default 1 second.
+    /// The interval at which written data is synced to disk. A power cut loses the data written
+    /// since the last sync. The real interval is longer if the disk needs more time to sync all
+    /// groups. Default 1 second.
     pub sync_interval_ms: u64,
 }
 
@@ -51,7 +53,8 @@ pub enum StoreOptionsError {
     /// A size is zero.
     #[error("{0} must be more than 0")]
     Zero(&'static str),
-    /// The store would delete events that it is about to write.
+    /// `max_bytes` is so small that the store would have to delete events that it is about to
+    /// write.
     #[error("max_bytes must be at least {least}: four segments and two queues")]
     Small {
         /// The smallest allowed value.
@@ -82,8 +85,9 @@ impl StoreOptions {
         Ok(())
     }
 
-    /// Returns the size at which a segment's table of streams causes the segment to be closed, even
-    /// if it has few events. So there are several segments to choose from when the index is full.
+    /// Returns the maximum size of a segment's stream table. A segment that reaches it is closed
+    /// even if it has few events, so that a full index consists of several segments and can be
+    /// shrunk by deleting some of them.
     pub(crate) fn table_bytes(&self) -> u64 {
         (self.index_bytes / 8).clamp(1, TABLE_MAX_BYTES)
     }

@@ -13,7 +13,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 use crate::event::GroupKey;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
-/// The bytes of an encoded name in one folder's name. File systems allow at most 255.
+/// The maximum number of bytes of an encoded group name in one folder name. File systems allow at
+/// most 255.
 const FOLDER_BYTES: usize = 200;
 /// The suffix of a folder's name if the group's name continues in the next folder.
 pub(crate) const CONTINUED: char = '+';
@@ -47,7 +48,8 @@ pub(crate) fn seq_of(file: &str) -> Option<u64> {
     (format!("{seq:016x}") == digits).then_some(seq)
 }
 
-/// Returns the group of a list of folders, or `None` if this module did not create them.
+/// Decodes a log group's name from the folder names of its path. Returns `None` if they are not a
+/// valid encoding.
 pub(crate) fn name_of(folders: &[String]) -> Option<GroupName> {
     let (last, continued) = folders.split_last()?;
     let mut encoded = String::new();
@@ -74,7 +76,7 @@ mod tests {
         }
     }
 
-    /// Returns the folders of a group below the account's.
+    /// Returns the folder names of a log group's path, relative to the account's folder.
     fn folders(name: &str) -> Vec<String> {
         let path = group(Path::new("/r"), &key(name));
         let below = path.strip_prefix("/r/123456789012").unwrap();

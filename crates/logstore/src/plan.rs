@@ -1,4 +1,5 @@
-//! The decisions to close and to delete segments. They are pure: times and sizes are arguments.
+//! The rules for when to close and when to delete segments. They are pure functions: times and
+//! sizes are passed as arguments.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
@@ -8,13 +9,13 @@ use hearth_core::logs::RetentionDays;
 
 use crate::options::StoreOptions;
 
-/// The segment metadata that decisions need.
+/// The metadata of a segment that is needed to decide whether to delete it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentInfo {
     pub(crate) seq: u64,
-    /// The bytes on disk, with the current or future footer.
+    /// The segment's size on disk in bytes, including its footer even if that is not written yet.
     pub(crate) bytes: u64,
-    /// The bytes in memory.
+    /// The memory that the segment uses in the index, in bytes.
     pub(crate) index_bytes: u64,
     /// The time of the latest event.
     pub(crate) last_ms: u64,
@@ -44,7 +45,7 @@ pub(crate) struct LimitExcess {
 pub(crate) struct SegmentFill {
     /// The bytes on disk, with the footer.
     pub(crate) bytes: u64,
-    /// The bytes of the table alone.
+    /// The size of the segment's stream table, in bytes.
     pub(crate) table_bytes: u64,
     /// Whether the segment has no events.
     pub(crate) is_empty: bool,
@@ -57,8 +58,8 @@ pub(crate) fn is_full(fill: SegmentFill, record: u64, options: &StoreOptions) ->
     !fill.is_empty && (is_large || fill.table_bytes >= options.table_bytes())
 }
 
-/// Whether a segment is old enough to be closed. If the clock went back, the segment is closed
-/// later.
+/// Whether a segment is old enough to be closed. If the wall clock was set back, closing is delayed
+/// accordingly.
 pub(crate) fn is_aged(opened_ms: u64, now: UnixMs, options: &StoreOptions) -> bool {
     now.0.saturating_sub(opened_ms) >= options.segment_age_ms
 }
@@ -77,9 +78,9 @@ pub(crate) fn expired(groups: &[GroupInfo], now: UnixMs) -> BTreeSet<SegmentPosi
     places
 }
 
-/// Returns the segments to delete so that the store is within its limits. The largest group always
-/// loses its oldest segment, until there is enough room. Segments that are still appended to are
-/// the newest of their groups, so they are deleted last.
+/// Returns the segments to delete so that the store is within its limits. It repeatedly picks the
+/// oldest segment of the largest group until there is enough room. An active segment is the newest
+/// of its group, so it is deleted last.
 pub(crate) fn surplus(groups: &[GroupInfo], excess: LimitExcess) -> BTreeSet<SegmentPosition> {
     let mut places = BTreeSet::new();
     reclaim(groups, excess.bytes, |s| s.bytes, &mut places);
@@ -90,7 +91,8 @@ pub(crate) fn surplus(groups: &[GroupInfo], excess: LimitExcess) -> BTreeSet<Seg
     places
 }
 
-/// Adds segments until `excess` is freed. `measure` returns the amount that a segment frees.
+/// Selects segments for deletion until they free at least `excess`. `measure` returns the amount
+/// that a segment frees.
 fn reclaim(
     groups: &[GroupInfo],
     mut excess: u64,
@@ -208,7 +210,8 @@ mod tests {
             bytes: 1,
             index_bytes: 2,
         };
-        // One of the three segments was deleted because of its bytes.
+        // One segment is already deleted for the disk limit, and it counts towards the index limit
+        // too.
         assert_eq!(surplus(&groups, index), [(1, 0), (0, 0)].into());
     }
 

@@ -1,8 +1,8 @@
-//! The queue of events that wait to be written. Its bytes are bounded, and no function can use all
-//! of them ([`QueueUsage`]). Events that do not fit are dropped and counted by stream, so that a
-//! line in each stream can report their count.
+//! The queue of events that wait to be written. Its size in bytes is bounded, and no single
+//! function can fill it ([`QueueUsage`]). Events that do not fit are dropped and counted per
+//! stream, so that a notice in each stream can report the loss.
 //!
-//! The lock is only held to add up lengths. No thread waits for a disk while it holds the lock.
+//! The lock is held only to add up lengths, and never while waiting for the disk.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -41,11 +41,11 @@ pub(crate) struct Batch {
 #[derive(Debug, Default)]
 pub(crate) struct DrainedEvents {
     pub(crate) batches: VecDeque<Batch>,
-    /// The number of dropped events by stream, since the last time.
+    /// The number of events dropped since the queue was last drained, per stream.
     pub(crate) lost: BTreeMap<(GroupKey, StreamName), u64>,
     /// The groups with newly deleted events.
     pub(crate) deleted: BTreeSet<GroupKey>,
-    /// The number of batches since the start, including these.
+    /// The number of batches appended since the store was opened, including those drained here.
     pub(crate) appended: u64,
     /// Whether the queue is closed, so that no more events arrive.
     pub(crate) is_closed: bool,
@@ -54,7 +54,8 @@ pub(crate) struct DrainedEvents {
 /// The result of appending events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AppendResult {
-    /// The number of accepted events. These are the first ones, and they will be written.
+    /// The number of accepted events, which will be written. They are the first events of the
+    /// appended slice.
     pub accepted: usize,
     /// The number of dropped events.
     pub dropped: usize,
@@ -95,8 +96,8 @@ impl Queue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Accepts as many events as there is room for. The events are copied, so that no larger buffer
-    /// stays in memory.
+    /// Queues as many events as there is room for. The events are copied, so that they do not keep
+    /// the caller's larger buffer in memory.
     pub(crate) fn append(
         &self,
         group: GroupKey,
@@ -116,8 +117,8 @@ impl Queue {
             };
             let mut state = self.state();
             if state.taken.is_closed {
-                // The queue was closed in the meantime. The writer may have taken its last events
-                // already.
+                // The queue was closed while the events were being copied. Drop them, because the
+                // writer may already have drained the queue for the last time.
                 state.waiting.subtract(&batch.group, cost);
                 state.dropped += accepted as u64;
                 accepted = 0;
@@ -148,7 +149,8 @@ impl Queue {
             state.waiting.capacity(group, self.limit)
         };
         let (mut accepted, mut taken) = (0, 0);
-        // The stream's name is in the queue, and also in the segment with its row.
+        // The stream's name is counted twice, because it is stored in the queue and in the
+        // segment's stream table.
         let mut next = BATCH_OVERHEAD_BYTES + 2 * stream.as_str().len();
         for event in events {
             next += cost(event);
@@ -158,7 +160,8 @@ impl Queue {
             (accepted, taken) = (accepted + 1, next);
         }
         state.waiting.add(group, taken);
-        // The writer is woken long before a function has used its whole share.
+        // Wake the writer early, so that it drains the queue long before a function has used up its
+        // share.
         if state.waiting.all > self.limit / 8 {
             self.hurry.notify_one();
         }
@@ -176,14 +179,14 @@ impl Queue {
         (accepted, taken)
     }
 
-    /// Records that events of a group were deleted. The index has these groups, so their number is
-    /// bounded by it.
+    /// Tells the writer that events of a group were deleted. The set of such groups needs no limit
+    /// of its own, because it only has groups that are in the index.
     pub(crate) fn note_deleted(&self, group: GroupKey) {
         self.state().taken.deleted.insert(group);
         self.wake.notify_one();
     }
 
-    /// Returns the number of batches since the start.
+    /// Returns the number of batches appended since the store was opened.
     pub(crate) fn appended(&self) -> u64 {
         self.state().taken.appended
     }
@@ -204,12 +207,14 @@ impl Queue {
             };
             std::mem::replace(&mut state.taken, next)
         };
-        // There may be many batches of a few groups, so their bytes are added up without the lock.
+        // Sum the batch sizes per group before taking the lock, because there may be many batches
+        // for only a few groups.
         let mut costs: BTreeMap<&GroupKey, usize> = BTreeMap::new();
         for batch in &taken.batches {
             *costs.entry(&batch.group).or_default() += batch.cost;
         }
-        // The room for batches that are still being copied stays reserved.
+        // Release only the drained batches' reservations. Batches that are still being copied keep
+        // theirs.
         let mut state = self.state();
         for (group, cost) in costs {
             state.waiting.subtract(group, cost);
@@ -230,9 +235,9 @@ impl Queue {
         self.hurry.notify_one();
     }
 
-    /// Waits until an event was appended, and then a little longer, so that more events accumulate.
-    /// It returns early if a caller needs the events or if the timeout expires. A write for each
-    /// event would cost as much as the invocation that printed it.
+    /// Waits until an event is appended, and then a little longer so that more events accumulate.
+    /// Batching matters because one write per event would cost as much as the invocation that
+    /// printed it. Returns early if a caller needs the events or after `max`.
     pub(crate) async fn wait(&self, max: Duration) {
         // The result does not matter: the writer checks the queue in any case.
         let _ = tokio::time::timeout(max, self.wake.notified()).await;
@@ -246,7 +251,8 @@ impl Queue {
     }
 }
 
-/// Copies all messages into one allocation. It is freed with the last of them.
+/// Copies all messages into one allocation, which is freed when the last of the messages is
+/// dropped.
 fn copy(events: &[NewEvent<'_>]) -> Vec<(u64, Bytes)> {
     let length = events
         .iter()

@@ -1,11 +1,10 @@
-//! The reader of a group's events in the order of their positions.
+//! Reads the events of a log group in the order of their positions.
 //!
-//! Segments are in the order of arrival and may overlap in time, so several of them are merged. A
-//! segment is read when its times show that it may have the next event. Each read returns only a
-//! part of its events.
+//! Segments hold events in the order of arrival, so their time ranges may overlap and the reader
+//! must merge them. A segment is read once its time range shows that it may have the next event.
 //!
-//! To find a part, the segment is read from its beginning. So no index of events is needed, and
-//! memory is bounded for any timestamps.
+//! Each read scans the segment from its beginning and keeps only a bounded part of its events. So
+//! no index of events is needed, and memory is bounded for any timestamps.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -26,8 +25,8 @@ use crate::record::{Record, Scanner};
 use crate::select::EventSelection;
 use crate::selection::StreamSelection;
 
-/// The bytes of events that a reader keeps of all segments together. Segments that overlap share
-/// them.
+/// The total bytes of events that a reader buffers. The amount is divided among segments whose time
+/// ranges overlap.
 const READ_BYTES: usize = 16 << 20;
 /// The maximum bytes buffered per segment: about as much as a page.
 const PART_MAX_BYTES: usize = 1 << 20;
@@ -42,21 +41,23 @@ struct SegmentSource {
     end: u64,
     /// The events that were read and not returned yet.
     part: IntoIter<StoredEvent>,
-    /// The positions of the remaining events. `None`: there are no more events.
+    /// The range of positions that have not been read from the segment yet, or `None` if it has no
+    /// more events.
     left: Option<Range<EventPosition>>,
 }
 
-/// The next position of a source, or a position that its next event cannot be before.
+/// An entry in the merge heap: the position of a segment's next event, or a bound on that position
+/// if the event is not loaded yet.
 #[derive(Debug, PartialEq, Eq)]
 struct MergeHead {
     at: EventPosition,
     source: usize,
-    /// The direction of reading. It is the same in all heads.
+    /// The direction of reading. It is the same in all entries of the heap.
     is_ascending: bool,
 }
 
 impl Ord for MergeHead {
-    /// Compares two heads so that the greatest is the next one to read.
+    /// Orders the entries so that the max-heap returns the next one to read first.
     fn cmp(&self, other: &Self) -> Ordering {
         let order = self.at.cmp(&other.at).then(self.source.cmp(&other.source));
         if self.is_ascending {
@@ -73,8 +74,8 @@ impl PartialOrd for MergeHead {
     }
 }
 
-/// An iterator over events of some streams of a group, as they were when the reader was created.
-/// Reading blocks. Events that are deleted in the meantime or cannot be read are skipped: see
+/// A blocking iterator over the events of some streams of a group, as they were when the reader was
+/// created. Events that are deleted in the meantime or cannot be read are skipped: see
 /// [`EventReader::is_incomplete`].
 pub struct EventReader {
     sources: Vec<SegmentSource>,
@@ -102,7 +103,7 @@ impl std::fmt::Debug for EventReader {
 pub enum ReadStep {
     /// The next event.
     Event(StoredEvent),
-    /// A segment was read. The next event may be in it, or not.
+    /// The step read a segment instead of returning an event. The caller must step again.
     Searched,
     /// There are no more events.
     End,
@@ -156,8 +157,8 @@ impl EventReader {
         self.is_incomplete
     }
 
-    /// Returns the next event, or reads one segment to find it. If a stream is rare in its group,
-    /// many segments may have to be read.
+    /// Returns the next event, or reads one segment in search of it. If the requested streams have
+    /// few of the group's events, many steps may pass without an event.
     pub fn step(&mut self) -> ReadStep {
         if self.left == 0 {
             return ReadStep::End;
@@ -170,7 +171,8 @@ impl EventReader {
             if let Some(next) = self.next_of(source) {
                 self.push_head(source, next);
             } else if self.sources[source].left.is_some() {
-                // The remaining events of this source come after this event.
+                // The segment's next event is not loaded yet. It comes after the current event, so
+                // use the current position as its bound.
                 self.push_head(source, at);
             }
             self.left -= 1;
@@ -255,8 +257,8 @@ impl Iterator for EventReader {
     }
 }
 
-/// Reads the selected events of a segment. The result has false if the segment is damaged from some
-/// offset on.
+/// Scans a segment and adds the matching events to `selection`. The returned flag is false if the
+/// scan stopped at damaged data.
 fn select(
     source: &SegmentSource,
     mut selection: EventSelection,
@@ -303,9 +305,10 @@ fn select(
     Ok((selection, scanner.is_at_end()))
 }
 
-/// Returns the largest number of segments that have events of the same time.
+/// Returns the largest number of segments whose time ranges overlap at one instant.
 fn overlap(extents: &[SegmentExtent]) -> usize {
-    // At each time, the segments that start come before those that end.
+    // For equal times, starts sort before ends, so that segments that only touch count as
+    // overlapping.
     let begin = extents.iter().map(|extent| (extent.first_ms, 0));
     let end = extents.iter().map(|extent| (extent.last_ms, 1));
     let mut edges: Vec<(u64, u8)> = begin.chain(end).collect();
@@ -318,7 +321,7 @@ fn overlap(extents: &[SegmentExtent]) -> usize {
     max
 }
 
-/// Returns the bytes of a part if `overlap` segments overlap.
+/// Returns the bytes to buffer per segment if `overlap` segments overlap in time.
 fn part_bytes(overlap: usize) -> usize {
     (READ_BYTES / overlap.max(1)).clamp(PART_MIN_BYTES, PART_MAX_BYTES)
 }

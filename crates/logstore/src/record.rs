@@ -30,14 +30,14 @@ const FRAME_LENGTH: usize = 8;
 pub(crate) const HEADER_BYTES: u64 = HEADER_LENGTH as u64;
 /// The length of a trailer.
 pub(crate) const TRAILER_BYTES: u64 = TRAILER_LENGTH as u64;
-/// The length of a record without its body.
+/// The length of a record's frame: its length field and its CRC.
 pub(crate) const FRAME_BYTES: u64 = FRAME_LENGTH as u64;
-/// The length of an event's body without the message.
+/// The length of an event record's body, excluding the message.
 const EVENT_BYTES: u64 = 21;
-/// The length of a stream's body without the name.
+/// The length of a stream record's body, excluding the stream name.
 const STREAM_BYTES: u64 = 5;
-/// The longest body. It has room for an event with the longest message, and for more than twice the
-/// largest table.
+/// The maximum length of a record's body. It has room for an event with the longest message, and
+/// for more than twice the largest stream table.
 const BODY_MAX_BYTES: u64 = 4 << 20;
 const _: () = assert!(MESSAGE_MAX_BYTES as u64 + EVENT_BYTES < BODY_MAX_BYTES);
 
@@ -50,7 +50,8 @@ const FOOTER: u8 = 3;
 pub(crate) struct Header {
     /// The time at which the file was created.
     pub(crate) opened_ms: u64,
-    /// The first bytes of the input of all crcs.
+    /// The segment's random salt. It is included in each record's CRC, so that function output
+    /// cannot pass for a valid record.
     pub(crate) salt: u64,
 }
 
@@ -78,14 +79,14 @@ fn number(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |n, byte| n << 8 | u64::from(*byte))
 }
 
-/// Takes a number of `length` bytes off the front.
+/// Removes a big-endian number of `length` bytes from the front of `bytes`, and returns it.
 pub(crate) fn take(bytes: &mut &[u8], length: usize) -> Option<u64> {
     let (taken, rest) = bytes.split_at_checked(length)?;
     *bytes = rest;
     Some(number(taken))
 }
 
-/// The content of a body.
+/// The decoded body of a record in a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Record<'a> {
     Event {
@@ -147,7 +148,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Appends the record of a segment with this salt.
+    /// Encodes the record into `out`. `salt` is the salt of the segment, for the CRC.
     pub(crate) fn put(self, salt: u64, out: &mut BytesMut) {
         let start = out.len();
         out.put_u64(0);
@@ -183,8 +184,8 @@ pub(crate) fn put_trailer(footer: u64, out: &mut BytesMut) {
     out.put_slice(END);
 }
 
-/// A reader of records in their order. Other threads may write to the file past `end` at the same
-/// time.
+/// A sequential reader of a segment's records. Other threads may append to the file past `end` at
+/// the same time.
 pub(crate) struct Scanner<R = BufReader<File>> {
     input: R,
     header: Header,
@@ -256,8 +257,8 @@ impl<R: Read + Seek> Scanner<R> {
         self.offset == self.end
     }
 
-    /// Returns the table of a closed segment, and the offset at which its records end. If the
-    /// segment has no footer, the scanner returns to the first record.
+    /// Returns the offset at which a closed segment's records end, and its encoded stream table. If
+    /// the segment has no footer, the scanner seeks back to the first record.
     pub(crate) fn footer(&mut self) -> io::Result<Option<(u64, &[u8])>> {
         let found = self.find_footer()?;
         if found.is_none() {
@@ -385,7 +386,8 @@ mod tests {
             .unwrap()
             .map(|(at, table)| (at, table.to_vec()));
         assert_eq!(found, Some((footer, b"table".to_vec())));
-        // A function does not know the salt, but it can guess the offset.
+        // Simulate a function that prints a forged footer. It can guess the right offset, but does
+        // not know the salt.
         let mut printed = BytesMut::new();
         let offset = HEADER_BYTES + event_bytes(0);
         Record::Footer(b"forged").put(0, &mut printed);

@@ -17,15 +17,15 @@ use crate::path::{CONTINUED, name_of, seq_of};
 use crate::record::{HEADER_BYTES, Record, Scanner};
 use crate::table::{StreamRow, StreamTable};
 
-/// The maximum folder depth. Deeper folders do not belong to the store: a group's longest encoded
-/// name has 1,536 bytes, and a folder has 200 of them.
+/// The maximum folder depth that recovery searches. Deeper folders cannot belong to the store,
+/// because a group's encoded name has at most 1,536 bytes and is split into folders of 200 bytes.
 const DEPTH_MAX: usize = 9;
 
 /// The result of the recovery.
 #[derive(Debug, Default)]
 pub(crate) struct RecoveredStore {
     pub(crate) index: StoreIndex,
-    /// The largest number of a segment. Segments that could not be read count, too.
+    /// The largest segment number found, including those of segments that could not be read.
     pub(crate) last_seq: u64,
 }
 
@@ -172,7 +172,8 @@ fn close(
         warn!(path = %path.display(), cut = length - end, "the incomplete end of a log segment was removed");
     }
     if let Err(error) = files::seal(file, path, salt, end, &table) {
-        // The disk may be full. The segment is used as it is, and the next start closes it.
+        // Writing the footer can fail if the disk is full. The segment is readable without it, and
+        // the next start tries again.
         warn!(path = %path.display(), %error, "a log segment cannot be closed");
     }
     Ok(Some(table))
@@ -221,7 +222,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("segment");
         fs::write(&path, "").unwrap();
-        // The file cannot be written to, as on a full disk.
+        // Open the file read-only, so that writes fail as they would on a full disk.
         let file = File::open(&path).unwrap();
         let mut table = StreamTable::default();
         table.add(&"s".parse().unwrap(), &StreamRow::from_event(0, 1, 1, 1));

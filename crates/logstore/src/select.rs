@@ -1,5 +1,6 @@
-//! A selection of the first or the last events of a segment within bounds, as many as there is room
-//! for. The selection has no gaps, so all remaining events come after it. The code is pure.
+//! Selects as many of a segment's first or last events within some bounds as fit into a size limit.
+//! The selection has no gaps, so every event that is left out comes after it in reading order. The
+//! code does no IO.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,7 +11,7 @@ use crate::page::EventPosition;
 /// The estimated bytes of an event in addition to its message.
 const EVENT_OVERHEAD_BYTES: usize = 128;
 
-/// A selection in progress.
+/// The events selected so far during the scan of a segment.
 #[derive(Debug)]
 pub(crate) struct EventSelection {
     is_ascending: bool,
@@ -51,7 +52,8 @@ impl EventSelection {
     pub(crate) fn add(&mut self, event: StoredEvent) {
         self.bytes += event.message.len() + EVENT_OVERHEAD_BYTES;
         self.found.insert(event.at, event);
-        // There is always room for one event. Otherwise a large event would block those after it.
+        // Always keep at least one event. Otherwise an event larger than the limit would block
+        // those after it.
         while self.found.len() > 1
             && (self.found.len() > self.max_events || self.bytes > self.max_bytes)
         {
@@ -63,8 +65,8 @@ impl EventSelection {
             let Some((at, event)) = farthest else { return };
             self.bytes -= event.message.len() + EVENT_OVERHEAD_BYTES;
             self.is_cut = true;
-            // The events after this one are no longer wanted either, even if they are smaller. So
-            // the selection has no gaps.
+            // Shrink the bounds to exclude the evicted event and all after it, even smaller ones
+            // that would fit, so that the selection has no gaps.
             if self.is_ascending {
                 self.bounds.end = at;
             } else {

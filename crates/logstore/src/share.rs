@@ -1,4 +1,4 @@
-//! The shares of accounts and groups in the queue. The computation is pure.
+//! The fair division of the write queue among accounts and log groups. The code does no IO.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use hearth_core::ids::AccountId;
 
 use crate::event::GroupKey;
 
-/// The bytes that wait to be written: of all accounts, of each account and of each of its groups.
+/// The bytes that wait in the write queue: in total, per account, and per log group.
 #[derive(Debug, Default)]
 pub(crate) struct QueueUsage {
     pub(crate) all: usize,
@@ -15,14 +15,15 @@ pub(crate) struct QueueUsage {
 }
 
 impl QueueUsage {
-    /// Returns the room for more events of a group. The sum of three numbers may not exceed the
-    /// limit: all waiting bytes, the account's bytes among them, and the group's bytes among those.
-    /// So a function that floods gets a third of the queue, and its account gets half. There is
-    /// always room for others.
+    /// Returns how many more bytes a log group may queue. The rule is that the queue's total bytes,
+    /// the account's bytes and the group's bytes must not add up to more than `limit`. As a result,
+    /// one flooding function gets at most a third of the queue and one account at most half, which
+    /// always leaves room for others.
     pub(crate) fn capacity(&self, key: &GroupKey, limit: usize) -> usize {
         let of_account = self.accounts.get(&key.account).copied().unwrap_or(0);
         let of_group = self.groups.get(key).copied().unwrap_or(0);
-        // New bytes count in all three numbers.
+        // Divide by three, because each new byte adds to the total, to the account's bytes and to
+        // the group's bytes.
         limit.saturating_sub(self.all + of_account + of_group) / 3
     }
 

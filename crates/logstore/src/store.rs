@@ -1,4 +1,4 @@
-//! The public interface of the store. Every part that appends or reads has a copy of the handle.
+//! The public interface of the log store: a clonable handle for appending and reading events.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -38,26 +38,27 @@ pub(crate) struct SharedStoreState {
     pub(crate) clock: SharedClock,
     pub(crate) random: SharedRandom,
     pub(crate) queue: Queue,
-    /// The number of batches that were written or dropped.
+    /// The number of batches that the writer has finished with, by writing or dropping them.
     pub(crate) written: watch::Sender<u64>,
     /// The ingestion number up to which all events are in the index.
     pub(crate) settled: AtomicU64,
     /// The hook that runs before each write of events.
     pub(crate) before: BeforeWriteHook,
     index: Mutex<StoreIndex>,
-    /// The sender of new events. The writer owns it, so that listeners notice when the writer
-    /// exits.
+    /// The channel that broadcasts new events to listeners. This reference is weak and the writer
+    /// holds the strong one, so that the channel closes when the writer exits.
     tail: broadcast::WeakSender<Chunk>,
 }
 
 impl SharedStoreState {
-    /// Locks the index. Use it only for a few lines that neither wait nor access a file.
+    /// Locks the index. Hold the lock only briefly, and never while waiting or accessing a file.
     pub(crate) fn index(&self) -> MutexGuard<'_, StoreIndex> {
         self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The store's last owner. The queue is closed when it is dropped.
+/// The guard that all clones of a store handle share. It closes the write queue when the last clone
+/// is dropped.
 #[derive(Debug)]
 struct Handle(Arc<SharedStoreState>);
 
@@ -85,15 +86,15 @@ pub struct ReadQuery {
     pub ingested_from_ms: u64,
     /// The order: true for the earliest event first, false for the latest.
     pub is_ascending: bool,
-    /// The maximum number of events to return. A page needs one event more than it holds, because
-    /// the next page starts there.
+    /// The maximum number of events to return. To build a page, request one more event than the
+    /// page holds, because the next page's token points at that event.
     pub looked_at: usize,
 }
 
 /// The current size of the store, and its dropped events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreStats {
-    /// The bytes of all segments, with the future footers of open ones.
+    /// The size of all segments in bytes, including the footers that open segments will get.
     pub bytes: u64,
     /// The estimated memory of the index, in bytes.
     pub index_bytes: u64,
@@ -101,8 +102,8 @@ pub struct StoreStats {
     pub segments: usize,
     /// The bytes that wait to be written.
     pub queued_bytes: usize,
-    /// The number of events that were dropped since the store was opened. There was no room for
-    /// them in the queue or on the disk.
+    /// The number of events dropped since the store was opened, because there was no room for them
+    /// in the queue or on the disk.
     pub dropped: u64,
 }
 
@@ -144,8 +145,9 @@ impl LogStore {
         &self.handle.0
     }
 
-    /// Sets a hook that the writer runs before each write of events. So the hook's results reach
-    /// the files first, followed by the events that were appended before it. The hook may block.
+    /// Sets a hook that the writer runs before each write of events. The hook runs after the events
+    /// were appended and before they reach the files, so it can persist data that they refer to.
+    /// The hook may block.
     pub fn before_writes(&self, work: impl Fn() + Send + Sync + 'static) {
         self.shared().before.set(work);
     }
@@ -164,8 +166,9 @@ impl LogStore {
             .append(key(account, group), stream, events)
     }
 
-    /// Sets the retention of a group. A whole segment is deleted when all its events are older.
-    /// `None`: events are kept for ever. Every group has `None` after the store was opened.
+    /// Sets the retention of a log group. A segment is deleted when all its events are older than
+    /// the retention. With `None`, events are kept for ever. The setting is not persisted: every
+    /// group has `None` after the store is opened.
     pub fn set_retention(
         &self,
         account: &AccountId,
@@ -177,8 +180,8 @@ impl LogStore {
     }
 
     /// Deletes the events of a group that were ingested before a time, in milliseconds since the
-    /// epoch. They are hidden from now on, and the [`Writer`] soon deletes whole segments. This
-    /// call must be repeated after the store was reopened.
+    /// epoch. They are hidden at once, and the [`Writer`] soon deletes whole segments. The deletion
+    /// is not persisted, so the call must be repeated after the store is reopened.
     pub fn delete_before(&self, account: &AccountId, group: &GroupName, ingested_before_ms: u64) {
         let key = key(account, group);
         let is_new = (self.shared().index()).set_horizon(&key, ingested_before_ms);
@@ -187,9 +190,9 @@ impl LogStore {
         }
     }
 
-    /// Deletes the events of a group that have been written so far, and those that were ingested
-    /// before a time. This includes events with a later ingestion time, from when the clock was
-    /// ahead. Otherwise this function works like [`LogStore::delete_before`].
+    /// Works like [`LogStore::delete_before`], but also deletes all events of the group that have
+    /// been written so far. That includes events with an ingestion time after `ingested_before_ms`,
+    /// which exist if the clock was ahead.
     pub fn delete_written(&self, account: &AccountId, group: &GroupName, ingested_before_ms: u64) {
         let written_ms = self.shared().index().ingested_by(&key(account, group));
         self.delete_before(account, group, ingested_before_ms.max(written_ms));
@@ -201,9 +204,9 @@ impl LogStore {
         keys.into_iter().map(|k| (k.account, k.group)).collect()
     }
 
-    /// Returns the number of times that a group got its first events. Groups that existed when the
-    /// store was opened count, too. A changed number means that [`LogStore::groups_all`] may have a
-    /// new group.
+    /// Returns a counter that increases whenever a log group gets its first events, including the
+    /// groups found when the store was opened. If it has changed, [`LogStore::groups_all`] may have
+    /// a new group.
     pub fn groups_started(&self) -> u64 {
         self.shared().index().groups_started()
     }
@@ -214,7 +217,7 @@ impl LogStore {
         let mut written = self.shared().written.subscribe();
         self.shared().queue.hurry();
         let done = written.wait_for(|written| *written >= appended);
-        // After the time limit, readers get the events that are there.
+        // A timeout is not an error: the reader then sees only the events written so far.
         let _ = tokio::time::timeout(FLUSHED_WITHIN, done).await;
     }
 
@@ -251,8 +254,8 @@ impl LogStore {
         EventReader::new(extents.into_iter().map(with_path).collect(), reading)
     }
 
-    /// Returns the events of some groups that arrived after the event with the number `after`, and
-    /// not before a time. The iterator blocks.
+    /// Returns the events of the given groups that have an ingestion number above `after` and did
+    /// not arrive before the given time. The iterator blocks.
     pub fn new_events(
         &self,
         account: &AccountId,

@@ -1,5 +1,5 @@
-//! The table of a segment's streams: numbers and times without the events. It is the content of the
-//! footer and a part of the index.
+//! A segment's stream table: the counts and time range of each log stream, without the events. It
+//! is stored in the segment's footer and kept in the in-memory index.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::record::{FRAME_BYTES, TRAILER_BYTES, take};
 
 /// The maximum size of a table, roughly: see `StoreOptions::table_bytes`.
 pub(crate) const TABLE_MAX_BYTES: u64 = 1 << 20;
-/// The length of a row without the name.
+/// The encoded length of a table row, excluding the stream name.
 const ROW_BYTES: u64 = 46;
 /// The estimated memory for a row in addition to its bytes on disk: tree nodes, and the name's
 /// allocation.
@@ -21,7 +21,7 @@ const SEGMENT_MEMORY_BYTES: u64 = 256;
 /// A summary of a stream's events in one segment or in several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StreamRow {
-    /// The stream's number in the segment's records.
+    /// The number by which the segment's records refer to the stream.
     pub(crate) number: u32,
     pub(crate) first_ms: u64,
     pub(crate) last_ms: u64,
@@ -44,7 +44,7 @@ impl StreamRow {
         }
     }
 
-    /// Returns the row of one event.
+    /// Returns a row that summarizes a single event.
     pub(crate) fn from_event(
         number: u32,
         timestamp_ms: u64,
@@ -71,7 +71,7 @@ impl StreamRow {
     }
 }
 
-/// The streams of a segment.
+/// The summary of each log stream in a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StreamTable {
     rows: BTreeMap<StreamName, StreamRow>,
@@ -111,7 +111,8 @@ impl StreamTable {
         Self::memory_bytes_of(self.rows.len(), self.bytes)
     }
 
-    /// Returns the bytes in memory of a table with `rows` rows and `bytes` encoded bytes.
+    /// Returns the estimated memory, in bytes, of a table that has `rows` rows and an encoded
+    /// length of `bytes`.
     pub(crate) fn memory_bytes_of(rows: usize, bytes: u64) -> u64 {
         SEGMENT_MEMORY_BYTES + bytes + rows as u64 * ROW_MEMORY_BYTES
     }
@@ -176,7 +177,7 @@ impl StreamTable {
     }
 }
 
-/// The length of footer and trailer without rows.
+/// The combined length of a footer with an empty stream table and the trailer.
 pub(crate) const FOOTER_BYTES: u64 = FRAME_BYTES + 1 + TRAILER_BYTES;
 
 /// Returns the length of a stream's row.

@@ -1,6 +1,6 @@
-//! The listeners that get events as they are written. They share one ring buffer. A listener that
-//! is too slow misses the events that the ring no longer has, and gets a message about it. The
-//! writer never waits for listeners.
+//! Live subscriptions, whose listeners get events as they are written. All listeners share one ring
+//! buffer, so that the writer never waits for them. A listener that is too slow misses the
+//! overwritten events and is told so.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::selection::StreamSelection;
 /// The number of chunks in the ring. Together with the size of a chunk it limits the memory that a
 /// slow listener holds.
 pub(crate) const RING: usize = 64;
-/// The bytes of a chunk. A chunk with one large event may have more.
+/// The target size of a chunk of events, in bytes. A chunk with a single large event may exceed it.
 const CHUNK_BYTES: usize = 256 * 1024;
 /// The estimated bytes of an event in addition to its message.
 const EVENT_OVERHEAD_BYTES: usize = 128;

@@ -1,8 +1,8 @@
-//! The groups with written data that is not durable yet, with their segments' numbers. The group
-//! that has waited longest comes first.
+//! Tracks the log groups with written data that is not synced to disk yet, and the segment number
+//! of each. The group that has waited longest comes first.
 //!
-//! The groups are made durable in rounds, each group once a round. So a group that is written all
-//! the time does not delay others. The code is pure.
+//! Groups are synced in rounds, once per round, so that a group that is written all the time does
+//! not delay others. The code does no IO.
 
 use std::collections::VecDeque;
 
@@ -12,12 +12,13 @@ use crate::event::GroupKey;
 #[derive(Debug, Default)]
 pub(crate) struct UnsyncedGroups {
     waiting: VecDeque<(GroupKey, u64)>,
-    /// The number of groups, from the first, that belong to the current round.
+    /// The number of groups at the front of the queue that belong to the current round.
     due: usize,
 }
 
 impl UnsyncedGroups {
-    /// Adds a group after the first write to its segment since it was durable.
+    /// Adds a group. The writer calls this on the first write to the group's segment since its last
+    /// sync.
     pub(crate) fn add(&mut self, key: GroupKey, seq: u64) {
         self.waiting.push_back((key, seq));
     }
@@ -33,7 +34,7 @@ impl UnsyncedGroups {
         self.waiting.pop_front()
     }
 
-    /// Whether the round is not finished.
+    /// Whether the current round still has groups to sync.
     pub(crate) fn is_behind(&self) -> bool {
         self.due > 0
     }

@@ -1,9 +1,9 @@
-//! The writer of the store. It takes the events from the queue, writes the part of each group with
-//! one call, and updates the index. Then it sends the events to the listeners.
+//! The writer of the store. It drains the event queue, writes each group's events with one call,
+//! and updates the index. Then it sends the events to the listeners.
 //!
-//! It also maintains the files: it makes them durable, closes segments, and deletes old or surplus
-//! ones. No caller waits for the writer. Events that it cannot write are counted as dropped, and
-//! the node's own log has a message about them.
+//! It also maintains the files: it syncs them to disk, closes segments, and deletes old or surplus
+//! segments. No caller waits for the writer. Events that it cannot write are counted as dropped and
+//! reported in the node's own log.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -32,16 +32,17 @@ use crate::{files, path, space_estimate};
 
 /// The bytes of records that are collected before they are written.
 const FLUSH_BYTES: u64 = 1 << 20;
-/// The time between two checks for expired events. Retention is counted in days.
+/// The time between two checks for expired events. A minute is precise enough, because retention is
+/// counted in days.
 const SWEEP_MS: u64 = 60_000;
-/// The time in a step after which no further segment is made durable or closed for its age. The
-/// queue has room for a few hundred milliseconds of heavy output, and a disk may need some of them
-/// for each segment.
+/// The time that one writer step may spend on syncing segments and closing aged ones. The writer
+/// must then return to the queue, which holds only a few hundred milliseconds of heavy output. A
+/// slow disk may need a good part of that for each segment.
 const TEND_MS: u64 = 100;
 /// The shortest time between two messages in the node's own log about failed writes.
 const LOG_INTERVAL_MS: u64 = 60_000;
-/// The shortest time between two messages about a full index. The index stays full until an
-/// operator changes the options.
+/// The shortest time between two log messages about a full index. It is long, because the index
+/// stays full until an operator changes the options.
 const LOG_INDEX_INTERVAL_MS: u64 = 3_600_000;
 
 /// The writer of a [`LogStore`](crate::LogStore). If it is dropped, the store drops all events that
@@ -57,7 +58,7 @@ pub struct Writer {
     unsynced: UnsyncedGroups,
     last_seq: u64,
     last_ingested: u64,
-    /// The time at which the last round of making groups durable started.
+    /// The time at which the last round of syncing groups to disk started.
     synced_ms: u64,
     swept_ms: u64,
     /// The time of the last message about a failed write.
@@ -128,8 +129,8 @@ impl Writer {
         let mut taken = self.shared.queue.take();
         self.shared.before.run();
         let (is_closed, appended) = (taken.is_closed, taken.appended);
-        // Deleted segments are removed before anything is written. A new event in such a segment
-        // would keep the deleted ones on disk.
+        // Purge segments with deleted events before writing. Otherwise a new event could be
+        // appended to such a segment and keep the deleted events on disk.
         let deleted = std::mem::take(&mut taken.deleted);
         deleted.iter().for_each(|key| self.purge_deleted(key));
         let mut groups = self.number(taken);
@@ -148,7 +149,7 @@ impl Writer {
         self.shared.written.send_replace(appended);
         if self.tail.receiver_count() > 0 {
             for chunk in chunks(groups, self.shared.options.source) {
-                // The last listener may have exited in the meantime.
+                // Sending fails only if no listener is left, which is not an error.
                 let _ = self.tail.send(chunk);
             }
         }
@@ -160,8 +161,9 @@ impl Writer {
         is_closed
     }
 
-    /// Returns the events of each group in the order of arrival, with their numbers. If a stream
-    /// has dropped events, a line with their count follows its events.
+    /// Assigns ingestion numbers to the drained events, and returns them by group in the order of
+    /// arrival. If events of a stream were dropped, a notice with their count follows the stream's
+    /// events.
     fn number(&mut self, taken: DrainedEvents) -> BTreeMap<GroupKey, Vec<NumberedEvent>> {
         let now_ms = self.shared.clock.unix_ms();
         let mut groups: BTreeMap<GroupKey, Vec<NumberedEvent>> = BTreeMap::new();
@@ -187,7 +189,8 @@ impl Writer {
         groups
     }
 
-    /// Writes events of a group. An error comes with the number of events that were written.
+    /// Writes events of a group. On failure, the error includes the number of events that were
+    /// written before it.
     fn write(
         &mut self,
         key: &GroupKey,
@@ -201,7 +204,8 @@ impl Writer {
             self.flush(key).map_err(|error| (written, error))?;
             written += put;
             if put == 0 {
-                // The segment is full. The next one has room for at least one event.
+                // The segment is full, so close it. The loop makes progress, because a new segment
+                // has room for at least one event.
                 self.close(key);
             }
         }
@@ -219,7 +223,8 @@ impl Writer {
                 salt: self.shared.random.u64(),
             };
             let path = path::segment(&self.shared.dir, key, seq);
-            // A number is used only once, even if this attempt fails.
+            // Consume the segment number before creating the file, so that it is not reused if the
+            // creation fails.
             self.last_seq = seq;
             let active = ActiveSegment::create(path, seq, header)?;
             let segment = Segment {
@@ -293,12 +298,13 @@ impl Writer {
         }
         self.shared.index().close(key, active.seq);
         if let Err(error) = active.seal() {
-            // The segment can be read as it is, and the next start closes it.
+            // The segment is readable without its footer, and recovery closes it at the next start.
             self.log_failure("close", &error);
         }
     }
 
-    /// Closes segments until the time `until_ms`, but at least one.
+    /// Closes the active segments that `is_meant` selects. Stops at the time `until_ms`, but closes
+    /// at least one.
     fn close_where(&mut self, until_ms: u64, is_meant: impl Fn(&ActiveSegment) -> bool) {
         let meant = self.active.iter().filter(|(_, active)| is_meant(active));
         let keys: Vec<GroupKey> = meant.map(|(key, _)| key.clone()).collect();
@@ -330,8 +336,8 @@ impl Writer {
             for (group, segment) in plan::expired(&facts, now) {
                 self.delete(&keys[group], facts[group].segments[segment].seq);
             }
-            // If the clock is behind, some events are written after their deletion with an earlier
-            // ingestion time. They are deleted here.
+            // Purge deleted events again. If the clock is behind, events written after a deletion
+            // can get an ingestion time before the deletion horizon.
             let deleted = shared.index().with_horizons();
             deleted.iter().for_each(|key| self.purge_deleted(key));
         }
@@ -353,15 +359,15 @@ impl Writer {
         }
     }
 
-    /// Makes groups durable in turn, as many as there is time for in a step, and at least one. The
-    /// next step continues with the others, after it has written the new output of functions.
+    /// Syncs groups to disk in turn: at least one, and as many as fit into the step's time limit.
+    /// The next step first writes new events, and then continues with the remaining groups.
     fn sync(&mut self) {
         let until_ms = self.shared.clock.monotonic_ms().saturating_add(TEND_MS);
         while let Some((key, seq)) = self.unsynced.take() {
             let active = self.active.get_mut(&key);
             let Some(active) = active.filter(|active| active.seq == seq) else {
-                // The segment was deleted, or it was closed and is therefore durable. The group's
-                // next segment has its own entry.
+                // Nothing to sync: the segment was deleted, or it was synced when it was closed.
+                // The group's next segment is tracked separately.
                 continue;
             };
             let is_counted = active.has_file();
@@ -424,7 +430,8 @@ impl Writer {
         }
     }
 
-    /// Logs a failed operation, but not every time: a full disk fails many times a second.
+    /// Logs a failed operation. The messages are rate-limited, because writes to a full disk fail
+    /// many times a second.
     fn log_failure(&mut self, operation: &'static str, error: &io::Error) {
         let now_ms = self.shared.clock.monotonic_ms();
         if is_due(&mut self.logged_ms, now_ms, LOG_INTERVAL_MS) {
@@ -432,8 +439,8 @@ impl Writer {
         }
     }
 
-    /// Logs that the index is full. Logs are deleted then although the disk has space, and an
-    /// operator should know the reason.
+    /// Logs that the in-memory index is full. Segments are then deleted although the disk has
+    /// space, and the operator should know why.
     fn log_index_full(&mut self, index_bytes: u64) {
         let now_ms = self.shared.clock.monotonic_ms();
         if is_due(&mut self.index_logged_ms, now_ms, LOG_INDEX_INTERVAL_MS) {
@@ -459,8 +466,8 @@ impl Writer {
     }
 }
 
-/// Whether it is time for a new message. If so, the current time is recorded as that of the last
-/// message.
+/// Rate-limits a log message: returns whether `every_ms` has passed since `logged_ms`, and if so
+/// sets `logged_ms` to the current time.
 fn is_due(logged_ms: &mut Option<u64>, now_ms: u64, every_ms: u64) -> bool {
     let is_due = logged_ms.is_none_or(|logged_ms| now_ms.saturating_sub(logged_ms) >= every_ms);
     if is_due {
@@ -469,8 +476,8 @@ fn is_due(logged_ms: &mut Option<u64>, now_ms: u64, every_ms: u64) -> bool {
     is_due
 }
 
-/// Puts events into a segment until it is full or there is enough data for a write. Returns the
-/// number of events. 0: the segment was already full.
+/// Adds events to a segment until it is full or has enough buffered data for a write. Returns the
+/// number of events added, which is 0 if the segment was already full.
 fn put_some(active: &mut ActiveSegment, events: &[NumberedEvent], options: &StoreOptions) -> usize {
     let mut put = 0;
     for event in events {

@@ -21,8 +21,9 @@ use crate::metrics::{CONTENT_TYPE, Metrics};
 use crate::net::{NetListener, NetStream};
 use crate::shutdown::Shutdown;
 
-/// The header `Server` of all responses. A gateway discards a response with it instead of giving it
-/// to a tenant, because gateways do not know the admin ports of other nodes.
+/// The value of the `Server` header in all responses of the admin port. A gateway that makes a web
+/// request for a tenant discards a response with this value. It cannot block the request by
+/// address, because it does not know the admin ports of other nodes.
 pub const SERVER: &str = "hearth-admin";
 
 /// The maximum number of concurrent connections: probes and a few scrapers. More connections wait
@@ -33,8 +34,8 @@ const MAX_CONNECTIONS: usize = 64;
 /// idle connections).
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The maximum lifetime of one connection. A client that does not read its response loses its slot
-/// then.
+/// The maximum lifetime of one connection, so that a client that never reads its response does not
+/// hold a connection slot for ever.
 const CONNECTION_LIMIT: Duration = Duration::from_secs(300);
 
 /// The pause after a failed accept, so that the accept is not retried in a busy loop. The usual
@@ -51,7 +52,7 @@ pub struct AdminServer {
 }
 
 impl AdminServer {
-    /// Serves until `shutdown` starts, as one of its tasks.
+    /// Spawns the server as a task of `shutdown`. It serves until the shutdown starts.
     pub fn spawn(self, listener: Box<dyn NetListener>, shutdown: &Shutdown) {
         let token = shutdown.token();
         shutdown.spawn("admin", async move {
@@ -64,7 +65,8 @@ impl AdminServer {
 
     async fn serve(self, mut listener: Box<dyn NetListener>, header_timeout: Duration) {
         let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-        // The connections close when this future is dropped, because the set is dropped with it.
+        // Dropping this future drops the `JoinSet`, which aborts the connection tasks and closes
+        // their connections.
         let mut connections = tokio::task::JoinSet::new();
         loop {
             let place = Arc::clone(&places)

@@ -1,7 +1,8 @@
-//! Blocking work (files, hashing), kept away from the async tasks, which must not wait for it.
+//! Runs blocking work, such as file IO and hashing, on separate threads, so that it does not stall
+//! async tasks.
 //!
-//! A simulation has one thread: threads would finish in an order that no seed repeats. It switches
-//! its whole process to [`run_inline`].
+//! The simulation must be single-threaded, because a seed cannot reproduce the order in which
+//! threads finish. It therefore calls [`run_inline`], which applies to its whole process.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

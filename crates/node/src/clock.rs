@@ -1,7 +1,7 @@
-//! The one place where Hearth reads a clock. Rules take times as arguments, and IO code asks a
-//! [`Clock`].
+//! The only place where Hearth reads a clock. Pure rules take times as arguments, and IO code asks
+//! a [`Clock`].
 //!
-//! Timers are tokio's. The formatting of dates is elsewhere, too.
+//! This module has no timers, for which tokio is used, and no date formatting.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -30,9 +30,9 @@ pub trait Clock: Debug + Send + Sync + 'static {
 /// A clock that the parts of a node share.
 pub type SharedClock = Arc<dyn Clock>;
 
-/// Sleeps until the monotonic time is the next multiple of the period. Periodic tasks that wait
-/// this way are woken together. On an idle machine, a wake-up costs more than the work of most such
-/// tasks.
+/// Sleeps until the monotonic time reaches the next multiple of the period, so that periodic tasks
+/// wake up together. That saves CPU on an idle machine, where a wake-up costs more than the work of
+/// most such tasks.
 pub async fn next_multiple(clock: &SharedClock, period_ms: u64) {
     let past_ms = clock.monotonic_ms() % period_ms.max(1);
     tokio::time::sleep(Duration::from_millis(period_ms - past_ms)).await;

@@ -1,7 +1,7 @@
-//! Configuration files: TOML that is read into a role's `Options` struct, with one-line errors. The
-//! units of the values are here, too.
+//! Reads TOML configuration files into a role's `Options` struct, with one-line errors. This module
+//! also has the types for durations and sizes.
 //!
-//! The options themselves are in the components. Flags and environment variables that override them
+//! Each component defines its own options. The flags and environment variables that override them
 //! are in the crate `hearth`.
 //!
 //! A role's struct carries `#[serde(deny_unknown_fields, default)]` and documents itself by
@@ -65,7 +65,8 @@ pub fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, ConfigEr
         let start = error.span().map_or(0, |span| span.start.min(text.len()));
         let line_start = text[..start].rfind('\n').map_or(0, |at| at + 1);
         let line_text = text[line_start..].lines().next().unwrap_or_default();
-        // A line without a key is part of a value, and the value may be a secret.
+        // Quote only the key of the faulty line in the error. A line without a key continues a
+        // value, which may be a secret.
         let key = line_text.split_once('=').map_or("", |(key, _)| key.trim());
         let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
         let is_key = key.chars().all(is_plain);
@@ -93,7 +94,7 @@ pub trait DocumentedOptions: Default + Serialize + DeserializeOwned {
 /// Checks in a test that the sample parses to the default and names every field.
 ///
 /// # Panics
-/// The sample does not.
+/// The sample differs from the default or lacks a field.
 pub fn assert_documented<T: DocumentedOptions>() {
     let parsed: T = parse(Path::new("sample"), T::SAMPLE).expect("the sample parses");
     let parsed = serde_json::to_value(&parsed).expect("options serialise");

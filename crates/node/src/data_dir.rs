@@ -1,7 +1,7 @@
-//! A node's data directory. One process uses it at a time, and it belongs to one cluster and one
-//! node for life. Its files are written atomically.
+//! A node's data directory. Only one process may use it at a time, and it belongs permanently to
+//! one node of one cluster. Its files are written atomically.
 //!
-//! The stores decide on the content of the directory.
+//! The stores that use the directory define its contents.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, Write};
@@ -191,7 +191,7 @@ pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let temporary = PathBuf::from(temporary);
     let written = write_synced(&temporary, bytes, mode).and_then(|()| fs::rename(&temporary, path));
     if let Err(error) = written {
-        // A failed attempt must not use space on a full disk.
+        // Remove the temporary file, so that it does not use space if the disk is full.
         let _ = fs::remove_file(&temporary);
         return Err(error);
     }
@@ -206,8 +206,8 @@ fn write_synced(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
         .truncate(true)
         .mode(mode)
         .open(path)?;
-    // A temporary file that a crash left would otherwise keep its old mode. It holds nothing secret
-    // yet.
+    // Set the mode explicitly, because a temporary file left by a crash would keep its old mode.
+    // This happens before any secret is written to the file.
     file.set_permissions(fs::Permissions::from_mode(mode))?;
     file.write_all(bytes)?;
     file.sync_all()
@@ -260,7 +260,7 @@ mod tests {
         ));
     }
 
-    /// The identity file of the first release.
+    /// The test data is an identity file as the first release wrote it.
     #[test]
     fn an_identity_of_the_first_release_stays_readable() {
         let golden = "{\n  \"cluster_id\": \"c1\",\n  \"role\": \"worker\",\n  \"node\": \"n1\"\n}";

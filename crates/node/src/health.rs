@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::clock::SharedClock;
 
-/// The conditions of the node. Clones share them.
+/// The node's readiness conditions and liveness state. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct Health {
     clock: SharedClock,
@@ -70,8 +70,7 @@ impl Health {
     }
 
     fn state(&self) -> MutexGuard<'_, HealthState> {
-        // A panic elsewhere cannot have broken the maps, because each method leaves them
-        // consistent.
+        // It is safe to ignore lock poisoning, because each method leaves the maps consistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -101,7 +100,8 @@ impl Health {
     pub async fn failed(&self) -> String {
         let mut failure = self.failure.subscribe();
         let failed = failure.wait_for(Option::is_some).await;
-        // There is a reason, because the sender belongs to this handle.
+        // The default is never used: `self` holds the sender, so the wait returns only once a
+        // failure is set.
         failed
             .ok()
             .and_then(|reason| reason.clone())
@@ -128,7 +128,8 @@ impl Health {
     pub fn readiness(&self) -> HealthReport {
         let mut report = self.liveness();
         for (name, condition) in &self.state().conditions {
-            // A failed component may have a condition of the same name that says it is ready.
+            // A liveness failure must not be overwritten by a readiness condition of the same name
+            // that says "ready".
             let known = report.conditions.get(name);
             if known.is_none_or(|known| known.ready) {
                 report.conditions.insert(name.clone(), condition.clone());

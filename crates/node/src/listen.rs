@@ -7,8 +7,8 @@ use std::net::{SocketAddr, ToSocketAddrs};
 
 use tokio::net::{TcpListener, TcpSocket};
 
-/// The connections that the kernel queues before `accept`: enough for a burst of new clients. The
-/// kernel's own limit is `net.core.somaxconn`.
+/// The listen backlog: the number of connections that the kernel queues before `accept`. It is
+/// enough for a burst of new clients. The kernel caps it at `net.core.somaxconn`.
 const BACKLOG: u32 = 1024;
 
 /// The reason why an address cannot be listened on. Its Display is one line for the operator.
@@ -54,7 +54,7 @@ pub enum ListenError {
 }
 
 impl ListenError {
-    /// Finds the reason for the error of a bind.
+    /// Classifies the IO error of a failed bind.
     pub fn from_io(addr: impl ToString, source: io::Error) -> Self {
         let addr = addr.to_string();
         match source.kind() {
@@ -88,7 +88,8 @@ pub fn bind(addr: SocketAddr) -> Result<TcpListener, ListenError> {
     }
     .map_err(rejected)?;
     socket.set_reuseaddr(true).map_err(rejected)?;
-    // Accepted sockets inherit this option. Small replies must not wait for an acknowledgement.
+    // Disable Nagle's algorithm, so that small replies do not wait for an acknowledgement. Accepted
+    // sockets inherit this option.
     socket.set_nodelay(true).map_err(rejected)?;
     socket.bind(addr).map_err(rejected)?;
     socket.listen(BACKLOG).map_err(rejected)

@@ -19,8 +19,8 @@ use prometheus_client::registry::{Metric, Registry, Unit};
 /// The content type of a scrape response.
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// The bounds of the histograms in seconds, from the platform time of a warm invoke to a function's
-/// limit of 15 minutes.
+/// The bucket bounds of duration histograms, in seconds. They range from the platform overhead of a
+/// warm invocation to the maximum function timeout of 15 minutes.
 const SECONDS_BUCKETS: [f64; 16] = [
     0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0, 300.0,
     900.0,
@@ -98,7 +98,8 @@ impl Metrics {
     }
 }
 
-/// Returns a histogram with Hearth's bounds for durations, for families.
+/// Returns an unregistered histogram with Hearth's duration buckets, for use in a labelled metric
+/// family.
 pub fn seconds_histogram() -> Histogram {
     Histogram::new(SECONDS_BUCKETS)
 }
@@ -140,7 +141,8 @@ impl ProcessSample {
                 .ok()
                 .map(f64::from)
         };
-        // Start times are counted in ticks since boot. They need more than 32 bits after 500 days.
+        // The start time is counted in clock ticks since boot, which exceed 32 bits after 500 days,
+        // so it is parsed as `u64`.
         let start_ticks: u64 = after_name.get(22 - 3)?.parse().ok()?;
         let resident_pages: u64 = after_name.get(24 - 3)?.parse().ok()?;
         let boot: u32 = system

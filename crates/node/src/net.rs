@@ -47,10 +47,10 @@ pub trait NetListener: Send + 'static {
     fn local_addr(&self) -> SocketAddr;
 }
 
-/// The peer of a connection, as far as its identity was proved.
+/// The authenticated identity of a connection's peer, if it has one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Caller {
-    /// An unknown client: the connection is plaintext.
+    /// An unauthenticated client on a plaintext connection.
     #[default]
     Unknown,
     /// A node without a certificate that wants to join.
@@ -64,8 +64,8 @@ pub struct NetStream {
     io: Box<dyn Io>,
     peer: SocketAddr,
     caller: Caller,
-    /// Set until the first byte is read, on a connection that must not be TLS. The inner value
-    /// records whether such a mistake was logged.
+    /// `Some` on a plaintext connection until its first byte has been checked for TLS. The inner
+    /// flag, if there is one, records whether a TLS peer has already been logged.
     unheard: Option<Option<Arc<LoggedOnce>>>,
     /// A server's slot for this connection. It is free again when the connection is dropped.
     place: Option<OwnedSemaphorePermit>,
@@ -90,14 +90,15 @@ impl NetStream {
         self
     }
 
-    /// Makes the first read fail if the other end speaks TLS.
+    /// Makes the first read fail if the peer speaks TLS on this plaintext connection.
     #[must_use]
     pub(crate) fn expecting_plaintext(mut self, logged: Option<Arc<LoggedOnce>>) -> Self {
         self.unheard = Some(logged);
         self
     }
 
-    /// Gives the connection one of a server's connection slots.
+    /// Attaches a permit of the server's connection limit, which is released when the connection is
+    /// dropped.
     pub(crate) fn with_permit(mut self, place: OwnedSemaphorePermit) -> Self {
         self.place = Some(place);
         self
@@ -174,7 +175,8 @@ impl AsyncWrite for NetStream {
     }
 }
 
-/// The extension that tonic adds to each request, for the services.
+/// Information about a connection's peer. tonic adds it to each request's extensions, where the
+/// services read it.
 #[derive(Debug, Clone)]
 pub struct Peer {
     /// The address of the other end, for logs.
@@ -194,7 +196,7 @@ impl Connected for NetStream {
     }
 }
 
-/// The machine's TCP.
+/// The network implementation that uses the operating system's TCP sockets.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TcpNet;
 

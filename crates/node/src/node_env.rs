@@ -5,7 +5,8 @@ use crate::clock::{SharedClock, SystemClock};
 use crate::net::{SharedNet, TcpNet};
 use crate::random::{SharedRandom, SystemRandom};
 
-/// The replaceable parts that every role gets at its start.
+/// The clock, random source and network that every role gets at startup. A simulation can replace
+/// each of them.
 #[derive(Debug, Clone)]
 pub struct NodeEnv {
     pub clock: SharedClock,

@@ -22,8 +22,8 @@ use crate::health::Health;
 /// SIGINT.
 const EXIT_INTERRUPTED: i32 = 130;
 
-/// The shutdown of a process. It triggers the shutdown, waits for it and owns the tasks. Clones
-/// share it.
+/// The coordinator of a process's graceful shutdown. It owns the tasks, signals them to stop and
+/// waits for them. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct Shutdown {
     token: CancellationToken,
@@ -32,11 +32,11 @@ pub struct Shutdown {
     names: Arc<Mutex<BTreeMap<u64, String>>>,
 }
 
-/// The tasks that had not finished at the deadline.
+/// The error for a shutdown that missed its deadline. It lists the tasks that had not finished.
 #[derive(Debug, thiserror::Error)]
 #[error("tasks still running at the shutdown deadline: {}", tasks.join(", "))]
 pub struct ShutdownTimeout {
-    /// The names of the tasks, sorted by the start of the tasks.
+    /// The names of the unfinished tasks, in the order in which they were started.
     pub tasks: Vec<String>,
 }
 
@@ -129,7 +129,8 @@ impl Shutdown {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
         let shutdown = self.clone();
-        // This task is not tracked: it lives as long as the process and holds nothing.
+        // The shutdown does not wait for this task, because it must live as long as the process and
+        // holds no resources.
         tokio::spawn(async move {
             for count in 0_u8.. {
                 tokio::select! {
@@ -148,8 +149,8 @@ impl Shutdown {
         Ok(())
     }
 
-    /// Waits until every task has finished. Before that it waits without a limit until the shutdown
-    /// starts. The deadline counts from the start of the shutdown.
+    /// Waits for the shutdown to start, however long that takes, and then for every task to finish.
+    /// `limit` counts from the start of the shutdown.
     pub async fn wait_with_deadline(&self, limit: Duration) -> Result<(), ShutdownTimeout> {
         self.cancelled().await;
         self.tracker.close();

@@ -10,7 +10,7 @@ use std::time::Duration;
 /// as it can. More lines are dropped and counted.
 const WAITING_MAX: usize = 4 * 1024 * 1024;
 
-/// The queue of log lines, in their order, until a thread has written them. Clones share it.
+/// A queue of log lines that a background thread writes in order. Clones share the same queue.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LogLineQueue {
     shared: Arc<QueueInner>,
@@ -19,7 +19,7 @@ pub(crate) struct LogLineQueue {
 #[derive(Debug, Default)]
 struct QueueInner {
     state: Mutex<QueueState>,
-    /// The signal for each change that a thread may wait for.
+    /// Notified on each change of the queue's state, to wake waiting threads.
     changed: Condvar,
 }
 
@@ -28,7 +28,7 @@ struct QueueState {
     waiting: Vec<u8>,
     /// The number of lines dropped since the last report.
     dropped: u64,
-    /// Whether the thread still writes the lines that it has taken.
+    /// Whether the background thread is still writing lines that it has taken from the queue.
     is_writing: bool,
 }
 
@@ -89,8 +89,8 @@ impl LogLineQueue {
     }
 }
 
-/// Adds a line and escapes the line breaks in it. Untrusted text in a line must not look like a
-/// line of this node.
+/// Adds a line and escapes the line breaks in it, so that untrusted text cannot forge a separate
+/// log line.
 fn add(waiting: &mut Vec<u8>, line: &[u8]) {
     let end = line.len() - usize::from(line.ends_with(b"\n"));
     for byte in &line[..end] {
@@ -163,7 +163,8 @@ mod tests {
         };
         lines.start(sink, on_dropped).unwrap();
 
-        // These lines are more than can wait and be written together.
+        // Write more data than the queue and the stalled writer thread can hold together, so that
+        // some lines are dropped.
         let (line, count) = (vec![b'x'; WAITING_MAX / 2], 8);
         for _ in 0..count {
             lines.write_all(&line).unwrap();

@@ -44,7 +44,8 @@ static LOG: OnceLock<LogLineQueue> = OnceLock::new();
 /// The warnings that wait for standard error, if the log goes to a file.
 static ALERTS: OnceLock<LogLineQueue> = OnceLock::new();
 
-/// The target of the exported spans: our crates. The exporter's own spans would create new ones.
+/// The tracing target whose spans are exported: Hearth's own crates. Exporting the exporter's own
+/// spans would create more spans in a loop.
 const TRACED_TARGETS: &str = "hearth";
 
 /// The format of log lines.
@@ -137,7 +138,8 @@ pub enum TelemetryError {
     AlreadySet,
 }
 
-/// The guard of the exporter and log. Dropping it flushes both. It waits 3 s at most for spans.
+/// A guard that flushes the span exporter and the log when it is dropped. It waits at most 3 s for
+/// the spans.
 #[derive(Debug)]
 #[must_use = "spans and the log are flushed when the guard is dropped at the end of the process"]
 pub struct TelemetryGuard {
@@ -147,7 +149,8 @@ pub struct TelemetryGuard {
 impl TelemetryGuard {
     /// Flushes without blocking the runtime. At the end of `main`, dropping the guard is enough.
     pub async fn shutdown(self) {
-        // A failed join means that the flush panicked. Nothing can be logged any more.
+        // The join fails only if the flush panicked. The error is ignored, because nothing can be
+        // logged any more.
         let _ = tokio::task::spawn_blocking(move || drop(self)).await;
     }
 }
@@ -249,9 +252,9 @@ fn exporter(
         .build())
 }
 
-/// Returns the subscriber of logs and traces. Each of the two has its own filter: phases of an
-/// invocation are DEBUG spans, which an exporter wants and a log does not. A span that neither
-/// wants is never created.
+/// Builds the tracing subscriber for logs and traces. Each has its own filter, because the phases
+/// of an invocation are DEBUG spans that should be exported but not logged. A span that passes
+/// neither filter is never created.
 fn subscriber<W>(
     options: &TelemetryOptions,
     json: bool,
@@ -261,7 +264,7 @@ fn subscriber<W>(
 where
     W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
 {
-    // These libraries log every step, or errors that are reported anyway.
+    // Silence these libraries, because they log every step, or errors that Hearth reports itself.
     let quiet = "openraft=warn,lapin=off,rskafka=off,s3s=off";
     let filter = EnvFilter::builder()
         .parse(format!("{quiet},{}", options.log_filter))
@@ -302,7 +305,8 @@ where
     S: Subscriber + for<'span> LookupSpan<'span>,
     W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
 {
-    // The consensus library warns of messages that an ordinary election invalidates.
+    // Hide openraft's warnings, because it warns about stale messages during every ordinary
+    // election.
     let alarming = "warn,openraft=error,lapin=off,rskafka=off,s3s=off".parse::<Targets>();
     tracing_subscriber::fmt::layer()
         .compact()
@@ -341,7 +345,8 @@ mod tests {
         }
     }
 
-    /// Runs one test at a time, because filters of several subscribers mix at a span's first use.
+    /// Runs `work` with a subscriber, one test at a time. Otherwise the filters of concurrent
+    /// tests' subscribers would interfere when a span is first used.
     fn with_subscriber<T>(
         subscriber: impl Subscriber + Send + Sync + 'static,
         work: impl FnOnce() -> T,

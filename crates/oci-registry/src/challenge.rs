@@ -1,7 +1,7 @@
 //! The authentication that a registry asks for in `WWW-Authenticate` (RFC 9110, Docker's "Token
 //! Authentication Specification").
 
-/// The kind of authentication that is asked for.
+/// The authentication scheme that a registry demands.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Challenge {
     /// The name and password are sent with the request itself.

@@ -29,19 +29,19 @@ use crate::options::RegistryOptions;
 
 /// The longest wait for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum number of redirects that are followed. Registries redirect clients to the store that
-/// has a layer.
+/// The maximum number of redirects that are followed. Redirects are needed because registries send
+/// clients to the storage server that holds a layer.
 const REDIRECTS_MAX: usize = 5;
 /// The largest response from a token server, in bytes.
 const TOKEN_MAX_BYTES: usize = 256 * 1024;
-/// The maximum number of cached tokens. At the next one all are deleted and fetched again. Few
-/// nodes pull from so many repositories within a token's lifetime.
+/// The maximum number of cached registry tokens. When it is exceeded, the whole cache is cleared.
+/// That is rare, because few nodes pull from so many repositories within a token's lifetime.
 const TOKENS_MAX: usize = 256;
 
 /// The tokens by host and repository.
 type Tokens = BTreeMap<(String, String), HeaderValue>;
 
-/// The size and time of the CA file. A change of them shows that the file was replaced. `None` if
+/// The size and modification time of the CA file, used to detect that it was replaced. `None` if
 /// there is no file.
 type FileStamp = Option<(u64, SystemTime)>;
 
@@ -49,13 +49,15 @@ type FileStamp = Option<(u64, SystemTime)>;
 #[derive(Debug)]
 pub struct Registry {
     pub(crate) options: RegistryOptions,
-    /// The HTTP client. It is created at the first request, because it reads the system's CAs, and
-    /// a node without images need not have them. A failure is not cached, because the operator may
-    /// repair the file while the node runs. The client is rebuilt when the CA file was replaced: a
-    /// registry's CA does not last as long as a node.
+    /// The HTTP client, with the stamp of the CA file that it was built from.
+    ///
+    /// It is created at the first request, because it reads the system's CAs, which a node without
+    /// images need not have. A failure is not cached, because the operator may repair the CA file
+    /// while the node runs. The client is rebuilt when that file is replaced, because a node may
+    /// outlive a registry's CA.
     http: Mutex<Option<(FileStamp, Client)>>,
-    /// The tokens that were fetched. An image has many layers, and token servers limit the rate of
-    /// requests.
+    /// The cache of bearer tokens. It avoids a token request for each layer of an image, because
+    /// token servers limit the rate of requests.
     tokens: Mutex<Tokens>,
 }
 
@@ -110,7 +112,8 @@ impl RegistryRequest<'_> {
     }
 }
 
-/// Returns the credentials of a file for a host and a repository. `None`: there is no file.
+/// Reads the credentials for a host and a repository from a credentials file. Returns `None` if
+/// there is no file.
 async fn read(
     file: &Path,
     host: &str,
@@ -152,11 +155,12 @@ impl Registry {
     }
 
     fn http(&self, question: &RegistryRequest<'_>) -> Result<Client, RegistryError> {
-        // The stamp is taken before the file is read. So a file that is written meanwhile is read
-        // again.
+        // Record the CA file's size and modification time before reading it, so that a file that
+        // changes during the read is read again next time.
         let stamp = stamp(&self.options.ca);
         let mut cached = self.http.lock().unwrap_or_else(PoisonError::into_inner);
-        // If the file is missing, it is being replaced, and the old client is still used.
+        // If the CA file is missing, assume that it is being replaced and keep using the cached
+        // client.
         if let Some((known, client)) = &*cached
             && (stamp.is_none() || *known == stamp)
         {
@@ -412,8 +416,8 @@ fn is_allowed(options: &RegistryOptions, url: &Url) -> bool {
     match (url.scheme(), url.port()) {
         ("https", _) => true,
         ("http", Some(port)) => is_plain(&format!("{host}:{port}")),
-        // A parsed URL does not show port 80, because it is HTTP's default. The options name a host
-        // without a dot always with its port.
+        // A parsed URL omits the default port 80. Check the host with `:80` too, because the
+        // options always give a port for a host name without a dot.
         ("http", None) => is_plain(host) || is_plain(&format!("{host}:80")),
         _ => false,
     }
@@ -424,7 +428,7 @@ fn basic(credentials: &Credentials) -> Option<HeaderValue> {
     secret(format!("Basic {}", STANDARD.encode(both)))
 }
 
-/// Returns a header that is never logged.
+/// Returns a header value that is marked as sensitive, so that it is never logged.
 fn secret(text: String) -> Option<HeaderValue> {
     let mut value = HeaderValue::try_from(text).ok()?;
     value.set_sensitive(true);

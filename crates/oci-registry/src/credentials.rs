@@ -63,11 +63,11 @@ pub(crate) fn read(
     find(&text, host, repository).map_err(|reason| failed(reason.to_owned()))
 }
 
-/// Returns how many bytes of a repository's name an entry's key covers: 0 if the key is for the
-/// whole host, `None` if it does not cover the repository.
+/// Matches a key of the credentials file against a repository. Returns the length of the key's
+/// namespace if it matches, 0 if the key is for the whole host, and `None` if it does not match.
 ///
-/// The key is a host or a namespace (containers-auth.json(5)). Docker writes its own registry with
-/// a scheme before it and a version after it.
+/// A key is a host, optionally with a namespace (containers-auth.json(5)). A URL scheme and an API
+/// version are ignored, because Docker adds them to the key of its own registry.
 fn covers(key: &str, host: &str, repository: &str) -> Option<usize> {
     let key = key.split_once("://").map_or(key, |(_, rest)| rest);
     let (name, namespace) = key.split_once('/').unwrap_or((key, ""));
@@ -80,9 +80,9 @@ fn covers(key: &str, host: &str, repository: &str) -> Option<usize> {
     (registry_of(name) == registry_of(host) && is_whole).then_some(namespace.len())
 }
 
-/// Returns the credentials for a repository. Among the entries that cover it, the one with the
-/// longest namespace counts. An entry without a name is ignored: `docker login` writes such entries
-/// when a credential helper has the password. The error never contains any of the text.
+/// Returns the credentials for a repository. If several entries match, the one with the longest
+/// namespace wins. An entry without a user name is ignored: `docker login` writes such entries when
+/// a credential helper has the password. The error never quotes the file's content.
 fn find(text: &str, host: &str, repository: &str) -> Result<Option<Credentials>, &'static str> {
     let file: DockerConfig =
         serde_json::from_str(text).map_err(|_| "it is not as Docker's config.json")?;

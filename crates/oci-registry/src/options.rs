@@ -1,5 +1,5 @@
-//! The operator's options for registries. Gateways, which resolve references, and workers, which
-//! pull, have the same table.
+//! The operator's options for container registries. Gateways, which resolve image references, and
+//! workers, which pull images, have the same configuration section.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::RegistryError;
 
-/// The options for registries. `registries_sample!` has the same as a file.
+/// The options for container registries. `registries_sample!` has their sample TOML text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RegistryOptions {
@@ -53,7 +53,8 @@ impl Default for RegistryOptions {
     }
 }
 
-/// The table as text, for the sample files of the roles. The text ends within the table of mirrors.
+/// Expands to the sample TOML text of the registry options, for the roles' sample files. The text
+/// ends inside the `mirrors` table, so any keys appended to it would belong to that table.
 #[macro_export]
 macro_rules! registries_sample {
     () => {
@@ -114,8 +115,8 @@ impl RegistryOptions {
         Ok(())
     }
 
-    /// Returns the same image as the operator's registry names it, if AWS's name of a repository is
-    /// given: `ACCOUNT.dkr.ecr.REGION.amazonaws.com/app` is `registry.example.com/ACCOUNT/app`.
+    /// Rewrites an Amazon ECR image reference to point at the operator's registry:
+    /// `ACCOUNT.dkr.ecr.REGION.amazonaws.com/app` becomes `registry.example.com/ACCOUNT/app`.
     pub(crate) fn resolve_ecr(&self, reference: &Reference) -> Reference {
         let mut own = reference.clone();
         if let Some((account, region)) = reference.host.split_once(".dkr.ecr.")

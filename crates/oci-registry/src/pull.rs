@@ -1,5 +1,5 @@
-//! The pull of a manifest with its configuration, or of a layer's blob. The digest of each is
-//! checked. If a mirror fails, the next host is tried. If no host is available, all are retried a
+//! Pulls a manifest with its image configuration, or a layer's blob, and verifies each digest.
+//! Mirrors and the registry are tried in turn. If none is available, the whole round is repeated a
 //! few times.
 
 use std::fs::File;
@@ -25,8 +25,8 @@ const ROUNDS: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(200);
 /// The timeout for a manifest or a configuration.
 const DOCUMENT_DEADLINE: Duration = Duration::from_secs(30);
-/// The timeout for a manifest or a configuration from all mirrors together. Most of a client's
-/// waiting time is reserved for the registry itself.
+/// The total time that all mirrors together get for a manifest or an image configuration. It is
+/// short, so that most of the client's waiting time is left for the registry itself.
 const MIRRORS_DEADLINE: Duration = Duration::from_secs(10);
 /// The timeout for a layer: enough for 10 GB at 10 MB a second, and a margin.
 const LAYER_DEADLINE: Duration = Duration::from_secs(20 * 60);
@@ -263,8 +263,8 @@ fn nobody(reference: &Reference) -> RegistryError {
     }
 }
 
-/// Returns the timeout for a document from one of `hosts` hosts. The last of them is the registry
-/// itself.
+/// Returns the timeout for fetching a manifest or configuration from the host at index `at`, out of
+/// `hosts` hosts. The last host is the registry itself, and the others are mirrors.
 fn document_deadline(at: usize, hosts: usize) -> Duration {
     let mirrors = hosts.saturating_sub(1);
     if at >= mirrors {
@@ -279,7 +279,8 @@ async fn pause(round: u32) {
     }
 }
 
-/// Returns the error if another host may still be tried. Otherwise the whole pull fails with it.
+/// Returns `Ok(error)` if the pull may continue with another host. Returns `Err(error)` for a local
+/// failure, with which another host would not help.
 fn allow_fallback(error: RegistryError) -> Result<RegistryError, RegistryError> {
     if error.is_local() {
         return Err(error);

@@ -12,8 +12,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::{Registry, RegistryError, RegistryOptions};
 
-/// The responses by request. The key is the path, with the `authorization` if there was one. The
-/// last response is repeated.
+/// The scripted responses for each request. The key is the path, followed by the `authorization`
+/// header if there is one. The last response of a list is repeated for all further requests.
 type Script = BTreeMap<String, VecDeque<ScriptedResponse>>;
 
 #[derive(Clone)]
@@ -233,7 +233,7 @@ async fn a_token_is_fetched_with_the_password_of_the_registry() {
     );
     std::fs::write(file.path(), text).unwrap();
     pull(options.clone(), &reference).await.unwrap();
-    // The login for pushes serves pulls, too.
+    // The ECR login, which clients use for pushes, also works for pulls.
     options.ecr_login = std::mem::take(&mut options.credentials);
     pull(options.clone(), &reference).await.unwrap_err();
     options.ecr.clone_from(&registry.host);
@@ -308,7 +308,7 @@ async fn a_file_of_cas_may_be_put_right_while_the_node_runs() {
     let error = client.image(&reference, "amd64").await.unwrap_err();
     let text = error.to_string();
     assert!(text.contains("registries.ca cannot be used"), "{text}");
-    // A file without certificates is good enough here.
+    // An empty CA file is valid, which is enough for this test.
     std::fs::write(&options.ca, "").unwrap();
     client.image(&reference, "amd64").await.unwrap();
 }

@@ -79,8 +79,8 @@ impl BlobClient {
         Ok(())
     }
 
-    /// Returns the package from the first controller that has it, and the package's share of the
-    /// memory budget.
+    /// Returns the package from the first controller that has it, with the reservation that
+    /// accounts for it in the memory budget.
     pub async fn get(&self, digest: &Digest, memory: &Arc<Budget>) -> Result<(Bytes, BudgetShare)> {
         let mut last = None;
         for controller in self.controllers.in_order() {
@@ -136,8 +136,8 @@ fn failure(status: Option<&Status>) -> Error {
                 "The cluster has no space to store the function's code.",
             )
         }
-        // The controller reports the cause, for example a full disk. This message is logged for the
-        // operator.
+        // Log the controller's status for the operator, because it names the cause, such as a full
+        // disk.
         Some(status) => {
             tracing::warn!(%status, "a code package cannot be stored or read");
             Error::new(

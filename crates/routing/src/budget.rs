@@ -1,6 +1,6 @@
-//! A limit on a resource that is held for a while, for example requests in flight or bytes of
-//! bodies. No request waits for the resource. So one atomic counter is enough, and the hot path
-//! takes no lock.
+//! A limit on a resource that is held temporarily, such as requests in flight or bytes of bodies. A
+//! reservation succeeds or fails at once and never waits, so one atomic counter is enough and the
+//! hot path takes no lock.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -16,8 +16,8 @@ pub struct Budget {
 #[derive(Debug)]
 enum Limit {
     Fixed(usize),
-    /// The limit for one partition of a shared budget: it gets at most as much as it leaves free
-    /// for the others.
+    /// The limit of one partition of a shared budget. The partition may use at most as much as
+    /// remains free in the shared budget.
     Fair(Arc<Budget>),
 }
 
@@ -30,8 +30,8 @@ impl Budget {
         })
     }
 
-    /// Creates a partition of this budget for one of many users. A partition cannot use the whole
-    /// budget: it gets at most as much as it leaves free for the others.
+    /// Creates a partition of this budget, for one of its many users. A partition may use at most
+    /// as much as remains free in this budget, so it can never exhaust it.
     pub fn part(self: &Arc<Self>) -> Arc<Self> {
         Arc::new(Self {
             limit: Limit::Fair(Arc::clone(self)),
@@ -63,7 +63,8 @@ impl Budget {
         let used = self.used.load(Relaxed);
         match &self.limit {
             Limit::Fixed(limit) => limit.saturating_sub(used),
-            // The amount that this partition takes now is no longer free for the other partitions.
+            // Halve the difference, because each unit that the partition takes both raises its own
+            // use and lowers what is free in the shared budget.
             Limit::Fair(whole) => whole.available().saturating_sub(used) / 2,
         }
     }
@@ -74,7 +75,7 @@ impl Budget {
         share.grow(amount).then_some(share)
     }
 
-    /// Reserves a share even if the budget is exhausted. This is for data that is already in
+    /// Reserves a share even if that exceeds the limit. This accounts for data that is already in
     /// memory, so that other requests get less.
     pub fn hold(self: &Arc<Self>, amount: usize) -> BudgetShare {
         self.add(amount);

@@ -6,12 +6,13 @@ use hearth_node::grpc::{ChannelOptions, ClusterChannel, ClusterIdentity, channel
 use hearth_node::net::SharedNet;
 use tonic::Status;
 
-/// Largest message between nodes: a page of functions, or a response that a worker did not split.
+/// The maximum size of a message between nodes. The largest are a page of functions, and an
+/// invocation response that a worker did not split.
 pub const MESSAGE_MAX_BYTES: usize = 16 << 20;
 
-/// Bytes of one log stream that may be buffered unread. All log streams of a worker share one
-/// connection. The unread bytes of many live tails must be far fewer than the connection's window,
-/// or all streams would stop.
+/// The HTTP/2 window of one log stream: the bytes that may be buffered unread. It is small because
+/// all log streams of a worker share one connection. If unread live tails filled the connection's
+/// window, all streams would stop.
 const LOGS_STREAM_WINDOW: HumanSize = HumanSize(128 << 10);
 
 /// A factory of channels to other nodes.
@@ -32,10 +33,10 @@ impl Dialer {
         self.dial(addr, &ChannelOptions::default())
     }
 
-    /// Returns a channel to a controller. Metadata requests to a controller that is partitioned
-    /// wait until its channel is detected as dead. Writes must resume two seconds after the loss of
-    /// a leader. If a live controller is wrongly considered dead, that costs a retry, not an
-    /// invocation.
+    /// Returns a channel to a controller, with short keep-alive timeouts. Requests to a partitioned
+    /// controller hang until its channel is detected as dead, and writes must resume within two
+    /// seconds of losing a leader. The short timeouts are safe: wrongly giving up on a live
+    /// controller costs a retry, not an invocation.
     pub(crate) fn controller(&self, addr: &str) -> Result<ClusterChannel, Status> {
         let options = ChannelOptions {
             connect_timeout: HumanDuration::from_millis(500),

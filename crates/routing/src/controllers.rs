@@ -1,9 +1,13 @@
-//! The controller client. Any controller can serve a request. If one does not respond soon, the
-//! next one is tried in parallel. Unresponsive controllers are tried last (`crate::rules::hedge`).
+//! The client for the controllers. Any controller can serve a request. If one does not respond
+//! soon, the next one is tried in parallel. Unresponsive controllers are tried last
+//! (`crate::rules::hedge`).
+//!
 //! Three kinds of operations are retried within a deadline: those that definitely did not happen,
 //! reads, and writes that the controllers deduplicate by token. Any other write that may have
-//! happened is not retried, not even an idempotent one: between the two attempts another client may
-//! have written and received its confirmation. Code packages are transferred in `blobs`.
+//! happened is not retried, even if it is idempotent, because the retry could overwrite another
+//! client's confirmed write.
+//!
+//! Code packages are transferred in `blobs`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -37,8 +41,8 @@ const CAPACITY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before all controllers are tried again, while they elect a leader.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 const HEDGE_AFTER: Duration = Duration::from_millis(HEDGE_AFTER_MS);
-/// The maximum number of known controllers. A cluster has at most five, some learners, and those in
-/// the configuration.
+/// The maximum number of controllers that the client tracks. It is generous: a cluster has at most
+/// five voters, plus some learners and the configured addresses.
 const CONTROLLERS_MAX: usize = 32;
 
 /// One controller.
@@ -46,8 +50,8 @@ const CONTROLLERS_MAX: usize = 32;
 pub(crate) struct ControllerPeer {
     addr: String,
     channel: Channel,
-    /// The time of the last failure to respond, on the gateway's clock, plus one. 0 means that the
-    /// last attempt got a response.
+    /// The gateway's monotonic time when the controller last failed to respond. It is stored plus
+    /// one, so that 0 can mean that the last attempt got a response.
     failed_at: AtomicU64,
 }
 
@@ -162,9 +166,9 @@ impl ControllerClient {
             .store(self.now().0.saturating_add(1), Relaxed);
     }
 
-    /// Records the result of an attempt. The next operation tries a responsive controller first and
-    /// unresponsive ones last, because operations sent to a lost machine wait for each other's
-    /// connection attempts.
+    /// Records the result of an attempt, so that the next operation tries a responsive controller
+    /// first and unresponsive ones last. Otherwise operations would queue behind each other's
+    /// attempts to connect to a lost machine.
     pub(crate) fn record_attempt<T>(
         &self,
         controller: &Arc<ControllerPeer>,
@@ -173,7 +177,8 @@ impl ControllerClient {
         match response {
             Ok(_) => self.on_response(controller),
             Err(status) if is_no_response(status) => self.failed(controller),
-            // The controller is reachable, and another one may respond differently.
+            // An error response shows that the controller is reachable, but another controller may
+            // succeed. So it is neither preferred nor avoided.
             Err(_) => {}
         }
     }
@@ -206,7 +211,8 @@ impl ControllerClient {
                 return self.execute_with_retries(request, &rejections).await;
             }
             match self.execute_hedged(request, once, &rejections).await {
-                // A controller running an earlier release has joined; nothing happened.
+                // A controller with an earlier release has joined, so deduplication is unavailable.
+                // The operation was not executed, so it is safe to send it again without hedging.
                 Err(ExecuteError::NotOnce) => self.execute_with_retries(request, &rejections).await,
                 Err(ExecuteError::Response(error)) => Err(error),
                 Ok(reply) => Ok(reply),
@@ -216,9 +222,10 @@ impl ControllerClient {
         done.unwrap_or_else(|_| Err(rejections.into_error()))
     }
 
-    /// Whether the controllers deduplicate operations, as reported in each of their responses. If
-    /// there has been no response yet, a read fetches one. Otherwise a gateway's first write, or
-    /// one soon after a controller starts, would not survive the loss of the leader.
+    /// Whether the controllers deduplicate operations, which they report in each response. If no
+    /// response has arrived yet, a read is sent to find out. Without that read, a gateway's first
+    /// write, or one soon after a controller starts, could not be retried after the loss of the
+    /// leader.
     async fn supports_deduplication(&self, account: &AccountId) -> bool {
         if !self.take_once.load(Relaxed) {
             let account = account.clone();
@@ -229,7 +236,8 @@ impl ControllerClient {
         self.take_once.load(Relaxed)
     }
 
-    /// Runs an operation that may be sent several times. It is bounded by the overall deadline.
+    /// Runs an operation that is safe to send several times, and hedges it across controllers until
+    /// the overall deadline.
     async fn execute_hedged(
         &self,
         request: &ControlRequest,
@@ -246,7 +254,7 @@ impl ControllerClient {
         loop {
             for controller in self.in_order() {
                 running.push(attempt(controller, call.clone(), rejections));
-                // The remaining controllers in a round are tried only after a response arrives or
+                // Move on to the next controller only after an attempt has failed or its response
                 // is overdue.
                 let Some((controller, result)) = self.next_response(&mut running).await else {
                     continue;
@@ -321,7 +329,7 @@ impl ControllerClient {
         }
     }
 
-    /// Reports that this gateway reads event sources, and returns all gateways that do. Each
+    /// Reports that this gateway polls event sources, and returns all gateways that poll them. Each
     /// controller gets `timeout` for its response.
     ///
     /// # Errors
@@ -498,12 +506,14 @@ fn written_account(request: &ControlRequest) -> Option<&AccountId> {
     }
 }
 
-/// Whether no controller responded. An error from a controller itself has no cause.
+/// Whether a status means that the controller did not respond: a timeout or a transport error.
+/// Transport errors have a `source`, whereas errors that a controller returned have none.
 fn is_no_response(status: &Status) -> bool {
     status.code() == Code::DeadlineExceeded || std::error::Error::source(status).is_some()
 }
 
-/// Whether the request was never sent. tonic marks a failure to connect by its source.
+/// Whether the request was never sent because the connection failed. tonic shows this in the
+/// `source` of the status.
 fn is_connect_error(status: &Status) -> bool {
     let mut source = std::error::Error::source(status);
     while let Some(error) = source {

@@ -12,8 +12,8 @@ use std::time::Duration;
 use hearth_node::health::Health;
 use tokio::sync::watch;
 
-/// How long a gateway without connections waits, so that load balancers notice that it is not
-/// ready.
+/// The minimum time that a draining gateway waits even if it has no connections, so that load
+/// balancers notice that it is not ready.
 const UNUSED_AFTER: Duration = Duration::from_millis(500);
 /// The interval between checks for open connections.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -53,11 +53,11 @@ impl DrainHandle {
         *self.state.borrow()
     }
 
-    /// Returns when the drain state equals `drains`.
+    /// Waits until the drain state equals `drains`.
     pub async fn until(&self, drains: bool) {
         let mut state = self.state.subscribe();
         if state.wait_for(|is_on| *is_on == drains).await.is_err() {
-            // This cannot happen: the sender lives in this handle.
+            // Unreachable: the channel cannot close, because this handle holds its sender.
             std::future::pending().await
         }
     }

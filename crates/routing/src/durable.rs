@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use crate::invoke::{InvokeCall, InvokeError, InvokeOutcome};
 
-/// Name of the model's member that makes a function durable.
+/// The name of the member in Lambda's API model that makes a function durable.
 pub const DURABLE_CONFIG: &str = "DurableConfig";
 
 /// The limits of a function's durable executions.
@@ -28,7 +28,7 @@ pub struct DurableLimits {
 }
 
 impl Default for DurableLimits {
-    /// The defaults of AWS's console: one day, and 14 days.
+    /// Returns the defaults of AWS's console: a timeout of one day and a retention of 14 days.
     fn default() -> Self {
         Self {
             timeout_s: 86_400,
@@ -65,7 +65,8 @@ pub trait DurableExecutions: Debug + Send + Sync {
     async fn end(&self, arn: &str) -> Result<InvokeOutcome, InvokeError>;
 }
 
-/// The slot for that service in the invoke path. It is empty until the service runs.
+/// The invoke path's reference to the service that runs durable executions. It is empty until that
+/// service has started.
 #[derive(Debug, Default)]
 pub(crate) struct DurableServiceSlot(RwLock<Option<Arc<dyn DurableExecutions>>>);
 

@@ -10,7 +10,7 @@ use crate::invoke::Invoker;
 use crate::lineage;
 use crate::metrics::Metrics;
 
-/// The functions of the cluster, with the means to find and run them. A clone is another handle to
+/// The components needed to find and invoke the cluster's functions. A clone is another handle to
 /// the same components.
 #[derive(Clone, Debug)]
 pub struct FunctionContext {
@@ -37,7 +37,7 @@ impl FunctionContext {
         self.node_env.clock.unix_ms()
     }
 
-    /// Generates a trace id for a run that no request caused.
+    /// Generates a trace id for an invocation that was not caused by a request.
     pub fn new_trace_id(&self) -> String {
         let random = &self.node_env.random;
         let chance = [random.u64(), random.u64(), random.u64()];

@@ -14,7 +14,7 @@ use hearth_core::limits::{CHAIN_FUNCTIONS_MAX, CHAIN_RUNS_MAX, TRACE_ID_MAX_BYTE
 
 const FIELD: &str = "Lineage=";
 
-/// The length of the text that the first function of a chain adds to a trace header, bytes.
+/// The number of bytes that the first function of a chain adds to a trace header.
 pub const FIRST_BYTES: usize = ";Lineage=00000000:1".len();
 
 /// The encodings of `|` by SDKs that URL-encode the header, as botocore does.
@@ -26,7 +26,8 @@ const TRACE_ID_BYTES: usize = 74;
 /// Creates a new trace id in AWS's form: `Root=1-<seconds, hex>-<96 bits, hex>;Parent=<64 bits,
 /// hex>;Sampled=0`.
 pub fn new_trace_id(now: UnixMs, [a, b, parent]: [u64; 3]) -> String {
-    // Each request gets an id. `format!` with widths was 2 % of the gateway's time.
+    // Build the string by hand. Every request gets a trace id, and `format!` with padding took 2 %
+    // of the gateway's time.
     let mut id = String::with_capacity(TRACE_ID_BYTES);
     let mut put = |before: &str, number: u64, digits: u32| {
         id.push_str(before);
@@ -67,7 +68,8 @@ fn entries(lineage: &str) -> Vec<(LineageId, u32)> {
         .flat_map(|part| part.split(QUOTED[0]))
         .flat_map(|part| part.split(QUOTED[1]));
     let entry = |part: &str| {
-        // AWS may write a number before the first: `1:24b43051:0`.
+        // Parse from the right, because AWS may put an extra number before the first entry:
+        // `1:24b43051:0`.
         let (named, count) = part.rsplit_once(':')?;
         let hash = named.rsplit(':').next()?;
         let mark = u32::from_str_radix(hash, 16).ok()?;
@@ -88,13 +90,15 @@ pub fn invocation_count(trace_id: &str, function: LineageId) -> u32 {
     own.map_or(0, |(_, runs)| *runs)
 }
 
-/// Whether the chain of a trace header may not invoke the function once more.
+/// Whether the function has reached its limit of invocations in the request chain that the trace
+/// header describes.
 pub fn is_limit_reached(trace_id: &str, function: LineageId, may_loop: bool) -> bool {
     !may_loop && invocation_count(trace_id, function) >= CHAIN_RUNS_MAX
 }
 
-/// Counts an invocation of a function in its trace header. `may_loop` is `RecursiveLoop: Allow`. An
-/// error does not change the header. An empty header belongs to no known chain, and stays empty.
+/// Increments the function's invocation count in a trace header. `may_loop` is true for
+/// `RecursiveLoop: Allow`. On error, the header is unchanged. An empty header belongs to no known
+/// chain, and stays empty.
 pub fn enter(
     trace_id: &mut String,
     function: LineageId,
@@ -115,7 +119,8 @@ pub fn enter(
         None => entries.push((function, 1)),
     }
     if entries.len() > CHAIN_FUNCTIONS_MAX {
-        // The functions that are least likely to be in a loop are removed, the oldest first.
+        // The lineage is too long. Remove the functions with the fewest invocations, oldest first,
+        // because they are least likely to be in a loop.
         entries.sort_by_key(|(_, runs)| *runs);
         entries.drain(..entries.len() - CHAIN_FUNCTIONS_MAX);
     }
@@ -137,8 +142,8 @@ fn push(trace_id: &mut String, entries: &[(LineageId, u32)]) {
     }
 }
 
-/// Returns the trace header that is stored with an event. A header longer than any chain is not
-/// from AWS, and is dropped.
+/// Returns the trace header to store with an asynchronous event. A header that is longer than any
+/// valid chain cannot come from AWS, and is dropped.
 pub fn stored_header(trace_id: &str) -> &str {
     if trace_id.len() > TRACE_ID_MAX_BYTES {
         return "";
@@ -215,8 +220,8 @@ mod tests {
         }
     }
 
-    /// The work takes no longer than reading the header. A search among all functions for each one
-    /// to remove would take minutes.
+    /// The huge header also guards against quadratic time: searching all functions for each one to
+    /// remove would take minutes.
     #[test]
     fn of_too_many_functions_those_that_ran_most_are_counted() {
         let others: Vec<String> = (100..200_000).map(|mark| format!("{mark:x}:1")).collect();

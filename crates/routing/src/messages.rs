@@ -27,8 +27,9 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause before all controllers are tried again.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 
-/// The message log of the controllers. `Unavailable` is returned only after the log's own deadline,
-/// except by `lease`. So a caller that waits for an unavailable log retries without a pause.
+/// A client of the message log that the controllers store. All operations except `lease` retry
+/// until their deadline before they return `Unavailable`, so a caller can retry without a pause of
+/// its own.
 #[derive(Clone, Debug)]
 pub struct MessageLog {
     controllers: Arc<ControllerClient>,
@@ -225,9 +226,9 @@ fn late() -> Status {
     Status::deadline_exceeded("no response in time")
 }
 
-/// Returns everything a stream yields within `limit`, even if the stream is not complete. The
-/// messages that arrived are leased to this gateway, and no other gateway gets them. Returns an
-/// error only if nothing arrived.
+/// Collects the items that a stream yields within `limit`, and returns an error only if there were
+/// none. Partial results must not be discarded, because those messages are leased to this gateway
+/// and no other gateway gets them.
 async fn collect_within<T, S>(
     pending: impl Future<Output = Result<S, Status>>,
     limit: Duration,

@@ -24,7 +24,8 @@ pub struct Metrics {
     pub(crate) waiting: Gauge,
     pub(crate) queues: Gauge,
     pub(crate) functions: Gauge,
-    /// The values for CloudWatch metrics, which do include function names.
+    /// The counters for CloudWatch metrics. Unlike the Prometheus labels, their keys do include
+    /// function names.
     pub counters: Arc<Counters>,
 }
 
@@ -67,13 +68,14 @@ impl Metrics {
         self.invoke_seconds.observe(seconds(ms));
     }
 
-    /// Counts something that happened once to a function, for CloudWatch.
+    /// Adds one to a CloudWatch count metric of a function.
     pub fn count(&self, name: &str, account: &AccountId, function: &str, unix_ms: u64) {
         let keys = keys(name, account, function);
         self.counters.add(&keys, unix_ms, 1.0);
     }
 
-    /// Counts a throttled invocation. Throttles come in floods, so the entry caches their keys.
+    /// Counts a throttled invocation. The metric's series keys are cached in the version's entry,
+    /// because throttles come in floods.
     pub(crate) fn throttled(&self, entry: &VersionEntry, unix_ms: u64) {
         let build = || keys("Throttles", &entry.key.account, entry.key.function.as_str());
         let keys = entry.throttles.get_or_init(build);
@@ -86,7 +88,7 @@ impl Metrics {
     }
 }
 
-/// Returns the keys of a count for a function and for its account.
+/// Returns the series keys of a CloudWatch metric: for the function and for its account.
 fn keys(name: &str, account: &AccountId, function: &str) -> Vec<SeriesKey> {
     let counted = MetricScope {
         namespace: "AWS/Lambda",

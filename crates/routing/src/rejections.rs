@@ -4,9 +4,10 @@ use std::sync::{Mutex, PoisonError};
 
 use hearth_core::error::{Error, ErrorCode, UPGRADE_FIRST};
 
-/// Tracks rejections of one operation that say an upgrade must finish first. The upgrade may finish
-/// shortly, for example when a cluster has just started, so this rejection is not returned before
-/// the deadline. Other rejection reasons are internal to the cluster.
+/// Remembers whether the controllers rejected an operation because a cluster upgrade must finish
+/// first. That error is reported only at the deadline, because the upgrade may finish shortly, for
+/// example in a cluster that has just started. Other rejection reasons are internal and not
+/// reported.
 #[derive(Debug, Default)]
 pub(crate) struct UpgradeRejections(Mutex<Option<String>>);
 

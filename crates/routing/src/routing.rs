@@ -113,7 +113,8 @@ impl Routing {
         let FunctionContext {
             catalog, invoker, ..
         } = &self.functions;
-        // No stream to a worker is open yet, because the catalog lists the workers.
+        // Set the address before the catalog watch starts. No stream to a worker can be open before
+        // then, so every worker gets the address.
         let _ = invoker.client_address.set(addr.clone());
         let watching = catalog::watch(
             CatalogWatcher {

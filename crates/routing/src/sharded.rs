@@ -15,12 +15,12 @@ const SHARDS: usize = 64;
 
 struct Shard<K, V> {
     map: ArcSwap<HashMap<K, V>>,
-    /// Held while a copy is built and swapped in.
+    /// The lock that serializes writers while they copy the shard and swap the copy in.
     writing: Mutex<()>,
 }
 
-/// A map that is read without locks. The values are shared pointers: they are cloned with their
-/// shard.
+/// A copy-on-write map that is read without locks. Values should be shared pointers, because each
+/// change clones all values of a shard.
 pub(crate) struct ShardedMap<K, V> {
     shards: Vec<Shard<K, V>>,
     hasher: RandomState,

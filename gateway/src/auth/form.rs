@@ -1,4 +1,5 @@
-//! The signatures of upload forms, in versions 2 and 4. Both sign only the form's policy. Source:
+//! Verifies the signatures of S3 POST upload forms, in signature versions 2 and 4. Both versions
+//! sign only the form's policy. Source:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/sigv4-authentication-HTTPPOST.html>
 
 use aws_lc_rs::hmac;
@@ -87,8 +88,8 @@ impl Authenticator {
     }
 }
 
-/// Returns the key of version 4 for a scope such as `20260101/us-east-1/s3/aws4_request`, or else the
-/// key of version 2.
+/// Returns the Signature Version 4 signing key for a scope such as
+/// `20260101/us-east-1/s3/aws4_request`. Without a scope, returns the version 2 key.
 fn signing_key(secret: &str, scope: Option<&str>) -> hmac::Key {
     let Some(scope) = scope else {
         return hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());

@@ -19,7 +19,7 @@ const SIGNATURE: &str = "Signature";
 const EXPIRES: &str = "Expires";
 const TOKEN: &str = "x-amz-security-token";
 
-/// The parameters that are signed.
+/// The query parameters that a version 2 signature covers.
 const SIGNED: [&str; 34] = [
     "accelerate",
     "acl",
@@ -72,7 +72,8 @@ fn parameters(uri: &Uri) -> Option<BTreeMap<String, String>> {
     is_signed.then_some(all)
 }
 
-/// Adds the scope that version 4 URLs have, so that the request is routed to its service.
+/// Adds a dummy `X-Amz-Credential` with the S3 scope to a version 2 presigned URL, so that the
+/// request is routed to S3 as a version 4 URL would be.
 pub(crate) fn add_service_scope(parts: &mut Parts) {
     let Some(all) = parameters(&parts.uri) else {
         return;
@@ -97,8 +98,8 @@ fn string_to_sign(parts: &Parts, path: &str, all: &BTreeMap<String, String>) -> 
         own.or_else(|| all.get(name).map(String::as_str))
             .unwrap_or_default()
     };
-    // Every value of a header is signed, also if it is in the query. The credential is the one that
-    // `add_service_scope` added.
+    // All values of an `x-amz-*` header are signed, including those passed as query parameters.
+    // `x-amz-credential` is left out below, because `add_service_scope` added it after signing.
     let moved = all
         .iter()
         .map(|(name, value)| (name.to_ascii_lowercase(), value.clone()));
@@ -143,8 +144,8 @@ fn string_to_sign(parts: &Parts, path: &str, all: &BTreeMap<String, String>) -> 
 }
 
 impl Authenticator {
-    /// Verifies a version 2 presigned URL. `None`: it is not such a URL. `path` is the path at S3,
-    /// with the bucket in front.
+    /// Verifies a version 2 presigned URL. Returns `None` if the request does not use one. `path`
+    /// is the path-style S3 path, which starts with the bucket.
     pub(crate) fn verify_presigned(
         &self,
         parts: &Parts,
@@ -205,7 +206,7 @@ mod tests {
         request.unwrap().into_parts().0
     }
 
-    /// The URLs are botocore's, with the secret `hush`.
+    /// botocore generated these URLs with the secret key `hush`.
     #[test]
     fn addresses_of_boto3_are_accepted_until_they_expire() {
         let auth = authenticator(Auth::Sigv4);

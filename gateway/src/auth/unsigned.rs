@@ -16,7 +16,8 @@ pub(super) fn reject(parts: &Parts) -> Result<(), ApiError> {
         !lists.is_empty() && lists.iter().all(has_name)
     };
     let mut names = parts.headers.keys().map(|name| name.as_str());
-    // The digest is a part of every signature.
+    // `x-amz-content-sha256` need not be among the signed headers, because every signature covers
+    // the payload digest anyway.
     match names
         .find(|name| name.starts_with("x-amz-") && *name != CONTENT_SHA256 && !is_signed(name))
     {
@@ -27,8 +28,8 @@ pub(super) fn reject(parts: &Parts) -> Result<(), ApiError> {
     }
 }
 
-/// Returns every list of signed headers in a request. The verifier uses one of them, so a header
-/// counts as signed only if all have it.
+/// Returns every list of signed headers in a request. The verifier uses only one of the lists, so a
+/// header counts as signed only if all of them name it.
 fn signed_lists(parts: &Parts) -> Vec<String> {
     if let Some(header) = parts.headers.get(AUTHORIZATION) {
         let lists = header.to_str().unwrap_or_default().split("SignedHeaders=");

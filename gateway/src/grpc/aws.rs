@@ -67,8 +67,8 @@ pub(super) fn status(error: &ApiError) -> Status {
     status
 }
 
-/// Returns the class of an AWS error. Some codes have a class of their own. For others the HTTP
-/// status decides.
+/// Maps an AWS error to Hearth's internal error code. A few AWS codes are mapped directly, and the
+/// rest by their HTTP status.
 fn core_code(error: &ApiError) -> ErrorCode {
     match error.code() {
         codes::ACCESS_DENIED => ErrorCode::AccessDenied,

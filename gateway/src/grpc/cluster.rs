@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 use super::{caller, counted, reserve_request_slot};
 use crate::app::App;
 
-/// The service's implementation.
+/// The implementation of the gRPC service `hearth.v1.Cluster`.
 #[derive(Debug)]
 pub(crate) struct ClusterService {
     app: Arc<App>,

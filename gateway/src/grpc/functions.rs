@@ -15,7 +15,7 @@ use super::aws::call;
 use super::{caller, reserve_request_slot};
 use crate::app::App;
 
-/// The service's implementation.
+/// The implementation of the gRPC service `hearth.v1.Functions`.
 #[derive(Debug)]
 pub(crate) struct FunctionsService {
     app: Arc<App>,
@@ -48,7 +48,8 @@ impl FunctionsService {
     }
 }
 
-/// The members that were sent. Empty strings and zeros mean absent members.
+/// A builder for the JSON input of a Lambda operation from a gRPC request. Empty strings and zeros
+/// count as unset, and are left out.
 #[derive(Default)]
 struct InputBuilder(Map<String, Value>);
 
@@ -83,12 +84,13 @@ impl InputBuilder {
         };
         self.put("ImageConfig", config.map(document));
     }
-    /// Adds an archive, an image, or both. Both together are rejected later, as over REST.
+    /// Adds the function's code: a zip archive, an image URI, or both. If both are given, the
+    /// operation's handler rejects the request, as it does over REST.
     fn code(&mut self, zip_file: Bytes, image_uri: String) {
         if image_uri.is_empty() || !zip_file.is_empty() {
             self.put("ZipFile", Some(STANDARD.encode(&zip_file).into()));
         }
-        // The archive is large, and not needed any more.
+        // Free the raw archive early, because it is large and has already been encoded.
         drop(zip_file);
         self.text("ImageUri", image_uri);
     }
@@ -237,7 +239,7 @@ fn words(list: &Value) -> Vec<String> {
         .collect()
 }
 
-/// Converts AWS's document to a message.
+/// Converts a function's configuration from AWS's JSON form to the protobuf message.
 fn function(document: &Value) -> pb::Function {
     let number = |value: &Value| {
         value
@@ -267,7 +269,7 @@ fn function(document: &Value) -> pb::Function {
         state: text(document, "State"),
         state_reason: text(document, "StateReason"),
         last_update_status: text(document, "LastUpdateStatus"),
-        // RFC 3339 requires a colon or a Z in the offset.
+        // Replace AWS's offset `+0000`, which is not valid RFC 3339, with `Z`.
         last_modified: text(document, "LastModified").replace("+0000", "Z"),
         reserved_concurrency: None,
         tags: std::collections::HashMap::new(),

@@ -1,5 +1,6 @@
-//! The state in gRPC's health service. The services are healthy unless the gateway is draining. So
-//! clients and load balancers that check it switch to another gateway, as with `/readyz`.
+//! Keeps the status of the gRPC health service up to date. All services are healthy unless the
+//! gateway is draining, so that clients and load balancers switch to another gateway during a
+//! drain, as with `/readyz`.
 
 use hearth_proto::v1 as pb;
 use hearth_routing::DrainHandle;

@@ -25,7 +25,7 @@ use crate::http::invoke::trace;
 use crate::http::trace::ensure_trace_id;
 use crate::platform::InvocationCaller;
 
-/// The service's implementation.
+/// The implementation of the gRPC service `hearth.v1.Invocation`.
 #[derive(Debug)]
 pub(crate) struct InvocationService {
     app: Arc<App>,

@@ -31,8 +31,8 @@ use crate::http::tracking::TrackedRequest;
 
 /// The maximum size of a message without its payload.
 const ENVELOPE_BYTES: usize = 64 << 10;
-/// The maximum size of messages from unauthenticated clients. They contain only the name of a
-/// service or a file.
+/// The maximum size of requests to the unauthenticated health and reflection services. It is small,
+/// because they contain only the name of a service or a file.
 const OPEN_MAX_BYTES: usize = 4 << 10;
 
 /// The source address of a request, which is among the request's extensions.
@@ -89,7 +89,7 @@ fn authenticate(app: &App, mut request: Request<()>) -> Result<Request<()>, Stat
     Ok(request)
 }
 
-/// Returns the caller that the interceptor found.
+/// Returns the caller that the authentication interceptor attached to the request.
 fn caller<T>(request: &Request<T>) -> Result<Caller, Status> {
     request
         .extensions()

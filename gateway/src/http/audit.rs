@@ -8,8 +8,8 @@ use tracing::info;
 
 use super::url;
 
-/// The status of a request whose client disconnected before the response. Proxies write the same
-/// number.
+/// The status that is logged if the client disconnected before the response. HTTP proxies use the
+/// same non-standard code.
 const CLIENT_CLOSED_REQUEST: u16 = 499;
 
 /// The facts about a request, collected while it is served.
@@ -41,8 +41,8 @@ pub(super) fn is_unaudited(operation: &str) -> bool {
     INVOCATIONS.contains(&operation)
 }
 
-/// Operations without a line in the log, because they are the gateway's main work. The first two
-/// are the requests to REST APIs and HTTP APIs, which have access logs.
+/// The operations that get no audit log line, because they are the bulk of the gateway's traffic.
+/// The first two are the requests to REST APIs and HTTP APIs, which have their own access logs.
 const INVOCATIONS: [&str; 6] = [
     "ExecuteApi",
     "HttpApi",

@@ -10,10 +10,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use hearth_kit::{Caller, Identity};
 use hearth_routing::{FunctionKey, FunctionRecord};
 
-/// The number of entries. Each has its own lock, and is replaced by any request with the same hash.
+/// The number of cache slots. Each slot has its own lock, and holds the latest entry that hashes to
+/// it.
 const SLOTS: usize = 4_096;
 
-/// The inputs of a decision, except for the function.
+/// The inputs of an authorization decision, except for the function's record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CacheKey<'a> {
     pub(super) caller: &'a Caller,
@@ -22,7 +23,8 @@ pub(super) struct CacheKey<'a> {
     pub(super) version: PolicyVersion,
 }
 
-/// The state that conditions and identity policies depend on. It must be read before they are evaluated.
+/// The version of the IAM documents and the time that an authorization decision was based on. Read
+/// it before evaluating the policies, so that a concurrent change invalidates the cached decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PolicyVersion {
     /// The version of the mirror that has the IAM documents.
@@ -37,11 +39,12 @@ struct Entry {
     url: String,
     version: PolicyVersion,
     function: FunctionKey,
-    /// Each change of a function replaces its record in the catalog.
+    /// The function's catalog record at the time of the decision. Each change of the function
+    /// replaces the record, which invalidates this entry.
     record: Weak<FunctionRecord>,
 }
 
-/// The allowed invocations of the current second.
+/// A cache of the invocations that were authorized in the current second.
 #[derive(Debug)]
 pub(crate) struct AuthorizationCache(Vec<Mutex<Option<Box<Entry>>>>);
 
@@ -52,7 +55,8 @@ impl Default for AuthorizationCache {
 }
 
 impl AuthorizationCache {
-    /// Whether the same request was allowed. `find` returns the current record of a function.
+    /// Whether the cache has a still valid "allow" decision for this request. `find` returns the
+    /// current record of a function.
     pub(super) fn allows(
         &self,
         key: CacheKey<'_>,

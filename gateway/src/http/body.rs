@@ -19,15 +19,17 @@ use http::request::Parts;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 
-/// The number of bytes that are read and discarded from the body of a rejected request. A client
-/// that sends everything before it reads then gets the response, and not a reset connection.
+/// The maximum number of bytes that are read and discarded from the body of a rejected request.
+/// Without this draining, a client that sends its whole body before it reads would get a connection
+/// reset instead of the response.
 const DRAIN_MAX_BYTES: u64 = 80 << 20;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// A client that is silent for this long is waiting for the response, or has disconnected.
+/// The idle timeout for draining a rejected body. A client that is silent for this long is waiting
+/// for the response, or has disconnected.
 const DRAIN_IDLE: Duration = Duration::from_millis(200);
 
-/// The maximum number of bytes that decompression may add to a body. PutMetricData is the operation
-/// that SDKs compress, and its largest input has about 3 MB.
+/// The maximum number of bytes that decompression may add to a body. It is sized for PutMetricData,
+/// the operation that SDKs compress, whose largest input has about 3 MB.
 const INFLATION_MAX_BYTES: usize = 3 << 20;
 
 /// The limits of one body.
@@ -50,8 +52,8 @@ impl AsRef<[u8]> for BudgetedBytes {
     }
 }
 
-/// Returns bytes that release their memory when the last copy is dropped. An event exists until its
-/// invocation completes, which may be after the response has started.
+/// Ties a memory reservation to bytes, so that it is released when their last clone is dropped.
+/// This matters for invocation payloads, which may live on after the response has started.
 pub(super) fn counted(memory: BudgetShare, bytes: Bytes) -> Bytes {
     if bytes.is_empty() {
         return bytes;
@@ -72,7 +74,7 @@ pub(super) enum BodyError {
     Slow,
     /// The connection closed, or the framing was broken.
     Truncated,
-    /// Other bodies use all the memory.
+    /// The memory budget that all bodies share is exhausted.
     NoMemory,
 }
 
@@ -98,8 +100,9 @@ impl BodyError {
         }
     }
 
-    /// Whether more of the body may still arrive. A client that sent `Expect` gets its 100 Continue
-    /// when the body is first polled.
+    /// Whether the client may still be sending the body after this error. A client that sent
+    /// `Expect: 100-continue` sends nothing until the body is first polled, which does not happen
+    /// if the declared length is too large.
     pub(super) fn has_unread_body(self, expects_continue: bool) -> bool {
         match self {
             Self::DeclaredTooLarge => !expects_continue,
@@ -109,7 +112,7 @@ impl BodyError {
     }
 }
 
-/// Reads the whole body. Its memory is counted as long as any part of it exists.
+/// Reads the whole body. Its memory counts against the budget as long as any slice of it exists.
 pub(super) async fn read(
     body: &mut Incoming,
     limits: BodyLimits,
@@ -195,8 +198,9 @@ pub(super) fn decompress(
     }
 }
 
-/// Charges the parsed form of a body to the budget before it is parsed. The charge lasts as long as
-/// the returned bytes. `sent_bytes` is the length before decompression, which sets the limit.
+/// Reserves memory for the parsed form of a body, before it is parsed. The reservation lasts as
+/// long as the returned bytes. The allowed size depends on `sent_bytes`, the body's length before
+/// decompression.
 pub(super) fn reserve_parsed(
     model: &Model,
     parts: &Parts,

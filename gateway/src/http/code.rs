@@ -35,7 +35,8 @@ pub(super) async fn download(app: &App, parts: &Parts, request_id: &str) -> Resp
         .get(&digest, &app.admission.code_memory)
         .await
     {
-        // The response takes over the memory (`outgoing_body`).
+        // The reservation can be dropped here, because `outgoing_body` accounts for the memory of
+        // the response.
         Ok((content, _memory)) => {
             let mut response = Response::new(content);
             *response.status_mut() = StatusCode::OK;

@@ -1,7 +1,7 @@
-//! The CORS headers of the Lambda API, with which web pages can call it through AWS's SDK. They
-//! grant no permissions. Every call is signed, and browsers send no credentials of their own to a
-//! `*`. Where signatures are not checked, `crate::auth` checks the page's origin. Function URLs
-//! have their own rules (`hearth_lambda::function_url::cors`).
+//! The CORS headers of the Lambda API, which let web pages call it through AWS's SDK. Allowing any
+//! origin (`*`) grants no permissions, because every call is signed and browsers send no
+//! credentials of their own in that case. If signature checks are off, `crate::auth` checks the
+//! page's origin instead. Function URLs have their own rules (`hearth_lambda::function_url::cors`).
 
 use bytes::Bytes;
 use hearth_aws_protocol::router;
@@ -15,9 +15,11 @@ use http::request::Parts;
 use http::{HeaderMap, Method, Response};
 
 const ANY: HeaderValue = HeaderValue::from_static("*");
-/// One day, in seconds. Browsers shorten it to their own maximum.
+/// How long browsers may cache a preflight response: one day, in seconds. Browsers cap it at their
+/// own maximum.
 const MAX_AGE: HeaderValue = HeaderValue::from_static("86400");
-/// The headers that the SDK reads from a response. It corrects its signing clock by the date.
+/// The response headers that are exposed to web pages because the SDK reads them. The SDK uses the
+/// date to correct the clock skew of its signatures.
 const EXPOSED: HeaderValue = HeaderValue::from_static(
     "Date,x-amzn-RequestId,x-amzn-ErrorType,X-Amz-Function-Error,X-Amz-Executed-Version,X-Amz-Log-Result",
 );

@@ -8,15 +8,18 @@ use http::request::Parts;
 use http::{Method, Response};
 use serde_json::json;
 
-/// The path of the configuration. "Using the well-known location": under the issuer's URL.
+/// The path of the OpenID provider configuration, relative to the issuer's URL ("Using the
+/// well-known location").
 const CONFIGURATION: &str = "/.well-known/openid-configuration";
-/// The path of the keys, the same as at AWS's own issuers.
+/// The path of the JSON Web Key Set with the public keys. AWS's own token issuers use the same
+/// path.
 const KEYS: &str = "/.well-known/jwks.json";
-/// The cache time of the documents. A key is published before its first signature, so clients need
-/// not read more often.
+/// The `Cache-Control` header of the discovery documents. Clients may cache them, because each key
+/// is published before it signs its first token.
 const CACHED: HeaderValue = HeaderValue::from_static("public, max-age=300");
 
-/// The two documents. A cluster without an issuer has none.
+/// The OpenID discovery documents: the provider configuration and the key set. `None` if the
+/// cluster has no token issuer.
 #[derive(Debug, Default)]
 pub(crate) struct Discovery(Option<Documents>);
 
@@ -51,7 +54,7 @@ impl Discovery {
         }))
     }
 
-    /// Returns the response if the request is for one of the two documents.
+    /// Returns the provider configuration or the key set, if the request asks for one of them.
     pub(crate) fn respond(&self, request: &Parts) -> Option<Response<Bytes>> {
         let documents = self.0.as_ref()?;
         if !matches!(request.method, Method::GET | Method::HEAD) {

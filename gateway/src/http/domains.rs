@@ -1,8 +1,9 @@
-//! The requests that a tenant's custom domain receives.
+//! Decides which requests are routed to a tenant's custom domain.
 //!
-//! Creating a domain needs no proof of ownership, and the gateway may not know every name by which
-//! clients reach the cluster. So a request that looks like a cluster request never goes to a custom
-//! domain, whatever its host is.
+//! A tenant could register one of the cluster's own host names, because creating a domain needs no
+//! proof of ownership, and the gateway may not know every name by which clients reach the cluster.
+//! So a request that looks like a request for the cluster never goes to a custom domain, whatever
+//! its host is.
 
 use std::sync::Arc;
 
@@ -28,7 +29,8 @@ const KINDS: [(&str, &str); 3] = [
 const CLUSTER_PATHS: [&str; 2] = ["/_aws/", "/_hearth/"];
 /// The headers that name an operation or a protocol of AWS.
 const AWS_HEADERS: [&str; 2] = ["x-amz-target", "smithy-protocol"];
-/// The domains of AWS. Clients that keep AWS's host names may be directed to the cluster.
+/// The DNS suffixes of AWS's own endpoints. They count as cluster hosts, because clients may keep
+/// AWS's host names and still be directed to the cluster.
 const AWS_DOMAINS: [&str; 4] = [
     ".amazonaws.com",
     ".amazoncognito.com",
@@ -61,7 +63,8 @@ pub(super) fn route<'a>(app: &'a App, parts: &mut Parts) -> Option<(&'a Arc<Serv
         ))
     };
     match *host.split('.').collect::<Vec<_>>() {
-        // The services read these hosts as the names of APIs and user pools, not as custom domains.
+        // These host names identify an API or a user pool directly, so they are not looked up as
+        // custom domains.
         [_, "execute-api", _, ..] => {
             return query("apigateway", parts).or_else(|| query("apigatewayv2", parts));
         }
@@ -77,7 +80,7 @@ pub(super) fn route<'a>(app: &'a App, parts: &mut Parts) -> Option<(&'a Arc<Serv
     query(service, parts)
 }
 
-/// Returns the host names of a request: that of its header, and that of its URI.
+/// Returns the host names of a request, from its `Host` header and from its URI.
 fn hosts(parts: &Parts) -> impl Iterator<Item = String> {
     let header = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
     let authority = parts.uri.authority().map(Authority::as_str);
@@ -112,7 +115,9 @@ fn without_host(parts: &Parts) -> Parts {
     copy
 }
 
-/// Whether a host is known to be the cluster's. A domain may be older than the option that names it.
+/// Whether a host name is known to belong to the cluster itself. This is checked for each request,
+/// because a tenant may have created a custom domain before the operator configured the same name
+/// for the cluster.
 fn is_cluster_host(host: &str, names: &[String]) -> bool {
     !host.contains('.')
         || host.parse::<std::net::IpAddr>().is_ok()
@@ -152,7 +157,7 @@ pub(super) fn is_query_call(app: &App, parts: &Parts, body: &[u8]) -> bool {
     } else {
         parts.uri.query().unwrap_or_default().as_bytes()
     };
-    // The form may be large, and is not parsed.
+    // Search the raw form for single fields instead of parsing it, because it may be large.
     let field = |name: &str| {
         let mut pairs = form.split(|byte| *byte == b'&');
         pairs.find(|pair| pair.starts_with(name.as_bytes()) && pair.len() < 100)

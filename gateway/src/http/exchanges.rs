@@ -1,6 +1,6 @@
-//! Tracks a connection's requests and their memory, each until the client has received the
-//! response. This module decides when to close a connection: the client stops reading a response,
-//! or sends no request for a long time.
+//! Tracks each request of a connection, and its memory, until the client has received the response.
+//! A request with its response is called an exchange. This module also decides when to close a
+//! connection: if the client stops reading a response, or sends no request for a long time.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,7 +12,7 @@ use hearth_node::clock::SharedClock;
 use hearth_routing::Budget;
 use prometheus_client::metrics::gauge::Gauge;
 
-/// The number of checks within the shortest limit.
+/// How many times a connection is checked for timeouts within the duration of its shortest timeout.
 const CHECKS: u32 = 4;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
 /// The time that running requests get to finish on a connection that is closing gracefully. It is
@@ -22,11 +22,11 @@ const LAST_RESPONSES: Duration = Duration::from_secs(TIMEOUT_MAX_S as u64 + 60);
 /// The time limits of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ConnectionTimeouts {
-    /// The limit for a client that stops reading a response.
+    /// How long a client may go without reading a pending response.
     pub(super) stall: Duration,
-    /// The limit before the first request.
+    /// How long a new connection may stay open before its first request.
     pub(super) first: Duration,
-    /// The limit without a request after the first one.
+    /// How long a connection may stay idle between requests.
     pub(super) idle: Duration,
 }
 
@@ -35,7 +35,8 @@ pub(super) struct ConnectionTimeouts {
 pub(super) enum CloseReason {
     /// The client is not reading any response.
     Stalled,
-    /// The client is not reading one response, but there are other responses.
+    /// The client has stopped reading one response, but other requests on the connection are not
+    /// stalled.
     PartlyStalled,
     Idle,
 }
@@ -47,11 +48,13 @@ impl CloseReason {
     pub(super) fn should_abort(self, is_http2: bool, dismissed: Option<Duration>) -> bool {
         match self {
             Self::Stalled => true,
-            // With HTTP/1.1 all other responses wait behind the blocked one.
+            // With HTTP/1.1, one stalled response blocks all later ones, so abort at once. With
+            // HTTP/2, the other requests first get time to finish.
             Self::PartlyStalled => {
                 !is_http2 || dismissed.is_some_and(|past| past >= LAST_RESPONSES)
             }
-            // A request that is already in transit is still served.
+            // Close an idle connection gracefully first, so that a request that is already in
+            // transit is still served.
             Self::Idle => dismissed.is_some(),
         }
     }
@@ -59,8 +62,8 @@ impl CloseReason {
 
 #[derive(Debug)]
 struct ExchangeTable {
-    /// The time since which each request waits for the client. `None` while the gateway or a
-    /// function works on the request.
+    /// The open requests by id, each with the time since which it has waited for the client to
+    /// read. `None` while the gateway or a function works on the request.
     open: HashMap<u64, Option<MonotonicMs>>,
     /// The number of the next request.
     next: u64,
@@ -111,14 +114,15 @@ impl ExchangeTable {
     }
 }
 
-/// The exchanges of one connection, as a handle that can be cloned.
+/// A cloneable handle that tracks the open exchanges (requests with their responses) of one
+/// connection.
 #[derive(Clone, Debug)]
 pub(super) struct ExchangeTracker {
     clock: SharedClock,
     table: Arc<Mutex<ExchangeTable>>,
-    /// The connection's share of the memory.
+    /// This connection's share of the gateway's memory budget for bodies.
     memory: Arc<Budget>,
-    /// The connection's share of the memory for unauthenticated clients.
+    /// This connection's share of the memory budget for unsigned requests.
     unauthenticated: Arc<Budget>,
 }
 
@@ -144,7 +148,8 @@ impl ExchangeTracker {
     }
 
     fn table(&self) -> MutexGuard<'_, ExchangeTable> {
-        // No step leaves the table half changed.
+        // A poisoned lock is safe to use, because no operation leaves the exchange table partly
+        // updated.
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -158,7 +163,7 @@ impl ExchangeTracker {
         }
     }
 
-    /// Returns when the connection must be closed.
+    /// Waits until the connection exceeds one of its timeouts, and returns the reason to close it.
     pub(super) async fn overdue(&self, limits: ConnectionTimeouts) -> CloseReason {
         let shortest = limits.stall.min(limits.first).min(limits.idle);
         let pause = (shortest / CHECKS).max(SHORTEST_PAUSE);
@@ -178,7 +183,7 @@ impl ExchangeTracker {
 pub(super) struct Exchange {
     id: u64,
     of: ExchangeTracker,
-    /// The gauge of requests in flight, if it counts this request.
+    /// The in-flight requests gauge, once this request has been added to it.
     counted: Option<Gauge>,
 }
 
@@ -205,7 +210,8 @@ impl Exchange {
         self.of.table().open.insert(self.id, Some(now));
     }
 
-    /// Records that the client has read everything so far, and that more follows.
+    /// Records that the client has read all data so far and that the gateway is producing more, so
+    /// this time does not count as a client stall.
     pub(super) fn work(&self) {
         self.of.table().open.insert(self.id, None);
     }

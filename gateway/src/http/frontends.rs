@@ -39,8 +39,8 @@ pub(super) fn find_service<'a>(
         .then_some(found)
 }
 
-/// Whether a request is a signed one for Lambda, as most are. This is known without checking the
-/// domains of all accounts.
+/// Whether a request is signed for Lambda, as most requests are. This cheap check avoids a lookup
+/// in the custom domains of all accounts.
 fn is_invocation(parts: &Parts) -> bool {
     let signed = parts.headers.get(AUTHORIZATION);
     let signed = signed.and_then(|value| value.to_str().ok());
@@ -49,8 +49,8 @@ fn is_invocation(parts: &Parts) -> bool {
         && signed.is_some_and(|value| value.contains("/lambda/aws4_request"))
 }
 
-/// Whether the connection of a request stays open, and AWS tells the client so. HTTP/2 has no such
-/// header.
+/// Whether the response needs `Connection: keep-alive`, as on AWS. That is so for an HTTP/1.1
+/// connection that stays open. HTTP/2 has no such header.
 pub(super) fn stays_open(parts: &Parts) -> bool {
     let request = parts.headers.get(CONNECTION);
     parts.version == Version::HTTP_11 && request.is_none_or(|value| value == "keep-alive")

@@ -1,5 +1,5 @@
-//! Dispatches gRPC calls to their services (`crate::grpc`). A service reads a call's message before
-//! anything else. So the time and memory limits are here, for all services.
+//! Dispatches gRPC calls to their services (`crate::grpc`). The time and memory limits for messages
+//! are enforced here, because each service reads the whole message before it checks anything.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -29,8 +29,8 @@ pub(super) async fn serve(request: ClientRequest) -> Response<OutgoingBody> {
     } = request;
     let Connection { app, grpc, peer } = &*connection;
     let memory = if is_public(request.uri()) {
-        // These calls are not counted as in flight. A client that watches the health never ends its
-        // call, so a draining gateway would never finish.
+        // Health and reflection calls are not counted as in flight. A health watch never ends, so a
+        // draining gateway would otherwise never finish.
         exchange.unauthenticated()
     } else {
         exchange.count(&app.admission.metrics.in_flight);
@@ -47,8 +47,8 @@ pub(super) async fn serve(request: ClientRequest) -> Response<OutgoingBody> {
     request.extensions_mut().insert(PeerAddr(*peer));
     let request = request.map(|body| LimitedBody::new(body, &app.options, Arc::clone(&taken)));
     let Ok(response) = grpc.clone().call(request).await;
-    // The parsed message exists until the call has its response, and its memory is counted until
-    // then.
+    // Release the memory reservation only now, because the parsed request message lives until the
+    // call has its response.
     drop(taken);
     response.map(|body| OutgoingBody::new(Either::Right(body), exchange, Some(available), &memory))
 }
@@ -58,13 +58,13 @@ fn is_public(uri: &Uri) -> bool {
     uri.path().starts_with("/grpc.")
 }
 
-/// A request body, subject to the limits that apply to all bodies.
+/// A gRPC request body that enforces the same time and memory limits as other request bodies.
 struct LimitedBody {
     body: Incoming,
     idle: Duration,
-    /// The timer that runs while the client is silent.
+    /// The idle timer, which runs while the client sends no data.
     silence: Option<Pin<Box<Sleep>>>,
-    /// The timer that runs from the start of the call.
+    /// The deadline for the whole body, measured from the start of the call.
     end: Pin<Box<Sleep>>,
     memory: Arc<BudgetShare>,
 }

@@ -23,7 +23,8 @@ pub(super) type ResponseBody = Either<Full<Bytes>, tonic::body::Body>;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Client<'a> {
     pub(super) ip: IpAddr,
-    /// The memory that the client's connection may use for requests of this kind.
+    /// The memory budget that the request is charged to. It depends on the destination: for
+    /// example, unauthenticated requests have a separate budget.
     pub(super) memory: &'a Arc<Budget>,
 }
 
@@ -31,10 +32,11 @@ pub(super) fn full(body: Bytes) -> ResponseBody {
     Either::Left(Full::new(body))
 }
 
-/// A response, and what the connection needs to know about it.
+/// A handler's response, and whether the connection must be closed after it.
 pub(super) struct HandledResponse {
     pub(super) response: Response<ResponseBody>,
-    /// Whether bytes of this request's body may still arrive.
+    /// Whether the connection must be closed after the response, because unread bytes of the
+    /// request body may still arrive.
     pub(super) must_close: bool,
 }
 
@@ -84,8 +86,8 @@ pub(super) fn log_rejection(error: &ApiError) {
     );
 }
 
-/// Whether an error's messages quote the request, as AWS does. Environment variables may be
-/// secrets.
+/// Whether messages with this error code may quote parts of the request, as AWS's do. They must not
+/// be logged, because the request may contain secrets such as environment variables.
 fn may_quote(code: ErrorCode) -> bool {
     [
         codes::INVALID_PARAMETER_VALUE,

@@ -17,7 +17,8 @@ use tokio::time::Sleep;
 
 /// The maximum number of bytes of a head that are kept. API Gateway allows 10,240 bytes of headers.
 const BUFFERED_MAX: usize = 10_240;
-/// The prefix of a Lambda Invoke request. Its head is not kept, so that invocations pay no copy.
+/// The first bytes of a Lambda Invoke request. The raw head of such a request is not saved, which
+/// spares each invocation a copy.
 const INVOCATION: &[u8] = b"POST /2015-03-31/";
 
 /// The progress of the requests on one connection.
@@ -26,8 +27,8 @@ pub(super) struct RequestProgress(Arc<ProgressState>);
 
 #[derive(Default)]
 struct ProgressState {
-    /// The number of heads read plus responses sent. It is odd while a request is served, and the
-    /// request's head is complete then.
+    /// The number of request heads read plus the number of responses sent. An odd value means that
+    /// a head is complete and its request is being served.
     count: AtomicU64,
     /// The bytes that were read since the last response.
     head: Mutex<Vec<u8>>,
@@ -43,8 +44,8 @@ impl std::fmt::Debug for RequestProgress {
 }
 
 impl RequestProgress {
-    /// Records that a head was read, and returns its bytes. A request that was sent before the last
-    /// response has none.
+    /// Records that a request head was read, and returns its raw bytes. Returns `None` for a
+    /// pipelined request, which arrived before the previous response was sent.
     pub(super) fn begin(&self) -> Option<RawRequestHead> {
         self.0.count.fetch_add(1, Relaxed);
         let head = std::mem::take(&mut *self.head());
@@ -75,13 +76,15 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The protocol of the connection, as its first bytes show it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Protocol {
-    /// This many bytes of HTTP/2's preface were read, and nothing else.
+    /// The protocol is not known yet: all `matched` bytes read so far are a prefix of the HTTP/2
+    /// preface.
     Unknown {
         matched: usize,
     },
     Http1,
-    /// HTTP/2, with new heads at any time. `exchanges` closes a connection without a request for
-    /// too long, also before the first one.
+    /// HTTP/2. The header timeout does not apply, because request heads may arrive at any time.
+    /// Instead, `exchanges` closes a connection that goes too long without a request, even before
+    /// its first one.
     Http2,
 }
 
@@ -92,9 +95,10 @@ pub(super) struct HeaderTimeout<S> {
     in_request: RequestProgress,
     limit: Duration,
     protocol: Protocol,
-    /// The count at the last poll.
+    /// The value of the `in_request` counter at the last poll.
     seen: u64,
-    /// Whether a head is incomplete. It has started, or it is the connection's first head.
+    /// Whether the gateway is waiting for the rest of a request head, or for the connection's first
+    /// head.
     is_in_head: bool,
     /// The timer that runs during the wait for the rest of a head. Most heads arrive in one piece
     /// and need no timer.
@@ -217,8 +221,8 @@ mod tests {
             assert_eq!(server.read(&mut buffer).await.unwrap(), head.len());
             let late = server.read(&mut buffer).await.unwrap_err();
             assert_eq!(late.kind(), io::ErrorKind::TimedOut);
-            // From here the head counts as complete. No bytes are expected until the response, nor
-            // soon after it.
+            // After `begin`, reads no longer time out, because no bytes are expected while the
+            // request is served or right after its response.
             in_request.begin();
             assert!(server.read(&mut buffer).now_or_never().is_none());
             in_request.end();

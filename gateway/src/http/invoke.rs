@@ -1,5 +1,5 @@
-//! The operations Invoke and InvokeWithResponseStream. Most requests are of this kind, so they have
-//! a faster path than the operations in the table.
+//! The operations Invoke and InvokeWithResponseStream. They make up most requests, so they take a
+//! faster path than the operations in the service's handler table.
 
 use std::sync::Arc;
 
@@ -35,7 +35,8 @@ const EXECUTION_ARN: HeaderName = HeaderName::from_static("x-amz-durable-executi
 /// A header that AWS's front end sends with every function response.
 const REMAPPED_LENGTH: HeaderName = HeaderName::from_static("x-amzn-remapped-content-length");
 
-/// The members in headers that only the general decoder reads.
+/// The headers of rarely used Invoke parameters. A request with one of them needs the general input
+/// decoder instead of the fast path.
 static UNUSUAL: [HeaderName; 3] = [
     HeaderName::from_static("x-amz-client-context"),
     HeaderName::from_static("x-amz-durable-execution-name"),
@@ -95,7 +96,9 @@ impl VerifiedInvocation<'_> {
         Ok(())
     }
 
-    /// Returns the key for the decision, or `None` if headers have members that policies could test.
+    /// Returns the key under which the authorization decision is cached. Returns `None` if the
+    /// request has optional headers that policies could test, because the key does not include
+    /// them.
     fn cache_key(&self, app: &App) -> Option<CacheKey<'_>> {
         if UNUSUAL
             .iter()
@@ -126,8 +129,9 @@ pub(crate) fn trace(headers: &HeaderMap) -> Trace<'_> {
     }
 }
 
-/// Whether an operation is served here instead of by a handler of the service's table. Those run in
-/// a task of their own, and copy the body into JSON members.
+/// Whether this module serves an operation directly, instead of a handler in the service's table.
+/// Table handlers are slower, because they run in their own task and copy the body into JSON
+/// members.
 pub(super) fn is_direct(operation: &Operation) -> bool {
     matches!(operation.name, "Invoke" | "InvokeWithResponseStream")
 }
@@ -244,7 +248,8 @@ pub(super) fn respond<B>(status: StatusCode, request_id: &str, body: B) -> Respo
 }
 
 pub(super) fn insert(headers: &mut HeaderMap, name: HeaderName, value: &str) {
-    // All values come from Hearth: ids, numbers, base64.
+    // Invalid values can be ignored, because Hearth generates all values itself: ids, numbers and
+    // base64.
     if let Ok(value) = HeaderValue::from_str(value) {
         headers.insert(name, value);
     }

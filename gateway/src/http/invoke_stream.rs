@@ -88,7 +88,8 @@ impl EventStream {
         let mut messages = Vec::new();
         match completed {
             Ok(outcome) if outcome.function_error.is_empty() => {
-                // A function that does not stream responds all at once.
+                // A function that does not stream returns its whole payload at the end, so send it
+                // as one chunk.
                 if !outcome.payload.is_empty() {
                     messages.extend_from_slice(&chunk(&outcome.payload));
                 }

@@ -1,4 +1,5 @@
-//! Metrics of requests. Labels have few values: never the name of a function or a user.
+//! Request metrics. To keep label cardinality low, labels never contain the name of a function or a
+//! user.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;

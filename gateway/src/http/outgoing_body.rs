@@ -12,8 +12,8 @@ use hyper::body::{Body, Frame, SizeHint};
 use super::exchanges::Exchange;
 use super::handler::ResponseBody;
 
-/// The size of the chunks in which a large response is sent. The chunks show whether a client is
-/// slow or reads nothing.
+/// The size of the chunks in which a large response is sent. Progress from chunk to chunk
+/// distinguishes a slow client from one that has stopped reading.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// The resources that a request holds until its response is written.
@@ -86,8 +86,8 @@ impl Body for OutgoingBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let this = &mut *self;
-        // This also happens at the end of the body, because the client may not have read the
-        // earlier chunks yet.
+        // Mark the exchange as waiting for the client even at the end of the body, because the
+        // client may not have read the earlier chunks yet.
         this.held.exchange.mark_waiting_for_client();
         if this.rest.is_empty() {
             let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(cx) else {

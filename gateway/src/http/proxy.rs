@@ -36,18 +36,19 @@ use crate::{platform, proxy};
 
 /// The largest body of a request with JSON. `BatchWriteItem` has up to 16 MB.
 const JSON_MAX_BYTES: usize = 17 << 20;
-/// The length of a chunked body without its framing.
+/// The header with the length of a chunked body after its chunk framing is removed.
 const DECODED_LENGTH: HeaderName = HeaderName::from_static("x-amz-decoded-content-length");
-/// The names of the checksums after the last chunk, which are not forwarded.
+/// The header that names the checksum trailers after the last chunk. These trailers are not
+/// forwarded.
 const TRAILER: HeaderName = HeaderName::from_static("x-amz-trailer");
 
 /// The external server that a request is for.
 #[derive(Debug)]
 pub(super) struct ProxyTarget {
-    /// The name in credential scopes.
+    /// The service's name in SigV4 credential scopes.
     name: &'static str,
     service: Service,
-    /// The format of errors.
+    /// The service's protocol, which determines the format of error responses.
     protocol: OtherService,
 }
 
@@ -206,7 +207,7 @@ async fn forward_s3_request(
     audit: &mut AuditRecord,
 ) -> Result<Response<Body>, SignedRequestRejection> {
     let expects_continue = parts.headers.contains_key(EXPECT);
-    // This is how a browser asks whether a page may send a request. It cannot sign the preflight.
+    // A CORS preflight needs no signature, because browsers cannot sign it.
     let is_preflight = parts.method == Method::OPTIONS
         && parts.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
         && body.is_end_stream();
@@ -305,7 +306,7 @@ async fn prepare(
     Ok((streamed, Some((cx, address))))
 }
 
-/// Declares the digest of the body.
+/// Sets the `x-amz-content-sha256` header to the digest of the body.
 fn declare_digest(parts: &mut Parts, digest: &str) {
     if let Ok(value) = HeaderValue::from_str(digest) {
         parts.headers.insert(CONTENT_SHA256, value);

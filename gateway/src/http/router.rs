@@ -28,7 +28,7 @@ pub(super) enum Destination {
     CodeDownload,
     /// The endpoint for the event notifications of an external S3 server.
     S3Events,
-    /// A public document about identity tokens.
+    /// An OpenID discovery document for verifying identity tokens.
     Discovery(Response<Bytes>),
     /// A browser's preflight for Lambda's API. Preflights are not signed.
     Preflight(Response<Bytes>),

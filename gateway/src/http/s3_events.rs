@@ -23,7 +23,8 @@ const PATH: &str = "/_hearth/s3-events";
 /// The largest report. A server reports one event at a time.
 const REPORT_MAX_BYTES: usize = 1 << 20;
 
-/// Whether a request is for the endpoint. Without a token there is no such endpoint.
+/// Whether a request is for the S3 events endpoint. The endpoint exists only if `s3_events_token`
+/// is configured.
 pub(super) fn is_report(app: &App, parts: &Parts) -> bool {
     parts.uri.path() == PATH && !app.options.s3_events_token.0.is_empty()
 }
@@ -68,7 +69,7 @@ async fn respond(
             "The token is not that of s3_events_token.",
         ));
     }
-    // Servers send such a request to check that the endpoint responds.
+    // S3 servers send requests with other methods only to check that the endpoint responds.
     if parts.method != Method::POST {
         return Ok(());
     }
@@ -91,7 +92,8 @@ async fn respond(
     let own_key = &app.options.endpoints.s3.access_key_id;
     let reported = hearth_s3events::report(&cx, &sent, own_key).await;
     reported.map_err(|error| match error.code() {
-        // The server must resend what could not be stored.
+        // Return 503 for all errors except validation errors, so that the S3 server resends events
+        // that could not be stored.
         codes::VALIDATION => error,
         _ => ApiError::service_unavailable(error.message().to_owned()),
     })

@@ -27,8 +27,8 @@ use crate::app::App;
 /// The pause after a failed accept, which prevents a busy loop. The usual cause is a lack of file
 /// descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-/// The longest time for which the first clients wait for the catalog. It usually takes
-/// milliseconds. Without it, the gateway knows no APIs and rejects service operations.
+/// The longest time that the first clients wait for the catalog to load, which usually takes
+/// milliseconds. Without the catalog, the gateway knows no APIs and rejects service operations.
 const CATALOG_WAIT: Duration = Duration::from_secs(2);
 /// The time after which an idle connection is closed. It is longer than the idle time of the
 /// connection pools in AWS's SDKs.
@@ -39,10 +39,11 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of concurrent requests on one HTTP/2 connection. It also limits the responses
 /// that are held for a client that reads none.
 const STREAMS_PER_CONNECTION: u32 = 1_024;
-/// The window of a stream, large enough for payloads of 6 MB.
+/// The HTTP/2 flow-control window of one stream. It is sized for payloads of 6 MB.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
-/// The largest head. Signed URLs and session tokens have a few KB.
+/// The maximum size of a request head. It leaves room for signed URLs and session tokens, which
+/// take a few KB.
 const HEAD_MAX_BYTES: usize = 64 << 10;
 
 /// Serves until `token` is cancelled and the connections have closed or timed out.
@@ -76,7 +77,8 @@ pub(crate) async fn run(
             Arc::clone(&app),
             grpc.clone(),
             Arc::clone(&builder),
-            // Each poll of a token takes its lock, so connections do not share one.
+            // Give each connection its own child token to avoid lock contention, because every poll
+            // of a token takes its lock.
             token.child_token(),
         );
         connections.spawn(async move {
@@ -86,7 +88,7 @@ pub(crate) async fn run(
     }
     drop(listener);
     connections.close();
-    // Each connection closes itself when its time is up.
+    // This wait needs no timeout, because each connection closes itself at its own deadline.
     connections.wait().await;
 }
 
@@ -105,7 +107,8 @@ fn builder() -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http1()
-        // `HeaderTimeout` aborts slow heads, and `exchanges` detects idle connections.
+        // Disable hyper's header timeout, because `HeaderTimeout` already aborts slow request
+        // heads, and `exchanges` detects idle connections.
         .header_read_timeout(None::<Duration>)
         .max_buf_size(HEAD_MAX_BYTES * 4);
     builder
@@ -122,17 +125,17 @@ fn builder() -> auto::Builder<TokioExecutor> {
 
 fn limits(app: &App) -> ConnectionTimeouts {
     ConnectionTimeouts {
-        // The client may take as long for a response chunk as for the whole body of a request.
+        // A client gets as much time to read one response chunk as to send a whole request body.
         stall: app.options.body_timeout.0,
         first: app.options.header_timeout.0,
         idle: IDLE_TIMEOUT,
     }
 }
 
-/// Returns when the connection can be asked to close, so that the client opens another one. With
-/// HTTP/2 no request is lost by it. An HTTP/1.1 connection would be closed while a request is in
-/// transit, so it is closed after its next response instead. The first request shows the
-/// connection's protocol.
+/// Waits until the connection can be shut down gracefully, so that the client opens a new one. This
+/// applies to HTTP/2, where a graceful shutdown loses no request. An HTTP/1.1 connection could be
+/// closed while a request is in transit, so it is closed after its next response instead. The
+/// protocol is known from the first request.
 async fn wait_for_graceful_close(is_http2: &SetOnce<()>, drain: &DrainHandle) {
     is_http2.wait().await;
     drain.until(true).await;
@@ -164,13 +167,14 @@ async fn connection(
     let connection = Arc::new(Connection { app, grpc, peer });
     let service = service_fn(move |mut request: Request<Incoming>| {
         if request.version() >= Version::HTTP_2 {
-            // The value is already set for all requests but the first.
+            // Ignore the error, which only means that an earlier request already set the flag.
             let _ = speaks_http2.set(());
         }
         let (connection, in_request) = (Arc::clone(&connection), in_request.clone());
         let exchange = started.begin();
-        // The head must count as complete already here, before the work on the response starts. The
-        // connection is read before that, and would wait for more of the head.
+        // Mark the head as complete here, not in the response future. The connection is read again
+        // before that future runs, and the header timeout would otherwise keep waiting for more of
+        // the head.
         if let Some(head) = in_request.begin() {
             request.extensions_mut().insert(head);
         }
@@ -180,7 +184,8 @@ async fn connection(
             exchange,
         };
         stack().run(request).map(move |response| {
-            // No head follows the response that opens a WebSocket.
+            // After a WebSocket upgrade no further request head follows, so the header timeout must
+            // not start again.
             if response.status() != StatusCode::SWITCHING_PROTOCOLS {
                 in_request.end();
             }

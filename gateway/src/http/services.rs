@@ -1,4 +1,5 @@
-//! Requests to the services on the kit: signature, permission, handler, response.
+//! Handles requests to the services built on `hearth_kit`: verifies the signature, checks the
+//! permission, runs the handler and builds the response.
 
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
@@ -34,7 +35,7 @@ use crate::app::App;
 use crate::platform;
 use crate::services::{ServiceNameSource, check_started};
 
-/// The content type that clients of signed URLs may ask for.
+/// The `Accept` value with which clients of presigned URLs ask for a JSON response.
 const JSON: &[u8] = b"application/json";
 
 /// Handles a request to the API of a service.
@@ -49,7 +50,8 @@ pub(super) async fn handle(
 ) -> HandledResponse {
     let mut service = service;
     let (parts, mut body) = request.into_parts();
-    // The operation is recorded before the body is read, in case the client disconnects.
+    // Record the operation before the body is read, so that the audit log has it even if the client
+    // disconnects.
     let route = debug_span!("route").in_scope(|| service.route_from_head(&parts));
     (audit.service, audit.operation) = (service.model.name, name(route.as_ref()));
     Span::current().record("operation", audit.operation);
@@ -88,7 +90,8 @@ pub(super) async fn handle(
         let request = RequestInfo {
             id: request_id.to_owned(),
             origin: origin::request_origin(&parts),
-            // Messages to queues and topics continue the trace.
+            // Pass on the trace id, so that messages sent to queues and topics continue the
+            // request's trace.
             trace_id: invoke::trace(&parts.headers).id.to_owned(),
         };
         Box::pin(respond(
@@ -97,7 +100,8 @@ pub(super) async fn handle(
         .await
     };
     let response = handled.await.unwrap_or_else(|error| {
-        // Other services' messages may quote secrets under any code.
+        // Log the error message only for Lambda. Other services may quote secrets in the messages
+        // of any error code.
         if service.model.name == "lambda" {
             log_rejection(&error);
         } else {
@@ -114,7 +118,7 @@ pub(super) async fn handle(
     }
 }
 
-/// Decompresses a body, and charges its parsed form to the client's memory.
+/// Decompresses a request body, and reserves memory for its parsed form in the client's budget.
 fn content(
     model: &Model,
     parts: &Parts,
@@ -153,9 +157,9 @@ async fn respond(
         let place = app.admission.requests.take(1).ok_or_else(too_busy)?;
         return Ok(streamed(events?, place, &request_id));
     }
-    // The handler runs in a task of its own. So a client that disconnects does not stop it between
-    // two transactions, unless the service wants that. The members are copies of the body, whose
-    // memory is counted until the end.
+    // Run the handler in its own task, so that a client disconnect cannot cancel it between two
+    // transactions, unless the service opts in to cancellation. The body's memory stays reserved
+    // until the handler completes, because the parsed members are copies of the body.
     let (mut sender, reply) = oneshot::channel();
     let (running, requests) = (Arc::clone(service), Arc::clone(&app.admission.requests));
     let counted = body.clone();
@@ -168,8 +172,8 @@ async fn respond(
                 if running.cancels_on_disconnect(operation.name) {
                     return;
                 }
-                // The client has disconnected, and its slot among the requests in flight is free
-                // again.
+                // The client has disconnected, which released its in-flight slot. Take a slot again
+                // while the handler keeps running.
                 let _place = requests.hold(1);
                 drop(call.await);
             }

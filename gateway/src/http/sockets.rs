@@ -47,7 +47,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Stream = WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>;
 
-/// The permits for open sockets. There are as many as for connections.
+/// The semaphore that limits the number of open WebSockets. Its limit equals the connection limit.
 #[derive(Debug)]
 pub(crate) struct SocketPermits(Arc<Semaphore>);
 
@@ -148,7 +148,8 @@ async fn serve_socket(
             .max_write_buffer_size(4 * MESSAGE_MAX_BYTES);
         let stream = WebSocketStream::from_raw_socket(connection, Role::Server, Some(config));
         let forwarding = forward_messages(&app, stream.await, to_service, from_service);
-        // The error means that the connection has reached its maximum lifetime.
+        // Ignore the timeout error, which only means that the connection has reached its maximum
+        // lifetime.
         let _ = timeout(LIFE_MAX, forwarding).await;
     };
     // A panic in a service closes this connection and nothing else.
@@ -184,7 +185,7 @@ async fn forward_messages(
                 Frame::Text(text) => Message::Text(text.as_str().to_owned()),
                 Frame::Binary(bytes) => Message::Binary(bytes),
                 Frame::Close(_) => return,
-                // The library responds to pings.
+                // Ignore control frames, because the WebSocket library responds to pings itself.
                 Frame::Ping(_) | Frame::Pong(_) | Frame::Frame(_) => continue,
             };
             if to_service.send(message).await.is_err() {

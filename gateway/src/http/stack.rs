@@ -1,5 +1,5 @@
-//! The path of a request through the gateway, as a tower stack. [`stack`] has the layers in the
-//! order in which a request meets them, and so has this file.
+//! The path of a request through the gateway, as a tower stack. Both [`stack`] and this file list
+//! the layers in the order in which a request passes through them.
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -65,23 +65,23 @@ pub(super) struct ClientRequest {
 #[derive(Debug)]
 struct RoutedRequest {
     connection: Arc<Connection>,
-    /// The id that all responses contain.
+    /// The request id, which is included in the response.
     id: String,
     parts: Parts,
     body: Incoming,
     destination: Destination,
-    /// The memory that the connection may use for requests of this kind.
+    /// The memory budget that the request is charged to. It depends on the destination.
     memory: Arc<Budget>,
 }
 
-/// A routed request that still needs its share of the limits.
+/// A routed request that has not yet been admitted under the in-flight and memory limits.
 struct PendingRequest {
     request: Box<RoutedRequest>,
     exchange: Exchange,
 }
 
-/// Serves gRPC calls, which have their own authentication, limits and error format. A function URL
-/// accepts any content type.
+/// Diverts gRPC calls, which have their own authentication, limits and error format. A request to a
+/// function URL is never diverted, because function URLs accept any content type, including gRPC's.
 async fn serve_grpc(
     request: ClientRequest,
     next: impl Next<ClientRequest, Response<OutgoingBody>>,
@@ -109,11 +109,13 @@ fn route(request: ClientRequest) -> PendingRequest {
     let destination = router::route(app, &mut parts);
     trace::ensure_trace_id(&mut parts.headers, &app.node_env);
     let memory = Arc::clone(match &destination {
-        // This memory holds the bodies from anonymous clients, and the responses that they do not read.
+        // Public function URLs use the budget for unauthenticated clients, for both request bodies
+        // and unread responses.
         Destination::FunctionUrl(target) if url::is_public(app, target) => {
             exchange.unauthenticated()
         }
-        // A frontend authenticates its clients after the body is read.
+        // Frontends use the unauthenticated budget too, because they authenticate a client only
+        // after the body is read.
         Destination::Frontend(..) => exchange.unauthenticated(),
         Destination::CodeDownload => &app.admission.code_memory,
         _ => exchange.memory(),
@@ -168,9 +170,9 @@ async fn close_connection(
     handled
 }
 
-/// Runs the request in its span, which identifies its log lines and traces. The span of an
-/// invocation has the level DEBUG, as its phases do. At a higher level, a log would create it for
-/// each invocation and show no line with it.
+/// Runs the request in a tracing span, which identifies its log lines and traces. Invocations get a
+/// DEBUG span, like their phases. At a higher level, the logger would pay for creating a span for
+/// every invocation, without printing any line in it.
 fn instrument(
     request: Box<RoutedRequest>,
     next: impl Next<Box<RoutedRequest>, HandledResponse>,
@@ -200,7 +202,7 @@ fn is_invocation(uri: &Uri) -> bool {
     uri.path().ends_with("/invocations")
 }
 
-/// Lets web pages read the responses of Lambda's API.
+/// Adds CORS headers, so that web pages can read the responses of Lambda's API.
 async fn allow_browsers(
     request: Box<RoutedRequest>,
     next: impl Next<Box<RoutedRequest>, HandledResponse>,
@@ -217,8 +219,9 @@ async fn allow_browsers(
 /// Runs the destination's handler, which authenticates the client and reads the body. The request
 /// is recorded in the metrics and the audit log, even if the client disconnects.
 ///
-/// Only the handler of services is not boxed, because it serves invocations. The state of the others
-/// would enlarge the future of each invocation.
+/// The future of the services handler is not boxed, because it serves invocations. The futures of
+/// all other handlers are boxed, because their state would otherwise enlarge the future of every
+/// invocation.
 async fn dispatch(request: Box<RoutedRequest>) -> Result<HandledResponse, Infallible> {
     let RoutedRequest {
         connection,
@@ -350,7 +353,8 @@ where
 mod tests {
     use super::*;
 
-    /// The check by path must agree with the table of the API.
+    /// `is_invocation` looks only at the path, so it must agree with the operations in Lambda's API
+    /// model.
     #[test]
     fn invocations_are_recognized_by_their_path() {
         for operation in hearth_lambda::MODEL.operations {

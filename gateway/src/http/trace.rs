@@ -10,8 +10,9 @@ use http::header::{HeaderName, HeaderValue};
 pub(super) const TRACE_ID: HeaderName = HeaderName::from_static("x-amzn-trace-id");
 pub(super) const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
-/// Returns the trace of a W3C `traceparent` (`00-<128 bits, hex>-<64 bits, hex>-<flags, hex>`) in
-/// AWS's form. The first 32 bits stand where AWS has the seconds, as in OpenTelemetry's collectors.
+/// Converts a W3C `traceparent` (`00-<128 bits, hex>-<64 bits, hex>-<flags, hex>`) to AWS's trace
+/// header format. The first 32 bits of the trace id take the place of AWS's timestamp, as in
+/// OpenTelemetry's collectors.
 fn from_w3c(traceparent: &str) -> Option<String> {
     let mut parts = traceparent.trim().splitn(4, '-');
     let mut hex = |length: usize| {
@@ -20,7 +21,7 @@ fn from_w3c(traceparent: &str) -> Option<String> {
         (part.len() >= length && part.bytes().take(length).all(is_hex)).then_some(part)
     };
     let (version, trace, parent, rest) = (hex(2)?, hex(32)?, hex(16)?, hex(2)?);
-    // Later versions may add parts at the end.
+    // Later versions of the `traceparent` format may append more fields.
     let is_whole = version.len() == 2 && trace.len() == 32 && parent.len() == 16;
     let is_known = version != "ff" && (version != "00" || rest.len() == 2);
     let is_null = |id: &str| id.bytes().all(|b| b == b'0');
@@ -34,9 +35,10 @@ fn from_w3c(traceparent: &str) -> Option<String> {
     ))
 }
 
-/// Adds a trace id if the client sent none: the id of its W3C trace, or a new one. The function's
-/// tracing continues it. An id that is longer than any real chain of traces is ignored. The
-/// function gets the id as a header, and AWS's runtimes fail on headers of 100 KB.
+/// Adds an AWS trace id header if the client sent none, so that the function's tracing can continue
+/// the trace. The id comes from the client's W3C trace, or is new. A client's id that is longer
+/// than any real chain of traces is ignored, because the function gets it as a header, and AWS's
+/// runtimes fail on headers of 100 KB.
 pub(crate) fn ensure_trace_id(headers: &mut HeaderMap, node_env: &NodeEnv) {
     let sent = headers.get(&TRACE_ID);
     if sent.is_some_and(|id| id.len() <= TRACE_ID_MAX_BYTES) {

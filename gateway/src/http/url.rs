@@ -47,7 +47,8 @@ use super::{frontends, invoke, trace};
 use crate::app::App;
 use crate::platform::InvocationCaller;
 
-/// The name of these requests in metrics and traces. It is AWS's name of the permission.
+/// The operation name of function URL requests in metrics and traces. It is the name of AWS's IAM
+/// action for them.
 pub(super) const OPERATION: &str = "InvokeFunctionUrl";
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 /// AWS's rejection messages.
@@ -64,7 +65,7 @@ pub(super) fn target(app: &App, uri: &Uri, headers: &HeaderMap) -> Option<Functi
     address::from_request(uri, host, region, domain)
 }
 
-/// Whether the URL needs no signature. Requests for unknown URLs count as unsigned, too.
+/// Whether a function URL needs no signature. An unknown URL also counts as public.
 pub(super) fn is_public(app: &App, address: &FunctionUrlTarget) -> bool {
     let url = app.functions.catalog.url(&address.id);
     url.is_none_or(|url| url.config.auth == UrlAuth::None)
@@ -92,7 +93,8 @@ pub(super) async fn handle(
     (audit.service, audit.operation) = ("lambda", Some(OPERATION));
     let (parts, mut body) = request.into_parts();
     tracing::Span::current().record("operation", OPERATION);
-    // This is read before the URL is looked up, because the URL may arrive in the meantime.
+    // Check that the catalog is complete before the lookup, not after it. Otherwise a URL that
+    // arrives in between would be reported as nonexistent.
     let is_complete = app.functions.catalog.is_complete();
     let (response, must_close) = match app.functions.catalog.url(&address.id) {
         None => {
@@ -192,7 +194,8 @@ impl UrlRequest<'_> {
             }
         };
         let event = self.event(&sent, signer.as_ref());
-        // The event replaces the body, and may be several times as large.
+        // Release the body, and charge the memory budget for the event instead, which may be
+        // several times as large.
         drop(sent);
         let event = body::counted(memory.hold(event.len()), event);
         let ready = self.prepare_invocation(event).await?;
@@ -255,8 +258,8 @@ impl UrlRequest<'_> {
     }
 }
 
-/// Returns the rejection for a request without a signature. Its message names the page with more
-/// information.
+/// Replaces the error for a missing signature by AWS's `Forbidden` message for function URLs, which
+/// links to a troubleshooting page.
 fn unsigned(error: ApiError) -> ApiError {
     match error.code() {
         codes::MISSING_AUTHENTICATION_TOKEN => ApiError::access_denied(FORBIDDEN),
@@ -275,7 +278,8 @@ async fn buffered(app: &App, ready: InvokeCall) -> Result<Response<ResponseBody>
     })
 }
 
-/// Responds once the head is known. `None`: the function failed, or its response has no valid head.
+/// Returns a streamed response as soon as the function has sent its status and headers. `None` if
+/// the function failed, or its response has no valid head.
 pub(super) async fn streamed(
     app: &Arc<App>,
     ready: InvokeCall,
@@ -364,7 +368,8 @@ impl Body for StreamingBody {
             None => Poll::Ready(None),
             Some(Ok(outcome)) if outcome.function_error.is_empty() => Poll::Ready(None),
             Some(_) => {
-                // hyper drops its unwritten bytes on an error. This pause lets it write them.
+                // Yield once before returning the error, so that hyper can flush its buffered
+                // bytes. It would drop them on an error.
                 this.is_cut = true;
                 cx.waker().wake_by_ref();
                 Poll::Pending
@@ -433,7 +438,8 @@ fn unknown_url_response(is_complete: bool, request_id: &str) -> Response<Respons
 mod tests {
     use super::*;
 
-    /// A client that receives "no such URL" does not retry.
+    /// A gateway with an incomplete catalog must return a retryable error, because clients do not
+    /// retry after "no such URL".
     #[test]
     fn there_is_no_such_url_only_when_all_are_known() {
         for (is_complete, status) in [(false, 503), (true, 403)] {

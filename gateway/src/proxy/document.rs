@@ -10,8 +10,8 @@ use serde::de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserializer, Serialize, Serializer};
 use serde_json::Number;
 
-/// The maximum number of values in a document. A DynamoDB attribute is two values. serde_json
-/// limits the depth to 128.
+/// The maximum number of JSON values in a request body. A DynamoDB attribute counts as two values.
+/// The nesting depth needs no limit here, because serde_json limits it to 128.
 const VALUES_MAX: usize = 1 << 18;
 /// The maximum memory for one value without its text.
 const VALUE_BYTES: usize = 96;

@@ -20,17 +20,20 @@ const ENTRIES_MAX: usize = 100;
 /// unknown.
 const ATTRIBUTES_MAX: usize = 1_000;
 
-/// How an operation names its resources.
+/// The way in which a DynamoDB operation's request names the resources that it needs permission
+/// for.
 #[derive(Clone, Copy)]
 enum ResourceSelector {
     Account,
-    /// The streams of one table or of all. AWS's guide and SAM allow them as `table/NAME/stream/*`.
+    /// The operation covers the streams of one table or of all tables. AWS's guide and SAM grant
+    /// this on the resource `table/NAME/stream/*`.
     Streams,
     /// `TableName` is the name or the ARN of a table.
     Table,
     /// A table, or one of its indexes.
     Index,
-    /// The member has the ARN of a part of a table, such as a stream.
+    /// A request member holds the ARN of a table's subresource. The fields are the member's name
+    /// and the kind of subresource, such as `stream`.
     Part(&'static str, &'static str),
     /// `ResourceArn` is a table or a stream.
     Tagged,
@@ -38,7 +41,8 @@ enum ResourceSelector {
     Item,
     Batch,
     Transaction,
-    /// The member has a list of statements. Without one, the request is a statement.
+    /// PartiQL statements. The field names the request member that lists them. With `None`, the
+    /// request itself is a single statement.
     Statements(Option<&'static str>),
 }
 
@@ -121,7 +125,7 @@ enum PartitionKeySource<'a> {
     None,
     /// Keys or whole items.
     Items(Vec<&'a Json>),
-    /// The `KeyConditions` of a query.
+    /// The legacy `KeyConditions` parameter of a query.
     Legacy(&'a Json),
     Condition(Vec<Token<'a>>),
 }
@@ -151,7 +155,7 @@ impl TableAccess<'_> {
         table.filter(|_| !matches!(self.keys, PartitionKeySource::None))
     }
 
-    /// Completes the permission.
+    /// Returns the permission, with the condition keys that depend on the table's key schema added.
     pub(super) fn into_permission(
         mut self,
         table: Option<&ResourceDescription>,
@@ -185,7 +189,8 @@ impl TableAccess<'_> {
     }
 }
 
-/// Returns the permissions for a request. `issued_for` is the stream of its shard iterator.
+/// Returns the permissions that a request needs. `issued_for` is the stream for which the request's
+/// shard iterator was issued.
 pub(super) fn accesses<'a>(
     scope: ArnScope<'_>,
     call: &'a JsonCall,
@@ -226,7 +231,8 @@ pub(super) fn accesses<'a>(
         ResourceSelector::Tagged => {
             let arn = input.required("ResourceArn")?;
             let (target, kind) = ResourceTarget::parse(scope, "dynamodb", "ResourceArn", arn)?;
-            // The embedded server uses the table's tags for every ARN below the table.
+            // A stream ARN also needs the permission on its table, because the embedded server
+            // applies tag operations on any ARN below a table to the table's own tags.
             match (&target.resource, kind) {
                 (Resource::Table(name), "stream") => vec![table(scope, name)?, target],
                 (_, "") => vec![target],
@@ -342,7 +348,8 @@ fn item<'a>(
     action: &str,
     request: &'a Json,
 ) -> Result<TableAccess<'a>, ApiError> {
-    // Transactions do not support this member, so the server would return all attributes.
+    // Reject `AttributesToGet` in a transaction. The server does not support it there, and would
+    // return all attributes instead of the authorized ones.
     if call.operation.starts_with("Transact") && request.has("AttributesToGet") {
         return Err(invalid("AttributesToGet"));
     }

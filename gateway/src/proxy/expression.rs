@@ -1,5 +1,6 @@
-//! The tokens of DynamoDB's expressions and PartiQL statements, and the attributes and partition
-//! keys in them. Anything that is not understood gives `None`, so a condition key stays unknown.
+//! Tokenizes DynamoDB expressions and PartiQL statements, and extracts the attributes and partition
+//! keys that they use. Input that is not understood yields `None`, which leaves the IAM condition
+//! key unknown.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +25,8 @@ pub(super) enum Token<'a> {
     Name(&'a str),
     /// A string in single quotes. Quotes in it are still doubled.
     Text(&'a str),
-    /// Another value, with its text if it can be a partition key.
+    /// Any other value, such as a number or a placeholder's value. It includes its text if the
+    /// value can be a partition key.
     Value(Option<&'a str>),
     Symbol(char),
 }
@@ -64,8 +66,8 @@ pub(super) fn key_text(value: &Json) -> Option<&str> {
     }
 }
 
-/// Returns a number if it has its only canonical form. `01` and `1.0` select the same item as `1`,
-/// but a policy would not match them.
+/// Returns a number only if it is written in canonical form. Other forms are unsafe: `01` and `1.0`
+/// select the same item as `1`, but a policy for `1` would not match them.
 fn canonical_number(text: &str) -> Option<&str> {
     let unsigned = text.strip_prefix('-').unwrap_or(text);
     let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, "1"));
@@ -156,7 +158,7 @@ fn plain_token(text: &str, first: char) -> Option<(Token<'_>, usize)> {
     if let Some(fraction) = text[length..].strip_prefix('.') {
         length += 1 + word_length(fraction);
     }
-    // A server reads `1FROM` as two tokens.
+    // Check that the word is really a number, because a server would read `1FROM` as two tokens.
     let number = &text[..length];
     let is_number = number
         .chars()
@@ -206,8 +208,8 @@ pub(super) fn split<'t, 'a>(
     parts.collect()
 }
 
-/// Returns the values to which a condition restricts a partition key. `None` if it may select
-/// others.
+/// Returns the values to which a condition restricts the partition key. `None` if the condition may
+/// also match other partition keys.
 pub(super) fn leading_keys(condition: &[Token<'_>], key: &str) -> Option<Vec<String>> {
     // `CASE` has operators between `WHEN` and `END`, without brackets.
     let has_case = condition.iter().any(|token| token.is("CASE"));
@@ -229,7 +231,8 @@ fn restriction(condition: &[Token<'_>], key: &str, depth: usize) -> Option<Vec<S
                 Token::Value(_) | Token::Symbol(_) => false,
             })
         };
-        // The server may take its key from any of these terms, so all must be understood.
+        // Every term that mentions the partition key must be understood, because the server may
+        // take the key from any of them.
         let terms: Vec<_> = terms.into_iter().filter(has_key).collect();
         terms.first()?;
         for term in terms {
@@ -256,7 +259,8 @@ fn term_keys(term: &[Token<'_>], key: &str, depth: usize) -> Option<Vec<String>>
             let keys = values.map(|value| value.first().filter(|_| value.len() == 1)?.key());
             keys.collect()
         }
-        // In `(a) = (b)` the outer parentheses are not a pair.
+        // Strip the outer parentheses only if they are a matching pair, unlike those in `(a) =
+        // (b)`.
         [Symbol('('), inner @ .., Symbol(')')] if split(term, |_| true).len() == 2 => {
             restriction(inner, key, depth.checked_sub(1)?)
         }

@@ -138,7 +138,7 @@ impl FormFields {
     /// # Errors
     /// The form has no key.
     pub(crate) fn resolve(&mut self, bucket: &str, file_name: &str) -> Result<String, ApiError> {
-        // Old browsers send the whole path.
+        // Strip any directories from the file name, because old browsers send the whole path.
         let file_name = file_name.rsplit(['/', '\\']).next().unwrap_or_default();
         let key = self
             .get("key")

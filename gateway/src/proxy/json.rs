@@ -22,7 +22,8 @@ const TARGET: &str = "x-amz-target";
 const FORM: &str = "application/x-www-form-urlencoded";
 /// The client's headers that reach the server. None of them selects a resource.
 const FORWARDED: [&str; 3] = ["x-amzn-query-mode", "x-amzn-trace-id", "x-hearth-wait-ms"];
-/// The members that select a resource. Some servers ignore the case of names.
+/// The request members that select a resource. Their spelling matters, because some servers ignore
+/// the case of member names.
 const SELECTORS: [&str; 9] = [
     "ConsumerARN",
     "IndexName",
@@ -34,7 +35,8 @@ const SELECTORS: [&str; 9] = [
     "StreamName",
     "TableName",
 ];
-/// The size at or above which a body is not processed on a serving thread.
+/// The body size from which processing moves to another thread, so that it does not block a thread
+/// that serves requests.
 const LARGE_BYTES: usize = 64 << 10;
 
 /// Returns the content type of a service's JSON protocol, and the prefixes of its targets.
@@ -64,7 +66,7 @@ pub(super) enum Encoding {
 #[derive(Debug)]
 pub(super) struct JsonCall {
     pub(super) service: Service,
-    /// The part of the target before the dot.
+    /// The part of the `X-Amz-Target` header before the dot.
     prefix: &'static str,
     pub(super) operation: String,
     pub(super) encoding: Encoding,
@@ -118,7 +120,8 @@ fn unknown_operation() -> ApiError {
     ApiError::new(codes::UNKNOWN_OPERATION, "The operation is not known.")
 }
 
-/// Returns the entry of an operation in a table whose rows list operations, separated by spaces.
+/// Looks up an operation in `table`, whose rows pair a value with a space-separated list of
+/// operation names.
 pub(super) fn find<T: Copy>(table: &[(T, &str)], operation: &str) -> Result<T, ApiError> {
     let mut rows = table.iter();
     let row = rows.find(|(_, names)| names.split_ascii_whitespace().any(|one| one == operation));
@@ -192,8 +195,8 @@ impl JsonCall {
         })
     }
 
-    /// Rejects the resource policy of a table or a stream. The server sees only the operator's key,
-    /// so nothing would enforce it.
+    /// Rejects a request that sets a resource policy on a table or a stream. Nothing would enforce
+    /// that policy, because the external server sees only the operator's access key.
     fn reject_unenforced(&self) -> Result<(), ApiError> {
         if self.operation == "PutResourcePolicy" || self.input.has("ResourcePolicy") {
             let text = "Hearth does not support resource policies of tables and streams. Use \
@@ -203,7 +206,8 @@ impl JsonCall {
         Ok(())
     }
 
-    /// Returns the permissions that the request needs. `issued_for` is the stream of its token.
+    /// Returns the permissions that the request needs. `issued_for` is the stream for which the
+    /// request's shard iterator or page token was issued.
     async fn required_permissions(
         &self,
         app: &App,

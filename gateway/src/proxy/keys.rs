@@ -23,7 +23,8 @@ const ALGORITHM: &str = "x-amz-server-side-encryption";
 const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 const CUSTOMER_ALGORITHM: &str = "x-amz-server-side-encryption-customer-algorithm";
 
-/// The actions that read or write items, besides those that end with `Item`.
+/// The prefixes of the DynamoDB actions that read or write items, in addition to the actions whose
+/// names end with `Item`.
 const OF_ITEMS: [&str; 3] = ["dynamodb:PartiQL", "dynamodb:Query", "dynamodb:Scan"];
 
 pub(super) fn is_embedded(app: &App, service: Service) -> bool {
@@ -68,9 +69,9 @@ async fn resolve(cx: &Context, service: Service, name: &str) -> Result<Option<St
     Err(error(service, CallError::new(code, text, 400)))
 }
 
-/// Returns the ARN of the customer managed key of a table or a stream. A key that the cluster never
-/// had is not one: DynamoDB's engine invents an ARN for the AWS managed key, and earlier releases
-/// accepted any name.
+/// Returns the ARN of the customer managed KMS key of a table or a stream. A key that is unknown to
+/// the cluster yields `None`, because the DynamoDB engine invents an ARN for the AWS managed key,
+/// and earlier releases accepted any key name.
 async fn key_of(app: &App, cx: &Context, resource: &Resource) -> Result<Option<String>, ApiError> {
     let description = lookup::describe(app, resource).await?;
     let Some(name) = &description.key else {
@@ -85,7 +86,8 @@ async fn key_of(app: &App, cx: &Context, resource: &Resource) -> Result<Option<S
     arn.await.cloned()
 }
 
-/// Returns the table or the stream whose data a permission is for, and the use of its key.
+/// For a permission that accesses data, returns the table or stream and the KMS operation that the
+/// access needs.
 pub(super) fn data_access(needed: &RequiredPermission) -> Option<(&Resource, KeyUse)> {
     let (action, resource) = (&*needed.action, needed.tagged.as_ref()?);
     let is_of_items =
@@ -128,7 +130,8 @@ pub(super) async fn check(
     checked.map_err(|failure| error(resource.service(), failure))
 }
 
-/// Validates the key that a request assigns to a table or a stream. `resource` is the request's.
+/// Validates the KMS key that a request assigns to a table or a stream. `resource` is the table or
+/// stream that the request targets.
 pub(super) async fn validate(
     app: &App,
     cx: &Context,
@@ -142,7 +145,8 @@ pub(super) async fn validate(
     if call.operation == "StartStreamEncryption" {
         resolve(cx, call.service, call.input.required("KeyId")?).await?;
     }
-    // Old records follow the stream's current key, so removing or replacing it is like reading them.
+    // Removing or replacing a stream's KMS key needs permission to decrypt with it, because access
+    // to existing records is checked against the stream's current key.
     if let Some(stream) = resource.filter(|_| call.operation.ends_with("StreamEncryption")) {
         check(app, cx, stream, KeyUse::Decrypt).await?;
     }
@@ -242,7 +246,8 @@ pub(crate) async fn check_upload(
     Ok(())
 }
 
-/// Returns the response to a GET, if the caller can use the key that it names.
+/// Returns the response to an S3 GET only if the caller may decrypt with the KMS key that the
+/// response names.
 pub(crate) async fn check_download(
     app: &App,
     cx: &Context,

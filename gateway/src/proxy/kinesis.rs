@@ -9,7 +9,7 @@ use super::document::invalid;
 use super::json::{JsonCall, find};
 use super::resource::{ResourceTarget, name};
 
-/// The resource of an operation.
+/// The way in which a Kinesis operation's request names the resource that it needs permission for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ResourceSelector {
     Account,
@@ -17,7 +17,8 @@ enum ResourceSelector {
     /// The stream of a shard iterator.
     Iterator,
     Consumer,
-    /// A stream or a consumer. The embedded server changes the stream's tags in both cases.
+    /// A tag operation on a stream or a consumer. The embedded server changes the stream's tags in
+    /// both cases.
     Tagged,
 }
 
@@ -47,7 +48,8 @@ const OPERATIONS: [(ResourceSelector, &str); 5] = [
     ),
 ];
 
-/// Returns the permissions for a request. `issued_for` is the stream of its token.
+/// Returns the permissions that a request needs. `issued_for` is the stream for which the request's
+/// shard iterator or page token was issued.
 pub(super) fn needed(
     scope: ArnScope<'_>,
     call: &JsonCall,
@@ -63,7 +65,8 @@ pub(super) fn needed(
         ResourceSelector::Iterator if issued_for.is_none() => return Err(invalid("ShardIterator")),
         _ => {}
     }
-    // Servers differ in the member that they prefer, so all members must name the same stream.
+    // A request can name its stream in several members. They must all name the same stream, because
+    // servers differ in which member they use.
     let mut targets = Vec::new();
     let mut arns = vec![("ShardIterator", issued_for)];
     for member in ["ConsumerARN", "ResourceARN", "StreamARN"] {
@@ -88,7 +91,8 @@ pub(super) fn needed(
             targets.retain(|(_, part)| *part == "consumer");
         }
         ResourceSelector::Consumer => {
-            // The consumer's ARN ends with a time that only the server knows.
+            // Use a wildcard at the end of the consumer's ARN, because the real ARN ends with a
+            // timestamp that only the server knows.
             let consumer = name("ConsumerName", input.required("ConsumerName")?)?;
             for (target, _) in &mut targets {
                 *target = target.clone().part("consumer", &format!("{consumer}:*"));

@@ -22,7 +22,8 @@ use super::s3::Object;
 use super::xml::Element;
 use crate::app::App;
 
-/// The time for which a change through another gateway may go unnoticed.
+/// How long a description is cached, and so how long a change through another gateway may go
+/// unnoticed.
 const FRESH_MS: u64 = 1_000;
 const ENTRIES_MAX: usize = 1_000;
 const RESPONSE_MAX_BYTES: usize = 1 << 20;
@@ -34,11 +35,11 @@ const PAGES_MAX: usize = 10;
 pub(super) struct ResourceDescription {
     /// The tags. A missing resource has none. `None` if the server does not report them.
     pub(super) tags: Option<Tags>,
-    /// The partition key of a table, and those of its indexes by their names.
+    /// The names of a table's partition keys, by index name. `None` stands for the table itself.
     pub(super) partition_keys: BTreeMap<Option<String>, String>,
     /// The KMS key of a table or a stream, or the default key of a bucket, as the server names it.
     pub(super) key: Option<String>,
-    /// The ARN of that key, if it is a customer managed one.
+    /// The ARN of `key`, resolved on first use. `None` unless it is a customer managed key.
     pub(super) key_arn: OnceCell<Option<String>>,
 }
 
@@ -55,7 +56,8 @@ pub(crate) struct DescriptionCache(Mutex<Cache>);
 
 #[derive(Debug, Default)]
 struct Cache {
-    /// The number of changes. A description that was requested before a change is not stored.
+    /// The number of cache invalidations. A description is not cached if this number changed while
+    /// it was being fetched, because it may be stale.
     generation: u64,
     /// The descriptions, each with the time at which it was requested.
     entries: BTreeMap<Resource, (u64, Arc<ResourceDescription>)>,
@@ -76,7 +78,8 @@ pub(super) fn is_change(operation: &str) -> bool {
         || operation.ends_with("StreamEncryption")
 }
 
-/// A request that can change descriptions. Dropping it clears the cache.
+/// A guard that clears the description cache when dropped. It is held during a request that can
+/// change descriptions.
 pub(crate) struct CacheInvalidationGuard<'a>(pub(crate) &'a App);
 
 impl Drop for CacheInvalidationGuard<'_> {
@@ -181,7 +184,7 @@ pub(crate) async fn s3_document(app: &App, path: &str) -> Result<Option<Element>
     let request = s3_request(Method::GET, path)?;
     Ok(match fetch(app, Service::S3, request).await? {
         (StatusCode::OK, body) => Element::parse(&body).ok(),
-        // The second status is that of a delete marker.
+        // S3 returns 405 for a delete marker, which means that the object does not exist.
         (StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED, _) => Some(Element::default()),
         _ => None,
     })

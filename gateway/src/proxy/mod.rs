@@ -50,8 +50,9 @@ use self::work::PolicyCosts;
 pub(crate) use self::work::PolicyWork;
 use crate::app::App;
 
-/// The condition keys that are the same for all requests. The operator's proxy is responsible for
-/// TLS, as for `aws:SecureTransport`. Hearth has no access points and no access grants.
+/// The IAM condition keys whose values are the same for all requests. The TLS version is fixed
+/// because the operator's proxy is responsible for TLS, as for `aws:SecureTransport`. The other
+/// keys are always absent, because Hearth has no access points and no access grants.
 const CONSTANT_KEYS: [(&str, &str); 6] = [
     ("s3:tlsversion", "1.3"),
     (KNOWN, "s3:accessgrantsinstancearn"),
@@ -65,7 +66,7 @@ const TAGS_MAX: usize = 200;
 const TAG_MAX_BYTES: usize = 1_024;
 /// The maximum number of parameters in a query or a form.
 const PARAMETERS_MAX: usize = 2_000;
-/// All characters except RFC 3986's unreserved ones.
+/// The characters to percent-encode: all except RFC 3986's unreserved ones.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
@@ -78,9 +79,9 @@ pub(crate) type Tags = Vec<(String, String)>;
 /// The names of the condition keys for the tags in a request.
 #[derive(Clone, Copy)]
 struct TagKeys {
-    /// The prefix of the key for each tag.
+    /// The prefix of the per-tag condition keys. The tag's key is appended to it.
     family: &'static str,
-    /// The key that lists the keys of the tags.
+    /// The condition key whose values are the keys of all tags in the request.
     keys: &'static str,
 }
 
@@ -89,7 +90,7 @@ const REQUEST_TAGS: TagKeys = TagKeys {
     keys: "aws:tagkeys",
 };
 
-/// The external services, by their names in credential scopes.
+/// The external services, by their names in SigV4 credential scopes.
 pub(crate) const SERVICES: [(&str, Service); 4] = [
     ("s3", Service::S3),
     ("dynamodb", Service::DynamoDb),
@@ -97,7 +98,7 @@ pub(crate) const SERVICES: [(&str, Service); 4] = [
     ("sqs", Service::Sqs),
 ];
 
-/// Returns the service with a name in credential scopes.
+/// Looks up an external service by its name in SigV4 credential scopes.
 pub(crate) fn service_by_name(name: &str) -> Option<(&'static str, Service)> {
     SERVICES.into_iter().find(|(known, _)| *known == name)
 }
@@ -117,8 +118,8 @@ fn decoded(text: &str) -> Result<String, ApiError> {
     Ok(decoded.into_owned())
 }
 
-/// Returns the decoded parameters of a query. Servers disagree about repeated names, so these are
-/// rejected.
+/// Returns the decoded parameters of a query. Repeated names are rejected, because servers disagree
+/// about which value applies.
 fn query_pairs(query: &str) -> Result<Vec<(String, Option<String>)>, ApiError> {
     let (mut pairs, mut names) = (Vec::new(), BTreeSet::new());
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
@@ -142,13 +143,15 @@ pub(crate) struct RequiredPermission {
     action: String,
     /// The resource's ARN. It is `*` only for actions without a resource.
     resource: String,
-    /// Another ARN by which the request names the resource. It needs the permission too.
+    /// A second ARN by which the request names the resource. The caller needs the permission on
+    /// both ARNs.
     alias: Option<String>,
     /// The condition keys of the request, with names in lower case.
     context: Vec<(String, String)>,
-    /// The resource whose tags are `aws:ResourceTag`.
+    /// The resource whose tags supply the `aws:ResourceTag` condition keys.
     tagged: Option<Resource>,
-    /// The path and query of the tags that are `s3:ExistingObjectTag`.
+    /// The S3 path and query from which the object's tags are read for the `s3:ExistingObjectTag`
+    /// condition keys.
     object_tags: Option<String>,
 }
 
@@ -168,7 +171,8 @@ impl RequiredPermission {
         needed
     }
 
-    /// Returns the permission of a function or a pipe for its source or destination.
+    /// Returns the permission that the role of a function or a pipe needs on its source or
+    /// destination.
     pub(crate) fn for_role(cx: &Context, action: &str, arn: &str) -> Result<Self, ApiError> {
         match action.split(':').next().unwrap_or_default() {
             "s3" => s3_access::new_object_permission(arn),
@@ -211,7 +215,7 @@ impl RequiredPermission {
         let (operation, input) = (&call.operation, &call.input);
         let is = |verbs: &[&str]| verbs.iter().any(|verb| operation.starts_with(verb));
         if call.encoding == json::Encoding::Form {
-            // The keys stay unknown.
+            // Tags in form-encoded requests are not read, so their condition keys stay unknown.
         } else if is(&["RemoveTags", "Untag"]) {
             let keys = input.get("TagKeys").elements().iter().map(Json::as_str);
             let keys: Option<Vec<&str>> = keys.collect();
@@ -225,7 +229,8 @@ impl RequiredPermission {
                 "Tags"
             };
             let mut tags = Tags::new();
-            // DynamoDB has a list of tags, the others a map. A server ignores the other form.
+            // DynamoDB requests carry tags as a list, and the other services' requests as a map. A
+            // server ignores tags in the form that it does not expect.
             match (input.get(member), call.service == Service::DynamoDb) {
                 (Json::Null, _) => {}
                 (Json::List(all), true) => {
@@ -254,7 +259,7 @@ impl RequiredPermission {
         let is_decisive = if is_member(cx, owner) {
             !cx.caller.is_root()
         } else {
-            // Only the owner's account may read and change the policy itself.
+            // A bucket policy cannot grant other accounts access to the policy itself.
             !self.action.ends_with("BucketPolicy")
         };
         let object = self.resource.strip_prefix("arn:aws:s3:::");
@@ -272,14 +277,16 @@ fn is_member(cx: &Context, owner: &AccountId) -> bool {
     cx.account() == owner && cx.caller.identity != Identity::Anonymous
 }
 
-/// Whether policies apply to a caller. The root of the servers' account has all permissions.
+/// Whether the caller's access is restricted by policies. It is not for the root of the account
+/// that owns the external servers, which has all permissions.
 pub(crate) fn has_conditions(app: &App, cx: &Context) -> bool {
     let is_owner = cx.caller.is_root() && cx.account() == app.auth.root();
     !is_owner || cx.permissions.check("*", "*").is_err()
 }
 
-/// Rejects a request whose permissions are not known, unless its caller has all permissions. That
-/// caller can use every operation of the server, and gets the server's own errors.
+/// Rejects a request whose required permissions could not be determined, unless the caller has all
+/// permissions. Such a caller can use every operation of the external server, and gets the server's
+/// own errors.
 pub(crate) fn unless_owner(
     app: &App,
     cx: &Context,
@@ -301,7 +308,8 @@ pub(crate) async fn authorize(
     authorize_part(app, cx, needed, &mut PolicyWork::default()).await
 }
 
-/// Does the same for a part of a request. All parts share `work`.
+/// Like `authorize`, but for one part of a request. All parts share the policy evaluation budget
+/// `work`.
 pub(crate) async fn authorize_part(
     app: &App,
     cx: &Context,
@@ -311,8 +319,8 @@ pub(crate) async fn authorize_part(
     let (owner, services) = (app.auth.root(), &app.lambda.events.services);
     let mut with_keys = BTreeMap::new();
     for mut one in needed {
-        // Another server, or a proxy in front of it, may resolve such a key to one that was not
-        // authorized.
+        // Reject object keys with `.` or `..` segments. An external S3 server, or a proxy in front
+        // of it, may resolve them to a key that was not authorized.
         if one.action.starts_with("s3:")
             && has_dot_segment(&one.resource)
             && !keys::is_embedded(app, Service::S3)
@@ -349,8 +357,8 @@ pub(crate) async fn authorize_part(
             costs
         })?;
         let mut checked = check(owner, cx, &one, policy);
-        // A request that is allowed while a key is unknown is allowed with any value of it. So only
-        // a denial triggers the request for an object's tags.
+        // Fetch the object's tags only after a denial. If the request is allowed while the tag
+        // condition keys are unknown, it is allowed for any tag values.
         if checked.is_err()
             && let Some(path) = &one.object_tags
             && let Some(tags) = lookup::s3_tags(app, path).await?
@@ -369,9 +377,9 @@ pub(crate) async fn authorize_part(
     Ok(())
 }
 
-/// Evaluates the policies for one permission. The external server knows one key, so it stores the
-/// resources of one account: that of the operator's credentials. Other accounts reach the buckets
-/// whose policies allow it.
+/// Evaluates the policies for one permission. The external server knows only the operator's access
+/// key, so all its resources belong to the account of the operator's credentials. Other accounts
+/// can reach only buckets whose policies allow it.
 fn check(
     owner: &AccountId,
     cx: &Context,
@@ -416,7 +424,8 @@ mod tests {
 
     use super::*;
 
-    /// Every external service has one key, so the account decides before any policy does.
+    /// All resources of an external server belong to the owner's account, so another account is
+    /// rejected whatever its own policies allow.
     #[test]
     fn other_accounts_reach_no_server_outside() {
         let owner: AccountId = "111111111111".parse().unwrap();

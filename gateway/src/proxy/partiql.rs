@@ -59,7 +59,7 @@ pub(super) fn parse<'a>(text: &'a str, parameters: &'a [Json]) -> Option<Stateme
     let mut is_nested_name = false;
     let clauses = split(rest, |token| {
         let keyword = CLAUSES.into_iter().find(|keyword| token.is(keyword));
-        // `a.value` is a path.
+        // A word after a dot is an attribute name, not a keyword, as in `a.value`.
         let keyword = keyword.filter(|_| !is_nested_name);
         is_nested_name = *token == Symbol('.');
         keywords.extend(keyword);
@@ -114,7 +114,8 @@ impl<'a> Statement<'a> {
             _ => return None,
         }
         add_attributes(clause, &mut self.attributes);
-        // The embedded server also accepts a name in single quotes.
+        // Count single-quoted strings before an operator as attributes too, because the embedded
+        // server accepts them as names.
         for pair in clause.windows(2) {
             let is_operator = ["BETWEEN", "IN", "IS"].iter().any(|word| pair[1].is(word));
             if let Token::Text(name) = pair[0]

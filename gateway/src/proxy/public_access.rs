@@ -15,7 +15,8 @@ pub(crate) const BLOCK_POLICY: &str = "BlockPublicPolicy";
 /// The setting that blocks other accounts from a bucket with a public policy.
 pub(super) const RESTRICT_BUCKET: &str = "RestrictPublicBuckets";
 
-/// The condition keys with which a statement for all principals is not public.
+/// The condition keys that restrict a statement enough that it is not public, even if it applies to
+/// all principals.
 const FIXING_KEYS: &str = "aws:principalaccount aws:principalarn aws:principalorgid \
     aws:sourceaccount aws:sourcearn aws:sourceip aws:sourceowner aws:sourcevpc aws:sourcevpce \
     aws:userid s3:dataaccesspointaccount s3:dataaccesspointarn";
@@ -52,7 +53,8 @@ fn is_public(statement: &Statement) -> bool {
     statement.effect == Effect::Allow && is_for_all && !is_fixed
 }
 
-/// Denies a request if a policy is public and the bucket has a setting that blocks it.
+/// Denies a request if the bucket policy is public and the given Block Public Access setting is
+/// enabled for the bucket.
 pub(crate) async fn check(
     app: &App,
     bucket: &str,

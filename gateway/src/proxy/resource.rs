@@ -42,7 +42,8 @@ pub(super) struct ResourceTarget {
     /// The ARN with the cluster's region and account. Servers may ignore both, so policies always
     /// see this ARN.
     arn: String,
-    /// The ARN as it was sent, if it differs. It needs the permission too.
+    /// The ARN as the client sent it, if it differs from `arn`. The caller needs the permission on
+    /// both ARNs.
     sent: Option<String>,
 }
 
@@ -80,8 +81,8 @@ impl ResourceTarget {
             | ("kinesis", ["stream", whole, kind @ "consumer", id]) => (*whole, *kind, *id),
             _ => return Err(invalid(member)),
         };
-        // The embedded server also accepts a number as the label of a stream. A policy for the
-        // label would not match that.
+        // Require a stream label to be a timestamp. The embedded server also accepts a number
+        // there, which would bypass a policy that names the timestamp.
         let is_label = kind != "stream" || id.contains('T');
         let is_plain = id.chars().all(|c| c.is_ascii_graphic());
         if !is_label || !is_plain || (segments.len() > 2 && (kind.is_empty() || id.is_empty())) {

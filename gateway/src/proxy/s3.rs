@@ -11,7 +11,8 @@ use http::{HeaderMap, HeaderValue};
 pub(crate) use super::s3_access::PermissionDocument;
 use super::{decoded, encoded, query_pairs, resource};
 
-/// The parameters of a presigned URL. They are replaced by a new signature.
+/// The signature parameters of a presigned URL. They are removed, because the gateway signs the
+/// forwarded request itself.
 const SIGNATURE: [&str; 11] = [
     "AWSAccessKeyId",
     "Expires",
@@ -28,8 +29,8 @@ const SIGNATURE: [&str; 11] = [
 
 /// The header with the object to copy.
 pub(super) const COPY_SOURCE: &str = "x-amz-copy-source";
-/// The prefixes of the `x-amz-*` names that no policy evaluates. They may be repeated in headers,
-/// and they stay in the query.
+/// The prefixes of the `x-amz-*` names that no policy evaluates. So these headers may be repeated,
+/// and these query parameters need not be moved into headers.
 const NEUTRAL: [&str; 7] = [
     "x-amz-checksum-",
     "x-amz-content-sha256",
@@ -123,11 +124,12 @@ pub(crate) struct S3Target {
 }
 
 impl S3Target {
-    /// Parses the URL of a request. `domains` are the names of this cluster: the part of a host
-    /// before one of them is a bucket.
+    /// Parses the URL of a request. `domains` are the host names of this cluster: in a host such as
+    /// `BUCKET.DOMAIN`, the first part is the bucket.
     ///
     /// # Errors
-    /// The server could read another bucket, key or parameter.
+    /// The URL is ambiguous, so the S3 server could read a different bucket, key or parameter than
+    /// the gateway.
     pub(crate) fn from_request(
         parts: &Parts,
         host: &str,
@@ -170,7 +172,8 @@ impl S3Target {
                 return Err(repeated(name.as_str()));
             }
         }
-        // SDKs move headers into the query of a presigned URL. Some servers read them there.
+        // Treat query parameters with header names as headers. SDKs move headers into the query of
+        // a presigned URL, and some servers read them there.
         let is_header = |pair: &mut (String, _)| is_significant(&pair.0.to_ascii_lowercase());
         for (name, value) in self.parameters.extract_if(.., is_header) {
             let invalid = || invalid_argument("A parameter is not a valid header.");
@@ -404,7 +407,8 @@ mod tests {
         }
     }
 
-    /// The server chooses among several subresources, so the caller needs the permission for each.
+    /// If a request names several subresources, the S3 server may act on any of them, so the caller
+    /// needs the permission for each.
     #[test]
     fn no_subresource_hides_another_one() {
         let (parts, address) = address("PUT", "/b?versioning&policy", "localhost");

@@ -15,7 +15,8 @@ use super::{REQUEST_TAGS, RequiredPermission, TagKeys, Tags, query_pairs};
 /// The SHA-256 of an empty body.
 const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
-/// The parameters that are not subresources. Any other one may select an operation of the server.
+/// The query parameters that are known not to be subresources. Any other parameter may select a
+/// different operation on the S3 server.
 const PARAMETERS: &str = "bucket-region continuation-token delete delimiter encoding-type \
     fetch-owner id key-marker list-type marker max-buckets max-keys max-parts max-uploads \
     part-number-marker partNumber prefix select-type start-after upload-id-marker \
@@ -28,7 +29,8 @@ const HEADER_KEYS: &str = "if-match if-none-match x-amz-acl x-amz-content-sha256
     x-amz-server-side-encryption x-amz-server-side-encryption-aws-kms-key-id \
     x-amz-server-side-encryption-customer-algorithm x-amz-storage-class \
     x-amz-website-redirect-location";
-/// The headers of a new object that are condition keys without `x-amz-`.
+/// The Object Lock headers of a new object, without their `x-amz-` prefix. These are also the names
+/// of their condition keys.
 const LOCK_KEYS: [&str; 3] = [
     "object-lock-legal-hold",
     "object-lock-mode",
@@ -39,10 +41,10 @@ const OBJECT_TAGS: TagKeys = TagKeys {
     keys: "s3:requestobjecttagkeys",
 };
 
-/// A request whose body determines its permissions.
+/// The kind of XML request body that must be parsed to determine a request's permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PermissionDocument {
-    /// `DeleteObjects`.
+    /// The list of objects in a `DeleteObjects` request.
     Deletions,
     /// The new tags of a bucket or an object.
     Tags,
@@ -80,7 +82,8 @@ fn in_bucket(action: &str, bucket: &str, path: &str, headers: &HeaderMap) -> Req
     for name in HEADER_KEYS.split(' ') {
         needed.set(&format!("s3:{name}"), header(headers, name));
     }
-    // The header is encoded, and a policy has the plain text.
+    // Decode the copy source, because the header is percent-encoded but policies contain the plain
+    // text.
     let source = Object::from_copy_source(headers).ok().flatten();
     let source = source.map(|source| match source.version {
         Some(version) => format!("{}/{}?versionId={version}", source.bucket, source.key),
@@ -185,7 +188,8 @@ impl S3Target {
         }
     }
 
-    /// Rejects a request that may be an operation without an action in the tables.
+    /// Rejects a request that may select an operation for which the tables in `s3_actions` have no
+    /// IAM action.
     pub(crate) fn validate_operation(&self, method: &Method) -> Result<(), ApiError> {
         let is_read = matches!(*method, Method::GET | Method::HEAD);
         let is_write = matches!(*method, Method::DELETE | Method::POST | Method::PUT);
@@ -201,7 +205,7 @@ impl S3Target {
             let is_extension = name.starts_with("x-") || name.starts_with("X-");
             is_extension || known.clone().any(|known| known == name)
         };
-        // Browsers add their own parameters to the URLs of objects.
+        // Allow unknown query parameters on object downloads, because browsers add their own.
         let is_download = is_read && !self.key.is_empty() && !self.has("annotation");
         let is_valid = is_read || (is_write && !self.bucket.is_empty());
         if is_valid && (is_download || self.parameters.iter().all(is_known)) {
@@ -236,7 +240,8 @@ impl S3Target {
             let implied = implied.into_iter().filter(|(is_implied, _)| *is_implied);
             actions.extend(implied.map(|(_, action)| action.to_owned()));
         }
-        // The body of `CreateBucket` may have tags. They stay unknown unless it is empty.
+        // The body of `CreateBucket` may contain tags, so the tag condition keys stay unknown
+        // unless the body is empty.
         let is_empty = match header(headers, "content-length") {
             Some(length) => length == "0",
             None => header(headers, "x-amz-content-sha256").as_deref() == Some(EMPTY_SHA256),
@@ -332,7 +337,8 @@ impl S3Target {
         s3::validate(&object.bucket, &object.key)?;
         let actions: &[&str] = match object.version.as_deref() {
             None => &["s3:DeleteObject"],
-            // Servers read an empty version in both ways.
+            // Require both permissions for an empty version id, because some servers treat it as
+            // absent and others as a version.
             Some("") => &["s3:DeleteObject", "s3:DeleteObjectVersion"],
             Some(_) => &["s3:DeleteObjectVersion"],
         };

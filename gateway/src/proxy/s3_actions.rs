@@ -3,8 +3,8 @@
 
 use http::Method;
 
-/// A subresource: the parameter, and the suffixes of the actions to read it, to write it and to
-/// delete it. Servers ignore it if the method of the request has no action here.
+/// An S3 subresource: its query parameter, and the suffixes of the IAM actions to read, write and
+/// delete it. If it has no action for the request's method, servers ignore the parameter.
 pub(super) type Subresource = (&'static str, &'static str, &'static str, &'static str);
 
 pub(super) const OF_BUCKETS: [Subresource; 24] = [
@@ -171,11 +171,12 @@ pub(super) const OF_HEADERS: [(&str, &str); 10] = [
     ("x-amz-tagging", "s3:PutObjectTagging"),
 ];
 
-/// The suffixes of the actions with another name for versions: `s3:GetObjectVersionTagging`.
+/// The suffixes of the IAM actions that have a separate name for object versions, such as
+/// `s3:GetObjectVersionTagging`.
 const OF_VERSIONS: [&str; 3] = ["Acl", "Attributes", "Tagging"];
 
-/// Returns the actions of a request about one kind of resource: one for each subresource, since the
-/// server chooses among several. `usual` has the actions without a subresource.
+/// Returns the IAM actions that a request needs: one for each subresource in its query, because the
+/// server may act on any of them. `usual` has the actions for a request without a subresource.
 pub(super) fn actions(
     subresources: &[Subresource],
     method: &Method,
@@ -193,7 +194,8 @@ pub(super) fn actions(
     };
     let mut found = subresources.to_vec();
     found.retain(is_used);
-    // The object version selects which version a subresource belongs to.
+    // Next to another subresource, `versionId` is not a subresource itself. It only selects the
+    // object version.
     let is_of_version = found.len() > 1 && has("versionId");
     if is_of_version {
         found.retain(|(name, ..)| *name != "versionId");

@@ -30,7 +30,7 @@ pub(super) fn needed(
 ) -> Result<Vec<RequiredPermission>, ApiError> {
     let (operation, input) = (&*call.operation, &call.input);
     let member = find(&OPERATIONS, operation)?;
-    // A batch needs the permission of its entries.
+    // A batch operation uses the IAM action of the single operation, such as `sqs:SendMessage`.
     let action = format!("sqs:{}", operation.trim_end_matches("Batch"));
     if member.is_empty() {
         return Ok(vec![RequiredPermission::untagged(action, "*")]);
@@ -51,7 +51,8 @@ pub(super) fn needed(
         all.push(queue.permission("sqs:TagQueue").with_request_tags(call)?);
     }
     if operation == "StartMessageMoveTask" {
-        // Without a destination, messages return to queues that the request does not name.
+        // Require a destination. Without one, messages would return to queues that the request does
+        // not name, and that cannot be authorized.
         let destination = input.required("DestinationArn")?;
         let (destination, _) = ResourceTarget::parse(scope, "sqs", "DestinationArn", destination)?;
         all.push(destination.permission("sqs:SendMessage"));

@@ -1,6 +1,7 @@
-//! Shard iterators and page tokens. They select a stream, but only the server can read them. So the
-//! gateway appends the stream's encrypted ARN to each token in a response, and removes it from the
-//! next request. Any gateway can then authorize that request for the right stream.
+//! Binds shard iterators and page tokens to their streams. Such a token selects a stream, but only
+//! the external server can decode it. So the gateway appends the stream's encrypted ARN to each
+//! token in a response, and removes it from the next request. Any gateway can then authorize that
+//! request for the right stream.
 
 use std::collections::BTreeMap;
 
@@ -16,13 +17,14 @@ use crate::app::App;
 
 /// The largest response with a token: 10 MB of records in base64, with some headroom.
 const RESPONSE_MAX_BYTES: usize = 32 << 20;
-/// The end of an item of indefinite length.
+/// The CBOR byte that ends an item of indefinite length.
 const CBOR_BREAK: u8 = 0xff;
 const CBOR_DEPTH_MAX: usize = 16;
 /// Clients respond to this error by asking for a new iterator.
 const EXPIRED: ErrorCode = ErrorCode::new("ExpiredIteratorException", 400);
 
-/// Returns the members with a token in the request and in the response of an operation.
+/// Returns the names of the members that hold a token in an operation's request and in its
+/// response.
 fn members(service: Service, operation: &str) -> Option<(Option<&'static str>, &'static str)> {
     match (service, operation) {
         (_, "GetShardIterator") => Some((None, "ShardIterator")),
@@ -34,7 +36,8 @@ fn members(service: Service, operation: &str) -> Option<(Option<&'static str>, &
     }
 }
 
-/// The server's token is a part of the purpose, so an ARN cannot be moved to another token.
+/// Returns the purpose string under which a stream's ARN is encrypted. It includes the server's
+/// token, so that a client cannot attach the encrypted ARN to another token.
 fn purpose(token: &str) -> String {
     format!("stream of the token {token}")
 }
@@ -114,7 +117,8 @@ fn replace(
     serde_json::to_vec(&output).ok()
 }
 
-/// Does the same in CBOR. The records are skipped, because their parsed form would be large.
+/// Replaces one string in a CBOR response. The records are skipped without parsing, because their
+/// parsed form would be large.
 fn replace_in_cbor(
     body: &[u8],
     member: &str,

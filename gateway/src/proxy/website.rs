@@ -40,8 +40,8 @@ impl Website {
         text(child(&self.0, "ErrorDocument"), "Key")
     }
 
-    /// Returns the status and the location of the first redirect that applies. `error` is the status of
-    /// the object's request, or `None` before that request.
+    /// Returns the status and the location of the first redirect rule that applies. `error` is the
+    /// status with which reading the object failed, or `None` if the object has not been read yet.
     pub(crate) fn redirect(
         &self,
         request: PageRequest<'_>,

@@ -1,5 +1,6 @@
-//! The limit on policy evaluation work for one request. A request for many objects or items
-//! evaluates the caller's policies once for each, so the work is the product of two sizes.
+//! Limits the policy evaluation work for one request. A request for many objects or items evaluates
+//! the caller's policies once for each, so the work grows with the request size times the policy
+//! size.
 
 use std::collections::BTreeMap;
 
@@ -8,17 +9,17 @@ use hearth_core::policy::{Policy, PolicyValues};
 
 use super::RequiredPermission;
 
-/// The maximum number of steps per request. A step takes about 25 ns.
+/// The maximum number of policy evaluation steps per request. A step takes about 25 ns.
 const STEPS_MAX: usize = 20_000_000;
-/// The bytes of resources and condition values that a request may have before its steps are counted.
-/// Usual requests stay below, and so do not pay for the estimate.
+/// The size of a request's resources and condition values, in bytes, below which steps are not
+/// counted. This spares typical requests the cost of the estimate.
 const UNCOUNTED_BYTES: usize = 4 << 10;
 
 /// The cost of comparing one text with some patterns.
 #[derive(Clone, Copy, Debug, Default)]
 struct MatchCost {
     steps: usize,
-    /// The further steps for each 16 bytes of the text.
+    /// The additional steps for each 16 bytes of the compared text.
     per_block: usize,
 }
 
@@ -26,7 +27,8 @@ impl MatchCost {
     fn add(&mut self, patterns: &PolicyValues) {
         for pattern in patterns.iter() {
             self.steps += 4 + pattern.len() / 16;
-            // Only a part between two `*` is searched in the text.
+            // Only the pattern part between two `*` needs a search through the text, so only its
+            // cost grows with the text's length.
             let inner = pattern
                 .split_once('*')
                 .and_then(|(_, rest)| rest.rsplit_once('*'));
@@ -50,7 +52,8 @@ pub(super) struct PolicyCosts {
     resource: MatchCost,
     /// The costs of conditions, by their keys in lower case.
     keys: BTreeMap<String, MatchCost>,
-    /// The steps for finding the keys of all conditions, for each value in the request.
+    /// The number of condition key lookups in all policies. Each lookup costs one step per
+    /// condition value of the request.
     lookups: usize,
 }
 
@@ -81,7 +84,7 @@ impl PolicyCosts {
     }
 }
 
-/// The work of one request so far.
+/// The policy evaluation work that one request has used so far.
 #[derive(Debug, Default)]
 pub(crate) struct PolicyWork {
     bytes: usize,

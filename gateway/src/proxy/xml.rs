@@ -116,8 +116,7 @@ impl Element {
         out
     }
 
-    /// Writes the content and the end tag.
-    /// Returns the text of a document without a namespace.
+    /// Serializes the element as an XML document without a namespace.
     pub(crate) fn plain_document(&self) -> String {
         let mut out = format!("<{}>", self.name);
         self.write_content(&mut out);

@@ -22,9 +22,10 @@ use super::worker::FakeWorker;
 struct CapturedLines(Arc<Mutex<Vec<String>>>);
 
 impl CapturedLines {
-    /// Receives the lines of this thread until the result is dropped. With a single subscriber,
-    /// `tracing` asks only the first thread that reaches a line whether the line has a subscriber,
-    /// and caches the result for all threads. With a second subscriber it asks the subscribers.
+    /// Captures this thread's log lines until the result is dropped. A second subscriber is
+    /// registered to work around a cache in `tracing`: with a single subscriber, it checks only on
+    /// the first thread that reaches a log statement whether the statement is enabled, and reuses
+    /// that result for all threads. With two subscribers, it asks each of them.
     fn listen(&self) -> (DefaultGuard, Dispatch) {
         let hearing = tracing::subscriber::set_default(self.clone());
         (hearing, Dispatch::new(self.clone()))
@@ -98,7 +99,8 @@ async fn a_control_call_whose_client_goes_away_leaves_a_line() {
     let captured = CapturedLines::default();
     let _hearing = captured.listen();
     let cluster = cluster(&["f"], vec![FakeWorker::new(1, 9, &[])], Some(9)).await;
-    // The gateway keeps retrying the request.
+    // Make the controller reject every operation, so that the gateway keeps retrying and the
+    // request stays in flight.
     cluster.controller.not_done.store(u32::MAX, SeqCst);
     let request = async {
         while cluster.controller.not_done.load(SeqCst) == u32::MAX {

@@ -49,7 +49,7 @@ pub(crate) struct FakeController {
     pub(crate) gets: AtomicU32,
     /// Whether controllers deduplicate writes by token, and report this ability.
     pub(crate) takes_once: AtomicBool,
-    /// The responses to writes, by token.
+    /// The stored responses to writes, by idempotency token.
     once: Mutex<BTreeMap<String, Result<ControlReply, Error>>>,
     /// The number of writes that are executed but whose responses are lost.
     pub(crate) lost_responses: AtomicU32,
@@ -63,7 +63,7 @@ pub(crate) struct FakeController {
 /// The catalog of the scripted controller.
 #[derive(Debug, Default)]
 pub(crate) struct FakeCatalog {
-    /// Whether the controller reports that it no longer gets the log.
+    /// Whether the controller reports that it no longer receives the Raft log.
     pub(crate) is_behind: AtomicBool,
     pub(crate) watches: AtomicU32,
 }
@@ -79,7 +79,8 @@ fn missing(name: &FunctionName) -> Error {
 }
 
 impl FakeController {
-    /// Returns workers that gateways cannot reach and have not reported, so permits stay there.
+    /// Returns the unreachable workers that the gateway has not yet reported in `ejected`. While
+    /// there are any, the fake controller grants no permits to other workers.
     fn out_of_reach(&self, ejected: &[u64]) -> Vec<u64> {
         let workers = self.workers.iter().map(|(worker, _)| worker);
         let far = workers.filter(|w| w.out_of_reach && !ejected.contains(&w.id));

@@ -44,8 +44,8 @@ async fn until_metric(cluster: &Cluster, line: &str) {
     tokio::time::timeout(LONG, waiting).await.expect(line);
 }
 
-/// The first response has started, and the second has not. A health watch never ends, and does not
-/// delay the drain.
+/// The drain must wait for a streamed response that has started and for one that has not. A health
+/// watch never ends, so it must not delay the drain.
 #[tokio::test]
 async fn streamed_responses_and_grpc_calls_are_in_flight_until_they_end() {
     let worker = FakeWorker::new(1, 9, &[("begins", 1), ("holds", 1)]);
@@ -99,7 +99,8 @@ async fn http2_clients_get_a_goaway_whenever_they_connected() {
         drain.request(true);
         let completed = tokio::time::timeout(LONG, connection).await;
         assert!(completed.is_ok(), "drains before: {drains_before}");
-        // Until here the client could have sent more requests.
+        // Drop the client only now, to show that the gateway closed the connection while the client
+        // could still send requests.
         drop(client);
     }
 }

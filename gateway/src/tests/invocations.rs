@@ -79,7 +79,8 @@ async fn at_the_limit_the_response_is_awss_throttle_and_is_remembered() {
     assert!(cluster.controller.capacity_requests.load(SeqCst) <= 3);
 }
 
-/// Worker rejections fail an invocation only after the leader has responded.
+/// While the controllers have no leader, worker rejections do not fail an invocation. They count
+/// only after a leader has responded.
 #[tokio::test]
 async fn without_a_leader_an_invocation_outlasts_rejections() {
     let worker = worker(9, &[("busy-at-first", 1)]);
@@ -89,8 +90,8 @@ async fn without_a_leader_an_invocation_outlasts_rejections() {
     assert_eq!(response.status, 200);
 }
 
-/// Only the catalog decides that a function is deleted, because a controller may be behind the
-/// catalog.
+/// A function counts as deleted only if the catalog says so, because a controller that does not
+/// know the function may just be lagging.
 #[tokio::test]
 async fn only_the_catalog_decides_that_a_function_is_deleted() {
     let cluster = cluster(&["echo"], vec![worker(0, &[])], Some(5)).await;
@@ -174,7 +175,8 @@ async fn waiting_without_a_sandbox_ends() {
     assert_eq!(response.header("retry-after"), "1");
 }
 
-/// The watched controller sends no update of the catalog.
+/// The function is updated at the controller, but the gateway's catalog watch never receives the
+/// update.
 #[tokio::test]
 async fn a_function_that_was_updated_is_invoked_though_the_catalog_does_not_say_so() {
     let mut worker = worker(9, &[]);

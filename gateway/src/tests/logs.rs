@@ -16,7 +16,8 @@ use crate::options::Auth;
 const GROUP: &str = "/aws/lambda/echo";
 const STREAMS: [&str; 3] = ["a/1", "a/2", "a/3"];
 
-/// The log of a worker. It has one group, and streams without events on any page.
+/// The fake log service of a worker. It has one log group, whose streams return no events on any
+/// page.
 pub(super) struct FakeLogs(pub(super) Arc<FakeWorker>);
 
 type LogPartStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;

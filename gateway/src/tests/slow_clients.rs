@@ -20,7 +20,8 @@ use super::cluster::{Cluster, cluster_with};
 use super::worker::FakeWorker;
 use crate::options::Auth;
 
-/// Returns a client that reads only the head of a response.
+/// Returns an HTTP/2 client with a zero flow-control window, so that it receives only the head of
+/// each response.
 pub(super) async fn without_window(cluster: &Cluster) -> SendRequest<Full<Bytes>> {
     let stream = TcpStream::connect(cluster.gateway.addr).await.unwrap();
     let (client, connection) = http2::Builder::new(TokioExecutor::new())
@@ -36,7 +37,7 @@ pub(super) async fn without_window(cluster: &Cluster) -> SendRequest<Full<Bytes>
 async fn an_unread_code_download_delays_only_other_downloads() {
     let worker = FakeWorker::new(1, 9, &[("echo", 1)]);
     let cluster = cluster_with(&["echo"], vec![worker], Some(9), |options| {
-        // This memory is enough for one package.
+        // This budget is enough for only one download of the 2 MiB code package.
         options.max_body_memory = HumanSize::from_mib(3);
     })
     .await;
@@ -61,7 +62,8 @@ async fn an_unread_code_download_delays_only_other_downloads() {
     drop(untaken);
 }
 
-/// Only the client can open its window, so a response would wait forever.
+/// Only the client can open its HTTP/2 flow-control window, so without a timeout the response would
+/// wait forever.
 #[tokio::test]
 async fn a_client_that_takes_nothing_of_its_response_is_cut_off() {
     let worker = FakeWorker::new(1, 9, &[("echo", 1)]);

@@ -136,7 +136,8 @@ async fn a_permit_on_a_worker_that_is_out_of_reach_is_asked_away() {
     assert_eq!(response.status, 200);
 }
 
-/// The worker's heartbeats and warm invocations continue as usual.
+/// While a worker's disk stalls, new sandboxes start on other workers. The stalled worker's
+/// heartbeats and warm invocations continue as usual.
 #[tokio::test]
 async fn starts_are_for_others_while_a_disk_stalls() {
     let left = worker(1, &[("left", 9), ("right", 8)]);
@@ -172,8 +173,8 @@ async fn starts_are_for_others_while_a_disk_stalls() {
     assert_eq!((response.status, starts()), (200, (1, 1)));
     assert_eq!(cluster.invoke("colder", "1").await.status, 200);
     assert_eq!(starts(), (1, 2));
-    // This worker responds after it has reported its disk. The next start goes to a worker that is
-    // known to be healthy.
+    // Report the disk as healthy, then invoke on this worker. Its response arrives after the
+    // report, so the gateway knows that the worker is healthy before the next sandbox start.
     stalled.report_disk(false).await;
     let before = stalled.seen.lock().unwrap().invokes;
     assert_eq!(cluster.invoke("left", "1").await.status, 200);

@@ -54,7 +54,7 @@ async fn with_url(name: &'static str, memory_mib: u64) -> (Cluster, String) {
         let mut functions = cluster.controller.functions.lock().unwrap();
         functions.insert(name.to_owned(), open);
     }
-    // The gateway looks up an unknown function, and knows its URL after that.
+    // A dry run makes the gateway look up the new function, so that it learns the function's URL.
     let path = format!("/2015-03-31/functions/{name}/invocations");
     let dry = [("x-amz-invocation-type", "DryRun")];
     let known = cluster.send_with("POST", &path, "", &dry, SECRET);
@@ -63,8 +63,8 @@ async fn with_url(name: &'static str, memory_mib: u64) -> (Cluster, String) {
     (cluster, url)
 }
 
-/// Sends endless bodies on a new connection until one request is rejected. The others stay until
-/// the result is dropped.
+/// Sends endless bodies on a new connection until one request is rejected. The accepted requests
+/// stay open until the result is dropped.
 async fn flood(url: &str, content_type: &str, length: usize) -> impl Sized {
     let address = url.parse::<http::Uri>().unwrap();
     let address = address.authority().unwrap().as_str();
@@ -84,7 +84,7 @@ async fn flood(url: &str, content_type: &str, length: usize) -> impl Sized {
     (client, responses)
 }
 
-/// The number of the clients' connections does not matter.
+/// Unauthenticated clients are limited to half of the memory, however many connections they open.
 #[tokio::test]
 async fn unauthenticated_bodies_leave_half_of_the_memory_to_others() {
     let (cluster, url) = with_url("open", 4).await;
@@ -103,7 +103,8 @@ async fn unauthenticated_bodies_leave_half_of_the_memory_to_others() {
     }
 }
 
-/// The responses are held until the client reads them, or for two minutes.
+/// Unread responses must count toward the limit, because they are held until the client reads them,
+/// or for two minutes.
 #[tokio::test]
 async fn unread_unauthenticated_answers_leave_half_of_the_memory() {
     let (cluster, url) = with_url("open", 4).await;
@@ -121,7 +122,8 @@ async fn unread_unauthenticated_answers_leave_half_of_the_memory() {
     assert_eq!(cluster.invoke("echo", payload).await.status, 200);
 }
 
-/// JSON has no short form for this character, so each one takes six bytes in the event.
+/// The body consists of a control character that takes six bytes as a JSON escape, so the event is
+/// much larger than the body.
 #[tokio::test]
 async fn memory_is_counted_for_the_event_and_not_for_the_body() {
     let (cluster, url) = with_url("holds", 4).await;

@@ -99,8 +99,8 @@ async fn a_function_is_made_read_listed_and_deleted() {
     );
 }
 
-/// The first attempt succeeds and its response is lost. The retry has the same token and gets the
-/// same response.
+/// The first attempt succeeds, but its response is lost. The retry has the same idempotency token,
+/// so it gets the same response.
 #[tokio::test]
 async fn a_write_whose_response_was_lost_succeeds() {
     let cluster = plain(&[]).await;
@@ -123,8 +123,9 @@ async fn a_write_whose_response_was_lost_succeeds() {
     assert_eq!(deleted.status, 204);
 }
 
-/// Without tokens, a write that may have happened is not retried, even if it is idempotent. A
-/// second deletion could delete a function that was created in the meantime.
+/// If the controllers do not support idempotency tokens, a write that may have happened is not
+/// retried. This holds even for deletions, because a second one could delete a function that was
+/// created in the meantime.
 #[tokio::test]
 async fn without_tokens_a_write_whose_response_was_lost_is_not_repeated() {
     let cluster = plain(&["f"]).await;
@@ -139,7 +140,7 @@ async fn without_tokens_a_write_whose_response_was_lost_is_not_repeated() {
     lose();
     let path = "/2015-03-31/functions/f";
     assert_eq!(cluster.send("DELETE", path, "").await.status, 503);
-    // The writes had happened.
+    // The function is gone, so the deletion took effect although its response was lost.
     assert_eq!(cluster.send("DELETE", path, "").await.status, 404);
 }
 
@@ -148,7 +149,8 @@ async fn update(cluster: &Cluster) -> TestResponse {
     cluster.send("PUT", path, r#"{"Timeout": 7}"#).await
 }
 
-/// The controller reports with certainty that it did not execute the write.
+/// A retry is safe here, because the controller reports with certainty that it did not execute the
+/// write.
 #[tokio::test]
 async fn a_write_that_a_controller_did_not_do_is_asked_again() {
     for takes_once in [true, false] {
@@ -163,8 +165,8 @@ async fn a_write_that_a_controller_did_not_do_is_asked_again() {
     }
 }
 
-/// A function created at another gateway is found before its update arrives. A missing function is
-/// looked up once and then cached as missing.
+/// A function created at another gateway is found before its catalog update arrives. A missing
+/// function is looked up once and then cached as missing.
 #[tokio::test]
 async fn functions_the_catalog_lacks_are_asked_for_once() {
     let cluster = cluster(&[], vec![FakeWorker::new(1, 9, &[("late", 1)])], Some(9)).await;
@@ -185,7 +187,8 @@ async fn functions_the_catalog_lacks_are_asked_for_once() {
         .expect("found in time");
 }
 
-/// A client that saw the function become active elsewhere invokes it here before the update.
+/// A client that saw the function become active at another gateway can invoke it at this one before
+/// the catalog update arrives.
 #[tokio::test]
 async fn a_function_that_became_active_elsewhere_is_invocable() {
     let cluster = plain(&[]).await;
@@ -229,7 +232,8 @@ async fn a_function_that_was_deleted_here_and_made_elsewhere_is_found() {
     assert_eq!(dry_run(&cluster, "f").await.status, 204);
 }
 
-/// This cluster has one controller, so the next one is the same.
+/// The gateway must move its catalog watch to the next controller. This cluster has only one, so
+/// the test expects a new watch at the same controller.
 #[tokio::test]
 async fn a_controller_that_no_longer_gets_the_log_is_left_for_the_next() {
     let cluster = plain(&["f"]).await;
@@ -379,7 +383,8 @@ async fn unauthenticated_are_rejected_before_their_body_is_read() {
     assert!(response.starts_with("HTTP/1.1 403"), "{response}");
 }
 
-/// Sends chunks and reads until the gateway closes. With `end` this side closes first.
+/// Sends raw bytes in pieces, and returns all that the gateway sends until it closes the
+/// connection. If `end` is true, the client closes its side first.
 async fn raw(cluster: &Cluster, pieces: &[&[u8]], end: bool) -> String {
     let mut stream = TcpStream::connect(cluster.gateway.addr).await.unwrap();
     for piece in pieces {
@@ -402,7 +407,8 @@ async fn with_short_timeouts() -> Cluster {
         Some(9),
         |options| {
             options.auth = Auth::Any;
-            // On a busy host, data that was sent at once may be read a second later.
+            // Use a generous timeout, because on a busy host the gateway may read data a second
+            // after it was sent.
             options.header_timeout = HumanDuration::from_secs(2);
             options.body_idle_timeout = HumanDuration::from_secs(2);
         },
@@ -452,7 +458,8 @@ async fn a_flood_is_rejected_at_the_door() {
     .await;
     let waiting = cluster.invoke("f", "1");
     let other = async {
-        // The first request has its slot as soon as a sandbox is requested.
+        // Wait until the worker is asked to start a sandbox, which shows that the first request
+        // holds its in-flight slot.
         while cluster.worker(0).seen.lock().unwrap().starts.is_empty() {
             tokio::task::yield_now().await;
         }

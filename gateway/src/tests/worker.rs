@@ -28,7 +28,7 @@ pub(crate) struct ReceivedRequests {
     pub(crate) invokes: u32,
     pub(crate) cancels: u32,
     pub(crate) largest_piece: usize,
-    /// The prefixes of requested streams.
+    /// The log stream name prefixes in the requests that the worker received.
     pub(crate) prefixes: Vec<String>,
 }
 
@@ -36,16 +36,17 @@ pub(crate) struct ReceivedRequests {
 pub(crate) struct FakeWorker {
     pub(crate) id: u64,
     pub(crate) permits: Mutex<u32>,
-    /// The oldest version of functions that the worker still knows.
+    /// The oldest function generation that the worker knows. It refuses to start sandboxes for
+    /// older ones.
     pub(crate) generation: u64,
-    /// Whether the responses to StartSandboxes take effect.
+    /// Whether the worker really starts sandboxes when it receives StartSandboxes.
     pub(crate) starts_work: bool,
-    /// Whether starts are initiated but never complete, as on a stalled disk.
+    /// Whether sandbox starts begin but never complete, as on a stalled disk.
     pub(crate) starts_hang: AtomicBool,
     /// Whether the worker reports that its disk stalls.
     disk_stalls: AtomicBool,
-    /// Whether the worker sends heartbeats and acknowledges invocations that it starts, as workers
-    /// do since this release.
+    /// Whether the worker sends heartbeats and acknowledges the invocations that it starts. Workers
+    /// of earlier releases do neither.
     pub(crate) heartbeats: bool,
     /// Whether gateways cannot reach the worker, while the leader still hears from it.
     pub(crate) out_of_reach: bool,
@@ -61,7 +62,7 @@ pub(crate) struct FakeWorker {
 struct FunctionCounters {
     /// The idle sandboxes.
     idle: Mutex<HashMap<String, u32>>,
-    /// The hanging starts.
+    /// The number of sandbox starts that hang.
     starting: Mutex<HashMap<String, u32>>,
     /// The received invocations.
     received: Mutex<HashMap<String, u64>>,
@@ -209,7 +210,8 @@ impl FakeWorker {
                 send(out, Out::Response(failed)).await;
             }
             "no-permit" => send(out, reject(pb::refused::Reason::NoPermit)).await,
-            // The worker's reports promise permits that it does not have yet.
+            // Reject the first five invocations for lack of a permit, although the worker's load
+            // reports claim that it has permits.
             "busy-at-first" if received <= 5 => {
                 send(out, reject(pb::refused::Reason::NoPermit)).await;
                 send(out, Out::Load(self.load())).await;
@@ -365,7 +367,8 @@ impl FakeWorker {
         }
     }
 
-    /// Reports that the disk stalls, or that it works again. Then the hanging starts are ready.
+    /// Reports that the disk stalls, or that it works again. In the second case, the hanging
+    /// sandbox starts complete.
     pub(crate) async fn report_disk(&self, stalls: bool) {
         self.disk_stalls.store(stalls, SeqCst);
         if !stalls {

@@ -1,4 +1,4 @@
-//! The rule for the addresses that a request for a tenant may connect to.
+//! The filter that decides which IP addresses the gateway may connect to on behalf of a tenant.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::str::FromStr;
@@ -37,8 +37,8 @@ pub(super) struct OutboundFilter {
 }
 
 impl OutboundFilter {
-    /// Whether a connection to `target` is allowed. `is_local` tells whether this machine has an
-    /// address.
+    /// Whether a connection to `target` is allowed. `is_local` tells whether an IP address belongs
+    /// to this host.
     pub(super) fn allows(&self, target: SocketAddr, is_local: impl Fn(IpAddr) -> bool) -> bool {
         self.is_in_networks(target) && !self.always_denies(target, is_local)
     }
@@ -64,14 +64,15 @@ impl OutboundFilter {
         self.networks.iter().any(contains)
     }
 
-    /// Whether `target` is denied in every network.
+    /// Whether `target` is denied regardless of which networks are allowed.
     pub(super) fn always_denies(
         &self,
         target: SocketAddr,
         is_local: impl Fn(IpAddr) -> bool,
     ) -> bool {
         let address = canonical(target.ip());
-        // A server of this machine may listen on all its addresses.
+        // Treat all addresses of this host as equal, because a local server may listen on all of
+        // them.
         let is_here = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified() || is_local(ip);
         let is_target = |server: &SocketAddr| {
             let ip = canonical(server.ip());
@@ -92,8 +93,8 @@ fn canonical(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Whether an address is link-local, where clouds serve a machine's credentials, or names no single
-/// host.
+/// Whether an address is link-local or identifies no single host. Link-local addresses matter
+/// because cloud providers serve instance credentials there.
 fn is_reserved(address: IpAddr) -> bool {
     address.is_unspecified()
         || address.is_multicast()
@@ -133,7 +134,7 @@ pub(super) fn is_public(address: IpAddr) -> bool {
 mod tests {
     use super::*;
 
-    /// This machine has the address 10.0.0.1.
+    /// Applies the filter as if this host had the address 10.0.0.1.
     fn allows(networks: &[&str], target: &str) -> bool {
         let internal = ["0.0.0.0:9100", "127.0.0.1:9101", "10.0.0.2:7400"];
         let filter = OutboundFilter {

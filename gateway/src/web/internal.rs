@@ -21,8 +21,8 @@ const LOOKUPS_AT_A_TIME: usize = 32;
 /// The default admin ports of controllers, gateways and workers. Nodes do not report theirs.
 const ADMIN_PORTS: [u16; 3] = [7480, 9101, 9121];
 
-/// Finds the ports, and keeps them up to date until the gateway stops. This starts with the first
-/// outbound request, because most gateways send none.
+/// Finds the cluster's own ports, and keeps the filter up to date until the gateway stops. This
+/// starts only with the first outbound request, because most gateways send none.
 pub(super) async fn watch(app: Arc<App>) {
     let mut nodes = Vec::new();
     refresh(&app, &mut nodes).await;
@@ -68,7 +68,8 @@ async fn refresh(app: &App, nodes: &mut Vec<String>) {
             url.port_or_known_default()?
         ))
     });
-    // Every client can reach a public endpoint, such as one of AWS.
+    // Block only servers at private addresses. A public endpoint, such as one of AWS, is reachable
+    // by everyone anyway.
     let servers = resolve(servers.collect()).await.into_iter();
     internal.extend(servers.filter(|server| !is_public(server.ip())));
     web.set_internal(internal);

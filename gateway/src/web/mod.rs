@@ -34,10 +34,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of connection pools that are kept.
 const CLIENTS_MAX: usize = 16;
-/// The maximum number of concurrent requests to the gateway's own functions and APIs. It breaks the
-/// loop of an API that is its own integration.
+/// The maximum number of concurrent requests that the gateway sends to its own functions and APIs.
+/// The limit stops endless recursion if an API's integration points to the API itself.
 const OWN_REQUESTS_MAX: usize = 256;
-/// The parts by which the URLs of functions and APIs are recognized.
+/// The path prefixes that identify the URLs of APIs and functions.
 const APPLICATION_PATHS: [&str; 2] = ["/_aws/execute-api/", "/_hearth/url/"];
 const APPLICATION_LABELS: [&str; 2] = [".execute-api.", ".lambda-url."];
 const DENIED: &str = "The gateway may not connect to this address.";
@@ -46,17 +46,18 @@ const DENIED: &str = "The gateway may not connect to this address.";
 #[derive(Debug, Default)]
 pub(crate) struct OutboundClient {
     filter: Arc<Mutex<OutboundFilter>>,
-    /// Set when the filter has the cluster's ports.
+    /// Initialized once the filter has loaded the cluster's own ports.
     watching: OnceCell<()>,
-    /// The clients by port. A resolver does not learn the port of a request, so each internal port
-    /// has its own client, and all other ports share that of port 0. They are created on demand,
-    /// because reading the system's certificates takes time.
+    /// The HTTP clients, by target port. A DNS resolver is not told the port of a request, so each
+    /// of the cluster's own ports needs a separate client, and all other ports share the client
+    /// stored under port 0. Clients are created on demand, because reading the system's
+    /// certificates is slow.
     clients: Mutex<BTreeMap<u16, Client>>,
     /// The client for other gateways.
     relay_client: OnceLock<Client>,
     /// The address by which other gateways reach this one, and the ports that this one listens on.
     listener: OnceLock<(String, [SocketAddr; 2])>,
-    /// The running requests to this gateway itself.
+    /// The budget that limits concurrent requests from this gateway to itself.
     own_requests: OnceLock<Arc<Budget>>,
 }
 
@@ -66,7 +67,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl OutboundClient {
     pub(crate) fn new(options: &Options) -> Self {
-        // `Options::validate` has rejected invalid entries.
+        // Parse errors can be ignored, because `Options::validate` has already rejected invalid
+        // entries.
         let listed = options.outbound_networks.iter().flat_map(|one| one.parse());
         let private = options.apis_reach_private.then_some(Network::Private);
         let web = Self::default();
@@ -80,7 +82,8 @@ impl OutboundClient {
         web.expect("a gateway is created with its outbound client")
     }
 
-    /// Returns the client of a gateway when its filter has the cluster's ports.
+    /// Waits until the filter has loaded the cluster's own ports, and returns the gateway's
+    /// outbound client.
     pub(crate) async fn ready(app: &App) -> Result<&Self, CallError> {
         let stopping = || CallError::new("ServiceUnavailable", "The gateway is stopping.", 503);
         let (web, owned) = (Self::from_app(app), app.me.upgrade().ok_or_else(stopping)?);
@@ -91,11 +94,12 @@ impl OutboundClient {
 
     /// Records the address by which other gateways reach this one, and the ports that it listens on.
     pub(crate) fn set_address(&self, address: String, ports: [SocketAddr; 2]) {
-        // The gateway listens at the same addresses for its whole lifetime.
+        // A second call can be ignored, because the gateway's addresses never change.
         let _ = self.listener.set((address, ports));
     }
 
-    /// Returns that address. It is empty until the gateway listens.
+    /// Returns the address by which other gateways reach this one. It is empty until the gateway
+    /// listens.
     pub(crate) fn address(&self) -> String {
         let address = self.listener.get().map(|(address, _)| address.clone());
         address.unwrap_or_default()
@@ -162,7 +166,8 @@ impl OutboundClient {
         if self.is_own_application(request.url(), port).await {
             return self.send_to_self(request).await;
         }
-        // The resolver is not asked about an IP address. `http://2130706433` has become `127.0.0.1`.
+        // Check a literal IP address here, because it bypasses the filtering resolver. The URL
+        // parser has already normalized forms such as `http://2130706433` to `127.0.0.1`.
         let host = request.url().host_str().unwrap_or_default();
         if let Ok(address) = host.trim_matches(['[', ']']).parse()
             && !lock(&self.filter).allows(SocketAddr::new(address, port), is_local)
@@ -170,7 +175,8 @@ impl OutboundClient {
             return Err(denied());
         }
         let response = send(&self.client(port)?, request).await?;
-        // The filter does not know an admin port of another node that has no default number.
+        // Withhold responses from Hearth's admin server, recognized by the `Server` header. The
+        // filter cannot block another node's admin port if it has a non-default number.
         match response.headers().get(SERVER) {
             Some(server) if server == admin::SERVER => Err(denied()),
             Some(_) | None => Ok(response),
@@ -192,7 +198,7 @@ impl OutboundClient {
         {
             return false;
         }
-        // Not every resolver knows the subdomains of localhost.
+        // Resolve subdomains of localhost as `localhost`, because not every resolver knows them.
         let host = if host.ends_with(".localhost") {
             "localhost"
         } else {
@@ -248,8 +254,8 @@ impl OutboundClient {
         self.relay(&listener.to_string(), forwarded).await
     }
 
-    /// Rejects `host:port` names of a non-HTTP protocol if one of their addresses is denied in
-    /// every network.
+    /// Checks the `host:port` servers of a non-HTTP protocol. Fails if one of them resolves to an
+    /// address that is always denied.
     pub(crate) async fn check_servers(&self, servers: Vec<String>) -> Result<(), CallError> {
         let addresses = internal::resolve(servers).await;
         let is_denied = |address| lock(&self.filter).always_denies(address, is_local);
@@ -261,14 +267,15 @@ impl OutboundClient {
     }
 }
 
-/// Whether this machine has an address. Only such an address can be bound.
+/// Whether an IP address belongs to this host. The test is to bind it, which works only for local
+/// addresses.
 fn is_local(address: IpAddr) -> bool {
     let bound = UdpSocket::bind((address, 0));
     !bound.is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
 }
 
-/// Returns a client that connects only to the host of a URL. A proxy or a redirect would bypass the
-/// filter. Clients of an API get the redirect, as from AWS.
+/// Returns a client builder with proxies and redirects disabled, because they would bypass the
+/// filter. A redirect response is passed on to the API's client, as on AWS.
 fn builder() -> ClientBuilder {
     Client::builder()
         .connect_timeout(CONNECT_TIMEOUT)
@@ -320,7 +327,7 @@ mod tests {
 
     use super::*;
 
-    /// Numbers are addresses too: 2130706433 is 127.0.0.1.
+    /// Forms of loopback hosts, including plain integers: 2130706433 is 127.0.0.1.
     const LOOPBACK: [&str; 6] = [
         "127.0.0.1",
         "2130706433",

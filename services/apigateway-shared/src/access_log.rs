@@ -162,7 +162,8 @@ async fn put(
     let cx = cx.in_account(account);
     let cx = match role {
         Some(role) => assume_role(&cx, role)?,
-        // `authorize_destination` checked the caller that chose the log group.
+        // Without a role, write as the service itself. This is safe because `authorize_destination`
+        // checked the permissions of the caller that chose the log group.
         None => {
             let streams = cx.arn("logs", &format!("log-group:{group}:*"));
             let actions = &["logs:CreateLogStream", "logs:PutLogEvents"];

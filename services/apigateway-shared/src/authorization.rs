@@ -29,8 +29,8 @@ pub struct InvokeRequest<'a> {
     cx: &'a Context,
     headers: &'a HeaderMap,
     arn: String,
-    /// The ARN without empty segments, if it differs. Routers and servers treat `/a//b/` as `/a/b`,
-    /// so a Deny for the latter also applies to the former.
+    /// The ARN without empty path segments, if it differs. Routers and servers treat `/a//b/` as
+    /// `/a/b`, so a Deny for `/a/b` must also apply to `/a//b/`.
     normalized_arn: Option<String>,
 }
 

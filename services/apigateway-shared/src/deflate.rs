@@ -9,8 +9,9 @@ use flate2::{Compress, Compression, FlushCompress, Status};
 const STEP_BYTES: usize = 16 << 10;
 
 thread_local! {
-    /// A compressor has some hundred kilobytes of aligned memory, which glibc seldom reuses. With a
-    /// new compressor for each write, 500 new APIs left 25 to 50 MB behind.
+    /// One compressor per thread, reused across calls. A compressor allocates some hundred
+    /// kilobytes of aligned memory, which glibc seldom reuses: with a new compressor for each
+    /// write, creating 500 APIs left 25 to 50 MB allocated.
     static COMPRESSOR: RefCell<Compress> = RefCell::new(Compress::new(Compression::default(), false));
 }
 

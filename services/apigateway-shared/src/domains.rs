@@ -36,7 +36,8 @@ pub fn check_name(cx: &Context, kind: &str, name: &str) -> Result<(), DomainErro
     if cx.is_cluster_domain(name) {
         return Err(DomainError::Reserved);
     }
-    // An exact name takes precedence over a wildcard, so it would take the wildcard's requests.
+    // Also check for a wildcard domain that covers this name. An exact name takes precedence, so it
+    // would steal requests from the wildcard's owner.
     let (_, parent) = name.split_once('.').unwrap_or_default();
     let wildcard = format!("*.{parent}");
     let mirror = cx.platform.mirror();

@@ -8,15 +8,12 @@ use serde_json::Value;
 /// A request to an integration endpoint.
 #[derive(Debug)]
 pub struct EndpointRequest {
-    /// The HTTP method.
     pub method: String,
     /// The URI without the parameters in `query`.
     pub uri: String,
     /// The query parameters, in order.
     pub query: Vec<(String, String)>,
-    /// The headers.
     pub headers: HeaderMap,
-    /// The body.
     pub body: Bytes,
 }
 
@@ -25,11 +22,10 @@ pub struct EndpointRequest {
 pub struct EndpointResponse {
     /// The HTTP status.
     pub status: u16,
-    /// The headers.
     pub headers: HeaderMap,
-    /// The body.
     pub body: Bytes,
-    /// The text that selection patterns are matched against, if it is not the status.
+    /// The text that the selection patterns of integration responses are matched against, such as a
+    /// function's error. If `None`, they are matched against the status code.
     pub selected_by: Option<String>,
 }
 
@@ -46,8 +42,8 @@ impl EndpointResponse {
         }
     }
 
-    /// Builds a response from a function's payload. Selection patterns are matched against the
-    /// function's error.
+    /// Builds a response from a function's payload. If the function failed, its error is the text
+    /// that selection patterns are matched against.
     pub fn from_function_payload(payload: Bytes) -> Self {
         let response: Value = hearth_core::json::from_slice(&payload).unwrap_or_default();
         let error = response["errorMessage"].as_str().unwrap_or_default();

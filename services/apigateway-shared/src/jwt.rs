@@ -23,8 +23,8 @@ const KEYS_MS: u64 = 2 * 3_600_000;
 /// issuer must not delay every request.
 const AGAIN_MS: u64 = 30_000;
 
-/// How far an issuer's clock may be ahead, in seconds. Other gateways are issuers, too. The limit
-/// is Hearth's own.
+/// How far an issuer's clock may be ahead of this gateway's, in seconds. This also covers tokens
+/// issued by other gateways. The limit is Hearth's own.
 const AHEAD_S: f64 = 60.0;
 
 /// The maximum number of issuers with cached keys. The limit is Hearth's own.
@@ -63,7 +63,7 @@ impl IssuerKeyCache {
 /// The reason why a token is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenRejection {
-    /// The text describes the reason in `WWW-Authenticate`.
+    /// The token is invalid. The string is the reason reported in the `WWW-Authenticate` header.
     Invalid(&'static str),
     /// The token has expired. REST APIs have a separate message for this.
     Expired,
@@ -110,7 +110,8 @@ pub async fn check(
         .find(id)
         .and_then(|key| DecodingKey::from_jwk(key).ok());
     let key = key.ok_or(TokenRejection::Invalid("the token has an unknown key"))?;
-    // The library uses its own clock, so `claims` checks the times.
+    // Disable the JWT library's expiry check, because it uses its own clock instead of the
+    // platform's. `validate_claims` checks the times.
     let mut validation = Validation::new(header.alg);
     validation.validate_exp = false;
     validation.validate_aud = false;
@@ -152,7 +153,7 @@ async fn keys(cx: &Context, cache: &IssuerKeyCache, issuer: &str, id: &str) -> O
         serde_json::from_value::<JwkSet>(read(cx, place).await?).ok()
     };
     let read = read.await.map(Arc::new);
-    // A failed attempt may have taken a long time.
+    // Read the clock again, because a failed fetch may have taken a long time.
     let tried_ms = cx.platform.unix_ms();
     let new = match read {
         Some(keys) => CachedKeys {
@@ -160,7 +161,8 @@ async fn keys(cx: &Context, cache: &IssuerKeyCache, issuer: &str, id: &str) -> O
             read_ms: now_ms,
             keys: Some(keys),
         },
-        // A short failure of the issuer does not lock out all clients.
+        // Keep the old keys if the fetch fails, so that a brief outage of the issuer does not lock
+        // out all clients.
         None => CachedKeys {
             tried_ms,
             ..known.unwrap_or_default()

@@ -26,7 +26,8 @@ pub struct Mapping {
     /// The name of the new parameter.
     pub name: String,
     from: ValueSource,
-    /// The largest body that this mapping reads. For a larger one it has no value.
+    /// The largest body that this mapping reads, in bytes. For a larger body, the mapping yields no
+    /// value.
     body_max_bytes: usize,
 }
 
@@ -39,7 +40,7 @@ enum ValueSource {
     Context(String),
     StageVariable(String),
     Path(String),
-    /// The name, and whether all values are used.
+    /// A query parameter: its name, and whether the mapping uses all of its values instead of one.
     Query(String, bool),
     Header(String, bool),
     Body,
@@ -54,9 +55,7 @@ pub struct MappingInput<'a> {
     pub path: &'a Map<String, Value>,
     /// The query parameters, in order.
     pub query: &'a [(String, String)],
-    /// The headers.
     pub headers: &'a HeaderMap,
-    /// The body.
     pub body: &'a [u8],
     /// The object `$context`.
     pub context: &'a Value,
@@ -206,8 +205,8 @@ fn scalar(value: &Value) -> Option<String> {
     }
 }
 
-/// The maximum size of a setting after variable expansion. Each variable may be long, and may be
-/// repeated thousands of times.
+/// The maximum size of a setting after stage variables are expanded. A limit is needed because each
+/// variable may be long, and may be repeated thousands of times.
 pub const EXPANDED_MAX_BYTES: usize = 256 << 10;
 
 /// Replaces `${stageVariables.name}` in a text.

@@ -13,8 +13,8 @@ pub fn endpoint_configuration(document: &Value) -> Option<&Value> {
     places.find_map(|place| place.get(ENDPOINT))
 }
 
-/// Returns `disableExecuteApiEndpoint` of a document, if it has it. Templates write flags as
-/// strings too. Any value but false disables the endpoint.
+/// Returns the `disableExecuteApiEndpoint` flag of an OpenAPI document, if present. Templates may
+/// write the flag as a string, so any value other than `false` or `"false"` disables the endpoint.
 pub fn disables_default_endpoint(document: &Value) -> Option<bool> {
     let value = endpoint_configuration(document)?.get("disableExecuteApiEndpoint")?;
     let is_false = |text: &str| text.eq_ignore_ascii_case("false");

@@ -1,8 +1,8 @@
-//! The roles of integrations and authorizers.
+//! The IAM roles of integrations and authorizers.
 //!
-//! A caller needs `iam:PassRole` whenever it decides which request API Gateway sends with a role.
-//! That is so if it sets the role, if it changes the target, and if it changes the stage variables
-//! that either one reads. Source:
+//! A caller needs `iam:PassRole` whenever it influences a request that API Gateway sends with a
+//! role: when it sets the role, changes the request's target, or changes stage variables that the
+//! role or the target refers to. Source:
 //! <https://docs.aws.amazon.com/IAM/latest/UserGuide/id_roles_use_passrole.html>
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use crate::mapping::expand_stage_variables;
 
 /// The service principal of API Gateway.
 pub const PRINCIPAL: &str = "apigateway.amazonaws.com";
-/// The credentials of an integration that uses those of the client.
+/// The special `credentials` value that makes an integration use the client's own credentials.
 pub const CALLER_CREDENTIALS: &str = "arn:aws:iam::*:user/*";
 
 /// The members of integrations and authorizers that name a role, in both versions of the API.
@@ -24,8 +24,9 @@ const ROLE_MEMBERS: [&str; 4] = [
     "CredentialsArn",
     "AuthorizerCredentialsArn",
 ];
-/// The members that do not affect the request that is sent with the role. All other members are
-/// part of the target. Case is ignored, because the two versions differ in it.
+/// The integration and authorizer members that do not affect the request that is sent with the
+/// role. A change to any other member needs `iam:PassRole`. Names are compared case-insensitively,
+/// because API Gateway v1 and v2 capitalize them differently.
 const UNRELATED_MEMBERS: [&str; 8] = [
     "authorizerResultTtlInSeconds",
     "cacheKeyParameters",
@@ -77,7 +78,8 @@ impl RoleUses {
         let mut changed = all.filter(|(key, used)| before.0.get(*key) != Some(used));
         changed.try_for_each(|(_, used)| {
             if used.role.contains("${") {
-                // A variable can expand to any role.
+                // Require permission to pass every role, because a stage variable can expand to any
+                // role.
                 authorize_pass(cx, "*")
             } else {
                 authorize_pass(cx, &used.role)

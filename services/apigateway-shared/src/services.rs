@@ -77,7 +77,7 @@ async fn operation(
     } else {
         members(cx, service, name, &fields)?
     };
-    // A queue is named by its path.
+    // For SQS, the path in the integration URI identifies the queue.
     if service == "sqs" && kind == "path" && !rest.is_empty() {
         let url = format!("https://sqs.{}.amazonaws.com/{rest}", cx.region);
         input.entry("QueueUrl").or_insert(url.into());
@@ -86,7 +86,7 @@ async fn operation(
     Ok(if is_json {
         EndpointResponse::json(200, &output.into())
     } else {
-        // This is how form-based services respond to clients that accept JSON.
+        // Wrap the output as AWS's query protocol services do for clients that accept JSON.
         EndpointResponse::json(
             200,
             &json!({
@@ -189,7 +189,8 @@ async fn object(
         .check(action, &format!("arn:aws:s3:::{name}"))?;
     let query = encode_pairs(sent.query.iter().map(|(name, value)| (name, value)));
     let mark = if query.is_empty() { "" } else { "?" };
-    // Parameters from headers and queries are unescaped strings, such as a key with `?` or `#`.
+    // Percent-encode the path, because values mapped from headers and queries are not escaped, and
+    // an object key may contain `?` or `#`.
     let address = utf8_percent_encode(path, PATH);
     let mut request = Request::builder()
         .method(sent.method.as_str())

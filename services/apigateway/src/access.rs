@@ -30,7 +30,7 @@ pub(crate) fn authorize<'a>(
     })
 }
 
-/// Returns the path of an operation with the values of its labels.
+/// Returns an operation's URI path, with its placeholders replaced by the request's values.
 fn path(operation: &Operation, members: &InputMembers) -> String {
     let mut path = String::new();
     for segment in operation.segments {
@@ -68,7 +68,7 @@ pub(crate) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
             ["restapis", api, ..] => cx.tags::<RestApi>(api).await,
             ["apikeys", key] => cx.tags::<ApiKey>(key).await,
             ["usageplans", plan, ..] => cx.tags::<UsagePlan>(plan).await,
-            // The other version of API Gateway handles the remaining paths and domains.
+            // API Gateway v2 handles all other paths, and the domains that are not found here.
             ["domainnames", name, ..] => Ok(cx.get::<Domain>(name).await?.map(|found| found.tags)),
             _ => Ok(None),
         }

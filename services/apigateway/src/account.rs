@@ -13,7 +13,7 @@ use crate::errors::{bad_request, missing};
 use crate::model::{GetAccountRequest, UpdateAccountRequest};
 use crate::patches::{self, PatchField, PatchFieldKind, field};
 
-/// The name of the only document.
+/// The name of the single document that holds an account's settings.
 const ACCOUNT: &str = "account";
 
 const LOG_ROLE: &str = "cloudwatchRoleArn";
@@ -49,7 +49,8 @@ pub(crate) async fn update_account(
     let found = cx.get::<Account>(ACCOUNT).await?;
     let mut account = found.map_or_else(fresh, |found| found.value.0);
     let old_role = role_of(&account);
-    // Usage plans are always enabled, but old clients still request them.
+    // Ignore patches to `features`. Old clients still send them to enable usage plans, which are
+    // always enabled.
     let patches: Vec<_> = patches
         .into_iter()
         .filter(|patch| !patches::is_whole(patch, "features"))
@@ -60,7 +61,8 @@ pub(crate) async fn update_account(
     match role_of(&account) {
         role if role == old_role => {}
         Some(role) => authorize_pass(cx, &role)?,
-        // Without the role, the platform writes to the log groups that stages already name.
+        // Removing the role needs this permission, because the platform itself then writes to the
+        // log groups that stages already name.
         None => cx.permissions.check("logs:CreateLogDelivery", "*")?,
     }
     let mut plan = cx.plan();
@@ -78,7 +80,7 @@ pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
     TagError::TooMany => bad_request("The number of tags exceeds the limit of 50."),
     _ => bad_request(error.to_string()),
 })
-// CloudFormation marks the APIs of its stacks.
+// Allow this reserved tag prefix, because CloudFormation tags the APIs of its stacks with it.
 .allowing("aws:cloudformation:");
 
 /// Changes or lists the tags of a resource such as `arn:aws:apigateway:us-east-1::/restapis/abc`.

@@ -198,7 +198,8 @@ pub(crate) fn checked_policy(cx: &Context, id: &str, policy: &str) -> Result<Val
     Ok(policy.into())
 }
 
-/// Checks the settings of an API, and removes what AWS does not return.
+/// Validates the settings of an API, and removes an empty `binaryMediaTypes` list, which AWS does
+/// not return.
 pub(crate) fn check(api: &mut Entity) -> Result<(), Error> {
     let size = api.get("minimumCompressionSize").map(Value::as_i64);
     if size

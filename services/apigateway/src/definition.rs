@@ -155,9 +155,9 @@ impl Definition {
 /// An API loaded from the store.
 #[derive(Debug)]
 pub(crate) struct LoadedApi {
-    /// The document.
+    /// The API's stored document, with its settings.
     pub(crate) found: StoredDocument<RestApi>,
-    /// The definition.
+    /// The API's resources, models and other parts.
     pub(crate) definition: Definition,
 }
 

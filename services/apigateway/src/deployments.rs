@@ -223,7 +223,8 @@ pub(crate) async fn delete_deployment(
         let mut is_served = false;
         cx.each::<Stage>(&format!("{api}/"), |stage| {
             is_served |= stages::deployments(&stage.value.0).any(|served| served == id);
-            // Ensures that none of these stages switches to the deployment concurrently.
+            // Make the transaction fail if a stage changes concurrently, because the stage could
+            // switch to the deployment being deleted.
             plan.unchanged(&stage);
         })
         .await?;

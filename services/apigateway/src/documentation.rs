@@ -67,7 +67,7 @@ pub(crate) async fn get_documentation_parts(
             };
             is("type", &input.type_) && is("path", &input.path) && is("name", &input.name_query)
         });
-    // Sorted by location.
+    // Sort the documentation parts by location.
     let parts = parts.map(|(id, part)| {
         let of = |member: &str| {
             part["location"][member]

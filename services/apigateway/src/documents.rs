@@ -1,7 +1,8 @@
-//! The stored documents, and the gateways' views of them.
+//! The stored documents of REST APIs, and the gateways' views of them.
 //!
-//! An API is one document with its settings, and one large value with its definition. A deployment
-//! is a document and a copy of both. A request is served from the copy.
+//! An API is stored as one document with its settings, plus one chunked value with its definition.
+//! A deployment is a document plus a snapshot of those settings and that definition. Client
+//! requests are served from the snapshot.
 
 use hearth_kit::{DocumentType, StoredDocument, WatchedDocument};
 use serde::{Deserialize, Serialize};
@@ -22,7 +23,8 @@ impl DocumentType for RestApi {
     const KIND: &'static str = "apigateway/api";
 }
 
-/// The settings of an API that apply without a deployment. All others are in the deployment.
+/// The settings of an API that take effect immediately. All other settings take effect only through
+/// a deployment.
 #[derive(Debug)]
 pub(crate) struct ApiEndpoint {
     id: String,
@@ -67,8 +69,8 @@ impl DocumentType for Deployment {
     const KIND: &'static str = "apigateway/deployment";
 }
 
-/// Defines a stored type that wraps an entity in AWS's response format. Gateways watch it in the
-/// same form.
+/// Defines a document type that wraps an entity in AWS's response format. The gateways' mirrored
+/// view of the document is the same entity.
 macro_rules! stored {
     ($($(#[$doc:meta])* $name:ident = $kind:literal;)+) => {$(
         $(#[$doc])*
@@ -114,7 +116,7 @@ impl DocumentType for Stage {
     const KIND: &'static str = "apigateway/stage";
 }
 
-/// The view has one more member, the revision of the document.
+/// The view of a stage is its entity plus a `revision` member with the document's revision.
 impl WatchedDocument for Stage {
     type View = Entity;
 

@@ -25,7 +25,7 @@ use crate::patches::{self, PatchField, PatchFieldKind, field};
 /// "Public custom domain names per account per Region 120".
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/limits.html>
 const DOMAINS_MAX: u32 = 120;
-/// The path of a mapping without a path.
+/// The base path that AWS reports for a mapping with an empty path.
 const NO_PATH: &str = "(none)";
 
 const FIELDS: &[PatchField] = &[
@@ -121,7 +121,8 @@ fn new_domain(cx: &Context, name: &str, members: Map<String, Value>) -> Result<E
     domain.set("domainNameArn", arn(cx, name));
     domain.set("domainNameStatus", "AVAILABLE");
     domain.set("endpointConfiguration", endpoint);
-    // These are AWS's hosted zones: CloudFront has one, and API Gateway one for each region.
+    // Report a made-up target host in AWS's format, with AWS's hosted zone id. CloudFront has one
+    // hosted zone, and API Gateway has one per region.
     let target = new_id(cx, 10);
     if is_edge {
         let host = format!("d{target}.cloudfront.net");
@@ -291,7 +292,7 @@ pub(crate) async fn update_base_path_mapping(
         let found = cx.get::<BasePath>(&name).await?.ok_or_else(no_mapping)?;
         let mut mapping = found.value.0.clone();
         patches::replace_only(&mut mapping, &patches, MAPPING_FIELDS)?;
-        // Patch paths spell this member differently.
+        // Patch paths spell this member `restapiId`, while responses spell it `restApiId`.
         if let Some(api) = mapping.remove("restapiId") {
             mapping.set("restApiId", api);
         }

@@ -179,7 +179,8 @@ pub(crate) fn new_id(cx: &Context, length: usize) -> String {
     while id.len() < length {
         let mut bytes = [0; 16];
         cx.platform.fill_random(&mut bytes);
-        // 252 is the largest multiple of 36 in a byte, so that all letters are equally likely.
+        // Discard bytes of 252 and above to avoid modulo bias, because 252 is the largest multiple
+        // of 36 that fits in a byte.
         let fair = bytes.iter().filter(|byte| **byte < 252);
         let letters = fair.map(|byte| char::from(LETTERS[usize::from(byte % 36)]));
         id.extend(letters.take(length - id.len()));

@@ -178,7 +178,7 @@ fn check_arn(kind: &str, uri: &str) -> Result<(), Error> {
     if !uri.starts_with("arn:") {
         return Err(bad_request("Invalid ARN specified in the request"));
     }
-    // The URI has the integrated service in the place of the account.
+    // An integration URI has the target service's name in the account field of the ARN.
     let arn = Arn::parse_for("apigateway", uri).unwrap_or_default();
     let (service, rest) = (arn.account, arn.resource);
     if !rest.starts_with("path/") && !rest.starts_with("action/") {
@@ -186,7 +186,7 @@ fn check_arn(kind: &str, uri: &str) -> Result<(), Error> {
             "AWS ARN for integration must contain path or action",
         ));
     }
-    // The second path is that of streamed responses.
+    // The `2021-11-15` path is for invocations with response streaming.
     let paths = ["path/2015-03-31/functions/", "path/2021-11-15/functions/"];
     let is_function = service == "lambda" && paths.iter().any(|path| rest.starts_with(path));
     if kind == "AWS_PROXY"

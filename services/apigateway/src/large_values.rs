@@ -71,8 +71,8 @@ impl ChunkedValueRef {
         }
     }
 
-    /// Deletes the chunks of a value that no document refers to, because another writer was faster.
-    /// The same happens to the chunks of a deleted API.
+    /// Deletes the chunks of a value that no document refers to, because its write lost a conflict
+    /// or its API was deleted.
     pub(crate) async fn discard(&self, cx: &Context) -> Result<(), Error> {
         let mut plan = cx.plan();
         self.remove(&mut plan);
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_value_has_as_many_parts_as_it_needs() {
-        // A multiplicative generator, whose output does not compress.
+        // Generate pseudo-random data, so that the value does not shrink when it is compressed.
         let mut state = 1_u64;
         let mut draw = || {
             state = state

@@ -204,9 +204,9 @@ fn add_account_operations(service: Service) -> Service {
         )
 }
 
-/// Checks the constraints of an input. API Gateway has its own rules for the error message: members
-/// of the body come first, and are prefixed with the input's name: `putIntegrationInput.type`. The
-/// values of maps may be null.
+/// Checks an input against the constraints of the API model. API Gateway formats the error message
+/// in its own way: members of the body come first, and are prefixed with the input's name, as in
+/// `putIntegrationInput.type`. It also allows null as a map value.
 fn validate(operation: &'static Operation, members: &InputMembers) -> Result<(), Error> {
     const NOT_NULL: &str = "Member must not be null]";
     let Some(shape) = operation.input else {

@@ -101,7 +101,8 @@ pub(crate) async fn put_method(
     .await
 }
 
-/// Checks what a method refers to, and removes what AWS does not return.
+/// Checks that the entities that a method refers to exist, such as its authorizer. Also removes the
+/// members that AWS does not return.
 fn check(definition: &Definition, method: &mut Entity) -> Result<(), Error> {
     let kind = method
         .text("authorizationType")

@@ -83,7 +83,8 @@ pub(crate) async fn get_model(cx: &Context, input: GetModelRequest) -> Result<En
     model.cloned().ok_or_else(|| no_model(&name))
 }
 
-/// Reports a missing API as a missing part of that API.
+/// Replaces the not-found error for an API with `part`, the not-found error for the requested part
+/// of the API. Other errors are unchanged.
 fn as_missing(error: Error, part: Error) -> Error {
     if error.code() == part.code() {
         part

@@ -1,8 +1,8 @@
-//! Patches: `[{"op": "replace", "path": "/description", "value": "new"}]`.
+//! Applies patch operations such as `[{"op": "replace", "path": "/description", "value": "new"}]`.
 //!
 //! API Gateway has its own rules for each entity type: which paths exist, which operations a path
-//! supports, and the error messages. Here a table of fields describes an entity type.
-//! <https://docs.aws.amazon.com/apigateway/latest/api/patch-operations.html>
+//! supports, and the error messages. In this module, a table of fields describes these rules for
+//! each entity type. <https://docs.aws.amazon.com/apigateway/latest/api/patch-operations.html>
 
 use hearth_kit::Error;
 use serde_json::{Value, json};
@@ -25,13 +25,14 @@ pub(crate) struct PatchField {
 pub(crate) enum PatchFieldKind {
     /// A string. An empty value removes it.
     Text,
-    /// `true`, or false for any other value.
+    /// A boolean. Any value other than `true` means false.
     Flag,
     /// An integer.
     Whole,
-    /// Strings by name: `/requestTemplates/application~1json`.
+    /// A map of strings, with the key in the patch path: `/requestTemplates/application~1json`.
     Texts,
-    /// Flags by name: `/requestParameters/method.request.header.a`.
+    /// A map of booleans, with the key in the patch path:
+    /// `/requestParameters/method.request.header.a`.
     Flags,
     /// A list of strings, addressed by value in the path: `/binaryMediaTypes/image~1png`.
     List,
@@ -45,7 +46,7 @@ pub(crate) const fn field(name: &'static str, kind: PatchFieldKind) -> PatchFiel
 /// One operation of a patch.
 #[derive(Clone, Debug)]
 pub(crate) struct Patch<'a> {
-    /// `replace`, for example.
+    /// The kind of operation, such as `replace`.
     pub(crate) op: &'a str,
     /// The path as the client wrote it.
     pub(crate) path: &'a str,
@@ -82,7 +83,7 @@ fn names(path: &str) -> Vec<String> {
         .collect()
 }
 
-/// Returns the value of a patch in the type of its member.
+/// Converts the string value of a patch to the JSON type of the member that it changes.
 pub(crate) fn value(kind: PatchFieldKind, text: &str) -> Value {
     match kind {
         PatchFieldKind::Text | PatchFieldKind::Texts | PatchFieldKind::List if text.is_empty() => {

@@ -94,11 +94,11 @@ fn is_valid_segment(part: &str) -> bool {
 /// How much detail about its methods is returned with a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MethodDetail {
-    /// No methods, as after a creation.
+    /// No methods are returned, as in the response to `CreateResource`.
     Nothing,
-    /// The names of the methods.
+    /// Only the names of the methods are returned.
     Names,
-    /// The methods, by `embed=methods`.
+    /// The full methods are returned, because the request has `embed=methods`.
     Methods,
 }
 

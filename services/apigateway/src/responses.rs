@@ -19,7 +19,8 @@ const FIELDS: &[PatchField] = &[
     field("statusCode", PatchFieldKind::Text),
 ];
 
-/// The types of gateway responses, with their statuses. The last two have none.
+/// The types of gateway responses, with their default status codes. The last two types have no
+/// default status.
 pub(crate) const TYPES: [(&str, &str); 21] = [
     ("ACCESS_DENIED", "403"),
     ("API_CONFIGURATION_ERROR", "500"),

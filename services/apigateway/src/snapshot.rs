@@ -8,8 +8,8 @@ use crate::entity::Entity;
 /// An API as it was when it was deployed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Snapshot {
-    /// The settings.
+    /// The API's settings at the time of the deployment.
     pub(crate) api: Entity,
-    /// The definition.
+    /// The API's resources, models and other parts at the time of the deployment.
     pub(crate) definition: Definition,
 }

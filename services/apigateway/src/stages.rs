@@ -74,8 +74,9 @@ pub(crate) async fn create_stage(
     Err(too_many_writers())
 }
 
-/// Checks the permissions for the settings of a stage that act on other services: the log group of
-/// its access log, and the variables that roles and their targets read.
+/// Checks the caller's permissions for the stage settings that affect other services: the log group
+/// of the access log, and the stage variables that are used in roles or in the targets that roles
+/// call.
 pub(crate) async fn authorize_change(
     cx: &Context,
     api: &str,
@@ -99,7 +100,8 @@ pub(crate) async fn authorize_change(
         return Ok(());
     }
     for id in deployments(after) {
-        // The caller checks a deployment that is created together with the stage.
+        // Skip a deployment that is not stored yet, because it is being created together with the
+        // stage. The calling function checks that one itself.
         let Some(found) = cx.get::<Deployment>(&format!("{api}/{id}")).await? else {
             continue;
         };

@@ -49,7 +49,7 @@ fn api(cx: &Context) -> Map<String, Value> {
     place.as_object().unwrap().clone()
 }
 
-/// Returns an object with the members of both.
+/// Merges the members of two JSON objects.
 pub(crate) fn merged(one: &Value, other: Value) -> Value {
     let mut all = one.as_object().unwrap().clone();
     all.extend(other.as_object().unwrap().clone());
@@ -94,7 +94,8 @@ fn an_api_has_defaults_and_changes_by_patches() {
         json!(["REGIONAL"])
     );
     assert_eq!(changed["binaryMediaTypes"], json!(["image/png"]));
-    // The quotes are escaped, and the short resource is expanded.
+    // In the returned policy, the quotes are escaped, and `execute-api:/` is expanded to the full
+    // ARN.
     let shown = changed["policy"].as_str().unwrap();
     let arn = format!(
         "arn:aws:execute-api:us-east-1:123456789012:{}/*",

@@ -40,7 +40,8 @@ const AT_A_TIME: usize = 50;
 pub(crate) struct KeyUsage {
     /// The request count per day, keyed by days since 1970.
     days: BTreeMap<i64, i64>,
-    /// The requests that UpdateUsage granted beyond the limit, and the first day of their period.
+    /// The number of extra requests that UpdateUsage granted beyond the quota, and the first day of
+    /// the quota period that they apply to.
     #[serde(default)]
     extra: (i64, i64),
 }

@@ -1,5 +1,6 @@
-//! VPC links: connections to load balancers in a private network. Hearth clusters have neither, so
-//! no link ever exists. Integrations reach private servers without one, if the operator allows it.
+//! VPC links: connections to load balancers in a private network. Hearth has neither VPCs nor load
+//! balancers, so no link ever exists. Integrations reach private servers without a link, if the
+//! operator allows it.
 
 use hearth_kit::{Context, Error};
 
@@ -14,7 +15,8 @@ fn no_link() -> Error {
     missing("Invalid Vpc Link identifier specified")
 }
 
-/// Always fails. AWS's validation errors take precedence.
+/// Always fails, because Hearth has no VPC links. Invalid input still gets AWS's validation error
+/// first.
 pub(crate) async fn create_vpc_link(
     _: &Context,
     input: CreateVpcLinkRequest,

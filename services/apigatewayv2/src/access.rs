@@ -20,7 +20,8 @@ pub(crate) fn authorize<'a>(
         }
         let action = format!("apigateway:{}", operation.method);
         let mut arn = resource(&cx.region, operation.uri, &members.named);
-        // Handlers ignore the case of domain names.
+        // Lowercase the domain name in the ARN, because the handlers ignore its case. Otherwise a
+        // different spelling could bypass a policy.
         if let Some(name) = text(&members.named, "DomainName") {
             let path = format!("/domainnames/{name}");
             arn = arn.replacen(&path, &path.to_ascii_lowercase(), 1);
@@ -55,7 +56,8 @@ pub(crate) fn resources(_: ArnScope<'_>, _: &str, _: &Map<String, Value>) -> Vec
 /// Returns the tags of a resource. The parts of an API inherit its tags, and a stage adds its own.
 pub(crate) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
     Box::pin(async move {
-        // The tag handlers read only the path of the ARN.
+        // For `/tags/ARN`, use only the path of the inner ARN, because the tag handlers ignore the
+        // rest too.
         let tagged = arn
             .resource
             .strip_prefix("/tags/")

@@ -19,7 +19,7 @@ use crate::program::route_key;
 use crate::responses::{bad_request, build_response, format_timestamp, list, not_found, too_many};
 use crate::{rules, stages};
 
-/// The length of the IDs.
+/// The length of generated API IDs, in characters.
 const ID: usize = 10;
 /// The maximum number of APIs per account. Source:
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/http-api-quotas.html>
@@ -244,7 +244,8 @@ pub(crate) fn update<'a>(
     Box::pin(async move {
         let id = id_of(&members);
         let mut members = members.named;
-        // CloudFormation sends all properties of an API. These have operations of their own.
+        // Ignore `ProtocolType` and `Tags`. CloudFormation sends all properties of an API, but
+        // UpdateApi does not change these two.
         members.retain(|name, _| !["ProtocolType", "Tags"].contains(&name.as_str()));
         let quick = QUICK.map(|name| members.remove(name));
         if quick.iter().any(Option::is_some) {
@@ -314,7 +315,8 @@ pub(crate) fn delete<'a>(
     Box::pin(async move {
         let id = id_of(&members);
         let prefix = format!("{id}/");
-        // A transaction has at most 100 writes. Each attempt deletes some of the deployments.
+        // Delete the deployments in batches, one per attempt, because a transaction has at most 100
+        // writes.
         for mut plan in cx.attempts() {
             let api = ApiUpdate::read(cx, &id).await?;
             let (deployments, more) = cx.scan::<Deployment>(&prefix, None, DELETED).await?;

@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use crate::documents::{Api, Definition, Deployment, MemberMap, Stage, text};
 use crate::responses::{bad_request, format_timestamp, not_found};
 
-/// The maximum size of a stored definition, in bytes. The limit is Hearth's own. A transaction
-/// contains the definition twice, and is limited to 160 KB. A definition is compressed to about a
-/// tenth.
+/// The maximum size of a stored API definition after compression, in bytes. The limit is Hearth's
+/// own: a transaction is limited to 160 KB, and contains the definition twice (for the API and for
+/// a deployment). Compression reduces a definition to about a tenth.
 const STORED_MAX_BYTES: usize = 60_000;
 /// The maximum number of stages. AWS's quota is 10.
 pub(crate) const STAGES_MAX: usize = 30;
@@ -25,7 +25,7 @@ pub(crate) struct ApiUpdate {
     pub(crate) api: StoredDocument<Api>,
     pub(crate) definition: StoredDocument<Definition>,
     pub(crate) stages: Vec<StoredDocument<Stage>>,
-    /// The uses of roles in the stored definition.
+    /// The roles that the stored definition uses, to detect which changes need `iam:PassRole`.
     stored_roles: RoleUses,
 }
 
@@ -97,7 +97,8 @@ impl ApiUpdate {
         description: Option<Option<&str>>,
     ) -> Result<String, Error> {
         let is_automatic = description.is_none();
-        // The letter marks automatic deployments, which are deleted by the next one.
+        // The ID's first letter marks a deployment as automatic or manual, because an automatic
+        // deployment is deleted when the next one replaces it.
         let id = format!("{}{}", if is_automatic { "a" } else { "m" }, id(cx, 5));
         let members = json!({
             "DeploymentId": id,

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 const SERVICE: &str = "apigatewayv2";
 
-/// Returns the row of a resource that belongs to an API.
+/// Describes the CRUD operations of a resource type that belongs to an API.
 const fn api_child_row(noun: &'static str, id: &'static str) -> CrudResource {
     CrudResource {
         service: SERVICE,
@@ -25,7 +25,8 @@ const AUTHORIZER: CrudResource = api_child_row("Authorizer", "AuthorizerId");
 const INTEGRATION: CrudResource = api_child_row("Integration", "IntegrationId");
 const STAGE: CrudResource = api_child_row("Stage", "StageName");
 
-/// Builds the type of a part of an API's definition: name, row, attributes.
+/// Defines the CloudFormation resource type for a part of an API's definition, from its type name,
+/// CRUD description and attributes.
 macro_rules! part {
     ($name:literal, $row:expr, $attributes:expr) => {
         ResourceHandlers {
@@ -145,7 +146,8 @@ const TYPES: &[ResourceHandlers] = &[
     ),
 ];
 
-/// Resets the removed properties that an import would leave in effect.
+/// Resets properties that were removed from the template, because reimporting the OpenAPI document
+/// would leave their old values in effect.
 async fn reset_overrides(job: &ResourceJob<'_>) -> Result<(), CallError> {
     if job.is_removed("DisableExecuteApiEndpoint") {
         let input = json!({ "ApiId": job.id(), "DisableExecuteApiEndpoint": false });
@@ -181,7 +183,7 @@ async fn api(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
                 let input = json!({ "ResourceArn": arn, "Tags": job.tag_map() });
                 job.call(SERVICE, "TagResource", input).await?;
             }
-            // Explicit properties override the document.
+            // Properties set in the template override those in the OpenAPI document.
             let own: Vec<&str> = [
                 "Name",
                 "Description",
@@ -257,7 +259,7 @@ async fn create_authorizer(job: &ResourceJob<'_>) -> Result<PhysicalResource, Ca
     AUTHORIZER.create_with(job, input).await
 }
 
-/// Builds the state reader of a type whose operations have its noun in their names.
+/// Builds the `ReadOperations` of a resource type whose operation names contain the given noun.
 macro_rules! http {
     ($noun:literal) => {
         ReadOperations::new(
@@ -302,8 +304,8 @@ fn tags(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget>
     Some(TagOperations::listed_by("apigatewayv2", "GetTags", "ResourceArn").for_resource(&arn))
 }
 
-/// Returns the properties with the response parameters of an integration as the operations expect
-/// them: a map from destination to source for each status. Templates have lists.
+/// Converts an integration's `ResponseParameters` property from the lists that templates use to the
+/// form that the API expects: for each status, a map from destination to source.
 fn with_parameter_maps(properties: &Map<String, Value>) -> Map<String, Value> {
     let mut properties = properties.clone();
     let statuses = properties

@@ -119,11 +119,12 @@ impl WatchedDocument for Deployment {
 pub(crate) enum PartKind {
     Authorizer,
     Integration,
-    /// The ID of a response is prefixed with its integration's ID: `INTEGRATION/RESPONSE`.
+    /// An integration response. Its ID is prefixed with its integration's ID:
+    /// `INTEGRATION/RESPONSE`.
     IntegrationResponse,
     Model,
     Route,
-    /// The ID of a response is prefixed with its route's ID: `ROUTE/RESPONSE`.
+    /// A route response. Its ID is prefixed with its route's ID: `ROUTE/RESPONSE`.
     RouteResponse,
 }
 
@@ -195,7 +196,8 @@ impl Definition {
         uses
     }
 
-    /// Whether the definition is small enough to be read again.
+    /// Whether the definition's JSON is below `DEFINITION_MAX_BYTES`. A larger one could be stored,
+    /// but not read back.
     pub(crate) fn fits(&self) -> bool {
         let json = serde_json::to_vec(&self.0).unwrap_or_default();
         u64::try_from(json.len()).is_ok_and(|bytes| bytes < DEFINITION_MAX_BYTES)

@@ -40,8 +40,8 @@ fn shown(cx: &Context, found: &StoredDocument<Domain>) -> MemberMap {
     members
 }
 
-/// Adds the members that AWS reports for each endpoint of a domain. A client reaches a domain when
-/// its DNS record points to the gateways.
+/// Adds the members that AWS reports for each endpoint configuration of a domain. They are
+/// informational: clients reach the domain only if its DNS record points to the gateways.
 fn complete(members: &mut MemberMap, region: &str) {
     let name = name_of(members);
     let configurations = members.get_mut("DomainNameConfigurations");

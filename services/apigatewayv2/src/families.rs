@@ -9,7 +9,7 @@ pub(crate) struct PartFamily {
     pub(crate) kind: PartKind,
     /// The name in operations, such as `Route` in `CreateRoute` and `GetRoutes`.
     pub(crate) name: &'static str,
-    /// The member with the ID.
+    /// The name of the member that holds the part's ID, such as `RouteId`.
     pub(crate) id: &'static str,
     /// The kind of the parent part, and the member with the parent's ID.
     pub(crate) parent: Option<(PartKind, &'static str)>,

@@ -10,7 +10,7 @@ use crate::families::{self, PartFamily};
 use crate::responses::{bad_request, build_response, list, not_found};
 use crate::rules;
 
-/// The length of the IDs.
+/// The length of generated IDs of routes, integrations and other parts, in characters.
 const ID: usize = 7;
 /// The default page size, as on AWS.
 const PAGE: usize = 500;

@@ -16,7 +16,7 @@ pub(crate) struct CompiledDeployment {
     routes: Vec<Route>,
 }
 
-/// A route.
+/// A route of a deployment, compiled for serving requests.
 #[derive(Debug)]
 pub(crate) struct Route {
     /// The key: `GET /pets/{id}`, `$default` or a WebSocket message key.
@@ -24,7 +24,7 @@ pub(crate) struct Route {
     path: Option<RoutePattern>,
     pub(crate) integration: Option<Arc<Integration>>,
     pub(crate) access: RouteAuthorization,
-    /// The token must have one of these scopes.
+    /// The OAuth scopes of the route. A client's JWT must have one of them.
     pub(crate) scopes: Vec<String>,
     /// Whether the integration's response is sent to the WebSocket client.
     pub(crate) has_response: bool,
@@ -40,7 +40,7 @@ pub(crate) enum RouteAuthorization {
     Closed,
 }
 
-/// An authorizer.
+/// The settings of a JWT or Lambda authorizer, parsed for serving requests.
 #[derive(Debug)]
 pub(crate) struct Authorizer {
     pub(crate) id: String,
@@ -68,7 +68,7 @@ pub(crate) enum AuthorizerKind {
     },
 }
 
-/// An integration.
+/// The backend that handles a route's requests, with its settings parsed.
 #[derive(Debug)]
 pub(crate) struct Integration {
     /// `AWS_PROXY`, `HTTP_PROXY`, `MOCK`, `AWS` or `HTTP`.

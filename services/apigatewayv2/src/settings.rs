@@ -1,4 +1,5 @@
-//! The views of settings, stages and domains that requests to an API need.
+//! The gateways' mirrored views of API settings, stages and domains, which are used to serve client
+//! requests.
 
 use std::collections::BTreeMap;
 
@@ -138,7 +139,7 @@ impl StageView {
 #[derive(Debug)]
 pub(crate) struct DomainView {
     pub(crate) name: String,
-    /// The mappings, those with longer keys first.
+    /// The API mappings, sorted with the longest path prefix first.
     pub(crate) mappings: Vec<Mapping>,
 }
 

@@ -36,8 +36,8 @@ fn check(stage: &MemberMap, is_websocket: bool) -> Result<(), Error> {
     Ok(())
 }
 
-/// Checks the permissions for the settings of a stage that act on other services: the log group of
-/// its access log, and the variables that the targets of roles read.
+/// Checks the caller's permissions for the stage settings that affect other services: the log group
+/// of the access log, and the stage variables that are used in the targets that roles call.
 async fn authorize_change(
     cx: &Context,
     api: &ApiUpdate,
@@ -61,7 +61,8 @@ async fn authorize_change(
     }
     let variables = after.get("StageVariables").and_then(Value::as_object);
     let variables = variables.cloned().unwrap_or_default();
-    // The next deployment has the current definition.
+    // Check the variables against the API's current definition too, because the stage's next
+    // deployment will use it.
     let uses = api.definition.value.role_uses();
     uses.authorize_variables(cx, &variables)?;
     let name = format!("{}/{}", api.api.name, member(after, "DeploymentId"));
@@ -291,7 +292,8 @@ pub(crate) fn delete_route_settings<'a>(
     })
 }
 
-/// Flushes the authorizer responses that gateways cache. They stay cached until the stage changes.
+/// Flushes the gateways' cached authorizer responses. It does so by rewriting the stage, because
+/// any change to a stage resets its cache.
 pub(crate) fn reset_authorizers<'a>(
     cx: &'a Context,
     _: &'static str,

@@ -305,8 +305,8 @@ fn a_document_of_sam_is_imported_and_exported() {
     );
 }
 
-/// AWS's quota is 300 routes. All of them are in one document, which one transaction contains
-/// twice.
+/// AWS's quota of 300 routes must fit, although all routes are in one document, and a transaction
+/// contains that document twice.
 #[test]
 fn an_api_has_three_hundred_routes() {
     let cluster = Cluster::new();

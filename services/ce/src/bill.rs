@@ -30,7 +30,8 @@ pub(crate) struct Prices {
     pub prices: BTreeMap<String, BTreeMap<String, Price>>,
 }
 
-/// Converts a number from the table. `None`: it is negative, too large or NaN.
+/// Converts a number from the price table to fixed point with `decimals` decimal places. Returns
+/// `None` if it is negative, too large or NaN.
 fn number(value: f64, decimals: u32) -> Option<u128> {
     decimal::read(&value.to_string(), decimals)
 }
@@ -71,9 +72,9 @@ impl Prices {
 /// A line of the bill.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Charge {
-    /// The usage.
+    /// The usage that this line charges for.
     pub used: UsageRecord,
-    /// The used item.
+    /// The billable item that was used.
     pub item: BillableItem,
     /// The costs, with [`decimal::COST`] decimals.
     pub cost: u128,
@@ -90,19 +91,19 @@ fn free_of(used: &UsageRecord, item: BillableItem) -> FreeTierKey {
     )
 }
 
-/// The sum of such usages in a span, in metering units.
+/// The total usage in one time span that shares a free tier, in metering units.
 #[derive(Clone, Copy, Debug, Default)]
 struct UsageTotal {
     all: u64,
-    /// The billable part.
+    /// The part of the total that exceeds the free tier.
     paid: u64,
-    /// The sum of the usage that has been apportioned.
+    /// The usage that `divide` has already processed.
     divided: u64,
 }
 
 impl UsageTotal {
-    /// Returns the billable part of the next usage. Rounding does not change the sum of these
-    /// parts.
+    /// Returns the billable share of the next usage record, in proportion to its `amount`. The
+    /// shares add up to `paid` exactly, despite rounding.
     fn divide(&mut self, amount: u64) -> u64 {
         let Self { all, paid, divided } = *self;
         let share = |sum: u64| {
@@ -114,9 +115,9 @@ impl UsageTotal {
     }
 }
 
-/// Returns the bill of some usage. The usage must start at the beginning of a month, and no span
-/// may cross a month boundary. The first usage of a month is free. Within a span, all resources
-/// have the same share.
+/// Computes the bill for usage records. The records must start at the beginning of a month, and no
+/// time span may cross a month boundary. The free tier covers the earliest usage of each month.
+/// Within a span, it covers the same fraction of each resource's usage.
 pub(crate) fn bill(all: Vec<UsageRecord>, prices: &Prices) -> Vec<Charge> {
     let known = all.into_iter().filter_map(|used| {
         let item = BillableItem::from_id(&used.item)?;
@@ -186,7 +187,8 @@ mod tests {
         let (one, other) = ("123456789012", "000000000000");
         let [x86, arm] = REQUESTS;
         let table = [
-            // 4 are free, then 6 of 12, then none.
+            // On day 0, all 4 requests are free. On day 1, 6 of the 12 requests are free. On day 2,
+            // none are.
             (0, one, x86, 4),
             (1, one, x86, 8),
             (1, one, arm, 4),
@@ -194,7 +196,7 @@ mod tests {
             // The next month starts on the 31st day, and another account has its own free tier.
             (31, one, x86, 11),
             (2, other, x86, 10),
-            // None of these is free, and the second has no price.
+            // These two items have no free tier, and topic messages have no price.
             (0, one, DURATION[0], 1_024_000),
             (0, one, TOPIC_MESSAGES, 5),
         ];
@@ -205,7 +207,7 @@ mod tests {
     fn resources_share_the_free_usage_without_loss() {
         let table = [(0, "123456789012", REQUESTS[0], 4); 3];
         let costs = costs(&table);
-        // 2 of 12 requests cost something.
+        // 2 of the 12 requests exceed the free tier.
         assert_eq!(costs.iter().sum::<u128>(), 4, "{costs:?}");
     }
 

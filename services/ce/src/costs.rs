@@ -19,7 +19,7 @@ const GROUPS_MAX: usize = 2;
 /// The maximum number of groups per page. A time interval is never split across pages. The limit is
 /// Hearth's own.
 const PAGE: usize = 5_000;
-/// The metrics with costs. Hearth has no discounts, so they are equal.
+/// The names of the cost metrics. They all have the same value, because Hearth has no discounts.
 const COSTS: [&str; 5] = [
     "AmortizedCost",
     "BlendedCost",
@@ -145,7 +145,7 @@ pub(crate) async fn get_cost_and_usage(
         metrics: &metrics,
         currency: &cx.part::<Billing>().prices.currency,
         is_grouped: !groups.is_empty(),
-        // The current month is not over yet.
+        // Only results before the current month are final, and only if all workers have responded.
         final_s: if is_complete { month_of(now_s) } else { 0 },
     };
     let (results, next) = shown.results(&period, sums, from_s);
@@ -162,7 +162,7 @@ struct ResultFormat<'a> {
     metrics: &'a [String],
     currency: &'a str,
     is_grouped: bool,
-    /// Results up to this time are final.
+    /// Results up to this time, in seconds since 1970, are final. Later ones are estimates.
     final_s: u64,
 }
 
@@ -209,8 +209,8 @@ impl ResultFormat<'_> {
     }
 }
 
-/// Returns the attributes of the group values: resource tags and usage type prices. A usage type
-/// shared by several services has none.
+/// Returns the attributes of the values that results are grouped by: the tags of a resource, or the
+/// price of a usage type. A usage type that several services share gets no attributes.
 fn attributes(
     cx: &Context,
     lines: &[BillLine],

@@ -32,7 +32,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 #[derive(Clone, Debug)]
 pub struct Billing {
     prices: Prices,
-    /// The account that sees the usage of all others.
+    /// The payer account, which sees the usage of all other accounts.
     payer: Option<AccountId>,
 }
 

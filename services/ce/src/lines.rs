@@ -23,7 +23,7 @@ pub(crate) struct BillLine {
     /// The ARN of the resource.
     pub(crate) arn: String,
     region: String,
-    /// The current tags. Only functions have them here.
+    /// The resource's current tags. They are loaded only for functions.
     pub(crate) tags: Tags,
 }
 
@@ -43,8 +43,9 @@ pub(crate) async fn read(
     has_tags: bool,
 ) -> Result<BillLines, Error> {
     let start_s = limits_s.first().copied().unwrap_or_default();
-    // The bill needs the whole month, because the first usage of a month is free. Workers retain
-    // daily totals longer than hourly ones.
+    // Extend the query back to the start of the month, because earlier usage consumes the free
+    // tier. Split the extension at the last midnight, because workers retain daily totals longer
+    // than hourly ones.
     let before = [month_of(start_s), start_s - start_s % DAY_S].into_iter();
     let before = before.filter(|limit_s| *limit_s < start_s);
     let billing: &Billing = cx.part();
@@ -96,7 +97,8 @@ async fn add_tags(cx: &Context, lines: &mut [BillLine]) -> Result<(), Error> {
             )
         });
         for tags in join_all(request).await {
-            // Without its tags, a function would be missing in a filtered bill.
+            // Fail if tags cannot be read. Otherwise the function would silently be missing from a
+            // bill that is filtered by tag.
             let (arn, tags) = tags.map_err(|failure| {
                 let text = format!("The tags of functions cannot be read: {failure}");
                 Error::new(codes::SERVICE_UNAVAILABLE, text)

@@ -53,7 +53,8 @@ impl Period {
                 "Times are whole days, and whole hours if the granularity is HOURLY.",
             ));
         }
-        // The bill needs all hours of the first day.
+        // Allow one day less than the retention of hourly usage, because the bill needs all hours
+        // of the period's first day.
         if is_hourly && start_s < now_s.saturating_sub(KEEP_HOURS_S - DAY_S) {
             let text = "The usage of single hours is there for 14 days.";
             return Err(Error::new(codes::DATA_UNAVAILABLE, text));
@@ -66,7 +67,7 @@ impl Period {
                 return Err(invalid(text));
             }
             at_s = match granularity {
-                // The 32nd day after the first is always in the next month.
+                // Adding 32 days to the first day of a month always lands in the next month.
                 "MONTHLY" => month_of(month_of(at_s) + 32 * DAY_S),
                 _ => at_s + step_s,
             };

@@ -31,7 +31,8 @@ pub async fn write(cx: &Context) -> bool {
     let unbilled: &UsageBuffer = cx.part();
     let mut is_written = true;
     for part in unbilled.take().chunks(PART) {
-        // After a failure, the remaining batches do not wait for the same workers.
+        // After one batch fails, put the remaining batches back without sending them, to avoid
+        // waiting for the same unresponsive workers again.
         is_written = is_written && send(cx, &workers, part).await;
         if !is_written {
             part.iter().for_each(|used| unbilled.add(used.clone()));

@@ -79,7 +79,7 @@ fn costs_are_those_of_the_callers_account_without_the_free_usage() {
     let period = json!({"Start": "2023-11-01", "End": "2023-12-01"});
     assert_eq!(result["TimePeriod"], period);
     assert_eq!(result["Estimated"], true);
-    // One million requests cost something.
+    // The free tier covers one million of the two million requests.
     let cost = json!({"Amount": "0.2", "Unit": "USD"});
     assert_eq!(result["Total"]["UnblendedCost"], cost);
     assert_eq!(result["Total"]["UsageQuantity"]["Unit"], "N/A");

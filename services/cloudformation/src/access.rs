@@ -12,7 +12,7 @@ use crate::{change_sets, describe, stacks};
 /// The service's name in trust policies.
 pub(crate) const PRINCIPAL: &str = "cloudformation.amazonaws.com";
 
-/// The keys whose values are members of the request.
+/// The IAM condition keys of CloudFormation, each with the request member that supplies its value.
 pub(crate) const KEYS: ConditionKeys = &[
     ("cloudformation:changesetname", "ChangeSetName"),
     (
@@ -84,7 +84,8 @@ async fn stack_arn(cx: &Context, members: &InputMembers) -> Result<Option<String
     };
     match stack {
         Ok(stack) => Ok(Some(stack.id)),
-        // The handler reports a missing stack, to callers who may use all stacks.
+        // Leave the error for a missing stack to the handler, so that only callers who may use all
+        // stacks see it.
         Err(error) if error.code().status < 500 => Ok(None),
         Err(error) => Err(error),
     }
@@ -95,7 +96,8 @@ pub(crate) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
     Box::pin(async move {
         let stack = stacks::find(cx, &arn.to_string()).await?;
         let tags = stack.map(|stack| match stack.operation {
-            // A stack that is being created has only the tags of its operation.
+            // A stack that is being created has no current tags yet, so use the tags that its
+            // operation will apply.
             Some(operation) if stack.current.tags.is_empty() => operation.target.tags,
             _ => stack.current.tags,
         });

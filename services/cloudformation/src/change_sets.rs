@@ -45,7 +45,7 @@ pub(crate) async fn create_change_set(
     };
     let stack = target(cx, found, is_creation, &name, &set, &settings)?;
     let document = format!("{}/{set}", stack.unique());
-    // A change set that was executed does not keep its name.
+    // A new change set may reuse the name of one that was already executed.
     let known = cx.get::<ChangeSet>(&document).await?;
     if known.is_some_and(|known| !known.value.is_executed()) {
         let text = format!("ChangeSet {set} already exists");
@@ -346,7 +346,7 @@ async fn set_execution_status(cx: &Context, document: &str, execution: &str) -> 
 }
 
 /// Marks the change sets that were created for an earlier state of a stack as obsolete. Returns the
-/// texts of all its change sets.
+/// stored texts (templates and change lists) that the stack's change sets refer to.
 pub(crate) async fn mark_obsolete(cx: &Context, stack: &Stack) -> Result<Vec<StoredText>, Error> {
     let (prefix, mut all) = (format!("{}/", stack.unique()), Vec::new());
     cx.each(&prefix, |found: StoredDocument<ChangeSet>| all.push(found))
@@ -378,7 +378,8 @@ pub(crate) async fn execute_change_set(
         return Err(Error::new(codes::INVALID_CHANGE_SET_STATUS, text));
     }
     let set = &found.value;
-    // An operation without its template could never complete.
+    // Check that the change set's template can still be loaded, because an operation without its
+    // template could never complete.
     set.target.processed.load(cx, stack.unique()).await?;
     let mut operation = operation(cx, set.kind, input.client_request_token);
     operation.target = set.target.clone();

@@ -40,7 +40,8 @@ pub(crate) fn blocks(arguments: &[Value]) -> Result<Value, String> {
         );
         return Err(text);
     }
-    // A 128-bit block is the whole address space.
+    // The shift overflows only for a block with 128 host bits, which is the whole IPv6 address
+    // space.
     let size = 1_u128.checked_shl(bits).unwrap_or(0);
     let start = start
         & !(1_u128

@@ -18,7 +18,8 @@ use crate::template::Template;
 use crate::{nested, ownership};
 
 impl OperationRun<'_> {
-    /// Deletes what the template does not have, and what was replaced. Returns those that failed.
+    /// Deletes the resources that are no longer in the template, and those that were replaced.
+    /// Returns the resources whose deletion failed.
     pub(crate) async fn clean_up(&self) -> Result<Failures, Error> {
         let retained: BTreeSet<String> = match self.dependencies() {
             Ok(dependencies) => dependencies.into_keys().collect(),
@@ -51,7 +52,8 @@ impl OperationRun<'_> {
             };
             stored?;
             match failure {
-                // A resource that still exists keeps its dependencies from being deleted.
+                // Leave a resource that could not be deleted in `busy`, so that the resources that
+                // it depends on are not deleted either.
                 Some(reason) => failures.push((name, reason)),
                 None => drop(busy.remove(&name)),
             }
@@ -87,8 +89,9 @@ impl OperationRun<'_> {
         Ok(())
     }
 
-    /// Deletes the resources whose creation failed halfway in an operation without rollback, so that
-    /// this one can create them again. Returns those that failed.
+    /// Deletes the half-created resources that an earlier operation without rollback left behind,
+    /// so that the current operation can create them again. Returns the resources whose deletion
+    /// failed.
     pub(crate) async fn remove_incomplete(&self) -> Result<Failures, Error> {
         let (mut incomplete, mut retained) = (Vec::new(), BTreeSet::new());
         for (name, resource) in self.resources().iter() {
@@ -108,8 +111,9 @@ impl OperationRun<'_> {
         Ok(failures)
     }
 
-    /// Evaluates the conditional deletion policies of the resources that leave the stack. Earlier
-    /// releases stored `Delete` for all of them.
+    /// Re-evaluates the conditional deletion policies of the resources that leave the stack. The
+    /// stored values cannot be trusted, because earlier releases stored `Delete` for every
+    /// conditional policy.
     async fn refresh_policies(&self, retained: &BTreeSet<String>) -> Result<(), Error> {
         if self.operation.is_rollback || self.resources().keys().all(|name| retained.contains(name))
         {
@@ -146,16 +150,19 @@ impl OperationRun<'_> {
         live.filter_map(|(_, one)| one.physical.clone()).collect()
     }
 
-    /// Whether a policy lets this operation delete a resource. An unknown policy does not.
+    /// Whether a deletion policy lets this operation delete a resource. An unknown policy keeps the
+    /// resource.
     fn may_delete(&self, name: &str, policy: &str) -> bool {
         let operation = self.operation;
         let is_permitted = match policy {
             "" | "Delete" | "Snapshot" => true,
-            // The resources that a rollback removes were created by the same operation.
+            // Delete only in a rollback, because a rollback removes only resources that the same
+            // operation created.
             "RetainExceptOnCreate" => self.facts.is_rollback,
             _ => false,
         };
-        // An import that fails leaves its resources as they were.
+        // Never delete the resources of an import, so that a failed import leaves them as they
+        // were.
         is_permitted
             && !operation.target.imports.contains_key(name)
             && !operation.skipped.iter().any(|one| one == name)
@@ -172,7 +179,8 @@ impl OperationRun<'_> {
             return Ok(None);
         };
         if let Some(replaced) = resource.replaced.clone() {
-            // The events have the id of the replaced resource, and not that of the new one.
+            // The deletion events must show the physical id of the replaced resource, not that of
+            // its replacement.
             let shown = Resource {
                 physical: Some(replaced),
                 ..resource.clone()

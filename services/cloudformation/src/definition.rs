@@ -20,10 +20,10 @@ pub(crate) struct DefinitionInput {
     pub(crate) url: Option<String>,
     pub(crate) use_previous: bool,
     pub(crate) parameters: Vec<InputParameter>,
-    /// If `None`, the stack keeps its tags.
+    /// The new tags of the stack. If `None`, the stack keeps its current tags.
     pub(crate) tags: Option<Vec<Tag>>,
     pub(crate) capabilities: Vec<String>,
-    /// Whether transforms require their capability to be acknowledged.
+    /// Whether the caller must acknowledge `CAPABILITY_AUTO_EXPAND` if the template has transforms.
     pub(crate) needs_expand: bool,
 }
 
@@ -93,7 +93,7 @@ pub(crate) async fn prepare(
     } else {
         (template, original.clone())
     };
-    // The transform may have added parameters of its own.
+    // Add the default values of any parameters that the transform has added to the template.
     let created =
         parameters::values(template.section("Parameters"), &[], &nothing).unwrap_or_default();
     for (name, value) in created {
@@ -150,7 +150,7 @@ fn unknown_parameter_error(name: &str, value: &str, is_stack: bool) -> Error {
     })
 }
 
-/// Checks a template. A resource whose condition is false may be of any type.
+/// Validates a template. The type of a resource whose condition is false is not checked.
 fn check(
     cx: &Context,
     stack: Option<&Stack>,
@@ -166,7 +166,8 @@ fn check(
     template.check(cx.platform.resource_types(), |condition| {
         scope.holds(Some(condition)).unwrap_or(true)
     })?;
-    // A condition that cannot be evaluated fails the operation before its first step.
+    // Skip resources whose condition cannot be evaluated. Such a condition fails the operation
+    // later, before its first step.
     let exists = |one: &DeclaredResource<'_>| scope.holds(one.condition()) == Ok(true);
     for declared in template.resources().filter(exists) {
         declared.policy("DeletionPolicy", &scope)?;
@@ -180,8 +181,8 @@ fn missing(capability: &str) -> Error {
     Error::new(codes::INSUFFICIENT_CAPABILITIES, text)
 }
 
-/// Reads the SSM parameter that a value names, if its type requires that. Returns `false` if there
-/// is none.
+/// Resolves a stack parameter of an SSM type by reading the SSM parameter that it names. Returns
+/// `false` if that SSM parameter cannot be read.
 async fn read_parameter(
     cx: &Context,
     rules: &serde_json::Value,

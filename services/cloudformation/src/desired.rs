@@ -23,7 +23,8 @@ impl OperationRun<'_> {
             Value::Object(properties) => properties,
             _ => Map::new(),
         };
-        // An earlier release may have accepted the properties that the stack already has.
+        // Validate only new and changed properties, because an earlier release may have accepted
+        // existing ones that are now invalid.
         let is_checked = |name: &str| match &change.planned_action {
             _ if self.operation.is_rollback => false,
             ResourceAction::Update(changed) => changed.contains(name),
@@ -74,7 +75,8 @@ impl OperationRun<'_> {
             may_exist: false,
             partial: Default::default(),
         };
-        // A caller who may not read the resource may still create it.
+        // Ignore read errors, because a caller may be allowed to create the resource but not to
+        // read it.
         if let Ok(Some(_)) = change.kind.actual_state(&job).await {
             let schema = &change.kind.schema;
             let names = schema.create_only.iter().filter_map(|name| job.text(name));

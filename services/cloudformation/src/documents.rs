@@ -25,7 +25,7 @@ pub(crate) struct Stack {
     /// The stack's ARN.
     pub(crate) id: String,
     pub(crate) name: String,
-    /// `CREATE_COMPLETE`, for example.
+    /// The stack status, such as `CREATE_COMPLETE`.
     pub(crate) status: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
@@ -50,10 +50,11 @@ pub(crate) struct Stack {
     pub(crate) detections: Vec<DriftDetection>,
 }
 
-/// A change of one resource without a stack of its own.
+/// A Cloud Control API request, which changes a single resource that belongs to no user-visible
+/// stack.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct CloudControlRequest {
-    /// The type: `AWS::Lambda::Function`.
+    /// The resource type, such as `AWS::Lambda::Function`.
     pub(crate) kind: String,
     pub(crate) action: OperationKind,
     /// The identifier of the resource. A new resource gets it on completion.
@@ -85,7 +86,7 @@ pub(crate) struct Settings {
     pub(crate) timeout_minutes: Option<u32>,
     pub(crate) is_protected: bool,
     pub(crate) disable_rollback: bool,
-    /// `DELETE`: a failed creation leaves no stack.
+    /// The action if the stack's creation fails. With `DELETE`, the stack is deleted.
     pub(crate) on_failure: Option<String>,
     /// Scheme and host by which the last caller reached the cluster. Function and API URLs start
     /// with it.
@@ -94,7 +95,8 @@ pub(crate) struct Settings {
     pub(crate) parent: Option<(String, String)>,
     /// Whether a nested stack keeps its old resources until the update of its parent is complete.
     pub(crate) is_cleanup_deferred: bool,
-    /// The definition of a nested stack before the update of its parent, until that is complete.
+    /// For a nested stack, its definition before the parent's running update. It is kept for a
+    /// rollback until that update is complete.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) previous: Option<Definition>,
     /// Whether the operation of a nested stack is part of its parent's rollback.
@@ -132,7 +134,7 @@ pub(crate) enum OperationKind {
 pub(crate) struct Operation {
     pub(crate) id: String,
     pub(crate) kind: OperationKind,
-    /// The definition that the stack gets.
+    /// The definition that the stack will have when the operation succeeds.
     pub(crate) target: Definition,
     /// Whether the stack is rolling back to its current definition.
     #[serde(default)]
@@ -147,7 +149,7 @@ pub(crate) struct Operation {
     /// The tags and the source identity of the caller's session.
     #[serde(default)]
     pub(crate) session: SessionAttributes,
-    /// The resources that are left as they are, or are not deleted.
+    /// The logical ids of the resources that the operation must leave unchanged or must not delete.
     #[serde(default)]
     pub(crate) skipped: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -209,7 +211,8 @@ impl Stack {
         self.id.rsplit('/').next().unwrap_or_default()
     }
 
-    /// Whether the stack is gone. One whose deletion has failed also has a deletion time.
+    /// Whether the stack has been deleted. The deletion time alone does not show this, because a
+    /// stack whose deletion failed also has one.
     pub(crate) fn is_deleted(&self) -> bool {
         self.times.deleted_ms.is_some()
             && !["DELETE_FAILED", "DELETE_IN_PROGRESS"].contains(&&*self.status)
@@ -233,7 +236,7 @@ impl DocumentType for DeletedStack {
 /// A resource of a stack. The name of its document is `UNIQUE/LOGICAL-ID`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Resource {
-    /// The type: `AWS::SSM::Parameter`.
+    /// The resource type, such as `AWS::SSM::Parameter`.
     pub(crate) kind: String,
     pub(crate) status: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -244,7 +247,7 @@ pub(crate) struct Resource {
     /// The physical resource that was replaced. It exists until the operation is complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) replaced: Option<PhysicalResource>,
-    /// The resources that were created before this one.
+    /// The logical ids of the resources that this one depends on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) depends_on: Vec<String>,
     /// The deletion policy: `Delete` or `Retain`.
@@ -254,7 +257,7 @@ pub(crate) struct Resource {
     pub(crate) on_replace: String,
     /// A random string for names and idempotency. Each new physical resource has its own.
     pub(crate) token: String,
-    /// Whether the name from the template was unused when the step started.
+    /// Whether no resource had the name from the template when the creation step started.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_name_free: bool,
     /// The result of the last drift detection since the last change.
@@ -296,7 +299,7 @@ pub(crate) struct ChangeSet {
     pub(crate) status: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
-    /// Whether it can be executed: `AVAILABLE`, for example.
+    /// The execution status, such as `AVAILABLE`.
     pub(crate) execution: String,
     pub(crate) created_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -309,7 +312,8 @@ pub(crate) struct ChangeSet {
 }
 
 impl ChangeSet {
-    /// Whether the change set was executed. It is only found by its id then.
+    /// Whether the change set was executed. An executed change set can be found only by its id, not
+    /// by its name.
     pub(crate) fn is_executed(&self) -> bool {
         self.execution.starts_with("EXECUTE_")
     }

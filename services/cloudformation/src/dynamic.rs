@@ -72,7 +72,7 @@ async fn replace(cx: &Context, mut text: String) -> Result<String, CallError> {
         };
         let value = read(cx, &text[begin + BEGIN.len()..end]).await?;
         text.replace_range(begin..end + END.len(), &value);
-        // A substituted value is not scanned again.
+        // Continue after the substituted value, so that references inside it are not resolved.
         from = begin + value.len();
     }
     Ok(text)

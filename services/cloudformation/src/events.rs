@@ -104,7 +104,8 @@ pub(crate) async fn describe_stack_events(
         .ok_or_else(|| crate::invalid(format!("Stack [{name}] does not exist")))?;
     let after = input.next_token.as_deref().and_then(page::after);
     let shown = |found: StoredDocument<Event>| {
-        // No two events of an operation have the same time, so that clients can sort them.
+        // Derive the timestamp from the event's sequence number. No two events of an operation get
+        // the same timestamp, so that clients can sort them.
         let at_ms = number(&found.name) / PER_MS;
         let event = found.value;
         Some(StackEvent {

@@ -15,8 +15,8 @@ use crate::run::OperationRun;
 use crate::scope::Scope;
 use crate::template::Template;
 
-/// Returns the values of all exports of the account by name. This gateway knows the stacks that
-/// export something, and the controllers have the values.
+/// Returns the values of all exports of the account by name. The gateway's mirror shows which
+/// stacks export something, but the values must be read from the controllers.
 ///
 /// # Errors
 /// The controllers do not respond.
@@ -55,14 +55,15 @@ pub(crate) async fn list_exports(
     })
 }
 
-/// Returns the names of the stacks that import each value. For a running operation, both templates
-/// are considered.
+/// Returns, for each export name, the stacks that import it. For a stack with a running operation,
+/// both its current and its target template count.
 async fn importers(cx: &Context) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
     let mut stacks = Vec::new();
     cx.each("", |found: StoredDocument<Stack>| stacks.push(found.value))
         .await?;
     let mut importers: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    // A stack whose creation was rolled back has a template, but no resources.
+    // Skip stacks whose creation was rolled back. They still have a template, but no resources that
+    // use the imports.
     for stack in stacks
         .iter()
         .filter(|one| one.status != "ROLLBACK_COMPLETE")
@@ -70,7 +71,7 @@ async fn importers(cx: &Context) -> Result<BTreeMap<String, BTreeSet<String>>, E
         let target = stack.operation.as_ref().map(|operation| &operation.target);
         for definition in std::iter::once(&stack.current).chain(target) {
             let text = definition.processed.load(cx, stack.unique()).await?;
-            // Most templates import nothing.
+            // Skip parsing in the common case that the template imports nothing.
             if !text.contains("ImportValue") {
                 continue;
             }

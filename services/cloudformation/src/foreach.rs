@@ -179,7 +179,7 @@ mod tests {
             )
             .is_err()
         );
-        // A small template must not take much memory.
+        // A small template must not be able to use much memory by repeating a long item.
         let long = ["x".repeat(100_000)];
         let many = json!({"Fn::ForEach::X": ["N", long, {"A": "${N}".repeat(100_000)}]});
         assert!(

@@ -1,5 +1,5 @@
-//! Intrinsic functions, such as `Ref` and `Fn::Sub`. All their inputs are passed as arguments.
-//! Source:
+//! Intrinsic functions, such as `Ref` and `Fn::Sub`. The code is pure: it gets all its inputs as
+//! arguments. Source:
 //! <https://docs.aws.amazon.com/AWSCloudFormation/latest/TemplateReference/intrinsic-function-reference.html>
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,7 +50,7 @@ type ResolveResult = Result<Option<Value>, ResolveError>;
 /// The reason why a value cannot be resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ResolveError {
-    /// The resource does not exist yet.
+    /// The value refers to the named resource, which does not exist yet.
     Waits(String),
     /// The template is invalid. The message is for the user.
     Wrong(String),
@@ -116,7 +116,8 @@ fn at(value: &Value, known: &dyn ResolveContext, left: usize) -> ResolveResult {
                     }
                     _ => call(name, argument, known, left)?,
                 };
-                // The result of `Fn::If` is a part of the template, or was charged already.
+                // Do not charge the result of `Fn::If` to the output budget, because it is either a
+                // literal part of the template or was already charged.
                 if let Some(result) = result.as_ref().filter(|_| name != "Fn::If") {
                     known.output().add(result)?;
                 }
@@ -234,7 +235,7 @@ fn select(
     })
 }
 
-/// Returns a list of this length.
+/// Returns a function's arguments if they are a list of exactly `N` values.
 fn arguments<const N: usize>(argument: &Value) -> Option<&[Value; N]> {
     argument.as_array()?.as_slice().try_into().ok()
 }
@@ -422,8 +423,8 @@ fn find_in_map(argument: &Value, known: &dyn ResolveContext, left: usize) -> Res
     }
 }
 
-/// Converts the numbers and booleans in properties to strings, as custom resources and change sets
-/// have them.
+/// Converts the numbers and booleans in properties to strings, which is the form that custom
+/// resources receive and change sets show.
 pub(crate) fn strings(properties: &Map<String, Value>) -> Map<String, Value> {
     fn one(value: &Value) -> Value {
         match value {
@@ -439,8 +440,8 @@ pub(crate) fn strings(properties: &Map<String, Value>) -> Map<String, Value> {
         .collect()
 }
 
-/// The names that the functions of a value refer to: resources and parameters, with the attribute of
-/// a resource.
+/// Returns the names of the resources and parameters that the intrinsic functions in a value refer
+/// to, each with the requested attribute, if any.
 pub(crate) fn references(value: &Value) -> Vec<(String, Option<String>)> {
     let mut found = Vec::new();
     collect(value, &mut found);
@@ -599,7 +600,8 @@ mod tests {
                 json!({"Fn::And": [{"Condition": "Yes"}, {"Fn::Not": [{"Fn::Equals": ["a", "b"]}]}]}),
                 json!(true),
             ),
-            // `Condition` in a policy is not a function.
+            // The `Condition` block of an IAM policy must not be mistaken for the `Condition`
+            // function.
             (
                 json!({"Condition": {"StringEquals": {"a": "b"}}}),
                 json!({"Condition": {"StringEquals": {"a": "b"}}}),

@@ -13,7 +13,8 @@ use crate::model::ResourceToImport;
 use crate::preview::Change;
 use crate::template::Template;
 
-/// Returns a type whose resources can be read without a stack.
+/// Returns the resource type if it supports import, which requires that its resources can be read
+/// without a stack.
 pub(crate) fn importable(cx: &Context, kind: &str) -> Option<&'static ResourceType> {
     let kind = cx.platform.resource_types().get(kind);
     kind.filter(|kind| kind.is_importable())
@@ -44,8 +45,8 @@ fn identifier(schema: &Schema, properties: &Map<String, Value>) -> Map<String, V
     provided.filter(|(_, value)| !value.is_null()).collect()
 }
 
-/// The types whose service may create a resource without the gateway finding out, if the gateway
-/// dies. For the other services, the journal records what was created.
+/// The resource types whose creation may go unrecorded if the gateway dies in the middle of it. For
+/// all other types, the journal records what was created.
 const CLAIMED: [&str; 4] = [
     "AWS::DynamoDB::Table",
     "AWS::Kinesis::Stream",

@@ -33,7 +33,8 @@ const DEPTH_MAX: usize = 50;
 struct Macro {
     /// The function's name or ARN.
     function: String,
-    /// The id of the stack and the logical id of the resource. Empty in documents of earlier releases.
+    /// The resource that defines this macro: its stack's id and its logical id. Empty in documents
+    /// written by earlier releases.
     #[serde(default)]
     owner: String,
 }
@@ -144,7 +145,8 @@ pub(crate) async fn process(
     if let Value::Object(members) = &mut root {
         members.remove("Transform");
     }
-    // Language extensions come first: they may repeat SAM resources.
+    // Apply `AWS::LanguageExtensions` before the other transforms, because its loops may generate
+    // SAM resources.
     let is_language = |one: &&Value| one.as_str() == Some("AWS::LanguageExtensions");
     let (first, others): (Vec<&Value>, Vec<&Value>) = declared.iter().partition(is_language);
     for transform in first.into_iter().chain(others) {

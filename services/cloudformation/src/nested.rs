@@ -16,7 +16,8 @@ use crate::stacks::{self, CleanupTiming};
 
 pub(crate) const TYPE: &str = "AWS::CloudFormation::Stack";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The maximum number of polls, which bounds an operation to one day.
+/// The maximum number of times that a nested stack's status is polled, which limits the wait to one
+/// day.
 const LOOKS_MAX: u32 = 432_000;
 /// The number of events that are searched for the reason for a failure.
 const EVENTS_MAX: usize = 500;
@@ -79,7 +80,8 @@ pub(crate) async fn update(job: &ResourceJob<'_>) -> Result<PhysicalResource, Ca
         tags: Some(tags(job)),
         ..UpdateStackInput::default()
     };
-    // A gateway that died may have started the same update.
+    // Wait for any running operation first, because a gateway that died may already have started
+    // this update.
     let current = wait_until_idle(job.cx, &name).await?;
     if current.is_some_and(|stack| stack.status == "UPDATE_ROLLBACK_FAILED") {
         let input = ContinueUpdateRollbackInput {
@@ -93,7 +95,8 @@ pub(crate) async fn update(job: &ResourceJob<'_>) -> Result<PhysicalResource, Ca
         return roll_back(job, &name).await;
     }
     match stacks::update(job.cx, input, CleanupTiming::Deferred).await {
-        // The nested stack may have rolled back by itself.
+        // There is nothing to update, possibly because the nested stack has already rolled back by
+        // itself. So accept that status too.
         Err(error) if error.message().contains("No updates are to be performed") => {
             wait_for_outputs(job, &name, "UPDATE_ROLLBACK_COMPLETE").await
         }
@@ -102,7 +105,8 @@ pub(crate) async fn update(job: &ResourceJob<'_>) -> Result<PhysicalResource, Ca
     }
 }
 
-/// Restores a nested stack's stored definition. The object at its URL may have changed since.
+/// Rolls a nested stack back to its stored previous definition. The template is not fetched again,
+/// because the object at its URL may have changed.
 async fn roll_back(job: &ResourceJob<'_>, name: &str) -> Result<PhysicalResource, CallError> {
     let updated = wait_until_idle(job.cx, name).await?;
     if let Some(stack) = updated.filter(|stack| stack.status == "UPDATE_COMPLETE")

@@ -10,7 +10,7 @@ use crate::documents::{Event, Stack};
 /// Publishes a stored stack event to the default bus. If the bus rejects it, the operation
 /// continues without the notification.
 pub(crate) async fn publish_event(cx: &Context, stack: &Stack, event: &Event) {
-    // Requests of the Cloud Control API have no stack of their own.
+    // Publish nothing for Cloud Control API requests, because their stacks are internal.
     if stack.request.is_some() {
         return;
     }

@@ -1,6 +1,6 @@
-//! The parts of services that the resources of a stack own. Two logical resources can refer to the
-//! same thing, for example during an update that renames one. The deletion of the old one must then
-//! leave that thing alone.
+//! Tracks which parts of a physical resource each logical resource of a stack owns. Two logical
+//! resources can refer to the same physical resource, for example during an update that renames the
+//! logical id. Deleting the old logical resource must then leave the shared parts alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,8 +10,8 @@ use serde_json::{Map, Value};
 use crate::documents::PhysicalResource;
 use crate::functions::text;
 
-/// The properties to which other resources and clients add entries too, each with the member that
-/// names an entry.
+/// The list properties to which other resources and API clients can also add entries, each with the
+/// member that names an entry.
 const SHARED: [(&str, &str); 5] = [
     ("Groups", ""),
     ("ManagedPolicyArns", ""),
@@ -45,7 +45,8 @@ pub(crate) fn entries(
     all
 }
 
-/// Returns the part of a physical resource that another one of its type does not own too.
+/// Returns the part of `current` that `other`, a physical resource of the same type, does not also
+/// own. Returns `None` if nothing is left.
 pub(crate) fn without(
     kind: &ResourceType,
     mut current: PhysicalResource,
@@ -55,7 +56,8 @@ pub(crate) fn without(
         return Some(current);
     }
     if !kind.rules.is_attachment {
-        // Other ids are unique only within the parent that the handle names.
+        // An id that is not an ARN is unique only within its parent resource, so compare the
+        // handles too, which name the parent.
         let is_same_parent = current.id.starts_with("arn:") || current.handle == other.handle;
         return (current.id != other.id || !is_same_parent).then_some(current);
     }

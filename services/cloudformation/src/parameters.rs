@@ -124,8 +124,8 @@ pub(crate) fn values(
     )))
 }
 
-/// Returns the type of a parameter. A declaration that is not understood would restrict nothing, and
-/// is rejected.
+/// Returns the declared type of a parameter. A declaration that is not understood is rejected,
+/// because its constraints would otherwise be silently ignored.
 fn declared_type<'r>(name: &str, rules: &'r Value) -> Result<&'r str, Error> {
     for (member, value) in rules.as_object().into_iter().flatten() {
         let is_valid = match member.as_str() {

@@ -28,7 +28,7 @@ pub(crate) struct Change {
     pub(crate) name: String,
     pub(crate) kind: String,
     pub(crate) physical_id: Option<String>,
-    /// `True` or `False`, for a modification.
+    /// For a modification, whether the resource is replaced: `True` or `False`.
     pub(crate) replacement: Option<String>,
     /// The action on the physical resource: `Delete` or `ReplaceAndDelete`, for example.
     pub(crate) policy: Option<String>,
@@ -36,7 +36,8 @@ pub(crate) struct Change {
     /// The properties before and after the change.
     pub(crate) before: Option<Value>,
     pub(crate) after: Option<Value>,
-    /// Whether the change depends on values that another resource gets.
+    /// Whether the change is only a possibility, because it depends on values that another resource
+    /// gets during the update.
     pub(crate) is_possible: bool,
 }
 
@@ -45,11 +46,11 @@ pub(crate) struct Change {
 pub(crate) struct PropertyChange {
     pub(crate) name: String,
     pub(crate) is_replacing: bool,
-    /// `DirectModification`, for example.
+    /// The kind of change source, such as `DirectModification`.
     pub(crate) source: String,
     /// The parameter or resource that the change comes from.
     pub(crate) cause: Option<String>,
-    /// Whether the new value is certain.
+    /// Whether the new value is known before the change set is executed.
     pub(crate) is_static: bool,
     pub(crate) before: Option<String>,
     pub(crate) after: Option<String>,
@@ -79,7 +80,8 @@ pub(crate) async fn is_new(
         rest.chain([template.section("Outputs").clone().into()])
             .collect()
     };
-    // Parameters can change policies and outputs without changing a property.
+    // Compare the evaluated values too, because new parameter values can change deletion policies
+    // and outputs without changing any resource property.
     let evaluated = |template: &Template, definition: &Definition| -> Vec<_> {
         let scope = Scope::without_resources(cx, stack, template, definition);
         let policies = template.resources().flat_map(|one| {
@@ -355,7 +357,8 @@ impl Preview<'_> {
     }
 }
 
-/// Replaces the functions that refer to resources with new physical resources.
+/// Replaces references to the resources in `fresh` with a placeholder, because these get a new
+/// physical resource whose values are not known yet.
 fn masked(value: &Value, fresh: &BTreeSet<String>) -> Value {
     match value {
         Value::Object(members) => {
@@ -404,7 +407,8 @@ fn detail(
     sources
 }
 
-/// Returns the properties that may get another attribute of a resource that changes in place.
+/// Returns the properties that may change because they read an attribute of a resource that is
+/// updated in place.
 fn possible_changes(
     declared: &DeclaredResource<'_>,
     kind: &ResourceType,

@@ -1,4 +1,5 @@
-//! The record of an operation: each status of a resource is stored with an event about it.
+//! Records the progress of a stack operation. Each status change of a resource is stored together
+//! with a stack event.
 
 use std::sync::atomic::Ordering;
 
@@ -17,7 +18,8 @@ const ATTRIBUTE_MAX_BYTES: usize = 256;
 /// The maximum length of a stored failure message. The limit is Hearth's own: services may quote
 /// whole inputs, and a document that is too long would keep the operation from completing.
 const REASON_MAX_BYTES: usize = 4_096;
-/// The parts of a reason around the message and before the code.
+/// The fixed text that precedes the error message in a failure reason. `CODE` precedes the error
+/// code.
 const RETURNED: &str = "Resource handler returned message: ";
 const CODE: &str = "HandlerErrorCode: ";
 
@@ -65,7 +67,8 @@ fn with_properties(
         let provided = text(value);
         let is_short =
             !value.is_object() && !value.is_array() && provided.len() <= ATTRIBUTE_MAX_BYTES;
-        // A dynamic reference stays unresolved, unless the type itself reports the value.
+        // Keep the attribute that the resource type itself reported, instead of overwriting it with
+        // a property that has an unresolved dynamic reference.
         let is_reported = created.attributes.contains_key(name) && provided.contains("{{resolve:");
         if is_short && !is_reported {
             created.attributes.insert(name.clone(), value.clone());
@@ -75,9 +78,10 @@ fn with_properties(
 }
 
 impl OperationRun<'_> {
-    /// Returns the context for a change of a resource. The journal records everything that the
-    /// change creates. Another gateway can then delete those things and start over. The types of
-    /// CloudFormation itself have their own methods.
+    /// Returns a context that records in a journal everything that a resource's change creates. If
+    /// the gateway dies, another gateway can delete those things and start over. The
+    /// `AWS::CloudFormation::*` types are not undone this way, because they handle interruptions
+    /// themselves.
     pub(crate) async fn journaling(
         &self,
         name: &str,
@@ -124,7 +128,8 @@ impl OperationRun<'_> {
         physical.entries = Some(ownership::entries(&change.properties, &self.facts.tags));
         physical.attempts.clear();
         self.invalidate_predecessors(name, kind, &physical).await?;
-        // An update may return another physical resource, and a replacement may have the same id.
+        // Both the planned action and the id are needed to detect a replacement, because an update
+        // may return a different physical resource, and a replacement may keep the same id.
         let is_replacement = change.planned_action == ResourceAction::Replace && !kind.is_custom();
         let before = resource.physical.take();
         if let Some(before) = before.filter(|one| is_replacement || one.id != physical.id)
@@ -147,8 +152,8 @@ impl OperationRun<'_> {
         .await
     }
 
-    /// Marks the resources that leave the stack, and that a new one has overwritten. A rollback then
-    /// applies their properties again.
+    /// Marks as outdated the resources that are leaving the stack and that the `new` physical
+    /// resource has overwritten, so that a rollback applies their properties again.
     async fn invalidate_predecessors(
         &self,
         name: &str,

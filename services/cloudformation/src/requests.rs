@@ -1,6 +1,6 @@
-//! Changes of single resources, as the Cloud Control API requests them. Each is an operation on a
-//! stack with one resource, which is only visible through this module. So it has the same durable
-//! steps.
+//! Changes of single resources, as the Cloud Control API requests them. Each change runs as an
+//! operation on a hidden stack with one resource, so it is as durable as any other stack operation.
+//! Only this module can see these stacks.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ const STACK_RETENTION_MS: u64 = 90 * 24 * 3_600_000;
 /// The number of documents deleted per transaction.
 const AT_ONCE: usize = 50;
 
-/// A change of a resource.
+/// The change that a Cloud Control API request applies to one resource.
 #[derive(Clone, Debug)]
 pub enum Change {
     /// Creates a resource with these properties.
@@ -52,7 +52,7 @@ pub struct RequestProgress {
     pub identifier: Option<String>,
     /// `CREATE`, `UPDATE` or `DELETE`.
     pub action: &'static str,
-    /// `IN_PROGRESS`, for example.
+    /// The status of the request, such as `IN_PROGRESS`.
     pub status: &'static str,
     /// The time of the request in milliseconds since 1970.
     pub started_ms: u64,
@@ -65,7 +65,7 @@ pub struct RequestProgress {
 pub enum RequestRejection {
     /// The request's token was already used for a different request.
     TokenConflict,
-    /// Another error.
+    /// Any other error, such as invalid properties.
     Other(Error),
 }
 
@@ -90,8 +90,8 @@ pub fn role_or_caller_context(cx: &Context, role: Option<&String>) -> Result<Con
     }
 }
 
-/// Whether Hearth supports a type, and whether its resources can be read. Only those can be changed
-/// without a stack.
+/// Returns whether Hearth supports a resource type, and the type's schema if its resources can be
+/// read. Only readable types can be changed without a stack.
 pub fn lookup_type(cx: &Context, kind: &str) -> (bool, Option<&'static Schema>) {
     let schema = importable(cx, kind).map(|kind| &kind.schema);
     (cx.platform.resource_types().get(kind).is_some(), schema)
@@ -254,7 +254,7 @@ pub(crate) fn schema(cx: &Context, kind: &str) -> Option<&'static Schema> {
     kind.map(|kind| &kind.schema)
 }
 
-/// Returns the properties that a template may have.
+/// Removes the read-only properties, which a template must not set.
 fn writable(cx: &Context, kind: &str, mut properties: Map<String, Value>) -> Map<String, Value> {
     if let Some(schema) = schema(cx, kind) {
         properties.retain(|name, _| !Schema::lists(&schema.read_only, name));
@@ -297,7 +297,7 @@ pub(crate) fn identifier(run: &OperationRun<'_>) -> String {
     let declared = declared
         .and_then(|one| one.properties().as_object())
         .cloned();
-    // If the template has no name, the physical id is used.
+    // Use the physical id for identifier properties that the template does not set.
     let own = schema
         .identifier
         .iter()

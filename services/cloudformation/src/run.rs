@@ -42,7 +42,8 @@ pub(crate) struct OperationRun<'a> {
     pub(crate) exports: BTreeMap<String, String>,
     pub(crate) facts: StackInfo,
     pub(crate) resources: Mutex<BTreeMap<String, Resource>>,
-    /// The time and number of the last event, so that events have an order.
+    /// The sequence number of the last stack event. It also encodes the event's time, and keeps
+    /// events in order.
     pub(crate) last_event: AtomicU64,
 }
 
@@ -54,7 +55,7 @@ pub(crate) type Step<'a> =
 /// The change of one resource, with everything that it needs.
 pub(crate) struct PendingChange {
     pub(crate) name: String,
-    /// Whether another gateway has started the change.
+    /// Whether another gateway started this change and did not finish it.
     pub(crate) is_interrupted: bool,
     pub(crate) kind: &'static ResourceType,
     declared_kind: String,
@@ -119,7 +120,7 @@ impl OperationRun<'_> {
 
     /// Returns the resources as they are stored.
     pub(crate) fn resources(&self) -> MutexGuard<'_, BTreeMap<String, Resource>> {
-        // No step leaves the map half changed.
+        // A poisoned lock is safe to use, because no step leaves the resource map partly updated.
         self.resources
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -239,8 +240,8 @@ impl OperationRun<'_> {
         }))
     }
 
-    /// Adds the changes that digests cannot show: of the objects at the URLs of nested stacks, and of
-    /// the values of dynamic references.
+    /// Adds the changes that comparing property digests cannot detect: new content at the template
+    /// URL of a nested stack, and new values of dynamic references.
     fn with_external_changes(
         &self,
         planned_action: ResourceAction,
@@ -272,8 +273,8 @@ impl OperationRun<'_> {
         }
     }
 
-    /// Applies a change. Returns the name, whether the steps could be stored, and the reason for a
-    /// failure.
+    /// Applies a resource change. Returns the resource's logical id, the result of storing the
+    /// progress, and the failure reason if the change itself failed.
     async fn apply_change(
         &self,
         change: PendingChange,
@@ -292,7 +293,8 @@ impl OperationRun<'_> {
                 self.store(&name, &mut change.resource, "UPDATE_COMPLETE", None)
                     .await?;
             } else {
-                // Only the dependencies or the policies are new.
+                // Only the resource's dependencies or deletion policies changed, so store it
+                // without a stack event.
                 self.store_without_event(&name, change.resource).await?;
             }
             return Ok(None);
@@ -323,7 +325,8 @@ impl OperationRun<'_> {
             &desired,
         ) {
             (_, _, Err(_)) => {}
-            // From here on the service may have the old or the new values.
+            // Mark the changed properties as unknown, because once the update starts, the service
+            // may have either the old or the new values.
             (ResourceAction::Update(changed), Some(physical), _) => {
                 physical.invalidate(changed.iter().cloned());
                 physical.add_entries(ownership::entries(&change.properties, &self.facts.tags));
@@ -367,8 +370,8 @@ impl OperationRun<'_> {
         })
     }
 
-    /// Calls a resource's service to create or update it. After a failure, the resource records
-    /// what the service may have by now.
+    /// Calls a resource's service to create or update it. After a failure, the resource's record
+    /// notes any partial changes that the service may have applied.
     async fn create_or_update(
         &self,
         cx: &Context,
@@ -398,7 +401,9 @@ impl OperationRun<'_> {
         };
         let mut result = self.attempt(&job, act).await;
         if result.is_err() && self.operation.is_rollback && before.is_some() {
-            // A service that rejected a property for this kind of resource also rejects its reset.
+            // Retry a failed rollback without the resets that are not needed. If the service
+            // rejected a property for this kind of resource, it also rejects resetting that
+            // property.
             let redundant = change.kind.redundant_resets(&job).await;
             if !redundant.is_empty() {
                 job.changed.retain(|name| !redundant.contains(name));
@@ -417,7 +422,8 @@ impl OperationRun<'_> {
             {
                 physical.add_attempt(partial.handle);
             }
-            // The cleanup deletes an incomplete replacement. No template restores it.
+            // Record the incomplete replacement as the replaced resource, so that the cleanup
+            // deletes it. Invalidate it, so that no template can match and restore it.
             _ => {
                 partial.invalidate([String::new()]);
                 resource.replaced.get_or_insert(partial);
@@ -435,7 +441,7 @@ impl OperationRun<'_> {
         let mut pause = FIRST_PAUSE;
         for _ in 1..ATTEMPTS {
             match act(job).await {
-                // Retrying does not help if the server lacks the feature.
+                // Do not retry status 501, which means that the server lacks the feature.
                 Err(failure) if failure.is_retryable() && failure.status != 501 => {
                     self.cx.platform.wait(pause).await;
                     if let Some(journal) = &job.cx.journal {

@@ -92,7 +92,7 @@ impl ResolveContext for Scope<'_> {
             return Ok(None);
         }
         if let Some(parameter) = self.definition.parameters.get(name) {
-            // A parameter whose value is this string also counts as no value.
+            // A parameter whose value is the string `AWS::NoValue` also counts as no value.
             let value = parameter.reference();
             return Ok(Some(value).filter(|value| value != "AWS::NoValue"));
         }
@@ -157,7 +157,8 @@ impl ResolveContext for Scope<'_> {
 
     fn import(&self, name: &str) -> Result<Value, ResolveError> {
         let found = self.exports.get(name).map(String::as_str);
-        // The export may exist by the time of the change.
+        // In a preview, use a placeholder for a missing export, because it may exist by the time
+        // the change set is executed.
         let found = found.or_else(|| self.is_preview.then_some(crate::preview::UNKNOWN));
         let found = found.ok_or_else(|| wrong(format!("No export named {name} found.")))?;
         Ok(found.into())

@@ -41,7 +41,8 @@ pub(crate) async fn translate(
     parameters: &Map<String, Value>,
 ) -> Result<Value, Error> {
     let tenant = Some(cx.account().as_str());
-    // The function only translates. The caller creates the resources, with its own permissions.
+    // Invoke the translator as the platform's account. This grants the caller nothing, because the
+    // function only translates, and the resources are created with the caller's own permissions.
     let cx = &cx
         .in_account(&AccountId::platform())
         .resume_as(None, &Default::default());
@@ -51,7 +52,8 @@ pub(crate) async fn translate(
         .collect();
     let event = json!({ "fragment": fragment, "parameters": parameters, "policies": policies });
     let response = match macros::invoke(cx, name, tenant, &event).await {
-        // A conflict: another request is installing the function, or its installation failed.
+        // Install the translator function if it is missing. Do so after a conflict error too, which
+        // means that another request is installing it or that its installation failed.
         Err(failure) if failure.is_not_found() || failure.is_already_exists() => {
             install(cx, name).await.map_err(unavailable)?;
             macros::invoke(cx, name, tenant, &event).await
@@ -76,7 +78,8 @@ fn unavailable(failure: CallError) -> Error {
     invalid(text)
 }
 
-/// Returns the function's name. It depends on the code, so a release with other code installs its own.
+/// Returns the name of the translator function. The name depends on the function's code, so that a
+/// release with different code installs its own function.
 fn function_name() -> String {
     let digest = Sha256::new_with_prefix(RUNTIME)
         .chain_update(CODE)
@@ -99,7 +102,8 @@ async fn state(cx: &Context, name: &str) -> Result<Option<String>, CallError> {
 
 /// Creates the function with a role that has no permissions, and waits until it is ready.
 async fn install(cx: &Context, name: &str) -> Result<(), CallError> {
-    // No user can repair the function, for example after the runtime was missing.
+    // Delete and recreate a failed translator function, because no user can repair it. It fails,
+    // for example, if the runtime was missing.
     if state(cx, name).await?.as_deref() == Some("Failed") {
         match cx
             .send(&DeleteFunction {

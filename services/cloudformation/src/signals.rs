@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The responses to one request. The document is named by the URL's random token.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Signal {
-    /// Whether the function was invoked.
+    /// Whether the custom resource's function has been invoked for this request.
     is_asked: bool,
     /// The responses by their unique ids.
     answers: BTreeMap<String, Value>,
@@ -59,8 +59,9 @@ pub(crate) fn url(cx: &Context, token: &str) -> String {
     format!("{ENDPOINT}{PATH}{}/{token}", cx.account())
 }
 
-/// Starts accepting responses. Returns whether the function still has to be invoked, since the
-/// gateway that started the step may have died first.
+/// Starts accepting responses for a token. Returns whether the custom resource's function still has
+/// to be invoked. It may have been invoked already by a gateway that started this step and then
+/// died.
 ///
 /// # Errors
 /// The controllers do not respond.

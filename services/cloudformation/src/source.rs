@@ -6,8 +6,8 @@ use http::Uri;
 
 use crate::invalid;
 
-/// "Template body size in a request: 51,200 bytes", "in an S3 object: 1 MB". AWS names the second
-/// one in its error.
+/// The template size limits: "Template body size in a request: 51,200 bytes", "in an S3 object: 1
+/// MB". AWS's error message gives the S3 limit as 1,000,000 bytes.
 /// <https://docs.aws.amazon.com/AWSCloudFormation/latest/UserGuide/cloudformation-limits.html>
 const BODY_MAX_BYTES: usize = 51_200;
 const OBJECT_MAX_BYTES: usize = 1_000_000;
@@ -58,7 +58,8 @@ pub(crate) fn bucket_and_key(url: &str) -> Option<(String, String)> {
     }
     let uri: Uri = url.parse().ok()?;
     let (host, path) = (uri.host()?, uri.path().trim_start_matches('/'));
-    // `bucket.s3.region.amazonaws.com`, `bucket.localhost`
+    // The bucket may be in the host name, as in `bucket.s3.region.amazonaws.com` or
+    // `bucket.localhost`.
     let in_host = [".s3.", ".s3-", ".localhost"]
         .iter()
         .find_map(|label| host.split_once(label));
@@ -91,7 +92,8 @@ mod tests {
 
     use super::*;
 
-    /// Stacks store the errors of their nested stacks.
+    /// The error must not quote the large template, because a parent stack stores the errors of its
+    /// nested stacks.
     #[test]
     fn a_template_that_is_too_large_is_not_quoted() {
         let object = Bytes::from(vec![b'a'; OBJECT_MAX_BYTES + 1]);

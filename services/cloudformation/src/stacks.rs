@@ -1,5 +1,5 @@
-//! The operations that create, change and delete stacks. They only store what is to be done. `work`
-//! does it.
+//! The API operations that create, change and delete stacks. They only store a pending stack
+//! operation, which the `work` module then executes.
 
 use std::collections::BTreeMap;
 
@@ -222,7 +222,7 @@ pub(crate) async fn update_stack(
     update(cx, input, CleanupTiming::Immediate).await
 }
 
-/// When an update deletes old resources.
+/// The point at which an update deletes its old resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CleanupTiming {
     Immediate,
@@ -252,7 +252,8 @@ pub(crate) async fn update(
     let prepared = prepare(cx, request, Some(&stack)).await?;
     // AWS updates a stack with a transform even without changes.
     let has_transform = prepared.is_transformed() && stack.settings.parent.is_none();
-    // The object at the URL of a nested stack may have changed.
+    // A template with nested stacks always counts as changed, because the object at a nested
+    // stack's template URL may have changed.
     let has_nested = prepared
         .template
         .resources()
@@ -308,7 +309,7 @@ pub(crate) fn check_updatable(stack: &Stack) -> Result<(), Error> {
     Ok(())
 }
 
-/// Stores an operation on a stack that has none.
+/// Starts an operation by storing it on a stack that has no running operation.
 pub(crate) async fn begin(
     cx: &Context,
     stack: &Stack,
@@ -325,7 +326,8 @@ pub(crate) async fn begin(
         let found = cx.get::<Stack>(&stack.name).await?;
         let mut found =
             found.ok_or_else(|| invalid(format!("Stack [{}] does not exist", stack.name)))?;
-        // A creation may be abandoned. Its gateway notices that the operation has changed.
+        // A deletion may interrupt a running creation. The gateway that runs the creation notices
+        // that the stack's operation has changed.
         let is_creation = |running: &Operation| running.kind == OperationKind::Create;
         let is_given_up = operation.kind == OperationKind::Delete
             && found.value.operation.as_ref().is_some_and(is_creation);
@@ -420,7 +422,8 @@ pub(crate) async fn cancel_update_stack(
     let name = input.stack_name;
     let stack = live(cx, &name).await?;
     let cancelled = cx.update::<Stack, _>(&stack.name, |found| {
-        // The cleanup has deleted resources that a rollback would need.
+        // An update cannot be cancelled during its cleanup phase, because resources that a rollback
+        // would need are already deleted.
         let is_cleaning = found.value.status.ends_with("CLEANUP_IN_PROGRESS");
         let operation = found.value.operation.as_mut().filter(|_| !is_cleaning);
         let updating = operation

@@ -95,9 +95,9 @@ pub(crate) fn ready(
 /// A physical resource to delete.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Removal {
-    /// The resource itself: the target does not have it.
+    /// The whole logical resource, because the target template does not have it.
     Whole(String),
-    /// The physical resource that was replaced.
+    /// Only the old physical resource of a logical resource that was replaced.
     Replaced(String),
 }
 

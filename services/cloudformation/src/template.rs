@@ -52,7 +52,8 @@ pub(crate) fn resolve_properties(
     provided: &Value,
     known: &dyn ResolveContext,
 ) -> Result<Map<String, Value>, ResolveError> {
-    // A custom resource may have a single property with the name `Condition`.
+    // Resolve the properties one by one, unless they are wrapped in `Fn::If`. Otherwise a custom
+    // resource whose only property is named `Condition` would be mistaken for a function call.
     let resolved = match provided.as_object() {
         Some(all) if !all.contains_key("Fn::If") => return members(all, known),
         _ => resolve(provided, known)?,
@@ -114,8 +115,8 @@ impl<'t> DeclaredResource<'t> {
         match (member, value.as_str()) {
             (_, Some(policy @ ("Delete" | "Retain")))
             | ("DeletionPolicy", Some(policy @ "RetainExceptOnCreate")) => Ok(policy.to_owned()),
-            // No resource type in Hearth supports snapshots. AWS documents this fallback for
-            // replacements only.
+            // Treat `Snapshot` as `Delete`, because no resource type in Hearth supports snapshots.
+            // AWS documents this fallback only for `UpdateReplacePolicy`.
             ("UpdateReplacePolicy", Some("Snapshot")) => Ok("Delete".to_owned()),
             (_, Some("Snapshot")) => Err(wrong(format!(
                 "Template error: resource type {} does not support deletion policy Snapshot",
@@ -473,7 +474,7 @@ fn check_attribute(
         .get("Type")
         .and_then(Value::as_str)
         .unwrap_or_default();
-    // An attribute may be named by a function.
+    // An empty attribute name means that a function computes the name, so it cannot be checked yet.
     let is_known = attribute.is_empty() || types.get(kind).is_none_or(|kind| kind.has(attribute));
     if is_known {
         return Ok(());
@@ -499,7 +500,7 @@ fn cycle(dependencies: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
             left.remove(&name);
         }
     }
-    // Resources that only depend on the cycle are not part of it.
+    // Remove the resources that merely depend on the cycle, because they are not part of it.
     loop {
         let used: BTreeSet<String> = left.values().flatten().cloned().collect();
         let before = left.len();

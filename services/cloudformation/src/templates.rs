@@ -53,9 +53,9 @@ pub(crate) async fn get_template(
     })
 }
 
-/// Returns a template in which the URLs of nested templates on this cluster have the form of S3's.
-/// `sam package` writes the endpoint into them, but `sam delete` reads only that form. Both forms
-/// name the same object.
+/// Rewrites the URLs of nested templates on this cluster to the standard S3 form. `sam package`
+/// writes URLs with the cluster's endpoint, but `sam delete` understands only the S3 form. Both
+/// forms name the same object.
 fn with_s3_urls(template: &str, origin: &str, region: &str) -> String {
     let mut text = template.to_owned();
     if origin.is_empty() {

@@ -1,5 +1,5 @@
-//! Long texts, such as templates. They are compressed, and split into documents that fit into one
-//! log command.
+//! Storage of long texts, such as templates. They are compressed, and split into documents that
+//! each fit into one Raft log command.
 
 use std::io::{Read as _, Write as _};
 
@@ -12,8 +12,8 @@ use hearth_kit::{Context, DocumentType, Error, NewDocument};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// The length of a chunk in base64. A log command has at most 160 KB, and the encrypted chunk is a
-/// third longer.
+/// The length of a chunk in base64. An encrypted chunk is a third longer, and must fit in a Raft
+/// log command of at most 160 KB.
 const PART_BYTES: usize = 100_000;
 /// The maximum text size. Templates are limited to 1 MB, and transforms may make them longer.
 const TEXT_MAX_BYTES: u64 = 16 << 20;
@@ -27,8 +27,8 @@ pub(crate) struct StoredText {
     parts: u32,
 }
 
-/// A chunk of a text. Its name is `UNIQUE/DIGEST/NUMBER`. The text itself is the secret part of the
-/// document, and was the body of older ones.
+/// A chunk of a stored text. Its document is named `UNIQUE/DIGEST/NUMBER`. The chunk is in the
+/// document's secret part, except in older documents, which have it in the body.
 #[derive(Debug, Serialize, Deserialize)]
 struct TextChunk(String);
 

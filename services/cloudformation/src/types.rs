@@ -24,7 +24,8 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 );
 
 const TYPES: &[ResourceHandlers] = &[
-    // The CDK's usage statistics, which stay in the template.
+    // The CDK's usage statistics. This type creates nothing, because its data stays in the
+    // template.
     ResourceHandlers {
         name: "AWS::CDK::Metadata",
         attributes: &[],
@@ -77,10 +78,11 @@ async fn call_provider(
     job: &ResourceJob<'_>,
     request: &str,
 ) -> Result<PhysicalResource, CallError> {
-    // After a failed update, the old properties are those last sent to the provider.
+    // Use the properties that were last sent to the provider as the old properties, even if that
+    // update failed.
     let handle = job.before.and_then(|before| before.handles().last());
     let before = handle.map(|handle| handle.get("Properties").cloned().unwrap_or_default());
-    // The stored properties have references in place of secrets.
+    // Store the properties with their dynamic references unresolved, so that no secret is stored.
     let retained = match (&before, request) {
         (Some(before), "Delete") => before.clone(),
         _ => Value::Object(strings(&job.unresolved)),
@@ -116,7 +118,8 @@ async fn call_provider(
     if signals::open(job.cx, &token).await? {
         if let Err(failure) = send(job, &function, &event).await {
             signals::close(job.cx, &token).await?;
-            // Without the function there is nothing left that could delete the resource.
+            // If the provider function no longer exists, treat the deletion as successful, because
+            // nothing else could delete the resource.
             if request == "Delete" && failure.is_not_found() {
                 return Ok(PhysicalResource::default());
             }

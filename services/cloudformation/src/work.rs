@@ -85,7 +85,7 @@ pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
     })
 }
 
-/// Claims an operation, unless another gateway was faster.
+/// Claims a stack operation for this gateway, unless another gateway claimed it first.
 async fn claim_operation(
     cx: &Context,
     name: &str,
@@ -169,7 +169,7 @@ async fn steps(owner: &Context, name: &str, me: &str) -> Result<(), Error> {
             exports: exports::all(owner).await?,
             facts: StackInfo {
                 id: stack.id.clone(),
-                // The stack name of a Cloud Control request includes its token.
+                // Strip the token suffix that the stack name of a Cloud Control request has.
                 name: stack.name.split('/').next().unwrap_or_default().to_owned(),
                 tags: if operation.is_rollback {
                     stack.current.tags.clone()
@@ -221,7 +221,8 @@ async fn phases(
     let mut failures = Failures::new();
     let has_cleanup = operation.kind != OperationKind::Create || operation.is_rollback;
     if has_cleanup && !run.stack.settings.is_cleanup_deferred {
-        // Other stacks must not import the values of resources that are about to be deleted.
+        // Publish the new outputs before the cleanup, so that other stacks cannot import values of
+        // resources that are about to be deleted.
         let publish = |stack: &mut Stack| {
             if is_forward {
                 stack.outputs.clone_from(&outputs);
@@ -230,7 +231,7 @@ async fn phases(
         change(owner, run, run.status(Phase::CleanUp), None, publish).await?;
         failures = run.clean_up().await?;
     }
-    // Resources that an update leaves behind are named in events. The update itself is complete.
+    // Failed deletions do not fail an update. They are only reported in stack events.
     let must_be_clean = operation.kind != OperationKind::Update;
     let end = if must_be_clean && !failures.is_empty() {
         OperationOutcome::Failed
@@ -286,7 +287,7 @@ pub(crate) async fn resources(
     Ok(resources)
 }
 
-/// Sets the status of the stack during a phase, if it is new.
+/// Sets the stack's in-progress status for a phase, unless the stack already has that status.
 async fn status(owner: &Context, run: &OperationRun<'_>, phase: Phase) -> Result<(), Error> {
     let status = run.status(phase);
     change(owner, run, status, None, |_| {}).await
@@ -405,7 +406,7 @@ async fn record_execution_result(
     };
     let document = format!("{}/{name}", stack.unique());
     let noted = owner.update::<ChangeSet, _>(&document, |found| {
-        // A newer change set may have the same name.
+        // Update only an executed change set, because a newer one may have reused its name.
         if found.value.is_executed() {
             execution.clone_into(&mut found.value.execution);
         }
@@ -476,8 +477,8 @@ async fn finish(
         };
         return events::archive_deleted_stack(owner, &stack.name, event, end).await;
     }
-    // This must run while the stack is busy: as soon as it is idle, the next update may store its
-    // template.
+    // Clean up while the stack is still busy, because as soon as it is idle, the next update may
+    // store a template that must not be deleted.
     let planned = change_sets::mark_obsolete(owner, stack).await?;
     let retained = [&stack.current, &operation.target]
         .into_iter()

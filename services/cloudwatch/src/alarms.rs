@@ -111,7 +111,8 @@ fn check_queries(input: &PutMetricAlarmInput) -> Result<(), Error> {
     let period_s = ticks::period_s(&queries);
     let periods = input.evaluation_periods.unwrap_or_default();
     let all = period_s.saturating_mul(u64::try_from(periods).unwrap_or_default());
-    // Periods of an hour or more may span a week.
+    // An alarm with a period of an hour or more may evaluate up to a week of data. Other alarms are
+    // limited to a day.
     let max = if period_s >= 3_600 { 7 * DAY_S } else { DAY_S };
     if all > max {
         return Err(invalid(format!(
@@ -264,7 +265,8 @@ async fn check_children(cx: &Context, name: &str, rule: &Rule) -> Result<(), Err
         let found = cx.get_all::<Alarm>(&names).await?;
         let is_missing = |name: &&&str| !found.iter().any(|one| one.name == **name);
         let missing: Vec<&str> = names.iter().filter(is_missing).copied().collect();
-        // Alarms that were deleted later do not make this rule invalid.
+        // Only the alarms that this rule names directly must exist. Alarms further down may have
+        // been deleted since their parent was created.
         if seen.is_empty() && !missing.is_empty() {
             let text = format!(
                 "Could not save the composite alarm as alarms [{}] in the alarm rule do not exist",

@@ -51,7 +51,7 @@ pub(crate) struct EvaluationScope<'a> {
     metrics: &'a BTreeMap<String, Series>,
     /// The results of `SEARCH` by its arguments.
     found: &'a [(Vec<Expression>, Vec<Series>)],
-    /// The times of all periods, for `FILL`.
+    /// The time range and period of the request, which `FILL` needs.
     span: &'a Query,
     known: BTreeMap<String, Value>,
     open: BTreeSet<String>,
@@ -152,7 +152,8 @@ impl<'a> EvaluationScope<'a> {
             Expression::Negative(inner) => self.value(inner)?.map_numbers(&|value| -value),
             Expression::Binary(operator, left, right) => {
                 let (left, right) = (self.value(left)?, self.value(right)?);
-                // A series is combined with each series of an array.
+                // Check the budget first, because combining one series with each series of an array
+                // multiplies the number of values.
                 if let (Value::One(one), Value::Many(all)) | (Value::Many(all), Value::One(one)) =
                     (&left, &right)
                 {
@@ -394,8 +395,8 @@ fn summary(name: &str, values: &[f64]) -> Option<f64> {
     })
 }
 
-/// Returns the differences between consecutive points, computed from their values and the seconds
-/// between them.
+/// Builds a series from each pair of consecutive points. `step` receives the difference of their
+/// values and the seconds between them.
 fn steps(series: &Series, step: &dyn Fn(f64, f64) -> f64) -> Series {
     let later = series.values.iter().skip(1);
     let pairs = series.values.iter().zip(later);
@@ -551,7 +552,7 @@ mod tests {
         }
     }
 
-    /// Short requests must not exhaust the stack or the memory of a gateway.
+    /// A short expression must not be able to exhaust the call stack or the memory of a gateway.
     #[test]
     fn long_and_growing_expressions_are_rejected() {
         let span = Query {

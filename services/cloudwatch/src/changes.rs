@@ -1,6 +1,6 @@
-//! Alarm state changes. A change's notifications are queued in the message log before the change is
-//! stored, and are discarded if it is never stored. So no notification is lost, whichever gateway
-//! exits.
+//! Alarm state changes. The notifications of a change are queued in the message log before the
+//! change is stored, and are discarded if it is never stored. This order ensures that no
+//! notification is lost if a gateway exits in between.
 
 use hearth_kit::{Context, Error, too_many_writers};
 use serde::{Deserialize, Serialize};

@@ -48,8 +48,8 @@ const TYPES: &[ResourceHandlers] = &[
     },
 ];
 
-/// Rejects the name of an alarm that does not belong to the stack. The operation itself would
-/// overwrite it.
+/// Rejects an alarm name that is already used by an alarm outside the stack, because the put
+/// operation would silently overwrite that alarm.
 async fn reject_foreign_alarm(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
     if job.before.is_some() || job.is_own("AlarmName") {
         return Ok(());

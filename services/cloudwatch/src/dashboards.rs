@@ -137,7 +137,8 @@ pub(crate) const TAGS: TagRules = TagRules::new(|error| invalid(error.to_string(
 /// Changes or lists the tags of an alarm or a dashboard.
 pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
     let provided = &request.resource;
-    // Policies were evaluated for this ARN, so it must be the resource's own.
+    // Require the ARN to be exactly the resource's own, because the caller's policies were
+    // evaluated against this ARN.
     let (name, tags) = match Arn::parts(provided).type_and_id() {
         ("alarm", name) if *provided == crate::documents::arn(cx, name) => {
             (name, cx.apply_tags::<Alarm>(name, &request).await?)
@@ -151,7 +152,7 @@ pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Erro
             )));
         }
     };
-    // The list of a missing resource is empty.
+    // Listing the tags of a missing resource returns an empty list. Changing them is an error.
     tags.or_else(|| request.change.is_none().then(Tags::new))
         .ok_or_else(|| {
             let text = format!("The resource {name} does not exist.");

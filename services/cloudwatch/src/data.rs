@@ -23,7 +23,8 @@ const VALUES_MAX: usize = 100_800;
 const READ_MAX: u64 = 1_000_000;
 /// How long workers retain values, unless the operator configures otherwise.
 const RETENTION_S: u64 = 15 * 86_400;
-/// The age of the oldest values of AWS: "15 months". Requests for all times start there.
+/// The maximum age of metric values on AWS: "15 months". An earlier start time in a request is
+/// clamped to this age.
 const OLDEST_S: u64 = 455 * 86_400;
 /// "Search expressions [...] can return up to 100 time series" for alarms, and 500 for others.
 const FOUND_MAX: usize = 500;
@@ -100,7 +101,8 @@ struct QueryPlan {
     /// The sources of metrics by the ids of their queries.
     sources: Vec<(String, MetricSource)>,
     expressions: BTreeMap<String, Expression>,
-    /// The arguments of `SEARCH`, with the index of each result among the sources.
+    /// For each `SEARCH` call: its arguments, and the indexes in `sources` of the metrics that it
+    /// found.
     found: Vec<(Vec<Expression>, Vec<usize>)>,
 }
 
@@ -346,7 +348,8 @@ pub(crate) async fn get_metric_data(
     })
 }
 
-/// One page of all values, one series after the other.
+/// The pagination state of a GetMetricData response. Pages run through the values of all series,
+/// one series after the other.
 struct Page {
     /// The number of values from earlier pages that remain to be skipped.
     skipped: usize,

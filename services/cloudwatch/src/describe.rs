@@ -1,5 +1,5 @@
-//! Responses that describe alarms. They contain the members of the requests that created the
-//! alarms.
+//! The operations that describe alarms. A description repeats the members of the request that
+//! created the alarm.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ type AlarmDescription = Map<String, Value>;
 pub(crate) struct DescribeAlarmsBody {
     composite_alarms: Vec<AlarmDescription>,
     metric_alarms: Vec<AlarmDescription>,
-    /// Hearth has no alarms on logs.
+    /// Always empty, because Hearth does not support log alarms.
     log_alarms: Vec<AlarmDescription>,
     #[serde(skip_serializing_if = "Option::is_none")]
     next_token: Option<String>,
@@ -58,13 +58,14 @@ async fn children(cx: &Context, name: &str) -> Result<BTreeSet<String>, Error> {
 
 /// Selects the alarms that a request asks for.
 struct Filter {
-    /// The child alarms of a composite alarm.
+    /// If set, selects only the alarms with these names: the children of the composite alarm that
+    /// the request names.
     children: Option<BTreeSet<String>>,
-    /// An alarm that composite alarms depend on.
+    /// If set, selects only the composite alarms that depend on the alarm with this name.
     child: Option<String>,
     kinds: Vec<String>,
     state: Option<String>,
-    /// A prefix of an action's ARN.
+    /// If set, selects only the alarms that have an action whose ARN starts with this prefix.
     action: Option<String>,
 }
 
@@ -82,7 +83,8 @@ impl Filter {
     fn has(&self, found: &StoredDocument<Alarm>) -> bool {
         let alarm = &found.value;
         let has_kind = if self.kinds.is_empty() {
-            // "If you omit this parameter, only metric alarms are returned".
+            // AWS on the alarm types of the request: "If you omit this parameter, only metric
+            // alarms are returned".
             self.children.is_some() || self.child.is_some() || !alarm.is_composite()
         } else {
             self.kinds.iter().any(|kind| kind == alarm.kind())

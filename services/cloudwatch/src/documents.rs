@@ -1,4 +1,4 @@
-//! The stored types.
+//! The documents that CloudWatch stores: alarms, their history items, and dashboards.
 
 use hearth_core::store::DocumentType;
 use hearth_kit::{Context, timestamp};
@@ -16,10 +16,10 @@ pub(crate) struct AlarmState {
     /// `OK`, `ALARM` or `INSUFFICIENT_DATA`.
     pub(crate) value: String,
     pub(crate) reason: String,
-    /// The reason as JSON.
+    /// The reason for the state, as machine-readable JSON.
     pub(crate) data: Option<String>,
     pub(crate) updated_ms: u64,
-    /// The time at which the value last changed.
+    /// The time at which the alarm entered this state, in milliseconds since 1970.
     pub(crate) transitioned_ms: u64,
 }
 
@@ -30,9 +30,10 @@ pub(crate) struct Alarm {
     pub(crate) members: Map<String, Value>,
     pub(crate) updated_ms: u64,
     pub(crate) state: AlarmState,
-    /// The ids of the latest state changes, newest last. Actions of other changes are discarded.
+    /// The ids of the alarm's latest state changes, newest last. A queued action runs only if its
+    /// state change is listed here.
     pub(crate) changes: Vec<String>,
-    /// The number of items added to the history so far.
+    /// The number of items added to the alarm's history so far.
     pub(crate) items: u64,
 }
 
@@ -45,7 +46,7 @@ impl Alarm {
         self.members.contains_key("AlarmRule")
     }
 
-    /// Returns the type as AWS's API names it.
+    /// Returns the alarm's type (metric or composite) by its name in AWS's API.
     pub(crate) fn kind(&self) -> &'static str {
         if self.is_composite() {
             "CompositeAlarm"
@@ -54,7 +55,7 @@ impl Alarm {
         }
     }
 
-    /// Returns a string member.
+    /// Returns a string member of the request that created the alarm.
     pub(crate) fn text(&self, member: &str) -> Option<&str> {
         self.members.get(member).and_then(Value::as_str)
     }
@@ -106,15 +107,15 @@ pub(crate) fn arn(cx: &Context, name: &str) -> String {
     cx.arn("cloudwatch", &format!("alarm:{name}"))
 }
 
-/// An item of an alarm's history. Its document is named by the alarm's name and a number that wraps
-/// around, so that new items replace the oldest ones.
+/// An item of an alarm's history. The document name consists of the alarm's name and a sequence
+/// number. The number wraps around, so that new items overwrite the oldest ones.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct HistoryRecord {
     pub(crate) alarm: String,
     /// The type of the alarm.
     pub(crate) kind: String,
     pub(crate) at_ms: u64,
-    /// `ConfigurationUpdate`, `StateUpdate` or `Action`.
+    /// The type of the history item: `ConfigurationUpdate`, `StateUpdate` or `Action`.
     pub(crate) about: String,
     pub(crate) summary: String,
     pub(crate) data: String,

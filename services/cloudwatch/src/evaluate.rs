@@ -4,11 +4,11 @@
 
 use crate::documents::{ALARM, INSUFFICIENT, OK};
 
-/// The maximum number of values listed in a state reason. With this many or more, AWS uses
-/// different wording.
+/// The maximum number of data points listed in the reason for an alarm's state. With this many or
+/// more, AWS words the reason differently.
 const SHOWN_MAX: usize = 5;
 
-/// The treatment of missing values.
+/// How an alarm treats periods that have no data point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MissingDataTreatment {
     Breaching,
@@ -18,7 +18,7 @@ pub(crate) enum MissingDataTreatment {
 }
 
 impl MissingDataTreatment {
-    /// Parses the name of a treatment.
+    /// Parses the value of an alarm's `TreatMissingData` setting.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         Some(match name {
             "breaching" => Self::Breaching,
@@ -75,9 +75,10 @@ impl Comparison {
 pub(crate) struct AlarmCondition {
     pub(crate) comparison: Comparison,
     pub(crate) threshold: f64,
-    /// The number of evaluated values.
+    /// The number of periods that one evaluation covers.
     pub(crate) periods: usize,
-    /// The number of breaching values that cause an alarm. `None`: all of them.
+    /// The number of data points that must breach the threshold for the state to become `ALARM`.
+    /// `None`: all evaluated data points must.
     pub(crate) needed: Option<usize>,
     pub(crate) missing: MissingDataTreatment,
 }
@@ -95,7 +96,7 @@ pub(crate) struct AlarmEvaluation {
     pub(crate) state: &'static str,
     /// The evaluated values, the newest first.
     pub(crate) used: Vec<(u64, f64)>,
-    /// The number of missing values that were evaluated.
+    /// The number of missing data points that the evaluation included.
     pub(crate) filled: usize,
 }
 
@@ -104,8 +105,9 @@ impl AlarmCondition {
         self.needed.unwrap_or(self.periods)
     }
 
-    /// Returns the number of periods that are fetched: more than are evaluated, in case some have
-    /// no value. "The exact number [...] depends on the length of the alarm period".
+    /// Returns the number of periods to fetch for an evaluation. It is more than the number
+    /// evaluated, because some periods may have no data point. AWS says: "The exact number [...]
+    /// depends on the length of the alarm period".
     pub(crate) fn range(&self, period_s: u64) -> usize {
         self.periods + if period_s == 60 { 5 } else { 2 }
     }
@@ -114,8 +116,8 @@ impl AlarmCondition {
         self.comparison.holds(value, self.threshold)
     }
 
-    /// Determines the alarm state. The slots are in chronological order. `None`: the state is
-    /// unchanged.
+    /// Determines the alarm's new state from `slots`, which has one entry per period, oldest first.
+    /// `None`: the alarm keeps its current state.
     pub(crate) fn decide(&self, slots: &[PeriodValue]) -> Option<AlarmEvaluation> {
         let newest = slots.iter().rev();
         let known = newest.filter_map(|slot| Some((slot.at_s, slot.value?)));
@@ -137,8 +139,9 @@ impl AlarmCondition {
             }
             MissingDataTreatment::Ignore | MissingDataTreatment::Unknown => {
                 if breaching < self.needed() && breaching == used.len() {
-                    // All known values breach, but they are too few. An alarm waits until the
-                    // oldest of them is as old as the needed number of periods.
+                    // All existing data points breach the threshold, but there are fewer than the
+                    // alarm needs. The state stays unchanged at least until the oldest data point
+                    // is as many periods old as the alarm needs data points.
                     let oldest = slots.iter().position(|slot| slot.value.is_some());
                     let age = slots.len() - oldest.unwrap_or(slots.len());
                     if self.missing == MissingDataTreatment::Ignore || age < self.needed() {
@@ -249,7 +252,8 @@ mod tests {
         }
     }
 
-    /// The tables of AWS's guide. `None`: "Retain current state".
+    /// The cases come from the example tables for missing data in AWS's user guide. `None` stands
+    /// for "Retain current state".
     #[test]
     fn missing_data_is_treated_as_in_the_tables_of_aws() {
         let (ok, alarm) = (Some(OK), Some(ALARM));

@@ -1,4 +1,4 @@
-//! The history of alarms. An alarm keeps its latest items.
+//! The history of alarms. Only the latest items of each alarm are kept.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +18,8 @@ use crate::seconds;
 /// The maximum number of items per alarm. The limit is Hearth's own.
 const ITEMS_MAX: u64 = 200;
 
-/// Adds an item to a transaction that also writes the alarm. The item has its kind, its summary and
-/// its data.
+/// Adds a history item to the transaction `plan`, which must also write the alarm. `about` is the
+/// type of the item.
 pub(crate) fn record_item(
     plan: &mut TransactionBuilder,
     name: &str,
@@ -64,7 +64,8 @@ fn item_name(alarm: &str, place: u64) -> String {
     format!("{alarm}:{place:03}")
 }
 
-/// Adds an item about an action of an alarm that may not exist any more.
+/// Adds a history item about an action that an alarm ran. Does nothing if the alarm has been
+/// deleted in the meantime.
 pub(crate) async fn add(cx: &Context, name: &str, summary: &str, data: Value) -> Result<(), Error> {
     for mut plan in cx.attempts() {
         let Some(mut found) = cx.get::<Alarm>(name).await? else {

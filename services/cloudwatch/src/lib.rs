@@ -45,7 +45,7 @@ pub use store::{Client, collect, with_deadline, workers};
 
 use crate::model::codes;
 
-/// The API as AWS's model describes it.
+/// The service's API model from AWS, which defines its operations and their inputs and outputs.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));
 
 /// Returns the service with its operations and their handlers. The node must have the component
@@ -103,7 +103,7 @@ pub fn service() -> Service {
         .with_unsupported("it draws no graphs", &["GetMetricWidgetImage"])
 }
 
-/// Returns the ARNs that policies are evaluated for. Metrics have none.
+/// Returns the ARNs of the resources that a request is authorized against. Metrics have no ARNs.
 fn resources(scope: ArnScope<'_>, operation: &str, members: &Map<String, Value>) -> Vec<String> {
     let text = |member: &str| members.get(member).and_then(Value::as_str);
     let texts = |member: &str| {
@@ -125,11 +125,11 @@ fn resources(scope: ArnScope<'_>, operation: &str, members: &Map<String, Value>)
     }
     let alarm = |name: &str| scope.arn("cloudwatch", &format!("alarm:{name}"));
     match text("AlarmName") {
-        // "you must be signed on with the cloudwatch:PutCompositeAlarm permission that is scoped
-        // to *".
+        // AWS requires the permission on `*` too: "you must be signed on with the
+        // cloudwatch:PutCompositeAlarm permission that is scoped to *".
         Some(name) if operation == "PutCompositeAlarm" => vec![alarm(name), "*".to_owned()],
         Some(name) => vec![alarm(name)],
-        // A list without names needs the permission for all alarms.
+        // A list request that names no alarms needs the permission for all alarms.
         None => texts("AlarmNames").iter().map(|name| alarm(name)).collect(),
     }
 }
@@ -154,7 +154,7 @@ fn missing(text: impl Into<String>) -> Error {
     Error::new(codes::MISSING_REQUIRED_PARAMETER, text)
 }
 
-/// Returns a time in seconds since 1970. Earlier times are 0.
+/// Converts a timestamp to seconds since 1970. A time before 1970 becomes 0.
 fn seconds(time: Timestamp) -> u64 {
     u64::try_from(time.0.unix_timestamp()).unwrap_or_default()
 }

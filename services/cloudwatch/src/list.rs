@@ -10,7 +10,8 @@ use crate::{invalid, store};
 const METRICS_MAX: usize = 500;
 /// "Metrics that have not reported data in the past two weeks do not appear."
 const SINCE_S: u64 = 14 * 86_400;
-/// "PT3H": the past three hours.
+/// The time window, in seconds, for a request for recently active metrics ("PT3H"): the past three
+/// hours.
 const RECENT_S: u64 = 3 * 3_600;
 
 pub(crate) async fn list_metrics(

@@ -3,8 +3,8 @@
 
 /// The maximum nesting depth of an expression. The limit is Hearth's own.
 const DEPTH_MAX: usize = 50;
-/// The maximum length of an expression in characters, as in the API. A chain of operators is as
-/// deep as it is long.
+/// The maximum length of an expression in characters, as in AWS's API. It also bounds the depth of
+/// the syntax tree, which grows by one level with each operator in a chain.
 const LENGTH_MAX: usize = 2_048;
 
 /// An operator between two values.
@@ -30,7 +30,8 @@ pub(crate) enum Operator {
 pub(crate) enum Expression {
     Number(f64),
     Text(String),
-    /// The result of another query, or a word such as `REPEAT`.
+    /// An identifier: the id of another query, which stands for that query's result, or a keyword
+    /// such as `REPEAT`.
     Name(String),
     Negative(Box<Expression>),
     Binary(Operator, Box<Expression>, Box<Expression>),
@@ -113,7 +114,7 @@ impl<'a> Parser<'a> {
         let Some(rest) = self.rest.strip_prefix(text) else {
             return false;
         };
-        // A word must end at a word boundary.
+        // A keyword does not match if it is only the beginning of a longer identifier.
         if text.ends_with(is_of_word) && rest.starts_with(is_of_word) {
             return false;
         }

@@ -1,4 +1,5 @@
-//! The payloads about an alarm's new state, as AWS sends them. Sources:
+//! The payloads that announce an alarm's new state to EventBridge, Lambda functions and SNS topics,
+//! in AWS's formats. Sources:
 //! <https://docs.aws.amazon.com/AmazonCloudWatch/latest/monitoring/cloudwatch-and-eventbridge.html>
 //! <https://docs.aws.amazon.com/AmazonCloudWatch/latest/monitoring/alarms-and-actions-Lambda.html>
 
@@ -9,7 +10,7 @@ use crate::changes::AlarmStateChange;
 use crate::documents::{Alarm, AlarmState, arn};
 use crate::times::exact;
 
-/// The names of regions in messages to topics.
+/// The display name of each region, as used in alarm messages to SNS topics.
 const REGIONS: [(&str, &str); 20] = [
     ("ap-northeast-1", "Asia Pacific (Tokyo)"),
     ("ap-northeast-2", "Asia Pacific (Seoul)"),
@@ -60,7 +61,8 @@ fn lowercase_first(name: &str) -> String {
     first.into_iter().chain(letters).collect()
 }
 
-/// Returns a metric of an event: its dimensions are a map.
+/// Converts a metric to the format of alarm events, where the dimensions are a map instead of a
+/// list.
 fn metric(members: &Map<String, Value>) -> Value {
     let dimensions = members.get("Dimensions").and_then(Value::as_array);
     let dimensions = dimensions.into_iter().flatten();
@@ -74,7 +76,8 @@ fn metric(members: &Map<String, Value>) -> Value {
     })
 }
 
-/// Returns a query of an event.
+/// Converts a metric data query to the format of alarm events, where member names start in
+/// lowercase.
 fn query(query: &Value) -> Value {
     let members = query.as_object().into_iter().flatten();
     let members = members.map(|(name, value)| {
@@ -129,7 +132,8 @@ fn configuration(alarm: &Alarm, id: &str) -> Value {
     Value::Object(shown)
 }
 
-/// Returns the detail of the event on the default bus.
+/// Returns the `detail` field of the EventBridge event that announces a state change on the default
+/// bus.
 pub(crate) fn detail(change: &AlarmStateChange) -> Value {
     json!({
         "alarmName": change.name,
@@ -139,7 +143,7 @@ pub(crate) fn detail(change: &AlarmStateChange) -> Value {
     })
 }
 
-/// Returns the event for a function.
+/// Returns the payload with which an alarm action invokes a Lambda function.
 pub(crate) fn invocation(cx: &Context, change: &AlarmStateChange) -> Value {
     json!({
         "source": "aws.cloudwatch",
@@ -151,7 +155,8 @@ pub(crate) fn invocation(cx: &Context, change: &AlarmStateChange) -> Value {
     })
 }
 
-/// Returns the names of dimensions as messages to topics have them.
+/// Converts a metric's dimensions to the format of SNS messages: a list of objects with the keys
+/// `name` and `value`.
 fn trigger_dimensions(value: Option<&Value>) -> Value {
     let all = value.and_then(Value::as_array).into_iter().flatten();
     all.map(|one| json!({ "value": one["Value"], "name": one["Name"] }))
@@ -201,7 +206,7 @@ fn trigger(alarm: &Alarm) -> Value {
     Value::Object(trigger)
 }
 
-/// Returns the subject and the message for a topic.
+/// Returns the subject and the message that an alarm action publishes to an SNS topic.
 pub(crate) fn notification(cx: &Context, change: &AlarmStateChange) -> (String, Value) {
     let (name, alarm) = (&change.name, &change.alarm);
     let (region, new) = (region(cx), &alarm.state);

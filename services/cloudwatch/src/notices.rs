@@ -16,33 +16,39 @@ use crate::changes::AlarmStateChange;
 use crate::documents::{Alarm, arn};
 use crate::{composites, history, messages, ticks};
 
-/// The maximum time it takes to store a change. Requests complete sooner.
+/// How long a queued notification waits for its state change to be stored. The request that stores
+/// the change finishes within this time, so a change that is still missing then was never stored,
+/// and the notification is dropped.
 const STORED_WITHIN: Duration = Duration::from_mins(1);
-/// The first delay of a notification that waits for its change. Each further delay is longer.
+/// The first retry delay of a notification whose state change is not stored yet. Each further delay
+/// is longer.
 const SOON: Duration = Duration::from_millis(50);
-/// The delay after the store did not respond, and the maximum delay while a change is not yet
-/// stored.
+/// The retry delay of a notification after the document store did not respond. It is also the
+/// maximum retry delay while the state change is not stored yet.
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
 /// The maximum number of attempts per notification. The delay between them doubles, up to five
 /// minutes.
 const ATTEMPTS_MAX: u32 = 20;
 const PAUSE_MAX_S: u64 = 300;
-/// The principal of alarms in the policies of functions. Source:
+/// The service principal that a Lambda function's resource policy must allow, so that alarms can
+/// invoke the function. Source:
 /// <https://docs.aws.amazon.com/AmazonCloudWatch/latest/monitoring/alarms-and-actions-Lambda.html>
 const LAMBDA_PRINCIPAL: &str = "lambda.alarms.cloudwatch.amazonaws.com";
 const PRINCIPAL: &str = "cloudwatch.amazonaws.com";
 
-/// The details of a delivery.
+/// A job that CloudWatch queues in the message log as a delivery: an evaluation of alarms, or a
+/// notification of a state change.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum AlarmDelivery {
     /// An evaluation of the account's alarms.
     Tick {
-        /// The time that is evaluated, seconds since 1970.
+        /// The time for which the alarms are evaluated, in seconds since 1970.
         at_s: u64,
     },
-    /// The event about a change. It also re-evaluates the dependent composite alarms.
+    /// The EventBridge event that announces a state change. Delivering it also re-evaluates the
+    /// composite alarms that depend on the alarm.
     Event(Box<AlarmStateChange>),
-    /// An action of a change.
+    /// One alarm action that a state change triggers.
     Action {
         /// The ARN of the target.
         action: String,
@@ -61,10 +67,11 @@ pub(crate) fn delivery(to: &str, owed: &AlarmDelivery) -> Result<Delivery, Error
     })
 }
 
-/// Queues the notifications of a change, to be sent as soon as the change is stored.
+/// Queues the notifications of an alarm's state change in the message log. They are sent as soon as
+/// the change is stored.
 ///
 /// # Errors
-/// The log does not accept the notifications.
+/// The message log does not accept the notifications.
 pub(crate) async fn enqueue_notifications(
     cx: &Context,
     change: &AlarmStateChange,
@@ -88,7 +95,8 @@ pub(crate) async fn enqueue_notifications(
     Ok(())
 }
 
-/// Attempts a delivery.
+/// Makes one attempt at a queued delivery: an evaluation of alarms, or a notification of a state
+/// change.
 pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     Box::pin(async move {
         let owed = match attempt.details.read::<AlarmDelivery>() {
@@ -109,7 +117,8 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
             AlarmDelivery::Event(change) => match wait(cx, &change, attempt.age).await {
                 Some(outcome) => outcome,
                 None => {
-                    // The next tick evaluates those composite alarms that fail now.
+                    // Errors are ignored, because the next periodic evaluation covers the composite
+                    // alarms again.
                     drop(composites::evaluate_dependents(cx, &change.name).await);
                     delivery_outcome(put_event(cx, &change).await, attempt.number)
                 }
@@ -124,7 +133,8 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
     })
 }
 
-/// Returns the outcome of a notification whose change is not stored. `None`: the change is stored.
+/// Holds back a notification until its state change is stored. Returns `None` if the change is
+/// stored. Otherwise returns the delivery's outcome: retry later, or give up.
 async fn wait(cx: &Context, change: &AlarmStateChange, age: Duration) -> Option<DeliveryOutcome> {
     let found = match cx.get::<Alarm>(&change.name).await {
         Ok(found) => found,
@@ -195,7 +205,7 @@ async fn run_action(
         }
         _ => {
             let text = format!("Hearth has no actions of the service {service}.");
-            // This status makes the failure non-retryable.
+            // The status 400 makes the failure non-retryable.
             Err(CallError::new("NotImplemented", text, 400))
         }
     };

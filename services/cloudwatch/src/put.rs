@@ -13,8 +13,9 @@ use crate::{invalid_combination, invalid_value, missing, seconds, store};
 const METRICS_MAX: usize = 1_000;
 /// "Values: [...] up to 150 unique values".
 const VALUES_MAX: usize = 150;
-/// "Data points with time stamps from 24 hours ago or longer can take at least 48 hours to become
-/// available": two weeks back and two hours ahead are accepted.
+/// How far in the past a data point's timestamp may be, in seconds. AWS accepts timestamps from two
+/// weeks back to two hours ahead, although "Data points with time stamps from 24 hours ago or
+/// longer can take at least 48 hours to become available".
 const PAST_S: u64 = 14 * 86_400;
 const FUTURE_S: u64 = 2 * 3_600;
 
@@ -53,7 +54,8 @@ pub(crate) async fn put_metric_data(cx: &Context, input: PutMetricDataInput) -> 
     store::add(cx, &points).await
 }
 
-/// Returns the time of a value, by its resolution.
+/// Validates the timestamp of a data point, and returns it in seconds at the data point's storage
+/// resolution.
 fn time(
     place: &str,
     provided: Option<Timestamp>,

@@ -14,7 +14,8 @@ const DEPTH_MAX: usize = 50;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
     Constant(bool),
-    /// The state and the name of an alarm.
+    /// A test that an alarm is in a state, such as `ALARM("a")`. The fields are the state and the
+    /// alarm's name.
     Is(&'static str, String),
     Not(Box<Rule>),
     All(Vec<Rule>),

@@ -16,7 +16,8 @@ const PERIOD_S: u64 = 300;
 /// A search term that a metric must match.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct SearchTerm {
-    /// The property with the value: `MetricName`, `Namespace` or a dimension. `None`: any.
+    /// The property of the metric that must match `value`: `MetricName`, `Namespace` or a dimension
+    /// name. `None`: any property may match.
     property: Option<String>,
     value: String,
     /// Whether the value must match the whole text.
@@ -27,7 +28,8 @@ struct SearchTerm {
 #[derive(Clone, Debug)]
 pub(crate) struct MetricSearch {
     namespace: Option<String>,
-    /// The names of the dimensions, if the search has a schema.
+    /// The dimension names in the search's metric schema (the part in braces). `None`: the search
+    /// has no schema.
     dimensions: Option<BTreeSet<String>>,
     terms: Vec<SearchTerm>,
     pub(crate) statistic: Statistic,

@@ -17,18 +17,18 @@ pub(crate) enum Statistic {
     Between(RangeStatistic, RangeLimit, RangeLimit),
 }
 
-/// A statistic of some of the values.
+/// A statistic that is computed over the values within a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RangeStatistic {
     /// `tm`: the average.
     TrimmedMean,
-    /// `tc`: the number.
+    /// `tc`: the number of values in the range.
     TrimmedCount,
     /// `ts`: the sum.
     TrimmedSum,
     /// `wm`: the average, where values beyond the limits count as the limits.
     WinsorizedMean,
-    /// `PR`: the share of the values, in percent.
+    /// `PR`: the percentage of all values that are in the range.
     PercentileRank,
 }
 
@@ -37,7 +37,7 @@ pub(crate) enum RangeStatistic {
 pub(crate) enum RangeLimit {
     /// A fraction of the sorted values, from 0 to 1.
     Share(f64),
-    /// A value.
+    /// An absolute limit, in the unit of the metric.
     Value(f64),
     /// No limit.
     Open,
@@ -139,7 +139,8 @@ fn percentile(bins: &[Bin], place: f64) -> f64 {
     bins.last().map_or(0.0, |bin| bin.value)
 }
 
-/// Returns the distance by which a value may differ from its bin.
+/// Returns the maximum difference between a value and the histogram bin that represents it: about
+/// one percent.
 fn bin_tolerance(value: f64) -> f64 {
     value.abs() * 0.0101
 }

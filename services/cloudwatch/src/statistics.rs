@@ -12,7 +12,8 @@ use crate::{invalid_combination, invalid_value, put, seconds, store};
 /// "The maximum number of data points returned from a single call is 1,440."
 const VALUES_MAX: u64 = 1_440;
 
-/// Returns the times and the length of the periods.
+/// Validates the time range of a request. Returns its start, its end and the period length, all in
+/// seconds.
 fn span(input: &GetMetricStatisticsInput) -> Result<(u64, u64, u64), Error> {
     let from_s = seconds(input.start_time);
     let to_s = seconds(input.end_time);
@@ -62,7 +63,7 @@ pub(crate) async fn get_metric_statistics(
     let extended: BTreeMap<String, Statistic> = statistics.collect::<Result<_, Error>>()?;
     let name = input.metric_name;
     let has_distribution = extended.values().any(|one| one.needs_distribution());
-    // The first period begins at the start of the request, in whole minutes.
+    // The first period begins at the request's start time, rounded down to a whole minute.
     let from_s = from_s - from_s % 60;
     let query = Query {
         wanted: vec![RequestedMetric {

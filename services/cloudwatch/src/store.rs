@@ -1,7 +1,8 @@
-//! Access to metric values. One worker stores the values of a request, and reads query all workers.
-//! Results also include what this gateway has counted but not yet written.
+//! Reads and writes metric values, which are stored on the workers. A write goes to one worker, so
+//! a read queries all workers. A read also includes the values that this gateway has counted but
+//! not yet written to a worker.
 //!
-//! Without workers, as in tests, the node's counters keep everything.
+//! Without workers, as in tests, the node's own counters keep all values.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -23,11 +24,11 @@ use tracing::warn;
 
 use crate::model::codes;
 
-/// The interval between writes of this gateway's counts.
+/// The interval at which this gateway writes its counted metric values to the workers.
 const WRITE_EVERY: Duration = Duration::from_secs(10);
 /// The timeout for a worker's response.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// The maximum number of values per message.
+/// The maximum number of metric values in one request to a worker.
 const PART: usize = 5_000;
 /// The maximum size of a response chunk, in bytes. Workers send far smaller chunks.
 const PART_MAX_BYTES: usize = 16 << 20;
@@ -61,7 +62,7 @@ pub async fn with_deadline<T>(
 }
 
 fn written(value: &impl Serialize) -> Vec<u8> {
-    // All these types serialize to JSON.
+    // Serialization cannot fail for the types that are passed here, so the default is never used.
     serde_json::to_vec(value).unwrap_or_default()
 }
 
@@ -84,7 +85,8 @@ pub(crate) async fn add(cx: &Context, points: &[Point]) -> Result<(), Error> {
         (cx.account().as_str(), namespace, id.0).hash(&mut hasher);
         hasher.finish()
     };
-    // A namespace prefers the same worker each time, so that few workers know its metrics.
+    // The workers are ordered by a hash of the account and the namespace. So a namespace prefers
+    // the same worker each time, and its metrics are spread over few workers.
     workers.sort_by_key(|(id, _)| rank(*id));
     for part in points.chunks(PART) {
         append(cx, workers.clone(), part).await?;
@@ -173,8 +175,8 @@ pub async fn collect<T: DeserializeOwned>(
     Ok(all)
 }
 
-/// Merges the response chunks of all workers. A worker that does not respond is left out, as it is
-/// for logs.
+/// Merges the response chunks of all workers. A worker that did not respond is skipped, as in reads
+/// of logs.
 fn merge_responses<T>(responses: Vec<(NodeId, Result<Vec<T>, Status>)>) -> impl Iterator<Item = T> {
     responses.into_iter().flat_map(|(id, response)| {
         response.unwrap_or_else(|status| {

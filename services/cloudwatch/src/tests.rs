@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::model::codes;
 
-/// 2023-11-14T22:13:20Z
+/// The time at which the tests start: 2023-11-14T22:13:20Z.
 const NOW_S: u64 = 1_700_000_000;
 const TOPIC: &str = "arn:aws:sns:us-east-1:123456789012:t";
 const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
@@ -103,7 +103,7 @@ impl TestEnv {
         self.ok("PutMetricData", input);
     }
 
-    /// Creates an alarm for more than 5 in one minute.
+    /// Creates an alarm that fires when the sum of the metric `m` exceeds 5 in one minute.
     fn alarm(&self, name: &str, action: &str) {
         let input = json!({
             "AlarmName": name, "Namespace": "n", "MetricName": "m", "Statistic": "Sum", "Period": 60,
@@ -262,7 +262,8 @@ fn wrong_requests_have_the_errors_of_aws() {
     }
 }
 
-/// Every gateway evaluates what was stored, so an alarm must not exhaust its memory.
+/// Any gateway may evaluate a stored alarm, so an alarm that would exhaust a gateway's memory must
+/// be rejected before it is stored.
 #[test]
 fn alarms_that_cannot_be_evaluated_are_rejected() {
     let world = TestEnv::new();
@@ -285,7 +286,8 @@ fn alarms_that_cannot_be_evaluated_are_rejected() {
     put(json!([query]), 1_440).unwrap();
 }
 
-/// A policy that denies tags for an alarm was evaluated for the ARN of the request.
+/// Policies are evaluated for the ARN in the request. So an ARN with another region must not
+/// resolve to the alarm, otherwise it would bypass a policy that denies tagging the alarm.
 #[test]
 fn tags_need_the_own_arn_of_a_resource() {
     let world = TestEnv::new();
@@ -322,7 +324,7 @@ fn an_alarm_tells_its_topic_and_the_bus_once() {
         (detail["state"]["value"].as_str(), events.len()),
         (Some("ALARM"), 1)
     );
-    // Eventually the value is too old.
+    // After ten minutes, the data point is too old to be evaluated.
     world.advance_minutes(10);
     assert_eq!(world.state("a"), "INSUFFICIENT_DATA");
     assert_eq!(taken(&world.topic).len(), 0);

@@ -1,6 +1,6 @@
-//! Periodic evaluation of an account's alarms. The message log always holds the next evaluation,
-//! and any gateway can run it. So only one evaluation runs at a time, and losing a gateway delays
-//! it but does not lose it.
+//! Periodic evaluation of an account's alarms. The next evaluation is always queued in the message
+//! log, and any gateway can run it. So only one evaluation runs at a time, and the failure of a
+//! gateway delays an evaluation but does not lose it.
 
 use std::pin::pin;
 use std::sync::OnceLock;
@@ -22,7 +22,8 @@ use crate::model::{Metric, MetricDataQuery, MetricStat, PutMetricAlarmInput};
 use crate::notices::{AlarmDelivery, delivery};
 use crate::{composites, data, times};
 
-/// The time between two evaluations, if an alarm has periods of less than a minute.
+/// The time between two evaluations, in seconds, if the account has an alarm whose period is
+/// shorter than a minute.
 const STEP_S: u64 = 10;
 const MINUTE_S: u64 = 60;
 /// How long to wait for values to arrive before evaluating them. Gateways write their counts every
@@ -31,13 +32,14 @@ const DELAY_S: u64 = 15;
 /// The time limit for evaluating all alarms, shorter than that of a delivery attempt. Alarms that
 /// were not evaluated wait for the next evaluation.
 const EVALUATION_MAX: Duration = Duration::from_secs(35);
-/// How long after the end of a period a failed evaluation is retried. It covers the lease of a lost
-/// gateway and an election. Later evaluations are best effort, so that they catch up.
+/// For how many seconds after its scheduled time a failed evaluation is still retried. This is long
+/// enough for a failed gateway's lease to expire and for a leader election. After that, failures
+/// are only logged, so that late evaluations can catch up.
 const REPEAT_S: u64 = 150;
-/// Evaluations that are later than this are skipped. Evaluations look at past periods, so the
-/// states are still correct.
+/// If an evaluation runs more than this many seconds late, the schedule skips ahead to the current
+/// time. Alarm states are still correct, because each evaluation looks back over past periods.
 const LATE_S: u64 = 3_600;
-/// The maximum number of values in the data of a reason, as AWS shows them.
+/// The maximum number of data points in the JSON reason for an alarm's state, as on AWS.
 const DATA_MAX: usize = 45;
 /// The number of alarms evaluated concurrently.
 const AT_ONCE: usize = 16;
@@ -52,16 +54,18 @@ async fn schedule_evaluation(cx: &Context, at_s: u64) -> Result<(), Error> {
         .await
 }
 
-/// Schedules an evaluation soon. Its period ends after this moment, so it has all values so far.
+/// Schedules an evaluation of the account's alarms for the next 10-second boundary. That time is
+/// still in the future, so the evaluation includes all data points received so far.
 ///
 /// # Errors
-/// The log does not accept it.
+/// The message log does not accept the evaluation.
 pub(crate) async fn schedule_soon(cx: &Context) -> Result<(), Error> {
     let now_s = cx.platform.unix_ms() / 1_000;
     schedule_evaluation(cx, now_s - now_s % STEP_S + STEP_S).await
 }
 
-/// Restarts the schedule if the log has lost the next evaluation.
+/// Schedules an evaluation if the account has alarms. This restarts the periodic evaluation if the
+/// message log has lost the next one.
 pub(crate) fn keep_up(cx: &Context) -> PeriodicTaskFuture<'_> {
     Box::pin(async move {
         let (found, _) = cx.scan::<Alarm>("", None, 1).await?;
@@ -73,7 +77,7 @@ pub(crate) fn keep_up(cx: &Context) -> PeriodicTaskFuture<'_> {
     })
 }
 
-/// An alarm that is evaluated.
+/// A metric alarm, prepared for evaluation.
 struct MonitoredAlarm {
     found: StoredDocument<Alarm>,
     input: PutMetricAlarmInput,
@@ -81,7 +85,7 @@ struct MonitoredAlarm {
     period_s: u64,
 }
 
-/// Returns the length of an alarm's periods, seconds.
+/// Returns the length of an alarm's period, in seconds.
 pub(crate) fn period_s(queries: &[MetricDataQuery]) -> u64 {
     let periods = queries.iter().filter_map(|query| {
         let stat = query.metric_stat.as_ref().map(|stat| stat.period);
@@ -132,8 +136,10 @@ impl MonitoredAlarm {
         })
     }
 
-    /// Whether the alarm is due in the evaluation for a time. New alarms do not wait for the end of
-    /// a minute, unless the sum over a partial minute could be too low for them.
+    /// Whether the evaluation for the time `at_s` includes this alarm. Alarms are due at each full
+    /// minute, or at every evaluation if their period is shorter. A new alarm is due immediately,
+    /// unless it fires on low values, because the sum over a partial minute could trigger it
+    /// wrongly.
     fn is_due(&self, at_s: u64) -> bool {
         let state = &self.found.value.state;
         let is_new = state.value == INSUFFICIENT && self.found.value.changes.is_empty();
@@ -184,7 +190,8 @@ impl MonitoredAlarm {
     }
 
     fn reason_data(&self, cx: &Context, verdict: &AlarmEvaluation) -> ReasonData {
-        // A long list would not fit in the store.
+        // Limit the number of data points, because a long list would make the alarm's document too
+        // large to store.
         let used = &verdict.used[..verdict.used.len().min(DATA_MAX)];
         let evaluated = used.iter().map(|(at_s, value)| EvaluatedDatapoint {
             timestamp: times::exact(at_s * 1_000),
@@ -204,7 +211,7 @@ impl MonitoredAlarm {
     }
 }
 
-/// The reason of a state in AWS's form.
+/// The machine-readable reason for an alarm's state, in AWS's JSON format.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ReasonData {
@@ -226,8 +233,9 @@ struct EvaluatedDatapoint {
     value: f64,
 }
 
-/// Evaluates the account's alarms at a time, and then schedules the next evaluation, so late
-/// evaluations do not overtake each other. If this gateway is lost, another one starts over.
+/// Evaluates the account's alarms for the time `at_s`. The next evaluation is scheduled only
+/// afterwards, so that late evaluations do not overtake each other. If this gateway fails, another
+/// gateway repeats the evaluation.
 ///
 /// # Errors
 /// The store, the message log or a worker does not respond. The evaluation must be retried.

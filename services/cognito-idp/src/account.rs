@@ -20,10 +20,12 @@ use crate::signin::{AuthParams, SignInAttempt};
 use crate::tokens::{RefreshClaims, TokenBearer, is_revocable};
 use crate::users::AliasClaimMode;
 
-/// The name of the only second factor.
+/// AWS's name for multi-factor authentication (MFA) with an authenticator app, the only second
+/// factor that Hearth supports.
 const APP: &str = "SOFTWARE_TOKEN_MFA";
 
-/// Returns the second factors of a user: the preferred one and all.
+/// Returns the user's preferred MFA method and the list of all enabled ones. Both are `None` for a
+/// user without MFA.
 pub(crate) fn factors(user: &User) -> (Option<String>, Option<Vec<String>>) {
     let factor = user.has_mfa.then(|| APP.to_owned());
     let all = factor.clone().map(|factor| vec![factor]);
@@ -76,7 +78,8 @@ pub(crate) async fn change_password(
     Ok(ChangePasswordResponse::default())
 }
 
-/// Changes attributes, and sends a code to each address that has to be verified.
+/// Updates a user's attributes, and sends a verification code to each e-mail address or phone
+/// number that must be verified.
 pub(crate) async fn update_user_attributes(
     cx: &Context,
     input: UpdateUserAttributesRequest,
@@ -86,7 +89,8 @@ pub(crate) async fn update_user_attributes(
     let mut values = to_attribute_map(input.user_attributes);
     attributes::check_writable(&bearer.app, &values)?;
     attributes::check(home.settings(), &values, Some(&bearer.user.value))?;
-    // "When attributes require verification before update", the old value stays until then.
+    // "When attributes require verification before update", an attribute keeps its old value until
+    // the new one is verified.
     let settings: UserAttributeUpdateSettingsType =
         read_setting(home.settings(), "UserAttributeUpdateSettings");
     let waiting = settings.attributes_require_verification_before_update;
@@ -123,7 +127,8 @@ pub(crate) async fn update_user_attributes(
             metadata: &metadata,
         };
         let purpose = match value {
-            // The code is valid only for this value.
+            // The code's purpose includes the pending value of the attribute, so that the code can
+            // verify no other value.
             Some(value) => format!("{attribute}={value}"),
             None => attribute.to_owned(),
         };
@@ -146,7 +151,7 @@ pub(crate) async fn delete_user_attributes(
     Ok(DeleteUserAttributesResponse::default())
 }
 
-/// Changes attributes. An empty value removes one.
+/// Updates a user's attributes. An attribute with an empty value is removed.
 pub(crate) async fn write(
     home: &PoolContext,
     user: &str,

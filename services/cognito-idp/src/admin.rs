@@ -22,11 +22,13 @@ use crate::users::{AliasClaimMode, to_user_type};
 use crate::{account, passwords, signup, triggers};
 
 const DAY_MS: u64 = 24 * 3_600_000;
-/// The client id in the events of requests that have no client.
+/// The placeholder for the client id in trigger events, if the request was not made through an app
+/// client.
 const NO_CLIENT: &str = "CLIENT_ID_NOT_APPLICABLE";
 /// The number of users per page.
 pub(crate) const PAGE: usize = 60;
-/// The maximum number of list batches that a filtered request reads. This covers the whole pool.
+/// The maximum number of batches of users that one filtered list request reads from the store. It
+/// is enough to scan a whole pool.
 const PARTS_MAX: usize = 100;
 
 /// Returns the expiry time of a temporary password created now.
@@ -292,7 +294,7 @@ pub(crate) async fn admin_user_global_sign_out(
     Ok(AdminUserGlobalSignOutResponse::default())
 }
 
-/// Returns the name in a pagination token.
+/// Decodes a pagination token to the name after which the next page starts.
 pub(crate) fn after(token: Option<&str>) -> Result<Option<String>, Error> {
     let Some(token) = token else {
         return Ok(None);
@@ -301,13 +303,14 @@ pub(crate) fn after(token: Option<&str>) -> Result<Option<String>, Error> {
     Ok(Some(after))
 }
 
-/// Returns the number of items in a page.
+/// Returns the page size for the `Limit` of a request.
 pub(crate) fn limit(limit: Option<i32>) -> usize {
     let limit = limit.and_then(|limit| usize::try_from(limit).ok());
     limit.filter(|limit| *limit > 0).unwrap_or(PAGE).min(PAGE)
 }
 
-/// Returns a page of matching users. A batch of the list may contain none.
+/// Returns a page of the users that satisfy `is_match`, and the next pagination token. It reads
+/// several batches if needed, because a batch may contain no matching user.
 pub(crate) async fn matching(
     home: &PoolContext,
     token: Option<&str>,

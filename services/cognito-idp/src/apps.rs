@@ -26,7 +26,8 @@ const SETUP: &str = "MFA_SETUP";
 /// The base32 alphabet (RFC 4648).
 const DIGITS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 
-/// Encodes a secret in the form that apps accept. Five bytes become eight letters.
+/// Encodes a secret in base32, the form that authenticator apps accept. Five bytes become eight
+/// characters.
 fn encode_secret(secret: &[u8]) -> String {
     let letters = secret.chunks_exact(5).flat_map(|chunk| {
         let number = chunk
@@ -51,7 +52,8 @@ pub(crate) fn code(secret: &[u8], step: u64) -> String {
     format!("{:06}", (number & 0x7fff_ffff) % 1_000_000)
 }
 
-/// Returns the time step after `used` that this code belongs to. The clocks may differ by one step.
+/// Returns the 30-second time step for which the code `provided` is valid. Only steps after `used`
+/// count, so that a code cannot be reused. The app's clock may be off by one step.
 fn step(secret: &[u8], provided: &str, now_ms: u64, used: u64) -> Option<u64> {
     let now = now_ms / STEP_MS;
     let is_provided = |step: &u64| {
@@ -92,7 +94,8 @@ pub(crate) async fn check(
     }
 }
 
-/// The user who sets up an app: by an access token, or during the sign-in.
+/// The user who sets up an authenticator app, identified by an access token or by the session of a
+/// sign-in in progress.
 enum TotpEnrollee {
     Bearer(Box<TokenBearer>),
     Session(Box<(SignInAttempt, StoredDocument<User>)>),
@@ -150,7 +153,8 @@ pub(crate) async fn associate_software_token(
     let mut secret = [0; SECRET_LEN];
     cx.platform.fill_random(&mut secret);
     let change = |user: &mut User, secrets: &mut UserSecrets| {
-        // An older session does not replace the app that the user has set up since.
+        // Reject a sign-in session if the user has set up an authenticator app since it was issued.
+        // Otherwise the old session could replace that app.
         if user.has_mfa && session.is_some() {
             return Err(unauthorized("Invalid session for the user."));
         }
@@ -207,7 +211,7 @@ async fn prefer(
     home.change(user, AliasClaimMode::Free, change).await
 }
 
-/// Rejects codes by telephone or e-mail as a second factor.
+/// Rejects a request to use SMS or e-mail codes as the second factor.
 fn check_kinds(is_sms: Option<bool>, is_mail: Option<bool>) -> Result<(), Error> {
     if [is_sms, is_mail].contains(&Some(true)) {
         Err(invalid(
@@ -246,7 +250,7 @@ pub(crate) async fn admin_set_user_mfa_preference(
 mod tests {
     use super::*;
 
-    /// The examples of RFC 6238 and RFC 4648.
+    /// The expected values are the test vectors of RFC 6238 and RFC 4648.
     #[test]
     fn codes_are_those_of_the_standard() {
         let secret = b"12345678901234567890";

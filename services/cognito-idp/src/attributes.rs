@@ -63,8 +63,8 @@ fn standard(name: &str) -> Value {
     attribute
 }
 
-/// Returns the schema of a pool: the standard attributes with the changes of a request, and the
-/// custom attributes.
+/// Builds the attribute schema of a pool: the standard attributes, modified as `requested`
+/// specifies, and the custom attributes.
 pub(crate) fn schema(requested: &[Value]) -> Result<Vec<Value>, Error> {
     let mut all: Vec<Value> = STANDARD.map(standard).into();
     for one in requested {
@@ -123,7 +123,8 @@ pub(crate) fn check_custom(all: &[Value]) -> Result<(), Error> {
     }
 }
 
-/// Returns attributes by name. An empty value stands for no attribute.
+/// Converts a list of attributes to a map by name. An empty value means that the attribute is not
+/// set.
 pub(crate) fn to_attribute_map(
     list: impl IntoIterator<Item = AttributeType>,
 ) -> BTreeMap<String, String> {
@@ -289,8 +290,8 @@ pub(crate) fn check_writable(
     }
 }
 
-/// Changes the attributes of a user. An address that changes is no longer verified, unless the same
-/// change says so.
+/// Applies new attribute values to a user. A changed e-mail address or phone number becomes
+/// unverified, unless `values` also marks it as verified.
 pub(crate) fn apply(user: &mut User, values: &BTreeMap<String, String>) {
     for name in ["email", "phone_number"] {
         let is_new = values
@@ -309,14 +310,14 @@ pub(crate) fn apply(user: &mut User, values: &BTreeMap<String, String>) {
     }
 }
 
-/// Returns the address that the pool verifies automatically, if the user has one that is not
-/// verified.
+/// Returns the attribute (`phone_number` or `email`) that the pool verifies automatically and that
+/// this user has not verified yet, if there is one.
 pub(crate) fn unverified(home: &PoolContext, user: &User) -> Option<&'static str> {
     let is_sent = |name: &&str| {
         let is_chosen = list_contains(home.settings(), "AutoVerifiedAttributes", name);
         is_chosen && !user.attribute(name).is_empty() && !user.is_verified(name)
     };
-    // "Phone number takes precedence" where the pool verifies both.
+    // "Phone number takes precedence" if the pool verifies both phone numbers and e-mail addresses.
     ["phone_number", "email"].into_iter().find(is_sent)
 }
 

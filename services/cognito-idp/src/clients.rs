@@ -1,4 +1,4 @@
-//! The clients of a pool: applications in which users sign in.
+//! The app clients of a user pool: the applications through which users sign in.
 
 use std::collections::BTreeMap;
 
@@ -17,12 +17,14 @@ use crate::model::{
 use crate::pool_context::{AppClient, PoolContext, SMALL, invalid, no_client, random, text};
 use crate::pools::json_output;
 
+/// The maximum number of app clients per pool. Source:
 /// <https://docs.aws.amazon.com/cognito/latest/developerguide/limits.html>
 const CLIENTS_MAX: u32 = 1_000;
 const ID_LEN: usize = 26;
 const SECRET_LEN: usize = 52;
 
-/// Returns the settings of a client after a request.
+/// Validates the members of a create or update request, and returns the app client settings to
+/// store.
 fn settings(mut provided: JsonObject) -> Result<JsonObject, Error> {
     for name in ["UserPoolId", "ClientId", "GenerateSecret", "ClientSecret"] {
         provided.remove(name);

@@ -138,7 +138,8 @@ async fn create_pool(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallErro
     Ok(physical(id, attributes, Value::Null))
 }
 
-/// Updates a pool. A new pool would have no users, so no change replaces it.
+/// Updates a pool in place. No property change replaces the pool, because the replacement would
+/// have no users.
 async fn update_pool(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let id = json!({ "UserPoolId": job.id() });
     if job.changed.contains("Schema") {
@@ -178,7 +179,8 @@ async fn domain(job: &ResourceJob<'_>, operation: &str) -> Result<PhysicalResour
     Ok(physical(domain, attributes, handle))
 }
 
-/// Creates or updates a resource whose name is its id. A template may leave the name out.
+/// Creates or updates a resource whose physical id is its name. The name is generated if the
+/// template omits it.
 async fn put_named_resource(
     job: &ResourceJob<'_>,
     operation: &str,
@@ -192,14 +194,16 @@ async fn put_named_resource(
     let mut input = job.properties.clone();
     input.insert(property.to_owned(), name.as_str().into());
     let response = job.update(SERVICE, operation, input).await?;
-    // The pool may choose the username itself.
+    // Prefer the username in the response, because the pool may generate one instead of using the
+    // requested name.
     let user = response.get("User").and_then(Value::as_object);
     let name = user.map_or(name, |user| member(user, "Username"));
     let handle = json!({ "UserPoolId": job.text("UserPoolId") });
     Ok(physical(name, Value::Null, handle))
 }
 
-/// UpdateGroup authorizes the change, but it cannot remove a setting.
+/// Updates a group. UpdateGroup checks the caller's permission, but it cannot remove a setting. So
+/// the settings that the template no longer has are removed directly from the group's document.
 async fn update_group(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let mut input = job.properties.clone();
     input.insert("GroupName".to_owned(), job.id().into());
@@ -223,7 +227,7 @@ async fn update_group(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallErr
 async fn remove(job: &ResourceJob<'_>, operation: &str, id: &str) -> Result<(), CallError> {
     let input = json!({ "UserPoolId": job.handle("UserPoolId"), id: job.id() });
     match job.remove(SERVICE, operation, input).await {
-        // "No such domain or user pool exists."
+        // The error "No such domain or user pool exists." means that the domain is already deleted.
         Err(failure) if failure.message.starts_with("No such domain") => Ok(()),
         removed => removed,
     }

@@ -13,7 +13,8 @@ use crate::triggers::{TriggerEvent, attributes};
 
 const NAME: &str = "CUSTOM_CHALLENGE";
 
-/// Asks the functions for the next step. `history` has the challenges so far.
+/// Asks the pool's Lambda triggers for the next step of a custom sign-in. `history` has the
+/// challenges so far.
 pub(crate) async fn next(
     attempt: &SignInAttempt,
     user: &StoredDocument<User>,
@@ -71,7 +72,7 @@ pub(crate) async fn next(
     attempt.issue_challenge(NAME, user, parameters, state)
 }
 
-/// Has the functions verify a challenge answer.
+/// Invokes the pool's Lambda trigger that verifies the answer to a custom challenge.
 pub(crate) async fn verify_answer(
     attempt: &SignInAttempt,
     session: &ChallengeSession,
@@ -93,8 +94,8 @@ pub(crate) async fn verify_answer(
         response: json!({ "answerCorrect": null }),
     });
     let is_right = invocation.await?.unwrap_or_default()["answerCorrect"] == true;
-    // A client could send the same session with many answers. So wrong ones count as wrong
-    // passwords.
+    // A wrong answer counts toward the lockout like a wrong password. Otherwise a client could
+    // guess without limit by resending the same session with different answers.
     passwords::record_attempt(&attempt.home, user, is_right).await?;
     let mut history = state["history"].as_array().cloned().unwrap_or_default();
     history.push(json!({

@@ -1,5 +1,5 @@
-//! The stored documents: pools, and the things that belong to them. All names begin with the id of
-//! the pool, except for those of domains.
+//! The stored documents of user pools and of the resources in them. Each document name begins with
+//! the pool's id, except for the names of domains.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,17 +11,17 @@ use serde_json::{Map, Value};
 
 use crate::model::codes;
 
-/// Members keyed by AWS's names.
+/// A JSON object whose keys are the member names of AWS's API.
 pub(crate) type JsonObject = Map<String, Value>;
 
-/// Reads a member of settings. A missing one has its default.
+/// Reads one setting of a pool or app client. Returns the type's default if the setting is missing.
 pub(crate) fn read_setting<T: DeserializeOwned + Default>(settings: &JsonObject, name: &str) -> T {
     let part = settings.get(name).cloned();
     let part = part.and_then(|part| serde_json::from_value(part).ok());
     part.unwrap_or_default()
 }
 
-/// Whether a list in settings contains a string.
+/// Whether the setting `name` is a list that contains the string `text`.
 pub(crate) fn list_contains(settings: &JsonObject, name: &str, text: &str) -> bool {
     let list = settings.get(name).and_then(Value::as_array);
     list.is_some_and(|list| list.iter().any(|one| one == text))
@@ -39,7 +39,7 @@ pub(crate) fn text_of(value: &Value) -> String {
 pub(crate) struct Pool {
     pub(crate) created_ms: u64,
     pub(crate) modified_ms: u64,
-    /// The members of AWS's `UserPoolType` that clients choose.
+    /// The pool's configuration: the members of AWS's `UserPoolType` that requests can set.
     pub(crate) settings: JsonObject,
     /// The id of the key that signs tokens.
     pub(crate) key_id: String,
@@ -71,16 +71,18 @@ impl WatchedDocument for Pool {
 pub(crate) struct PoolKeys {
     /// The private key that signs tokens, in DER (PKCS #8).
     pub(crate) signing: Blob,
-    /// The key that encrypts the data that clients hold for the pool.
+    /// The key that encrypts the state that the pool gives clients to hold, such as sessions and
+    /// refresh tokens.
     pub(crate) sealing: Blob,
 }
 
-/// A client of a pool. The secret part is the client's secret.
+/// An app client of a pool. The secret part of its document is the client secret.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Client {
     pub(crate) created_ms: u64,
     pub(crate) modified_ms: u64,
-    /// The members of AWS's `UserPoolClientType` that callers choose.
+    /// The app client's configuration: the members of AWS's `UserPoolClientType` that requests can
+    /// set.
     pub(crate) settings: JsonObject,
 }
 
@@ -89,7 +91,7 @@ impl DocumentType for Client {
 }
 
 impl WatchedDocument for Client {
-    /// The name of the document.
+    /// The gateway's mirror keeps only the name of the app client's document.
     type View = String;
 
     fn view(found: StoredDocument<Self>) -> String {
@@ -106,7 +108,7 @@ impl WatchedDocument for Client {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Domain {
     pub(crate) pool: String,
-    /// The members that callers choose.
+    /// The domain's configuration: the members that requests can set.
     pub(crate) settings: JsonObject,
 }
 
@@ -130,7 +132,8 @@ impl WatchedDocument for Domain {
 /// A group of users.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Group {
-    /// A random id. A new group with the name of a deleted one does not inherit its members.
+    /// A random id, so that a new group with the name of a deleted group does not inherit the old
+    /// group's members.
     pub(crate) id: String,
     pub(crate) created_ms: u64,
     pub(crate) modified_ms: u64,
@@ -143,11 +146,11 @@ impl DocumentType for Group {
     const KIND: &'static str = "cognito/group";
 }
 
-/// A resource server: a name for scopes.
+/// A resource server, which groups custom OAuth scopes under one name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ResourceServer {
     pub(crate) name: String,
-    /// Descriptions by the names of scopes.
+    /// The description of each scope, keyed by the scope's name.
     pub(crate) scopes: BTreeMap<String, String>,
 }
 
@@ -155,7 +158,8 @@ impl DocumentType for ResourceServer {
     const KIND: &'static str = "cognito/server";
 }
 
-/// An attribute by which its user signs in: `POOL/email/a@example.com`.
+/// An index entry that maps an attribute value, with which a user can sign in, to that user. The
+/// document name is like `POOL/email/a@example.com`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SignInAlias {
     /// The name of the user's document.
@@ -188,7 +192,7 @@ impl UserState {
     }
 }
 
-/// A user. The secret part is [`UserSecrets`].
+/// A user of a pool. The secret part of its document is [`UserSecrets`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct User {
     pub(crate) username: String,
@@ -197,12 +201,12 @@ pub(crate) struct User {
     pub(crate) status: UserState,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_disabled: bool,
-    /// All attributes, with `sub`.
+    /// All attributes of the user, including `sub` (the user's unique id).
     pub(crate) attributes: BTreeMap<String, String>,
-    /// The ids of the user's groups, by name.
+    /// The groups that the user belongs to, as a map from group name to group id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) groups: BTreeMap<String, String>,
-    /// Whether the user signs in with a code of an authenticator app, too.
+    /// Whether signing in requires a code from an authenticator app as the second factor.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_mfa: bool,
     #[serde(default)]
@@ -238,7 +242,7 @@ pub(crate) struct RevokedSessions {
     pub(crate) sessions: BTreeSet<String>,
 }
 
-/// Wrong passwords and codes since the last correct one.
+/// A record of a user's wrong passwords and codes since the last correct one.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct FailedAttempts {
     #[serde(default)]
@@ -264,7 +268,8 @@ pub(crate) struct UserSecrets {
     /// The secret of an app that has not been verified with a code yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) new_app: Option<Blob>,
-    /// The number of the 30-second time step whose code was used last.
+    /// The 30-second time step of the last accepted authenticator code, so that a code cannot be
+    /// reused.
     #[serde(default)]
     pub(crate) app_step: u64,
 }
@@ -273,12 +278,12 @@ impl UserSecrets {
     /// Reads the secret part of a user's document.
     pub(crate) fn from_document(found: &StoredDocument<User>) -> Result<Self, Error> {
         let text = found.secret.as_deref().unwrap_or("{}");
-        // The parser's error may contain part of the secret text.
+        // Discard the JSON parser's error, because it may quote part of the secret.
         hearth_core::json::from_str(text)
             .map_err(|_| internal_error("The secrets of a user cannot be read."))
     }
 
-    /// Returns the secret part of a document.
+    /// Serializes the secrets for the secret part of the user's document.
     pub(crate) fn text(&self) -> Result<String, Error> {
         serde_json::to_string(self)
             .map_err(|_| internal_error("The secrets of a user cannot be written."))
@@ -291,7 +296,7 @@ pub(crate) struct StoredPassword {
     pub(crate) salt: Blob,
     /// The slow hash (scrypt).
     pub(crate) hash: Blob,
-    /// The verifier of SRP.
+    /// The password verifier for the Secure Remote Password (SRP) protocol.
     pub(crate) verifier: Blob,
 }
 
@@ -300,7 +305,7 @@ pub(crate) struct StoredPassword {
 pub(crate) struct VerificationCode {
     pub(crate) text: String,
     pub(crate) until_ms: u64,
-    /// The number of codes that were sent in a row, including this one.
+    /// The number of consecutive codes sent to the user for this purpose, including this code.
     #[serde(default)]
     pub(crate) sent: u32,
 }

@@ -1,5 +1,6 @@
-//! Data that clients hold for a pool, such as sessions and refresh tokens. It is encrypted with the
-//! pool's key (AES-256-GCM), so that the store does not grow with each sign-in.
+//! Encryption of the state that a pool gives clients to hold, such as sessions and refresh tokens.
+//! Clients hold it so that the store does not grow with each sign-in. It is encrypted with the
+//! pool's key (AES-256-GCM).
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use hearth_kit::Error;

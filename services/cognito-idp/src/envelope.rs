@@ -1,5 +1,6 @@
-//! Codes for custom senders. "Amazon Cognito encrypts the secret with your KMS key by the AWS
-//! Encryption SDK". The function decrypts the message with the same library. Source of the format:
+//! Encrypts verification codes for a pool's custom sender trigger, in the message format of the AWS
+//! Encryption SDK. "Amazon Cognito encrypts the secret with your KMS key by the AWS Encryption
+//! SDK". The trigger's function decrypts the message with the same library. Source of the format:
 //! <https://docs.aws.amazon.com/encryption-sdk/latest/developer-guide/message-format.html>
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
@@ -13,30 +14,33 @@ use crate::documents::internal_error;
 use crate::model::codes;
 use crate::pool_context::PoolContext;
 
-/// Version 1, "customer authenticated encrypted data", AES-256-GCM without derivation of keys.
+/// The start of the message header: format version 1, the type "customer authenticated encrypted
+/// data", and the algorithm AES-256-GCM without key derivation.
 const HEAD: [u8; 4] = [1, 0x80, 0x00, 0x78];
-/// Content without frames, four reserved bytes, the length of nonces, and no length of frames.
+/// The end of the message header: the content type (non-framed), four reserved bytes, the nonce
+/// length (12), and the frame length (0).
 const END: [u8; 10] = [1, 0, 0, 0, 0, 12, 0, 0, 0, 0];
 const BODY: &[u8] = b"AWSKMSEncryptionClient Single Block";
 const PROVIDER: &str = "aws-kms";
 const CONTEXT: &str = "userpool-id";
 
-/// A data key: its bytes, the same bytes as KMS encrypted them, and the ARN of KMS's key.
+/// A KMS data key: the plaintext key, the same key encrypted by KMS, and the ARN of the KMS key
+/// that encrypted it.
 pub(crate) struct DataKey {
     pub(crate) plain: Vec<u8>,
     pub(crate) encrypted: Vec<u8>,
     pub(crate) arn: String,
 }
 
-/// Appends bytes after their length.
+/// Appends bytes to the message, prefixed with their length.
 fn put(message: &mut Vec<u8>, bytes: &[u8]) {
     let length = u16::try_from(bytes.len()).unwrap_or(u16::MAX);
     message.extend(length.to_be_bytes());
     message.extend(bytes);
 }
 
-/// Returns the message that carries a plaintext. The data key is used only once, so the nonces are
-/// counters.
+/// Encrypts a plaintext into a message of the AWS Encryption SDK. Counters are safe as nonces,
+/// because each data key encrypts only one message.
 pub(crate) fn message(id: [u8; 16], key: &DataKey, pool: &str, plain: &[u8]) -> Option<Vec<u8>> {
     let aead = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &key.plain).ok()?);
     let encrypt = |number: u8, facts: &[u8], text: &[u8]| {
@@ -82,7 +86,8 @@ pub(crate) async fn encrypt(home: &PoolContext, code: &str) -> Result<String, Er
         encryption_context: [(CONTEXT, home.id())].into(),
         dry_run: false,
     };
-    // The caller who gave the pool this key needed `kms:CreateGrant` for it.
+    // Cognito may use the KMS key as a service, because the caller who configured it for the pool
+    // had to have `kms:CreateGrant` on it.
     let owner = home
         .cx
         .service_linked("cognito-idp.amazonaws.com", &["kms:GenerateDataKey"], "*");
@@ -105,7 +110,8 @@ pub(crate) async fn encrypt(home: &PoolContext, code: &str) -> Result<String, Er
 mod tests {
     use super::*;
 
-    /// The bytes are those that version 4 of `aws-encryption-sdk` for Python decrypts.
+    /// The expected bytes are a message that version 4 of `aws-encryption-sdk` for Python can
+    /// decrypt.
     #[test]
     fn messages_have_the_format_of_the_encryption_sdk() {
         let key = DataKey {

@@ -46,10 +46,11 @@ pub(crate) const OPEN: [&str; 22] = [
 const TARGET: &str = "x-amz-target";
 const SERVICE_TARGET: &str = "AWSCognitoIdentityProviderService.";
 const CONFIGURATION: &str = "openid-configuration";
-/// The account of a request whose body names the pool.
+/// The placeholder account id for an unsigned request. The real account is not known until the pool
+/// is read from the request body.
 const NOBODY: &str = "000000000000";
 
-/// The service, for requests that need no signature.
+/// The service instance that handles the operations that need no signature.
 static SERVICE: LazyLock<Service> = LazyLock::new(crate::service);
 
 /// Returns the endpoints that the service serves itself.
@@ -76,7 +77,7 @@ fn is_unsigned_operation(parts: &Parts) -> bool {
         && !parts.headers.contains_key(AUTHORIZATION)
 }
 
-/// Whether a request is a browser's CORS preflight for such an operation.
+/// Whether a request is a browser's CORS preflight for an operation that needs no signature.
 fn is_preflight(parts: &Parts) -> bool {
     parts.method == Method::OPTIONS
         && parts.uri.path() == "/"
@@ -84,7 +85,8 @@ fn is_preflight(parts: &Parts) -> bool {
         && header(parts, ACCESS_CONTROL_REQUEST_HEADERS.as_str()).contains(TARGET)
 }
 
-/// Parses a path into the pool and the name of its key document.
+/// Parses a path of the form `/POOL/.well-known/NAME` into the pool id and the document name, which
+/// is `openid-configuration` or `jwks.json`.
 fn document_of(path: &str) -> Option<(&str, &str)> {
     let (pool, name) = path.strip_prefix('/')?.split_once("/.well-known/")?;
     [CONFIGURATION, "jwks.json"]
@@ -111,7 +113,8 @@ pub(crate) fn json_response(status: StatusCode, body: &Value) -> Response<Bytes>
     response
 }
 
-/// Returns a document about the keys of a pool. `base` is the pool's URL, which links start with.
+/// Returns a pool's OpenID configuration or its public keys (JWKS), depending on `path`. `base` is
+/// the pool's URL, with which the links in the configuration start.
 fn document(mirror: &Mirror, path: &str, base: &str) -> Option<Response<Bytes>> {
     let (id, name) = document_of(path)?;
     let (_, known) = mirror.by_id::<Pool>(id)?;
@@ -147,8 +150,9 @@ fn document(mirror: &Mirror, path: &str, base: &str) -> Option<Response<Bytes>> 
     Some(json_response(StatusCode::OK, &document))
 }
 
-/// Returns an issuer's response to a cluster-internal request, if the issuer is one of the
-/// cluster's user pools. Authorizers thus avoid the network, where AWS's host name resolves to AWS.
+/// Responds in-process to a request for a token issuer's configuration or keys, if the issuer is
+/// one of the cluster's user pools. Authorizers cannot fetch these over the network, because the
+/// issuer's host name resolves to the real AWS.
 pub fn issuer_response(mirror: &Mirror, request: &Parts) -> Option<Response<Bytes>> {
     let host = request.uri.host()?;
     let is_issuer = host.starts_with("cognito-idp.") && host.ends_with(".amazonaws.com");
@@ -173,7 +177,8 @@ fn serve(cx: &Context, request: Request<Bytes>) -> FrontendFuture<'_> {
                 None => pages::serve(cx, &parts, &body).await,
             }
         };
-        // Responses grant no access: browsers do not send their own credentials to a `*`.
+        // Allowing every origin is safe, because browsers do not send their own credentials, such
+        // as cookies, under a CORS origin of `*`.
         let any = HeaderValue::from_static("*");
         let headers = response.headers_mut();
         headers.entry(ACCESS_CONTROL_ALLOW_ORIGIN).or_insert(any);

@@ -16,6 +16,7 @@ use crate::model::{
 use crate::pool_context::PoolContext;
 use crate::users::AliasClaimMode;
 
+/// The maximum number of groups per pool. Source:
 /// <https://docs.aws.amazon.com/cognito/latest/developerguide/limits.html>
 const GROUPS_MAX: u32 = 10_000;
 const GROUPS_PER_USER_MAX: usize = 100;
@@ -112,7 +113,8 @@ pub(crate) async fn update_group(
     Ok(UpdateGroupResponse { group: Some(group) })
 }
 
-/// Deletes a group. Its users keep the id, which no other group has.
+/// Deletes a group. The documents of its users still list the group's id, which is harmless because
+/// no other group gets that id.
 pub(crate) async fn delete_group(cx: &Context, input: DeleteGroupRequest) -> Result<(), Error> {
     let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     for mut plan in cx.attempts() {
@@ -176,7 +178,7 @@ pub(crate) async fn admin_remove_user_from_group(
     home.change(&user.name, AliasClaimMode::Free, change).await
 }
 
-/// Returns the groups of a user that exist, highest precedence first.
+/// Returns the groups of a user, highest precedence first. Deleted groups are skipped.
 pub(crate) async fn of_user(
     home: &PoolContext,
     user: &User,

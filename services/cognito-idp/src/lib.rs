@@ -51,7 +51,7 @@ use serde_json::{Map, Value};
 pub use crate::frontend::issuer_response;
 use crate::model::codes;
 
-/// The API as AWS's model describes it.
+/// The service's API model from AWS, which defines its operations and their inputs and outputs.
 static MODEL: LazyLock<Model> = LazyLock::new(|| {
     let model = Model::read(include_str!("../model.json"));
     model.with_validation_code(codes::INVALID_PARAMETER)
@@ -169,8 +169,9 @@ fn resources(scope: ArnScope<'_>, _: &str, members: &Map<String, Value>) -> Vec<
     }
 }
 
-/// Checks the permission of a caller. "Amazon Cognito doesn't evaluate Identity and Access
-/// Management (IAM) policies in requests" of users.
+/// Checks that the caller may run an operation. The unsigned operations of end users are always
+/// allowed: "Amazon Cognito doesn't evaluate Identity and Access Management (IAM) policies in
+/// requests" for them.
 fn authorize<'a>(
     cx: &'a Context,
     operation: &'static Operation,
@@ -182,7 +183,8 @@ fn authorize<'a>(
         }
         let arns = resources(cx.scope(), operation.name, &members.named);
         cx.check_operation("cognito-idp", operation, &arns)?;
-        // On AWS, the caller creates the grant with which Cognito uses the key of custom senders.
+        // Configuring a KMS key for custom sender triggers needs `kms:CreateGrant`, because on AWS
+        // the caller creates the grant that lets Cognito use the key.
         let functions = members.named.get("LambdaConfig");
         match functions.and_then(|functions| functions["KMSKeyID"].as_str()) {
             Some(key) => {

@@ -1,5 +1,5 @@
-//! Codes that are sent to users. Hearth has no mail server: a function of the pool sends the
-//! message, or it is written to the pool's log group.
+//! Sends verification codes to users. Hearth has no mail server, so either a Lambda trigger of the
+//! pool sends the message, or the message is written to the pool's log group.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +16,15 @@ use crate::{envelope, passwords};
 
 const HOUR_MS: u64 = 3_600_000;
 const CODE_LEN: usize = 6;
-/// The maximum number of codes for one purpose that a user is sent until the last one expires or is
-/// used. Anybody can request codes. The limit is Hearth's own.
+/// The maximum number of consecutive codes sent to a user for one purpose. The count restarts when
+/// the last code expires or is used. The limit is Hearth's own, and is needed because anybody can
+/// request codes.
 const SENT_MAX: u32 = 20;
 
 /// A message to a user.
 #[derive(Debug)]
 pub(crate) struct UserMessage<'a> {
-    /// The reason as triggers name it: `SignUp`.
+    /// The reason for the message, as named in trigger events, such as `SignUp`.
     pub(crate) source: &'a str,
     pub(crate) client: &'a str,
     pub(crate) user: &'a User,
@@ -129,13 +130,15 @@ impl PoolContext {
             response: json!({}),
         });
         match invocation.await {
-            // "Amazon Cognito doesn't expect any additional return information".
+            // An invalid response from the custom sender function is not an error, because "Amazon
+            // Cognito doesn't expect any additional return information".
             Err(error) if error.code() != codes::INVALID_LAMBDA_RESPONSE => Err(error),
             _ => Ok(details(notice.attribute, address)),
         }
     }
 
-    /// Returns the text for the log. The pool's trigger may supply it. Passwords are left out.
+    /// Returns the message text to write to the pool's log group, with passwords left out. A Lambda
+    /// trigger of the pool may supply the text.
     async fn text(
         &self,
         notice: &UserMessage<'_>,

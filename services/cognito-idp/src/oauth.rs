@@ -30,12 +30,13 @@ pub(crate) struct AuthorizationCode {
     pub(crate) refresh: RefreshClaims,
     pub(crate) redirect_uri: String,
     pub(crate) nonce: Option<String>,
-    /// The digest of a secret of the application (RFC 7636).
+    /// The PKCE code challenge (RFC 7636): the digest of a secret that the application must present
+    /// when it redeems the code.
     pub(crate) challenge: String,
 }
 
 impl AuthorizationCode {
-    /// The prefix of the names under which codes are recorded.
+    /// The prefix that marks authorization codes among the single-use codes recorded for a user.
     pub(crate) const KIND: &'static str = "page ";
 
     /// Returns the name under which the code is recorded.
@@ -44,7 +45,8 @@ impl AuthorizationCode {
     }
 }
 
-/// Returns the scopes that a client gets. An empty request stands for all of them.
+/// Returns the OAuth scopes that an app client is granted. If `requested` is empty, it gets all of
+/// its allowed scopes.
 pub(crate) fn scopes(app: &AppClient, requested: &str) -> Option<Vec<String>> {
     let configured: Vec<String> = read_setting(app.settings(), "AllowedOAuthScopes");
     let requested: Vec<String> = requested.split_whitespace().map(str::to_owned).collect();
@@ -67,8 +69,8 @@ fn oauth_error(error: &str) -> Response<Bytes> {
     json_response(StatusCode::BAD_REQUEST, &json!({ "error": error }))
 }
 
-/// Converts an error to a response. Applications terminate the session after a rejection, so a
-/// cluster failure gets a different response.
+/// Converts an error to an OAuth error response. A failure of the cluster is reported differently
+/// from a rejected request, because applications terminate the user's session after a rejection.
 fn oauth_error_for(error: &Error, code: &str) -> Response<Bytes> {
     if error.status().is_server_error() {
         let body = json!({ "error": "server_error" });
@@ -143,7 +145,8 @@ pub(crate) async fn token(
     };
     match result {
         Ok(result) => token_response(result),
-        // These error codes, raised in this module, are OAuth's.
+        // These two messages are OAuth error codes that this module raised, so they are returned as
+        // they are.
         Err(error) if ["unauthorized_client", "invalid_scope"].contains(&error.message()) => {
             oauth_error(error.message())
         }

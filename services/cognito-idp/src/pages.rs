@@ -25,7 +25,7 @@ use crate::users::AliasClaimMode;
 
 /// The path prefix that serves the pages on any host, for gateways without DNS records.
 const PREFIX: &str = "/_aws/cognito-idp/";
-/// The maximum number of unredeemed codes per user, and how long each is valid.
+/// The maximum number of unredeemed authorization codes per user.
 const CODES_MAX: usize = 20;
 const CODE_MS: u64 = 300_000;
 
@@ -34,7 +34,8 @@ pub(crate) struct PageLocation {
     pub(crate) account: AccountId,
     pub(crate) pool: String,
     path: String,
-    /// The part of the path before the pages.
+    /// The URL path prefix under which the hosted pages are served. It is empty on the pool's own
+    /// domain.
     base: String,
 }
 
@@ -63,8 +64,8 @@ pub(crate) fn locate_page(mirror: &Mirror, parts: &Parts) -> Option<PageLocation
         .rsplit_once(':')
         .map_or(host.as_str(), |(host, _)| host);
     let host = host.trim_end_matches('.');
-    // A name without a dot is a label, never a host. So no account can claim the cluster's host
-    // names.
+    // A host name without a dot never matches, because a stored domain without a dot is a domain
+    // prefix. Otherwise an account could claim one of the cluster's own host names as its domain.
     let (label, rest) = host.split_once('.')?;
     let by_prefix = || {
         let region = rest.strip_prefix("auth.")?;
@@ -73,7 +74,8 @@ pub(crate) fn locate_page(mirror: &Mirror, parts: &Parts) -> Option<PageLocation
         let rest = region.strip_prefix(own)?;
         (rest.is_empty() || rest.starts_with('.')).then_some(place)
     };
-    // The prefix comes first, so that no custom domain hijacks the sign-ins of another pool.
+    // Match prefix domains before custom domains, so that a custom domain cannot hijack the
+    // sign-ins of another pool.
     by_prefix().or_else(|| found(host, path, String::new()))
 }
 
@@ -110,7 +112,8 @@ fn redirect(address: &str) -> Response<Bytes> {
     response
 }
 
-/// Returns a page with a form. `fields` are their types, names and labels.
+/// Returns an HTML page with a form. Each entry of `fields` is the type, name and label of an input
+/// field.
 fn page(title: &str, message: &str, fields: &[(&str, &str, &str)]) -> Response<Bytes> {
     let field = |(kind, name, label): &(&str, &str, &str)| match *kind {
         "hidden" => format!(
@@ -161,7 +164,8 @@ pub(crate) struct AuthorizeRequest {
 }
 
 impl AuthorizeRequest {
-    /// Validates an application's query. Only a registered URL gets a redirect response.
+    /// Validates the query of an OAuth authorization request. The redirect URI must be one of the
+    /// app client's registered callback URLs.
     fn read(app: &AppClient, query: AuthParams) -> Result<Self, Error> {
         let get = |name: &str| query.get(name).map_or("", String::as_str);
         let redirect_uri = get("redirect_uri").to_owned();
@@ -219,7 +223,8 @@ pub(crate) async fn serve(cx: &Context, parts: &Parts, body: &Bytes) -> Response
     }
 }
 
-/// Redirects back to the application. Browsers have no session here, so nothing else is to be done.
+/// Handles a logout by redirecting back to the application. The hosted pages keep no browser
+/// session, so there is none to terminate.
 async fn logout(home: &PoolContext, place: &PageLocation, query: &str) -> Response<Bytes> {
     let params = form(query.as_bytes());
     let get = |name: &str| params.get(name).map_or("", String::as_str);

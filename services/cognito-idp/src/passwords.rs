@@ -51,7 +51,8 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
     let place = Arc::clone(&cx.part::<HashPermits>().0)
         .acquire_owned()
         .await;
-    // The work holds the permit until it completes, even if its client disconnects first.
+    // The blocking task owns the permit, so that the concurrency limit holds even if the client
+    // disconnects before the task completes.
     let done = blocking::run(move || {
         let done = work();
         drop(place);
@@ -116,7 +117,8 @@ pub(crate) async fn hash_password(
 ) -> Result<StoredPassword, Error> {
     let mut salt = [0; SALT_LEN];
     home.cx.platform.fill_random(&mut salt);
-    // Clients read the salt as a number. This one has the same bytes as a number and as text.
+    // SRP clients parse the salt as a big integer. Make the first byte non-zero with its top bit
+    // clear, so that the integer's encoding has the same bytes as the salt.
     salt[0] = (salt[0] & 0x3f) | 0x40;
     let identity = srp_identity(home, username);
     let password = password.to_owned();
@@ -141,7 +143,8 @@ pub(crate) fn srp_identity(home: &PoolContext, username: &str) -> String {
     format!("{pool}{username}")
 }
 
-/// Whether a password is the user's. It does the same work when no password is stored.
+/// Whether a password matches the stored one. It computes the slow hash even if no password is
+/// stored, so that the response time does not reveal that.
 pub(crate) async fn is_correct(
     cx: &Context,
     stored: Option<&StoredPassword>,
@@ -172,7 +175,7 @@ pub(crate) fn check_attempts(failures: FailedAttempts, now_ms: u64) -> Result<()
     }
 }
 
-/// Returns the error for too many codes.
+/// Returns the error for too many attempts with verification codes.
 pub(crate) fn too_many() -> Error {
     let text = "Attempt limit exceeded, please try after some time.";
     Error::new(codes::LIMIT_EXCEEDED, text)

@@ -1,4 +1,5 @@
-//! A user pool bound to its owner's context, and one of its app clients.
+//! `PoolContext`, which pairs a user pool with the context of the account that owns it, and
+//! `AppClient`, an app client of a pool.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ use crate::model::codes;
 const HOUR_S: u64 = 3_600;
 const DAY_S: u64 = 24 * HOUR_S;
 
-/// A user pool bound to its owner's context.
+/// A user pool together with the context of the account that owns it.
 #[derive(Clone, Debug)]
 pub(crate) struct PoolContext {
     pub(crate) cx: Context,
@@ -45,8 +46,9 @@ pub(crate) fn unauthorized(text: impl Into<String>) -> Error {
     Error::new(codes::NOT_AUTHORIZED, text)
 }
 
-/// Returns the error for a resource that this gateway does not know. A gateway that has just
-/// started may not know everything yet, so it returns a failure that clients retry.
+/// Returns the error for a resource that this gateway does not know. This is normally `rejection`.
+/// But a gateway that has just started may not have loaded all resources yet, so it returns a
+/// retryable error instead.
 fn unknown(cx: &Context, rejection: Error) -> Error {
     if cx.platform.mirror().is_complete() {
         rejection
@@ -112,7 +114,7 @@ impl PoolContext {
     /// Returns the secret keys of the pool.
     pub(crate) fn keys(&self) -> Result<PoolKeys, Error> {
         let text = self.pool.secret.as_deref().unwrap_or_default();
-        // The parser's error may contain part of the secret text.
+        // Discard the JSON parser's error, because it may quote part of the secret.
         hearth_core::json::from_str(text)
             .map_err(|_| internal_error("The keys of the pool cannot be read."))
     }
@@ -161,7 +163,8 @@ impl AppClient {
         !is_limited || name == "sub" || list_contains(self.settings(), "ReadAttributes", name)
     }
 
-    /// Returns the seconds for which a kind of token is valid: `AccessToken`.
+    /// Returns the lifetime, in seconds, of the app client's tokens of one `kind`, such as
+    /// `AccessToken`.
     pub(crate) fn validity_s(&self, kind: &str) -> u64 {
         let units: BTreeMap<String, String> = read_setting(self.settings(), "TokenValidityUnits");
         let count: Option<u64> = read_setting(self.settings(), &format!("{kind}Validity"));
@@ -180,8 +183,9 @@ impl AppClient {
         count.map_or(default_s, |count| count.saturating_mul(unit_s))
     }
 
-    /// Checks that the client may use an authentication flow. Clients without a list may use the
-    /// flows that do not send the password. Names without `ALLOW_` are the legacy ones.
+    /// Checks that the app client may use an authentication flow. A client with no configured list
+    /// of flows may use those that do not send the password. In the list, names without the prefix
+    /// `ALLOW_` are legacy flow names.
     pub(crate) fn check_flow(&self, flow: &str) -> Result<(), Error> {
         let has = |name: &str| list_contains(self.settings(), "ExplicitAuthFlows", name);
         let flows: Vec<String> = read_setting(self.settings(), "ExplicitAuthFlows");
@@ -200,8 +204,8 @@ impl AppClient {
         }
     }
 
-    /// Checks the hash that proves the sender knows the client's secret. It may be computed over
-    /// any of the given user names.
+    /// Checks a request's secret hash, which proves that the sender knows the app client's secret.
+    /// The hash may be computed over any of the user's `names`.
     pub(crate) fn check_hash(&self, hash: Option<&str>, names: &[&str]) -> Result<(), Error> {
         let (id, Some(secret)) = (self.id(), &self.0.secret) else {
             return Ok(());
@@ -224,7 +228,7 @@ impl AppClient {
         }
     }
 
-    /// Checks the client's secret itself.
+    /// Whether `sent` is the app client's secret.
     pub(crate) fn check_secret(&self, sent: Option<&str>) -> bool {
         let own = self.0.secret.as_deref().unwrap_or_default().as_bytes();
         let sent = sent.unwrap_or_default().as_bytes();

@@ -28,15 +28,16 @@ use crate::model::{
 };
 use crate::pool_context::{PoolContext, invalid, no_pool, random, text};
 
+/// The maximum number of user pools per account. Source:
 /// <https://docs.aws.amazon.com/cognito/latest/developerguide/limits.html>
 const POOLS_MAX: u32 = 1_000;
 /// The number of documents that one transaction deletes.
 const DELETED: usize = 50;
-/// The maximum number of such transactions per request. Together they delete twice as many users as
-/// a pool can have.
+/// The maximum number of transactions in which one request deletes a pool's documents. It is enough
+/// for twice as many users as a pool can have.
 const ROUNDS_MAX: usize = 2_000;
 const LETTERS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
-/// The immutable settings.
+/// The pool settings that cannot change after the pool is created.
 const LASTING: [&str; 4] = [
     "AliasAttributes",
     "SchemaAttributes",
@@ -44,7 +45,7 @@ const LASTING: [&str; 4] = [
     "UsernameConfiguration",
 ];
 
-/// Returns the settings that a request leaves out, with AWS's defaults.
+/// Returns AWS's defaults for the pool settings that a request omits.
 fn defaults() -> Value {
     json!({
         "Policies": {
@@ -105,7 +106,8 @@ fn settings(mut provided: JsonObject, before: Option<&JsonObject>) -> Result<Jso
     if policies["PasswordPolicy"].is_null() {
         policies["PasswordPolicy"] = defaults()["Policies"]["PasswordPolicy"].clone();
     }
-    // A policy in a request is complete: anything it omits is not required.
+    // A password policy in a request is not merged with the default policy: a requirement that it
+    // omits is switched off.
     let lacks = json!({
         "MinimumLength": 8, "RequireUppercase": false, "RequireLowercase": false,
         "RequireNumbers": false, "RequireSymbols": false, "TemporaryPasswordValidityDays": 7,
@@ -300,7 +302,8 @@ async fn delete_all<T: DocumentType>(home: &PoolContext) -> Result<(), Error> {
     Err(busy())
 }
 
-/// Returns the error for a deletion that races with requests that add to the pool.
+/// Returns the error for a pool that cannot be deleted because concurrent requests keep adding to
+/// it.
 fn busy() -> Error {
     let text = "Other requests add something to the user pool. Try again.";
     Error::new(codes::CONCURRENT_MODIFICATION, text)
@@ -367,7 +370,8 @@ pub(crate) async fn add_custom_attributes(
     Ok(AddCustomAttributesResponse::default())
 }
 
-/// Returns the second factors of a pool. An authenticator app is the only one.
+/// Returns the MFA configuration of a pool. An authenticator app is the only supported second
+/// factor.
 fn factors(settings: &JsonObject) -> GetUserPoolMfaConfigResponse {
     let setting = text(settings, "MfaConfiguration");
     GetUserPoolMfaConfigResponse {
@@ -415,7 +419,8 @@ pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
 
 /// Changes or lists the tags of a pool.
 pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
-    // Policies were evaluated for the whole ARN, so a part of it does not name a pool.
+    // Strip only this account's exact ARN prefix to get the pool id. Policies were evaluated for
+    // the whole ARN, so an ARN that differs in another part must not resolve to the pool.
     let named = &request.resource;
     let id = named.strip_prefix(&arn(cx, "")).unwrap_or(named);
     cx.apply_tags::<Pool>(id, &request)

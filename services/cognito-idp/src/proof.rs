@@ -29,8 +29,8 @@ fn uuid(bytes: &[u8]) -> String {
 }
 
 impl SignInAttempt {
-    /// Starts the proof that the client knows the password (SRP). `is_custom`: functions choose the
-    /// steps after it.
+    /// Starts a Secure Remote Password (SRP) sign-in, in which the client proves that it knows the
+    /// password. If `is_custom` is set, the pool's Lambda triggers choose the steps that follow.
     pub(crate) async fn by_srp(
         &self,
         parameters: &AuthParams,

@@ -1,4 +1,4 @@
-//! New tokens for a session, by its refresh token.
+//! Issues new tokens for a session in exchange for its refresh token.
 
 use hearth_kit::Error;
 
@@ -66,7 +66,8 @@ impl SignInAttempt {
         let (refresh, user) = self
             .refreshed(required_param(params, "REFRESH_TOKEN")?)
             .await?;
-        // Clients may know the user by any of these names.
+        // The client may have computed `SECRET_HASH` over any of these attributes, or over the
+        // username.
         let names = ["sub", "email", "phone_number", "preferred_username"];
         let mut names = names.map(|name| user.attribute(name)).to_vec();
         names.push(&user.username);

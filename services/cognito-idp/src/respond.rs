@@ -13,7 +13,8 @@ use crate::users::AliasClaimMode;
 use crate::{apps, attributes, custom, passwords};
 
 impl SignInAttempt {
-    /// Returns the user of a session. The session is not valid for a later user with the same name.
+    /// Returns the user of a sign-in session. If that user was deleted, the session is not valid
+    /// for a new user with the same name.
     pub(crate) async fn user_of(
         &self,
         session: &ChallengeSession,
@@ -28,7 +29,7 @@ impl SignInAttempt {
         }
     }
 
-    /// Accepts the new password of a user with a temporary one.
+    /// Sets the new password that a user chose to replace a temporary password.
     async fn new_password(
         &self,
         user: &StoredDocument<User>,
@@ -106,8 +107,8 @@ pub(crate) fn respond<'a>(
     members: InputMembers,
 ) -> HandlerFuture<'a> {
     Box::pin(async move {
-        // Only the admin operation has this member. Its input also has all the other members used
-        // here.
+        // Only the admin operation has `UserPoolId`. The other members used here exist in the
+        // inputs of both operations.
         let pool = members
             .named
             .get("UserPoolId")

@@ -1,4 +1,5 @@
-//! Resource servers, which are names for scopes, and the domains that host a pool's pages.
+//! Resource servers, which group custom OAuth scopes, and the domains that host a pool's sign-in
+//! pages.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +23,7 @@ use crate::model::{
 };
 use crate::pool_context::{PoolContext, invalid, text};
 
+/// The maximum number of resource servers per pool. Source:
 /// <https://docs.aws.amazon.com/cognito/latest/developerguide/limits.html>
 const SERVERS_MAX: u32 = 25;
 
@@ -152,8 +154,9 @@ pub(crate) async fn list_resource_servers(
     })
 }
 
-/// Checks the constraints of an input. The model's pattern of domains has no dot, although "for
-/// custom domains, this is the fully-qualified domain name".
+/// Validates an input against the API model. Dots in `Domain` are replaced first, because the
+/// model's pattern rejects them, although "for custom domains, this is the fully-qualified domain
+/// name".
 pub(crate) fn check(operation: &'static Operation, members: &InputMembers) -> Result<(), Error> {
     let domain = text(&members.named, "Domain");
     if !domain.contains('.') {
@@ -174,10 +177,12 @@ pub(crate) async fn create_user_pool_domain(
     let mut home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let domain = input.domain;
     let is_custom = domain.contains('.');
-    // APIs have custom domains too, and would receive the users' passwords.
+    // The domain must not be in use by API Gateway either, because that API would receive the
+    // passwords that users enter.
     let kinds = [Domain::KIND, "apigateway/domain", "apigatewayv2/domain"];
     let is_taken = |kind: &&str| cx.platform.mirror().owner(kind, &domain).is_some();
-    // An exact name takes precedence over a wildcard, so it would take the wildcard's requests.
+    // Also check for a wildcard domain that covers this name. An exact name takes precedence, so
+    // the new domain would capture requests that were meant for the wildcard domain.
     let wildcard = domain.split_once('.').map(|(_, rest)| format!("*.{rest}"));
     let is_covered = |kind: &&str| {
         let owner = |name: &String| cx.platform.mirror().owner(kind, name);
@@ -214,7 +219,9 @@ pub(crate) async fn create_user_pool_domain(
     if cx.commit(plan).await? {
         Ok(CreateUserPoolDomainResponse {
             managed_login_version: input.managed_login_version,
-            // On AWS, the custom domain's DNS record points there. Here it points to the gateways.
+            // On AWS, this is the CloudFront host name that the custom domain's DNS record must
+            // point to. In Hearth the record points to the gateways, so the domain itself is
+            // returned.
             cloud_front_domain: is_custom.then_some(domain),
             ..CreateUserPoolDomainResponse::default()
         })
@@ -256,7 +263,8 @@ pub(crate) async fn update_user_pool_domain(
     let domain = input.domain;
     let missing = || invalid("No such domain or user pool exists.");
     let change = |found: &mut StoredDocument<Domain>| {
-        // Policies were evaluated for this pool.
+        // The domain must belong to the pool in the request, because the caller was authorized only
+        // for that pool.
         if found.value.pool != input.user_pool_id {
             return Err(missing());
         }

@@ -17,7 +17,7 @@ use crate::triggers::{self, TriggerEvent};
 use crate::users::{AliasClaimMode, no_user};
 use crate::{attributes, custom, encryption, passwords};
 
-/// Parameters and responses by name.
+/// The authentication parameters or challenge responses of a request, keyed by name.
 pub(crate) type AuthParams = BTreeMap<String, String>;
 
 pub(crate) const SESSION: &str = "session";
@@ -36,15 +36,16 @@ pub(crate) fn wrong_password() -> Error {
     unauthorized("Incorrect username or password.")
 }
 
-/// The state between a challenge and its response. The client keeps it, and cannot read it. It has
-/// secrets, so it has no `Debug` form.
+/// The state of a sign-in between a challenge and its response. The client holds it in encrypted
+/// form. It has no `Debug` implementation because it contains secrets.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ChallengeSession {
     pub(crate) challenge: String,
     pub(crate) client: String,
     /// The name of the user's document. It is empty if there is no such user.
     pub(crate) user: String,
-    /// The `sub` of the user. A later user with the same name has a different one.
+    /// The user's unique id (the `sub` attribute). It distinguishes the user from one created later
+    /// with the same name.
     pub(crate) sub: String,
     pub(crate) until_ms: u64,
     /// Challenge-specific state.
@@ -79,7 +80,8 @@ pub(crate) fn challenge(
 }
 
 impl SignInAttempt {
-    /// Finds the client of a request. Administrators name the pool too, and sign the request.
+    /// Starts a sign-in attempt for the app client that a request names. Admin operations, which
+    /// are signed, name the pool too.
     pub(crate) async fn for_client(
         cx: &Context,
         pool: Option<&str>,
@@ -134,7 +136,8 @@ impl SignInAttempt {
         state: Value,
     ) -> Result<InitiateAuthResponse, Error> {
         let encrypted = URL_SAFE_NO_PAD.encode(self.session(name, Some(user), state)?);
-        // Some operations have no other member that names the pool.
+        // Prefix the session with the pool's id, because in some operations the session is the only
+        // member that identifies the pool.
         let session = format!("{}.{encrypted}", self.home.id());
         if session.len() > SESSION_MAX {
             let text = "The parameters of the challenge are too long.";
@@ -143,7 +146,8 @@ impl SignInAttempt {
         Ok(challenge(name, Some(session), parameters))
     }
 
-    /// Returns the user who signs in. The pool's trigger may migrate a missing one.
+    /// Returns the user who signs in. If the user does not exist, the pool's user migration trigger
+    /// may create it.
     pub(crate) async fn user(
         &self,
         login: &str,
@@ -158,7 +162,8 @@ impl SignInAttempt {
         self.migrate(login, password).await
     }
 
-    /// Migrates a user from another directory, which a function queries. Source:
+    /// Migrates a user from an external user directory, which the pool's Lambda trigger queries.
+    /// Source:
     /// <https://docs.aws.amazon.com/cognito/latest/developerguide/user-pool-lambda-migrate-user.html>
     async fn migrate(
         &self,
@@ -242,7 +247,8 @@ impl SignInAttempt {
         let login = required_param(parameters, "USERNAME")?;
         let password = required_param(parameters, "PASSWORD")?;
         let Some(user) = self.user(login, Some(password)).await? else {
-            // The response takes as long as for a wrong password.
+            // Hash the password although the user does not exist, so that the response takes as
+            // long as for a wrong password.
             passwords::is_correct(&self.home.cx, None, password).await?;
             return Err(self.missing());
         };
@@ -373,8 +379,8 @@ impl SignInAttempt {
         })
     }
 
-    /// Starts a custom flow, whose steps the pool's functions choose. It may start with the
-    /// password.
+    /// Starts a custom authentication flow, whose steps the pool's Lambda triggers choose. The flow
+    /// may start with a password check.
     async fn by_functions(&self, params: &AuthParams) -> Result<InitiateAuthResponse, Error> {
         if params
             .get("CHALLENGE_NAME")
@@ -419,8 +425,8 @@ pub(crate) fn initiate<'a>(
     members: InputMembers,
 ) -> HandlerFuture<'a> {
     Box::pin(async move {
-        // Only the admin operation has this member. Its input also has all the other members used
-        // here.
+        // Only the admin operation has `UserPoolId`. The other members used here exist in the
+        // inputs of both operations.
         let pool = members
             .named
             .get("UserPoolId")
@@ -461,7 +467,7 @@ pub(crate) fn session_of(
     }
 }
 
-/// Returns the pool of a session, and the session as the pool issued it.
+/// Splits a session string from a client into the pool id and the encrypted session.
 pub(crate) fn split_session(session: &str) -> (&str, Vec<u8>) {
     let (pool, encrypted) = session.split_once('.').unwrap_or_default();
     (pool, URL_SAFE_NO_PAD.decode(encrypted).unwrap_or_default())

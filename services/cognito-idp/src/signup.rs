@@ -20,7 +20,8 @@ use crate::triggers::{self, TriggerEvent};
 use crate::users::{AliasClaimMode, no_user};
 use crate::{documents, passwords};
 
-/// The purposes of codes.
+/// The purposes under which a user's verification codes are stored: confirming a sign-up, and
+/// resetting a password.
 const SIGN_UP: &str = "sign-up";
 const PASSWORD: &str = "password";
 
@@ -164,7 +165,8 @@ pub(crate) async fn sign_up(cx: &Context, input: SignUpRequest) -> Result<SignUp
     })
 }
 
-/// Confirms a user, whose address is verified by the code. Returns the user as it is now.
+/// Confirms a user's sign-up with a code, which also verifies the e-mail address or phone number
+/// that received it. Returns the updated user.
 async fn confirm_user(
     home: &PoolContext,
     user: &StoredDocument<User>,
@@ -295,7 +297,8 @@ pub(crate) async fn send_reset(
         documents::read_setting(home.settings(), "AccountRecoverySetting");
     let mut ways = setting.recovery_mechanisms.unwrap_or_default();
     ways.sort_by_key(|way| way.priority);
-    // The recovery mechanism `admin_only` sends nothing.
+    // Only the `verified_` recovery mechanisms name an attribute to send the code to. The mechanism
+    // `admin_only` sends nothing.
     let mut addresses = ways
         .iter()
         .filter_map(|way| way.name.strip_prefix("verified_"));
@@ -350,7 +353,8 @@ pub(crate) async fn confirm_forgot_password(
     let password = input.password;
     passwords::check(&passwords::policy(&home), &password)?;
     let found = home.find(&login).await?;
-    // The response for a missing user takes as long as for a wrong code.
+    // Hash the new password even if the user does not exist, so that the response takes as long as
+    // for a wrong code.
     let username = found.as_ref().map_or(&login, |user| &user.value.username);
     let encrypted = passwords::hash_password(&home, username, &password).await?;
     let user = found.ok_or_else(|| missing(&app))?;

@@ -24,11 +24,12 @@ ABF5AE8CDB0933D71E8C94E04A25619DCEE3D2261AD2EE6BF12FFA06D98A0864\
 D87602733EC86A64521F2B18177B200CBBE117577A615D6C770988C0BAD946E2\
 08E24FA074E5AB3143DB5BFCE0FD108E4B82D120A93AD2CAFFFFFFFFFFFFFFFF";
 const GENERATOR: u8 = 2;
-/// "Caldera Derived Key", and the number of the only block.
+/// The info input of the key derivation (HKDF): the text "Caldera Derived Key", followed by the
+/// counter of the only output block.
 const KEY_INFO: &[u8] = b"Caldera Derived Key\x01";
 const KEY_LEN: usize = 16;
 
-/// The prime, and the numbers that its arithmetic needs.
+/// The prime modulus of the SRP group, with the parameters for modular arithmetic.
 struct SrpGroup {
     prime: Vec<u8>,
     params: BoxedMontyParams,
@@ -58,8 +59,8 @@ fn power(base: &BoxedMontyForm, exponent: &[u8]) -> BoxedMontyForm {
     base.pow(&BoxedUint::from_be_slice_truncated(exponent, 256))
 }
 
-/// Returns the bytes of a number without leading zeros, except for one if the top bit is set. All
-/// hashes in the protocol take numbers in this form.
+/// Encodes a big-endian number as a positive integer: leading zero bytes are removed, and one is
+/// prepended if the top bit is set. All hashes in the protocol take numbers in this form.
 pub(crate) fn positive(bytes: &[u8]) -> Vec<u8> {
     let start = bytes.iter().position(|byte| *byte != 0);
     let bytes = bytes
@@ -89,8 +90,8 @@ pub(crate) fn public(verifier: &[u8], secret: &[u8]) -> Vec<u8> {
     bytes(&blinded.add(&power(&number(&[GENERATOR]), secret)))
 }
 
-/// Returns the key that both sides share if the client knows the password. `None`: the client's
-/// value would make the key independent of the password.
+/// Returns the session key that server and client share if the client knows the password. `None`:
+/// the client's public value is invalid, because it would make the key independent of the password.
 pub(crate) fn key(
     client: &[u8],
     server: &[u8],
@@ -138,7 +139,7 @@ mod tests {
         let public = power(&number(&[GENERATOR]), &exponent);
         let base = number(&server).add(&number(&factor).mul(&public).neg());
         let scrambling = hash(&[&positive(&client), &positive(&server)]);
-        // The power of a sum is the product of the powers.
+        // Compute `base^(a + u * x)` as `(base^x)^u * base^a`.
         let shared = power(&power(&base, &exponent), &scrambling).mul(&power(&base, &own));
         let salt = hmac::Key::new(hmac::HMAC_SHA256, &positive(&scrambling));
         let extracted = hmac::sign(&salt, &positive(&bytes(&shared)));

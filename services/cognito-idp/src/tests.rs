@@ -418,7 +418,8 @@ fn the_keys_of_a_pool_check_its_tokens_without_the_network() {
     world.ok("DeleteUserPool", json!({}));
 }
 
-/// An attacker with the password could guess the codes of the app, if each sign-in reset the count.
+/// A correct password must not reset the count of failed attempts. Otherwise an attacker who has
+/// the password could guess authenticator codes without limit.
 #[test]
 fn a_right_password_gives_no_new_guesses_at_the_second_factor() {
     let world = TestPool::new(json!({ "MfaConfiguration": "OPTIONAL" }), json!({}));

@@ -18,13 +18,13 @@ use crate::model::{AuthenticationResultType, codes};
 use crate::pool_context::{AppClient, PoolContext, text, unauthorized};
 use crate::{encryption, groups, triggers};
 
-/// The scope of access tokens that the pool's own operations accept.
+/// The scope that an access token needs for the pool's self-service operations.
 pub(crate) const SELF_SERVICE_SCOPE: &str = "aws.cognito.signin.user.admin";
 const REFRESH: &str = "refresh token";
 /// The maximum number of individually revoked sessions recorded per user. The limit is Hearth's
 /// own.
 const REVOKED_MAX: usize = 100;
-/// The position of the modulus in a public key of 2,048 bits, in DER (PKCS #1).
+/// The byte range of the modulus in a 2,048-bit RSA public key that is encoded in DER (PKCS #1).
 const MODULUS: std::ops::Range<usize> = 9..265;
 
 /// Returns the issuer of a pool's tokens. The id of a pool begins with the region.
@@ -65,7 +65,7 @@ pub(crate) async fn sign(home: &PoolContext, claims: JsonObject) -> Result<Strin
     Ok(format!("{message}.{}", encode(&signature)))
 }
 
-/// Returns the claims of a token of the pool. Times are not checked.
+/// Verifies that the pool signed a token, and returns its claims. The expiry time is not checked.
 fn claims(pool: &Pool, token: &str) -> Option<JsonObject> {
     let (message, signature) = token.rsplit_once('.')?;
     let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
@@ -80,8 +80,9 @@ fn unchecked(token: &str) -> Option<JsonObject> {
     hearth_core::json::from_slice(&payload).ok()
 }
 
-/// Returns a new session id: a version 7 UUID, which starts with the time. The clock of the gateway
-/// that revoked the older sessions may be ahead.
+/// Returns a new session id: a version 7 UUID, which starts with a timestamp. The timestamp is
+/// always after the user's last revocation of all sessions. Otherwise the new session would count
+/// as revoked if the clock of the revoking gateway was ahead.
 pub(crate) fn session_id(cx: &Context, revoked: &RevokedSessions) -> String {
     let time_ms = cx.platform.unix_ms().max(revoked.until_ms + 1);
     let time = format!("{time_ms:012x}");
@@ -120,7 +121,8 @@ pub(crate) struct RefreshClaims {
     pub(crate) client: String,
     /// The name of the user's document.
     pub(crate) user: String,
-    /// The `sub` of the user. A later user with the same name has a different one.
+    /// The user's unique id (the `sub` attribute). It distinguishes the user from one created later
+    /// with the same name.
     pub(crate) sub: String,
     pub(crate) signed_in_s: u64,
     pub(crate) until_s: u64,
@@ -141,13 +143,15 @@ pub(crate) struct TokenGrant<'a> {
     pub(crate) home: &'a PoolContext,
     pub(crate) app: &'a AppClient,
     pub(crate) user: &'a User,
-    /// The event as the trigger names it: `TokenGeneration_Authentication`.
+    /// The reason for issuing the tokens, as named in trigger events, such as
+    /// `TokenGeneration_Authentication`.
     pub(crate) source: &'static str,
     pub(crate) metadata: &'a BTreeMap<String, String>,
     pub(crate) session: String,
     pub(crate) signed_in_s: u64,
     pub(crate) scopes: Vec<String>,
-    /// The number that the client sent with the request for the code, for its own check.
+    /// The OpenID Connect nonce that the application sent in its authorization request, so that it
+    /// can check that the tokens belong to that request.
     pub(crate) nonce: Option<String>,
 }
 
@@ -189,7 +193,7 @@ fn insert(claims: &mut JsonObject, members: Value) {
     }
 }
 
-/// The claims of both tokens.
+/// The claims of the ID token and of the access token.
 pub(crate) struct TokenClaims {
     pub(crate) id: JsonObject,
     pub(crate) access: JsonObject,
@@ -347,13 +351,14 @@ impl TokenBearer {
         })
     }
 
-    /// Finds the user who calls one of the pool's own operations.
+    /// Finds the user who calls a self-service operation with an access token.
     pub(crate) async fn for_self_service(cx: &Context, token: &str) -> Result<Self, Error> {
         Self::from_access_token(cx, token, SELF_SERVICE_SCOPE).await
     }
 }
 
-/// Whether the pool's tokens can be revoked one by one. Only an explicit `false` prevents it.
+/// Whether an app client's tokens can be revoked individually. They can, unless
+/// `EnableTokenRevocation` is explicitly `false`.
 pub(crate) fn is_revocable(app: &AppClient) -> bool {
     read_setting::<Option<bool>>(app.settings(), "EnableTokenRevocation") != Some(false)
 }
@@ -381,7 +386,8 @@ mod tests {
                 && revoked.until_ms == 0
         );
         revoked.revoke(&id(5_000));
-        // The oldest one was evicted, so all before it are revoked.
+        // The oldest revoked session was evicted from the full list, so all sessions that started
+        // up to its time now count as revoked.
         assert!(
             revoked.is_revoked(&id(999))
                 && revoked.is_revoked(&id(1_000))

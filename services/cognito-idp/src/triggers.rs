@@ -17,14 +17,14 @@ const SERVICE: &str = "cognito-idp.amazonaws.com";
 
 /// One trigger invocation. It may contain a password, so it has no `Debug` form.
 pub(crate) struct TriggerEvent<'a> {
-    /// The member of `LambdaConfig`: `PreSignUp`.
+    /// The name of the trigger in the pool's `LambdaConfig`, such as `PreSignUp`.
     pub(crate) trigger: &'a str,
     /// The reason for the invocation: `PreSignUp_SignUp`.
     pub(crate) source: &'a str,
     pub(crate) client: &'a str,
     pub(crate) username: &'a str,
     pub(crate) request: Value,
-    /// The response with its defaults, which the function changes.
+    /// The default `response` field of the event. The function modifies it and returns it.
     pub(crate) response: Value,
 }
 
@@ -116,7 +116,8 @@ pub(crate) fn invalid_trigger_response() -> Error {
     )
 }
 
-/// Applies a function's changes to claims. The pool's own claims are unchanged.
+/// Applies the changes that a Lambda trigger requests to a token's claims. Reserved claims, such as
+/// `iss` and `exp`, cannot be changed.
 fn apply(claims: &mut JsonObject, changes: &Value) {
     const FIXED: [&str; 16] = [
         "acr",
@@ -239,7 +240,8 @@ pub(crate) async fn change_claims(
     Ok(())
 }
 
-/// Notifies a function about a user who has just signed in or is confirmed: `PostAuthentication`.
+/// Invokes a trigger, such as `PostAuthentication`, that reports that a user has just signed in or
+/// was confirmed.
 pub(crate) async fn notify_trigger(
     home: &PoolContext,
     trigger: &str,

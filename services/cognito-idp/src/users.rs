@@ -34,7 +34,8 @@ fn addresses(user: &User) -> [String; 2] {
     ["email", "phone_number"].map(|name| user.attribute(name).to_owned())
 }
 
-/// Rejects attributes that are too large. Many pools let anybody register.
+/// Rejects a user whose attributes are too large. The limit is needed because many pools let
+/// anybody register.
 fn check_size(user: &User) -> Result<(), Error> {
     let attributes = user.attributes.iter();
     let bytes: usize = attributes
@@ -50,14 +51,14 @@ fn check_size(user: &User) -> Result<(), Error> {
 /// Whether a change may take an alias from another user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AliasClaimMode {
-    /// An alias of another user is rejected.
+    /// The change is rejected if another user already has the alias.
     Free,
-    /// An alias of another user moves to this one.
+    /// If another user already has the alias, it is transferred to the user being changed.
     Forced,
 }
 
 impl AliasClaimMode {
-    /// Converts `ForceAliasCreation`.
+    /// Returns the mode for the `ForceAliasCreation` flag of a request.
     pub(crate) fn from_force_flag(is_forced: Option<bool>) -> Self {
         match is_forced {
             Some(true) => Self::Forced,
@@ -201,8 +202,8 @@ impl PoolContext {
         Err(too_many_writers())
     }
 
-    /// Changes a user, with the aliases that follow from the attributes. `change` runs again after
-    /// a write conflict.
+    /// Updates a user, and updates the user's sign-in aliases to match the new attributes. `change`
+    /// runs again after a write conflict.
     pub(crate) async fn change<R>(
         &self,
         name: &str,
@@ -216,7 +217,8 @@ impl PoolContext {
             let mut secrets = UserSecrets::from_document(&found)?;
             let known = addresses(&found.value);
             let result = change(&mut found.value, &mut secrets)?;
-            // A code verifies only the address that received it, not a later one.
+            // Discard pending codes if the e-mail address or phone number changed, because a code
+            // may verify only the address that it was sent to.
             if addresses(&found.value) != known {
                 secrets.codes.clear();
             }

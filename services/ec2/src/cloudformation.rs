@@ -45,12 +45,13 @@ const TYPES: &[ResourceHandlers] = &[
     rule!("AWS::EC2::SecurityGroupEgress", "Egress"),
 ];
 
-/// Returns the rule that every new group has.
+/// Returns the default egress rule of a new security group, which allows all outbound traffic.
 fn everywhere() -> Value {
     json!({ "IpProtocol": "-1", "CidrIp": "0.0.0.0/0" })
 }
 
-/// Returns the input that authorizes or revokes a rule of a template.
+/// Converts a rule of a CloudFormation template to the input of an EC2 operation that authorizes or
+/// revokes it.
 fn input(group: &str, rule: &Value) -> Value {
     let peer = |names: &[&str], member: &str| {
         let value = names.iter().find_map(|name| rule.get(name))?;
@@ -105,8 +106,9 @@ fn inline_rules(job: &ResourceJob<'_>, direction: &str) -> Vec<Value> {
     }
 }
 
-/// Updates a group's rules from those in its handle to those in the template. A failure rolls back
-/// the earlier steps, so that the handle stays accurate.
+/// Revokes and authorizes rules until the security group has those of the template. The current
+/// rules are recorded in the resource's handle. If a step fails, the earlier steps are rolled back,
+/// so that this record stays accurate.
 async fn set_rules(
     job: &ResourceJob<'_>,
     mut group: PhysicalResource,
@@ -211,7 +213,8 @@ async fn create_rule(
             let text = format!("The specified rule already exists in the security group {group}.");
             return Err(CallError::new("InvalidPermission.Duplicate", text, 400));
         }
-        // The response for an existing rule does not include its id.
+        // Revoke the existing rule and add it again, because EC2 returns a rule's id only when it
+        // adds the rule.
         revoke(job, &group, direction, &rule).await?;
         added = authorize(job, &group, direction, &rule).await?;
     }
@@ -294,7 +297,8 @@ async fn read_group(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     )
 }
 
-/// Adds the names that templates use to a rule.
+/// Converts a rule from EC2's response format by adding the property names that CloudFormation
+/// templates use.
 fn template_rule(rule: &Value) -> Value {
     let mut named = rule.clone();
     named["CidrIp"] = named["CidrIpv4"].take();

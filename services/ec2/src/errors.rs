@@ -1,4 +1,5 @@
-//! The errors of EC2. Its model has none. Source: "Error codes for the Amazon EC2 API".
+//! The error codes of EC2. They are defined here because EC2's API model lists none. Source: "Error
+//! codes for the Amazon EC2 API".
 
 use hearth_kit::{Error, ErrorCode};
 
@@ -19,7 +20,7 @@ pub(crate) const PERMISSION_NOT_FOUND: ErrorCode = code("InvalidPermission.NotFo
 pub(crate) const RULES_LIMIT: ErrorCode = code("RulesPerSecurityGroupLimitExceeded");
 pub(crate) const TAG_LIMIT: ErrorCode = code("TagLimitExceeded");
 
-/// A kind of resource, as the error about a missing one names it.
+/// The error code and the noun with which EC2 reports a missing resource of one kind.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ResourceNoun(ErrorCode, &'static str);
 

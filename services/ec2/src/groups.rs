@@ -1,7 +1,8 @@
-//! Security groups: create, list and delete.
+//! Creates, lists and deletes security groups.
 //!
-//! A change to groups also rewrites their VPC. So a change fails and is retried if another group
-//! has taken a name or referenced a group in the meantime.
+//! A transaction that changes a group also rewrites the document of the group's VPC. So it
+//! conflicts and is retried if, in the meantime, another group has taken a name or referenced a
+//! group.
 
 use hearth_core::vpc::{Cidr, DEFAULT_VPC, Peer, Rule, SecurityGroup, Vpc};
 use hearth_kit::{
@@ -51,25 +52,26 @@ const GROUPS: ListSpec = ListSpec {
     ],
 };
 
-/// The VPCs and the groups of an account.
+/// The VPCs and the security groups of an account.
 #[derive(Debug)]
 pub(crate) struct AccountGroups {
     vpcs: Vec<StoredDocument<Vpc>>,
     pub(crate) all: Vec<StoredDocument<SecurityGroup>>,
 }
 
-/// The id of a group, or else its name in the default VPC.
+/// A request's reference to a security group: its id, or else its name in the default VPC.
 pub(crate) type GroupRef<'a> = (Option<&'a str>, Option<&'a str>);
 
 impl AccountGroups {
-    /// Reads the VPCs first, so that the groups are at least as new.
+    /// Reads the account's VPCs and security groups. The VPCs are read first, so that the groups
+    /// are at least as recent as the VPC documents that guard against concurrent changes.
     pub(crate) async fn read(cx: &Context) -> Result<Self, Error> {
         let vpcs = store::all(cx).await?;
         let all = store::all(cx).await?;
         Ok(Self { vpcs, all })
     }
 
-    /// Returns a group. A name is looked up in `vpc`.
+    /// Finds a security group by its id or its name. A name is looked up in the VPC `vpc`.
     pub(crate) fn find(
         &self,
         named: GroupRef<'_>,
@@ -90,7 +92,8 @@ impl AccountGroups {
         }
     }
 
-    /// Requires that no group of a VPC has changed.
+    /// Makes the transaction `plan` fail if a security group of the VPC has changed since it was
+    /// read, by rewriting the VPC's document.
     pub(crate) fn guard(&self, vpc: &str, plan: &mut TransactionBuilder) -> Result<(), Error> {
         let found = self.vpcs.iter().find(|found| found.name == vpc);
         plan.replace(found.ok_or_else(|| errors::VPC.missing(vpc))?)

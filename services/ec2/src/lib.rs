@@ -1,7 +1,9 @@
-//! The part of Amazon EC2 that functions in a VPC need. The documents are `hearth_core::vpc`'s.
+//! The part of Amazon EC2 that Lambda functions in a VPC need. The stored documents are defined in
+//! `hearth_core::vpc`.
 //!
-//! This file is the table of operations. `networks` describes the operator's networks, `groups` has
-//! the security groups, `rules` their rules, and `select` the filters and pages of all lists.
+//! This file maps the operations to their handlers. `networks` describes the operator's networks,
+//! `groups` has the security groups, `rules` their rules, and `select` the filtering and pagination
+//! of all lists.
 
 mod cloudformation;
 mod errors;
@@ -23,7 +25,7 @@ use hearth_core::vpc::{SecurityGroup, Subnet, Vpc};
 use hearth_kit::{ArnScope, Error, InputMembers, Service};
 use serde_json::{Map, Value};
 
-/// The API as AWS's model describes it.
+/// The service's API model from AWS, which defines its operations and their inputs and outputs.
 static MODEL: LazyLock<Model> = LazyLock::new(|| {
     Model::read(include_str!("../model.json")).with_validation_code(errors::INVALID_PARAMETER_VALUE)
 });
@@ -65,7 +67,8 @@ pub fn service() -> Service {
         )
 }
 
-/// Checks the constraints, and terminates a dry run. The caller's permissions are already checked.
+/// Validates an input against the API model. A valid request with `DryRun` then gets EC2's dry-run
+/// error, which reports that it would have succeeded. The caller's permissions were checked before.
 fn validate(operation: &'static Operation, members: &InputMembers) -> Result<(), Error> {
     MODEL.check(operation, members)?;
     if members.named.get("DryRun") == Some(&Value::Bool(true)) {
@@ -75,7 +78,8 @@ fn validate(operation: &'static Operation, members: &InputMembers) -> Result<(),
     Ok(())
 }
 
-/// Returns the ARNs that a request changes. EC2's lists take no ARNs.
+/// Returns the ARNs of the resources that a request changes, for authorization. EC2's list
+/// operations have no resource ARNs.
 fn resources(scope: ArnScope<'_>, operation: &str, members: &Map<String, Value>) -> Vec<String> {
     let text = |name: &str| members.get(name).and_then(Value::as_str);
     if operation.starts_with("Describe") {
@@ -87,7 +91,8 @@ fn resources(scope: ArnScope<'_>, operation: &str, members: &Map<String, Value>)
     }
     let tagged = members.get("Resources").and_then(Value::as_array);
     let tagged = tagged.into_iter().flatten().filter_map(Value::as_str);
-    // A group that is named without its id needs the permission for all groups.
+    // A request that gives only a security group's name is authorized against all groups (`sg-*`),
+    // because a group's ARN contains its id.
     let group = text("GroupId").or_else(|| text("GroupName").map(|_| "sg-*"));
     tagged.chain(group).map(|id| arn(scope, id)).collect()
 }

@@ -106,12 +106,13 @@ const INTERFACES: ListSpec = ListSpec {
     ],
 };
 
-/// Returns the id of a resource that exists once for the resource with `id`.
+/// Derives the id of a dependent resource from the `id` of its parent, by replacing the prefix.
+/// Each parent has exactly one such resource.
 fn derived(prefix: &str, id: &str) -> Option<String> {
     Some(format!("{prefix}-{}", id.rsplit('-').next()?))
 }
 
-/// Returns the name and the id of a zone.
+/// Returns the name and the id of the availability zone with this letter.
 fn zone(cx: &Context, letter: char) -> (Option<String>, Option<String>) {
     let number = ZONES.iter().take_while(|zone| **zone != letter).count() + 1;
     let region = &cx.region;
@@ -213,10 +214,10 @@ pub(crate) async fn subnets(
     })
 }
 
-/// Describes a table for each subnet, and a main table for each VPC.
+/// Describes a route table for each subnet, and a main route table for each VPC.
 ///
-/// A default route is described as a NAT gateway route. CDK treats such a subnet as private with
-/// egress, and puts functions there.
+/// A default route is described as a route to a NAT gateway, because CDK then treats the subnet as
+/// private with egress, and puts functions there.
 pub(crate) async fn route_tables(
     cx: &Context,
     input: DescribeRouteTablesRequest,
@@ -233,7 +234,8 @@ pub(crate) async fn route_tables(
             ..route(range, "CreateRouteTable")
         };
         let is_main = id == vpc;
-        // The ids of a VPC and of its subnet may have the same digits.
+        // Mark the id of a main route table with a different first digit. The ids of a VPC and of
+        // its subnet may have the same digits, so their route table ids would collide otherwise.
         let prefix = |prefix: &str| format!("{prefix}-{}", u8::from(is_main));
         let of = |kind: &str| Some(prefix(kind) + id.rsplit('-').next()?.get(1..)?);
         RouteTable {
@@ -347,9 +349,11 @@ pub(crate) async fn interfaces(
         let (availability_zone, availability_zone_id) = zone(cx, subnet.value.zone);
         Some(NetworkInterface {
             network_interface_id: Some(interface.id.clone()),
-            // Tools find the interfaces of functions by the prefix of this text.
+            // Tools recognize the network interfaces of Lambda functions by the prefix of this
+            // description.
             description: Some(format!("AWS Lambda VPC ENI-worker-{}", interface.worker)),
-            // Terraform waits for an interface with this owner to disappear. It deletes other ones.
+            // The owner `amazon-aws` makes Terraform wait for the interface to disappear. With
+            // another owner, Terraform would delete the interface itself.
             attachment: Some(NetworkInterfaceAttachment {
                 attachment_id: Some(interface.id.replacen("eni", "ela-attach", 1)),
                 instance_owner_id: Some("amazon-aws".to_owned()),

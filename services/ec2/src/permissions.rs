@@ -1,5 +1,5 @@
-//! The format of rules in requests and responses. One permission has a protocol and ports, and a
-//! rule for each of its peers. This module does no IO.
+//! Converts security group rules to and from EC2's `IpPermission` format. One permission has a
+//! protocol, ports and several peers, and corresponds to one rule per peer. This module does no IO.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ pub(crate) fn protocol_and_ports(traffic: Traffic) -> (String, Option<(i32, i32)
     }
 }
 
-/// Returns the rules of a permission for a group. The rules have no ids yet.
+/// Converts a permission to rules of a security group, one per peer. The rules have no ids yet.
 pub(crate) fn rules(
     permission: &IpPermission,
     is_egress: bool,
@@ -105,7 +105,8 @@ pub(crate) fn rules(
     peers.into_iter().map(rule).collect()
 }
 
-/// Returns the permission that older clients send as top-level members.
+/// Builds a permission from the top-level request members that older clients send instead of a list
+/// of permissions.
 pub(crate) fn single(
     ip_protocol: Option<String>,
     from_port: Option<i32>,

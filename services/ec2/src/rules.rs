@@ -32,7 +32,8 @@ const RULES: ListSpec = ListSpec {
     ],
 };
 
-/// Returns the permissions of a request, with the one that older clients send as top-level members.
+/// Collects the permissions of a request, including the one that older clients send as top-level
+/// members.
 macro_rules! permissions_of {
     ($input:ident) => {{
         let single = permissions::single(
@@ -59,7 +60,8 @@ pub(crate) async fn change(
         let mut found = groups.find(named, DEFAULT_VPC)?.clone();
         let changed = change(&mut found.value, &groups)?;
         check(&found.value.rules)?;
-        // Only a rule that names a group can conflict with the change of another group.
+        // Guard against concurrent changes of other security groups only if a changed rule
+        // references a group. Other rules cannot conflict with such changes.
         if changed
             .iter()
             .any(|rule| matches!(rule.peer, Peer::Group(_)))
@@ -313,7 +315,7 @@ fn no_such_permission() -> Error {
     Error::new(errors::PERMISSION_NOT_FOUND, text)
 }
 
-/// Returns the permission that has the one rule of a request.
+/// Converts a single rule of a request to the equivalent `IpPermission`.
 fn permission(rule: SecurityGroupRuleRequest) -> IpPermission {
     let description = || rule.description.clone();
     let pair = |id| UserIdGroupPair {

@@ -1,4 +1,4 @@
-//! The ids, filters and pages of lists. Every operation that describes resources has the same ones.
+//! Selection by id, filtering and pagination, which all operations that describe resources share.
 
 use hearth_kit::{Error, page};
 use serde::Serialize;
@@ -11,10 +11,10 @@ use crate::model::Filter;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ListSpec {
     pub(crate) noun: ResourceNoun,
-    /// The member that has the id.
+    /// The name of the member that holds a resource's id.
     pub(crate) id: &'static str,
-    /// The names of the filters, each with the path of its member. A path goes through all items of
-    /// a list. The filters of tags need no entry.
+    /// The supported filters: each filter's name, and the path of the member that it tests. A path
+    /// through a list tests all items of the list. Tag filters need no entry.
     pub(crate) filters: &'static [(&'static str, &'static str)],
 }
 
@@ -51,7 +51,8 @@ impl ListSpec {
         selection: Selection,
     ) -> Result<(Option<Vec<T>>, Option<String>), Error> {
         let filters = selection.filters.unwrap_or_default();
-        // An empty list rejects unknown filters too.
+        // Validate the filter names first, so that an unknown filter is rejected even if there are
+        // no resources.
         for filter in &filters {
             self.matches_filter(&Value::Null, filter)?;
         }
@@ -88,7 +89,8 @@ impl ListSpec {
             tags.map(|tag| &tag["Value"]).collect()
         } else {
             let mut known = self.filters.iter().chain(&[("tag-key", "Tags.Key")]);
-            // CDK writes `isDefault` for `is-default`.
+            // Compare filter names without hyphens and case, because CDK writes `isDefault` for
+            // `is-default`.
             let letters = |name: &str| name.replace('-', "").to_ascii_lowercase();
             let known = known.find(|(known, _)| letters(known) == letters(name));
             let unknown = || invalid(format!("The filter '{name}' is invalid"));

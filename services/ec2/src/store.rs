@@ -6,14 +6,16 @@ use hearth_kit::{Context, DocumentType, Error, StoredDocument};
 /// Creates the default VPC of the account, unless it exists.
 pub(crate) async fn ensure_default_vpc(cx: &Context) -> Result<(), Error> {
     if cx.get::<Vpc>(DEFAULT_VPC).await?.is_none() {
-        // A conflict means that another request created the VPC.
+        // A transaction conflict is not an error, because it means that another request has created
+        // the VPC.
         let created = cx.platform.transact(vpc::default_vpc(cx.account())).await;
         created.map(drop).map_err(hearth_kit::unavailable)?;
     }
     Ok(())
 }
 
-/// Returns all documents of a kind, by id. Quotas keep these lists short.
+/// Returns all of the account's documents of one kind, ordered by id. Reading them all at once is
+/// acceptable because quotas keep their number small.
 pub(crate) async fn all<T: DocumentType>(cx: &Context) -> Result<Vec<StoredDocument<T>>, Error> {
     ensure_default_vpc(cx).await?;
     let mut all = Vec::new();

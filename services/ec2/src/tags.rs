@@ -25,7 +25,7 @@ pub(crate) fn to_tag_list(tags: &Tags) -> Option<Vec<Tag>> {
     (!tags.is_empty()).then(|| tags.iter().map(tag).collect())
 }
 
-/// Returns the tags of a new resource of a type.
+/// Returns the tags that a request's tag specifications give to a new resource of the type `kind`.
 pub(crate) fn specified(all: Option<Vec<TagSpecification>>, kind: &str) -> Result<Tags, Error> {
     let mut tags = Tags::new();
     for one in all.unwrap_or_default() {
@@ -88,7 +88,8 @@ pub(crate) async fn create(cx: &Context, input: CreateTagsRequest) -> Result<(),
     .await
 }
 
-/// Deletes the named tags, or else all. A tag that is named with a value must have that value.
+/// Deletes the tags that the request names, or all tags if it names none. If the request gives a
+/// value for a tag, the tag is deleted only if it has that value.
 pub(crate) async fn delete(cx: &Context, input: DeleteTagsRequest) -> Result<(), Error> {
     let is_match = |key: &String, value: &String| {
         let is_named = |tag: &Tag| {

@@ -24,7 +24,8 @@ const TYPES: &[ResourceHandlers] = &[ResourceHandlers {
     update: |job| Box::pin(update(job)),
     delete: |job| {
         Box::pin(async move {
-            // The attributes have the properties of the last change.
+            // Read `EmptyOnDelete` from the resource's attributes, which hold the properties of its
+            // last create or update.
             let force = job
                 .before
                 .and_then(|before| before.attributes.get("EmptyOnDelete"));
@@ -83,7 +84,8 @@ async fn update(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     Ok(job.before.cloned().unwrap_or_default())
 }
 
-/// Sets the policy and the lifecycle policy, or deletes those that the template no longer has.
+/// Sets the repository policy and the lifecycle policy, or deletes those that the template no
+/// longer has.
 async fn documents(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
     let lifecycle = job.property("LifecyclePolicy");
     let lifecycle = lifecycle.and_then(|policy| policy.get("LifecyclePolicyText"));

@@ -14,10 +14,11 @@ use crate::repositories::{StoredRepository, not_found};
 
 /// "The authorization token is valid for 12 hours."
 const TOKEN_MS: u64 = 12 * 60 * 60 * 1_000;
-/// The login for a registry that accepts all clients. The user name is the same as on AWS.
+/// The credentials that are returned for a registry without authentication. The user name `AWS` is
+/// the same as on AWS.
 const ANYBODY: &str = "AWS:anybody";
 
-/// The gateway component that knows the operator's registry.
+/// The gateway component that gives access to the operator's container registry.
 #[derive(Debug)]
 pub struct ImageRegistry {
     registry: Registry,
@@ -38,8 +39,8 @@ impl ImageRegistry {
     }
 }
 
-/// Returns the URL of the account's repositories. The operator's registry has those of all
-/// accounts, so the account is a part of the path there.
+/// Returns the base URL of the account's repositories. Its path includes the account, because all
+/// accounts share the operator's registry.
 pub(crate) fn registry(cx: &Context) -> String {
     match cx.platform.parts().get::<ImageRegistry>() {
         Some(images) => format!("{}/{}", images.host, cx.account()),
@@ -74,8 +75,8 @@ pub(crate) async fn token(
     })
 }
 
-/// Returns the named images. The registry has no list with push times, so a request must name its
-/// images.
+/// Describes the images that a request names. The request must name them, because the registry
+/// cannot list images with their push times.
 pub(crate) async fn describe(
     cx: &Context,
     input: DescribeImagesRequest,

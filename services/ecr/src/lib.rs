@@ -1,7 +1,8 @@
-//! The repositories of Amazon ECR. The images are in the operator's registry.
+//! The repositories of Amazon ECR. The images themselves are stored in the operator's container
+//! registry.
 //!
-//! This file is the table of operations. `repositories` has the repositories, `policies` the
-//! documents and tags that they have, and `images` queries the registry.
+//! This file maps the operations to their handlers. `repositories` manages repositories, `policies`
+//! their policy documents and tags, and `images` queries the registry.
 
 mod cloudformation;
 mod images;
@@ -18,7 +19,7 @@ use hearth_kit::{ArnScope, Service};
 pub use images::ImageRegistry;
 use serde_json::{Map, Value};
 
-/// The API as AWS's model describes it.
+/// The service's API model from AWS, which defines its operations and their inputs and outputs.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));
 
 /// Returns the service with its operations and their handlers.

@@ -14,7 +14,8 @@ use crate::model::{
 };
 use crate::repositories::{StoredRepository, change, not_found};
 
-/// Checks that the caller may run an operation, by its own policies and those of the repositories.
+/// Checks that the caller may run an operation, based on the caller's IAM policies and the
+/// repositories' resource policies.
 pub(crate) fn authorize<'a>(
     cx: &'a Context,
     operation: &'static Operation,
@@ -48,7 +49,8 @@ fn parse_policy(text: &str) -> Result<Policy, Error> {
     })
 }
 
-/// Returns the text of a JSON object.
+/// Checks that `text` is a JSON object, and returns it unchanged. `member` names the request member
+/// in the error.
 fn object(text: String, member: &str) -> Result<String, Error> {
     match hearth_core::json::from_str::<Value>(&text) {
         Ok(Value::Object(_)) => Ok(text),
@@ -61,7 +63,7 @@ fn object(text: String, member: &str) -> Result<String, Error> {
     }
 }
 
-/// Reads a repository, and returns one of its documents.
+/// Reads a repository, and returns one of its policy documents.
 async fn document(
     cx: &Context,
     name: &str,
@@ -85,7 +87,7 @@ fn no_document(cx: &Context, name: &str, kind: PolicyKind) -> Error {
     Error::new(not_found, text)
 }
 
-/// How to report that a repository has no policy of one kind.
+/// A kind of repository policy, with the label and the error code that report that it is missing.
 struct PolicyKind {
     label: &'static str,
     not_found: ErrorCode,

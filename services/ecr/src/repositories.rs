@@ -151,7 +151,8 @@ pub(crate) async fn describe(
     })
 }
 
-/// Deletes a repository. `force` makes no difference, because the registry keeps the images.
+/// Deletes a repository. The request's `force` flag is ignored, because the images stay in the
+/// operator's registry in either case.
 pub(crate) async fn delete(
     cx: &Context,
     input: DeleteRepositoryRequest,

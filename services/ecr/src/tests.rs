@@ -27,7 +27,8 @@ fn a_repository_has_policies_and_tags_until_it_is_deleted() {
     assert_eq!(created["repository"]["repositoryArn"], arn);
     let uri = "123456789012.dkr.ecr.us-east-1.amazonaws.com/a/b";
     assert_eq!(created["repository"]["repositoryUri"], uri);
-    // "Length Constraints: Minimum length of 100."
+    // Pad the lifecycle policy, because AWS requires at least 100 characters: "Length Constraints:
+    // Minimum length of 100."
     let rules = format!("{:<100}", r#"{"rules":[]}"#);
     let broken = "{".repeat(100);
     for (operation, input, expected) in [

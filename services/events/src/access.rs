@@ -16,7 +16,7 @@ use serde_json::Value;
 use crate::documents::{Bus, Rule};
 use crate::names::{self, BusName, BusOrRule, DEFAULT, bus_arn};
 
-/// The keys whose values are members of the request.
+/// The IAM condition keys whose values come from request members, each with the path of its member.
 pub(crate) const KEYS: ConditionKeys = &[("events:targetarn", "Targets.Arn")];
 /// The fields of events and patterns that policies can test.
 const FIELDS: [(&str, &str); 5] = [
@@ -51,7 +51,8 @@ pub(crate) fn authorize<'a>(
     })
 }
 
-/// Authorizes each event separately, so that an allowed source does not admit others in its batch.
+/// Authorizes each event of a batch separately, so that one event with an allowed source does not
+/// let the other events through.
 fn check_entries(cx: &Context, entries: &[Value]) -> Result<(), Error> {
     let mut seen = BTreeSet::new();
     for entry in entries {
@@ -77,7 +78,8 @@ fn check_entries(cx: &Context, entries: &[Value]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the keys of a rule's pattern. A field that is not a list of strings stays unknown.
+/// Returns the IAM condition keys that describe a rule's event pattern. If a field of the pattern
+/// is not a list of strings, the value of its key stays unknown.
 fn pattern_keys(pattern: Option<&str>) -> ConditionContext {
     let mut facts = ConditionContext::default();
     let Some(pattern) = pattern.filter(|text| !text.is_empty()) else {
@@ -103,8 +105,8 @@ fn pattern_keys(pattern: Option<&str>) -> ConditionContext {
     facts
 }
 
-/// Checks one action. The root user needs no check for its own buses; another account's bus must
-/// allow it.
+/// Checks that the caller may perform one action. The root user needs no check on its own account's
+/// buses. For a bus of another account, the bus's policy must allow the action.
 fn check(
     cx: &Context,
     bus: &BusName,

@@ -21,10 +21,10 @@ use crate::{after, buses, invalid_pattern, limit, log_failure, not_found, taken,
 
 /// The maximum number of archives per account: "Archives: 100".
 const ARCHIVES_MAX: u32 = 100;
-/// How long an archive without a retention period keeps its events: a hundred years.
+/// The retention, in days, of an archive that has no retention period: a hundred years.
 const FOREVER_DAYS: i32 = 36_500;
 
-/// Returns the queue that has the events of an archive.
+/// Returns the queue in the message log that stores an archive's events.
 pub(crate) fn queue(cx: &Context, archive: &Archive) -> Target {
     Target {
         account: cx.account().clone(),
@@ -44,7 +44,8 @@ pub(crate) async fn archive_event(
 ) -> Result<(), Error> {
     for (_, view) in home.platform.mirror().all::<Archive>(home.account(), "") {
         let (archive, pattern) = &*view;
-        // An event that is too large to compare is archived, so that it is not lost.
+        // If an event is too large to match against the archive's pattern, it is archived anyway,
+        // so that it is not lost.
         let is_excluded = |pattern: &Pattern| pattern.matches(event) == Ok(false);
         if archive.bus != bus || pattern.as_ref().is_some_and(is_excluded) {
             continue;
@@ -157,8 +158,8 @@ pub(crate) async fn update_archive(
     })
 }
 
-/// Returns the number of an archive's events. The log does not count their bytes, so the size is
-/// known only for an empty archive.
+/// Returns the number of an archive's events and their total size. The message log does not count
+/// bytes, so the size is known only for an empty archive.
 async fn count(cx: &Context, archive: &Archive) -> Result<(Option<i64>, Option<i64>), Error> {
     let counts = cx.platform.messages().count(&queue(cx, archive)).await;
     let counts = counts.map_err(log_failure)?;
@@ -240,7 +241,7 @@ pub(crate) async fn delete_archive(
         let found = found.ok_or_else(|| missing(&name))?;
         plan.delete(&found);
         if cx.commit(plan).await? {
-            // Leftover events expire with their retention period.
+            // If the purge fails, the remaining events expire at the end of their retention period.
             let purged = cx.platform.messages().purge(&queue(cx, &found.value)).await;
             purged.map_err(log_failure)?;
             return Ok(DeleteArchiveResponse {});

@@ -33,7 +33,7 @@ pub(crate) async fn find(
     }
 }
 
-/// Changes a bus. The default bus gets its document on its first change.
+/// Updates a bus. The default bus has no stored document until its first update, which creates one.
 pub(crate) async fn change<R>(
     cx: &Context,
     bus: &BusName,
@@ -211,7 +211,7 @@ pub(crate) async fn list_event_buses(
     let prefix = input.name_prefix.unwrap_or_default();
     let (after, limit) = (after(input.next_token.as_deref())?, limit(input.limit));
     let mut buses = Vec::new();
-    // The default bus is the first one, whether it has a document or not.
+    // List the default bus first, even if it has no stored document.
     if after.is_none() && DEFAULT.starts_with(&prefix) {
         let found = cx.get::<Bus>(DEFAULT).await?;
         buses.push(show(cx, DEFAULT, found.as_ref()));
@@ -228,7 +228,7 @@ pub(crate) async fn list_event_buses(
     })
 }
 
-/// Returns the statement that a request describes by its members.
+/// Builds a policy statement from the individual members of a PutPermission request.
 fn statement(input: &PutPermissionRequest, bus_arn: &str) -> Result<Value, Error> {
     let needed = |value: &Option<String>, name: &str| {
         let missing = || validation(format!("Parameter {name} must be specified."));

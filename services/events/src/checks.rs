@@ -1,4 +1,5 @@
-//! The constraints of the model, and where AWS differs from it.
+//! Validates inputs against the constraints of the API model, with adjustments where AWS behaves
+//! differently from the model.
 
 use hearth_aws_protocol::model::Operation;
 use hearth_aws_protocol::validate::violations;
@@ -7,7 +8,8 @@ use serde_json::Value;
 
 use crate::{MODEL, validation};
 
-/// "You can batch multiple event entries into one request": at most ten.
+/// The maximum number of entries in one PutEvents request: "You can batch multiple event entries
+/// into one request".
 const ENTRIES_MAX: usize = 10;
 
 /// Checks the constraints of an input.
@@ -21,7 +23,7 @@ pub(crate) fn check(operation: &'static Operation, members: &InputMembers) -> Re
             shown.join(", ")
         )));
     }
-    // AWS also accepts the method in lowercase.
+    // AWS also accepts the OAuth HTTP method in lowercase, unlike the API model.
     let method = "/AuthParameters/OAuthParameters/HttpMethod";
     let mut provided = Value::Null;
     if let Some(parameters) = members.named.get("AuthParameters") {
@@ -52,7 +54,7 @@ fn check_constraints(operation: &'static Operation, members: &InputMembers) -> R
     MODEL.reject_violations(&found)
 }
 
-/// Returns an entry as AWS shows it: with all members, in this order.
+/// Formats an entry as AWS prints it in a validation error: with all members, in a fixed order.
 fn show(entry: &Value) -> String {
     let names = [
         "Time",

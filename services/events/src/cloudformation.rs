@@ -105,8 +105,8 @@ fn without_nulls(members: Value) -> Value {
     Value::Object(provided.collect())
 }
 
-/// Creates or updates a rule with its targets. The name in a template's reference is `BUS|RULE` for
-/// a rule of a bus other than the default one.
+/// Creates or updates a rule with its targets. For a rule that is not on the default bus, a
+/// template's `Ref` returns `BUS|RULE` instead of the rule's name.
 async fn rule(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let bus = job
         .text("EventBusName")
@@ -120,7 +120,8 @@ async fn rule(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
         "default" => name.clone(),
         bus => format!("{bus}|{name}"),
     };
-    // A rule on another bus is a new one, which replaces the old one.
+    // A rule that moves to another bus is a new resource that replaces the old one, so check
+    // whether a rule with that name already exists there.
     if job.id() != id && !job.is_own("Name") {
         match job.call("events", "DescribeRule", place.clone()).await {
             Err(failure) if failure.is_not_found() => {}
@@ -232,7 +233,8 @@ async fn bus(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     Ok(created)
 }
 
-/// Adds a statement to the policy of a bus. It may be a whole statement, or its parts.
+/// Adds a statement to the policy of a bus. The template gives either a whole statement or its
+/// individual parts.
 async fn permission(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let bus = job
         .text("EventBusName")
@@ -246,7 +248,8 @@ async fn permission(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError
         "Principal": job.property("Principal"),
         "Condition": job.property("Condition"),
     }));
-    // Other statements of the same policy may be written at the same time.
+    // Take the stack's lock, because other resources of the stack may write statements to the same
+    // bus policy concurrently.
     let _lock = job.stack.lock.lock().await;
     if let Some(statement) = job.property("Statement") {
         let mut statement: Map<String, Value> = hearth_core::json::from_str(&text(statement))
@@ -368,7 +371,7 @@ async fn read_permission(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let mut statement = job
         .found(items(&policy["Statement"]).find(|one| one["Sid"] == id))?
         .clone();
-    // The statement's own `Sid` is overwritten.
+    // The template's statement id replaces any `Sid` inside the statement.
     statement["Sid"] = job
         .property("Statement")
         .map(|entry| entry["Sid"].clone())

@@ -26,12 +26,13 @@ use crate::{MODEL, after, http, limit, not_found, taken, validation};
 
 /// The maximum number of connections per account: "Connections: 3,000".
 const CONNECTIONS_MAX: u32 = 3_000;
-/// The delay before a token is requested, and between attempts.
+/// The delay before a connection's first OAuth token is requested, and between the attempts to get
+/// it.
 const AUTHORIZING: Duration = Duration::from_secs(2);
-/// The number of attempts to get the first token.
+/// The maximum number of attempts to get a connection's first OAuth token.
 const ATTEMPTS: u32 = 5;
 
-/// The members that are secret.
+/// The members of a connection's authorization parameters whose values are secret.
 const SECRETS: [&str; 3] = ["Password", "ApiKeyValue", "ClientSecret"];
 
 /// The content of a connection's secret.
@@ -50,7 +51,7 @@ pub(crate) struct ConnectionCredentials {
     pub(crate) invocation_http_parameters: Option<HttpParams>,
 }
 
-/// Parameters that are added to requests.
+/// The HTTP parameters that a connection adds to its requests.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct HttpParams {
@@ -59,7 +60,7 @@ pub(crate) struct HttpParams {
     pub(crate) body_parameters: Option<Vec<HttpParam>>,
 }
 
-/// One of these parameters.
+/// One HTTP parameter that a connection adds to its requests.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct HttpParam {
@@ -84,8 +85,8 @@ pub(crate) async fn credentials(
     hearth_core::json::from_str(&text.unwrap_or_default()).map_err(unreadable)
 }
 
-/// Returns the content of the secret for the parameters of a request: all of them in one object,
-/// with names in lower case.
+/// Converts a request's authorization parameters to the content of the connection's secret: a
+/// single JSON object with lowercase names.
 fn secret(parameters: &Value) -> Value {
     let mut all = Map::new();
     for (name, value) in parameters.as_object().into_iter().flatten() {
@@ -178,7 +179,8 @@ fn missing(operation: &str, name: &str) -> Error {
     ))
 }
 
-/// Returns the state of a new connection. An OAuth client has to get a token first.
+/// Returns the initial state of a connection. A connection that uses OAuth is not authorized until
+/// it has obtained a token.
 fn state(kind: &str) -> &'static str {
     match kind {
         "OAUTH_CLIENT_CREDENTIALS" => "AUTHORIZING",

@@ -18,21 +18,22 @@ use crate::names::{BusName, bus_arn, rule_arn};
 use crate::publish::{EventProvenance, publish};
 use crate::{MODEL, PRINCIPAL, connections, http, metrics, replays, schedules};
 
-/// The default values of a retry policy.
+/// The default number of retries in a target's retry policy.
 const ATTEMPTS_DEFAULT: u32 = 185;
 const AGE_DEFAULT: Duration = Duration::from_hours(24);
-/// The maximum delay. With it, 185 retries take about a day.
+/// The maximum delay between two delivery attempts. With this cap, the default 185 retries take
+/// about a day.
 const PAUSE_MAX: Duration = Duration::from_secs(480);
-/// The delay after a dead-letter queue did not respond.
+/// The retry delay after a dead-letter queue did not respond.
 const AFTER_DEAD_LETTERS: Duration = Duration::from_secs(20);
 /// The maximum number of buses that one event may pass through. The limit is Hearth's own: it
 /// breaks loops between buses.
 const BUSES_MAX: u8 = 5;
 
-/// The details of a delivery.
+/// A job that EventBridge queues in the message log as a delivery.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum EventDelivery {
-    /// An event for a target. The payload is the target's input.
+    /// An event to deliver to a target. The delivery's payload is the input for the target.
     Event {
         /// The name of the rule's document.
         rule: String,
@@ -43,9 +44,9 @@ pub(crate) enum EventDelivery {
         /// The number of buses that the event has passed through.
         buses: u8,
     },
-    /// A scheduled time.
+    /// A time at which a scheduled rule fires.
     Tick(schedules::RuleTick),
-    /// The request for a connection's first token.
+    /// A request for a connection's first OAuth token.
     Authorization {
         connection: String,
     },
@@ -54,17 +55,17 @@ pub(crate) enum EventDelivery {
     },
 }
 
-/// Returns the details of a delivery for the log.
+/// Serializes a delivery to the JSON that the message log stores.
 pub(crate) fn details(owed: &EventDelivery) -> Result<JsonBody, Error> {
     JsonBody::from_value(owed).map_err(|error| Error::internal_failure(error.to_string()))
 }
 
-/// Delivers an event to a target on behalf of the rule's owner. If the target does not accept it
-/// now, it is queued in the message log. Events for other buses always go through the log, because
-/// each bus may fan them out.
+/// Delivers an event to a target on behalf of the rule's owner. If the target does not accept the
+/// event now, the event is queued in the message log. Events for other buses are always queued,
+/// because each bus may fan them out.
 ///
 /// # Errors
-/// The message log does not accept it.
+/// The message log does not accept the event.
 pub(crate) async fn deliver_event(
     home: &Context,
     rule: &str,
@@ -94,7 +95,7 @@ pub(crate) async fn deliver_event(
     }
 }
 
-/// Attempts a delivery.
+/// Makes one attempt at a delivery that was queued in the message log.
 pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     Box::pin(async move {
         let (rule, target, buses) = match attempt.details.read::<EventDelivery>() {
@@ -238,7 +239,8 @@ impl TargetDelivery<'_> {
         message
     }
 
-    /// Sends a message on behalf of the rule. The resource policy must allow it.
+    /// Sends a message to the target as the EventBridge service, on behalf of the rule. The
+    /// target's resource policy must allow that.
     async fn send_as_service(
         &self,
         arn: &str,
@@ -250,7 +252,8 @@ impl TargetDelivery<'_> {
             .await
     }
 
-    /// Returns the context of the target's role. A target that [`needs_role`] has one.
+    /// Returns a context that acts as the target's IAM role. A target for which [`needs_role`] is
+    /// true always has a role.
     fn as_role(&self) -> Result<Context, CallError> {
         let role = self.target.role_arn.as_deref().unwrap_or_default();
         self.cx.assume_role(role, PRINCIPAL, &self.rule_arn)
@@ -267,7 +270,8 @@ impl TargetDelivery<'_> {
                 message.key = parameters.map(|one| one.partition_key_path.as_str());
                 target.send(&self.as_role()?, message).await
             }
-            // `PutTargets` has checked that its caller may write to the group.
+            // No policy is evaluated for a log group here, because `PutTargets` already checked
+            // that its caller may write to the group.
             ("logs", _) => {
                 let stream = self.rule.replace('/', "-");
                 message.key = Some(&stream);

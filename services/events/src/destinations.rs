@@ -11,9 +11,10 @@ use crate::model::{
 };
 use crate::{after, limit, not_found, taken};
 
-/// The maximum number per account: "API destinations: 3,000".
+/// The maximum number of API destinations per account: "API destinations: 3,000".
 const DESTINATIONS_MAX: u32 = 3_000;
-/// The rate that AWS sets if a request names none. Hearth sends as fast as the server responds.
+/// The rate limit per second that AWS sets if a request specifies none. Hearth does not enforce the
+/// limit: it sends as fast as the endpoint responds.
 const RATE_DEFAULT: i32 = 300;
 
 fn arn(cx: &Context, name: &str, destination: &Destination) -> String {

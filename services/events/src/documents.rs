@@ -1,5 +1,5 @@
-//! The stored types. Events are not documents: they pass through, and archives store them in the
-//! message log.
+//! The documents that EventBridge stores. Events are not among them: they only pass through a bus,
+//! or are kept in the message log by an archive.
 
 use hearth_core::policy::Policy;
 use hearth_kit::pattern::Pattern;
@@ -27,7 +27,7 @@ impl DocumentType for Bus {
 }
 
 impl WatchedDocument for Bus {
-    /// The policy.
+    /// The gateway's mirror keeps only the bus's parsed resource policy.
     type View = Option<Policy>;
 
     fn view(found: StoredDocument<Self>) -> Self::View {
@@ -45,10 +45,11 @@ pub(crate) struct Rule {
     pub(crate) role: Option<String>,
     /// The service that created the rule.
     pub(crate) managed_by: Option<String>,
-    /// The id of the schedule's ticks. Each change of the schedule creates a new id, which
-    /// invalidates the earlier ticks.
+    /// The id that the queued ticks (scheduled firings) of this rule carry. Each change of the
+    /// schedule creates a new id, which invalidates the ticks that are already queued.
     pub(crate) ticks: String,
-    /// The time from which a rate counts.
+    /// The time from which the intervals of a `rate(...)` schedule are counted, in milliseconds
+    /// since 1970.
     pub(crate) since_ms: u64,
     pub(crate) targets: Vec<Target>,
 }
@@ -74,13 +75,13 @@ impl DocumentType for Rule {
     const KIND: &'static str = "events/rule";
 }
 
-/// The view of a rule that events are matched against.
+/// The parts of a rule that a gateway keeps in memory to match events.
 #[derive(Debug)]
 pub(crate) struct RuleView {
     /// The name of the document.
     pub(crate) name: String,
     pub(crate) rule: Rule,
-    /// The pattern of an enabled rule.
+    /// The rule's event pattern. `None`: the rule is disabled or has no pattern.
     pub(crate) pattern: Option<Pattern>,
 }
 
@@ -135,11 +136,12 @@ pub(crate) struct Replay {
     /// The name of the archive.
     pub(crate) archive: String,
     pub(crate) description: Option<String>,
-    /// The bus of the events.
+    /// The ARN of the bus to which the events are replayed.
     pub(crate) bus_arn: String,
     /// The ARNs of the rules that get the events. An empty list means all rules.
     pub(crate) rules: Vec<String>,
-    /// The times of the first and the last event.
+    /// The start of the range of event times to replay, in milliseconds since 1970. `to_ms` is the
+    /// end.
     pub(crate) from_ms: u64,
     pub(crate) to_ms: u64,
     pub(crate) state: String,
@@ -155,7 +157,8 @@ impl DocumentType for Replay {
     const KIND: &'static str = "events/replay";
 }
 
-/// How calls to API destinations authenticate. The credentials are in Secrets Manager.
+/// A connection, which defines how calls to API destinations authenticate. Its credentials are
+/// stored in Secrets Manager.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Connection {
     /// The random part of the ARN.

@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// An event. The members are in AWS's order.
+/// An EventBridge event. The fields are in the order in which AWS serializes them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Event {
     pub(crate) version: String,
@@ -80,8 +80,8 @@ pub(crate) fn unix_ms(time: &str) -> Option<u64> {
         .checked_mul(1_000)
 }
 
-/// Parses a detail, which must be an object. The result has no whitespace between tokens, and
-/// preserves the field order.
+/// Parses the `detail` field of an event, which must be a JSON object. The result has no whitespace
+/// between tokens, and preserves the field order.
 pub(crate) fn detail(text: &str) -> Option<Box<RawValue>> {
     let fields: serde_json::Map<String, serde_json::Value> =
         hearth_core::json::from_str(text).ok()?;

@@ -49,7 +49,8 @@ struct RequestDraft {
 }
 
 impl RequestDraft {
-    /// Starts a request with the parameters of a target. Its values replace the `*` of the URL.
+    /// Starts a request with the HTTP parameters of a target. The target's path parameter values
+    /// replace the `*` wildcards in the URL.
     fn new(url: &str, parameters: Option<&HttpParameters>) -> Self {
         let parameters = parameters.cloned().unwrap_or_default();
         let mut values = parameters.path_parameter_values.into_iter().flatten();
@@ -106,7 +107,8 @@ fn encode(text: &str) -> String {
     encoded
 }
 
-/// Sends an event to an API destination, and returns the response. The context is that of the role.
+/// Sends an event to an API destination, and returns the response. `cx` must act as the target's
+/// IAM role.
 ///
 /// # Errors
 /// The role may not use the destination, the destination does not exist, or it does not accept the
@@ -131,7 +133,8 @@ pub async fn send(
     };
     let destination = cx.get::<Destination>(name).await?;
     let destination = destination.ok_or_else(|| missing("API destination"))?.value;
-    // The target's ARN may have a different id than the destination with that name.
+    // Rebuild the ARN from the stored destination, because the id in the target's ARN may differ
+    // from the id of the destination that has this name.
     let own = cx.arn(
         "events",
         &format!("api-destination/{name}/{}", destination.id),

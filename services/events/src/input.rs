@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use crate::model::{InputTransformer, Target};
 use crate::paths;
 
-/// The maximum size of the input that a template produces. It is also the maximum size of an event.
+/// The maximum size, in bytes, of a target input that an input template produces. It equals the
+/// maximum size of an event.
 const FILLED_MAX: usize = 1 << 20;
 
 /// The rule that matched an event, as exposed to template variables.
@@ -62,7 +63,7 @@ fn transform(
     fill(&transformer.input_template, find)
 }
 
-/// Returns the event as the variable `aws.events.event` has it.
+/// Returns the value of the template variable `aws.events.event`: the event without its `detail`.
 fn without_detail(event: &Value, at: &str) -> Value {
     json!({
         "version": event["version"], "id": event["id"], "detailType": event["detail-type"],
@@ -92,7 +93,8 @@ pub fn fill(template: &str, find: impl Fn(&str) -> Option<Value>) -> Option<Stri
             rest = after;
             continue;
         }
-        // An escaped character never terminates a string.
+        // Skip the character after a backslash, because an escaped quotation mark does not
+        // terminate a JSON string.
         let next = match character {
             '\\' => rest.chars().nth(1).map_or(1, |next| 1 + next.len_utf8()),
             other => other.len_utf8(),
@@ -111,7 +113,8 @@ fn format_value(value: &Value, is_text: bool, is_object: bool) -> String {
     match value {
         _ if !is_text => json,
         Value::String(_) => json[1..json.len() - 1].to_owned(),
-        // AWS keeps the quotation marks in object templates, which makes them invalid.
+        // In a template that is a JSON object, AWS keeps the quotation marks of an object or array
+        // even inside a string. That makes the result invalid JSON.
         Value::Object(_) | Value::Array(_) if is_object => json,
         _ => json.replace('"', ""),
     }

@@ -50,10 +50,11 @@ pub use crate::input::fill as fill_template;
 use crate::model::codes;
 pub use crate::paths::find as find_path;
 
-/// The API as AWS's model describes it.
+/// The service's API model from AWS, which defines its operations and their inputs and outputs.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));
 
-/// The name of the service in the policies of functions, queues and topics.
+/// EventBridge's service principal, as named in the resource policies of functions, queues and
+/// topics.
 const PRINCIPAL: &str = "events.amazonaws.com";
 /// The default page size.
 const PAGE: usize = 100;
@@ -150,7 +151,8 @@ fn with_servers_and_archives(service: Service) -> Service {
         )
 }
 
-/// Creates or updates a connection. Its secret has the parameters as they were sent.
+/// Creates or updates a connection. The authorization parameters are passed on as the client sent
+/// them, because the connection's secret stores them.
 fn connect<'a>(
     cx: &'a Context,
     operation: &'static str,
@@ -193,14 +195,14 @@ fn log_failure(error: hearth_core::Error) -> Error {
     Error::new(codes::INTERNAL, error.message.clone()).with_source(error)
 }
 
-/// Returns the name in a pagination token.
+/// Decodes a pagination token to the name after which the next page starts.
 fn after(token: Option<&str>) -> Result<Option<String>, Error> {
     let invalid = || validation("Parameter NextToken is not valid.");
     let read = |token| hearth_kit::page::after(token).ok_or_else(invalid);
     token.map(read).transpose()
 }
 
-/// Returns the number of items in a page.
+/// Returns the page size for the `Limit` of a request.
 fn limit(request: Option<i32>) -> usize {
     let request = request.and_then(|limit| usize::try_from(limit).ok());
     request.unwrap_or(PAGE).clamp(1, PAGE)

@@ -10,7 +10,7 @@ use crate::not_found;
 /// The bus that every account has.
 pub(crate) const DEFAULT: &str = "default";
 
-/// A bus of any account.
+/// Identifies an event bus by its account and its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BusName {
     pub(crate) account: AccountId,
@@ -78,7 +78,7 @@ pub(crate) fn rule_arn(cx: &Context, document: &str) -> String {
     cx.arn("events", &format!("rule/{name}"))
 }
 
-/// A bus or a rule. Both have tags and permissions.
+/// A reference to a bus or a rule, the two kinds of resources that have tags and permissions.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum BusOrRule {
     Bus(BusName),
@@ -94,7 +94,8 @@ impl BusOrRule {
         }
         let (account, resource) = split(arn)?;
         let name = resource.strip_prefix("rule/")?;
-        // Partner bus names contain slashes; rule names do not.
+        // Split at the last slash, because the names of partner buses contain slashes and rule
+        // names do not.
         let (bus, rule) = name.rsplit_once('/').unwrap_or((DEFAULT, name));
         let bus = BusName {
             account: account.parse().ok()?,
@@ -123,7 +124,9 @@ impl BusOrRule {
     }
 }
 
-/// The kinds of resources that have their own name, by the member that holds the name.
+/// The resources other than buses and rules that a request can name. Each entry has the request
+/// member that holds the name, the operation names that it applies to, and the resource type in the
+/// ARN.
 const NAMED: [(&str, &[&str], &str); 4] = [
     ("ArchiveName", &[], "archive"),
     ("ReplayName", &[], "replay"),
@@ -131,8 +134,9 @@ const NAMED: [(&str, &[&str], &str); 4] = [
     ("Name", &["ApiDestination"], "api-destination"),
 ];
 
-/// Returns the bus that a request refers to, and the ARN of its resource, except for events. `*`:
-/// the request does not refer to a single resource.
+/// Returns the bus that a request refers to, and the ARN that the request is authorized against.
+/// The ARN is `*` if the request names no single resource. The events of PutEvents are authorized
+/// separately.
 pub(crate) fn resource(
     cx: &Context,
     operation: &str,
@@ -192,7 +196,8 @@ mod tests {
         );
         let service = crate::service();
         for (operation, members, resource, is_own) in [
-            // Only PutEvents has entries.
+            // An `Entries` member must not change the resource of an operation other than
+            // PutEvents.
             (
                 "DeleteRule",
                 json!({"Name": "r", "Entries": []}),
@@ -223,7 +228,8 @@ mod tests {
                 of_other("rule/r"),
                 false,
             ),
-            // The region of an ARN has no effect, so it must not evade a policy.
+            // Handlers ignore the region in an ARN, so an ARN with another region must not evade a
+            // policy.
             (
                 "UntagResource",
                 json!({"ResourceARN": of_own("rule/b/r").replace("east", "west")}),

@@ -20,9 +20,9 @@ const AT_ONCE: usize = 64;
 /// How an event arrived at the bus.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EventProvenance {
-    /// The number of buses that it passed through before.
+    /// The number of buses that the event passed through before this one.
     pub(crate) buses: u8,
-    /// The rules that a replay is for. An empty list means all rules.
+    /// For a replayed event, the rules that may receive it. An empty list means all rules.
     pub(crate) rules: Vec<String>,
 }
 
@@ -63,7 +63,7 @@ pub(crate) async fn publish(
     Ok(())
 }
 
-/// An event with its JSON.
+/// An event that is being published, together with its serialized JSON.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PublishedEvent<'a> {
     pub(crate) event: &'a Value,
@@ -113,7 +113,8 @@ impl PublishedEvent<'_> {
     }
 }
 
-/// Returns the stream parameters with the partition key path replaced by the key itself.
+/// Returns a Kinesis target's parameters, with the JSON path of the partition key replaced by the
+/// value that it selects in the event.
 fn partition(target: &Target, event: &Value) -> KinesisParameters {
     let path = target.kinesis_parameters.as_ref();
     let key = path.and_then(|path| paths::text(event, &path.partition_key_path));

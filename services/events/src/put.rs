@@ -18,7 +18,7 @@ use crate::{invalid_pattern, validation};
 
 /// "The total entry size must be less than 1MB."
 const ENTRIES_MAX_BYTES: usize = 1 << 20;
-/// The size of an event's time, as AWS counts it.
+/// The number of bytes that an event's time adds to the size of an entry, as AWS counts it.
 const TIME_BYTES: usize = 14;
 
 /// Why a bus rejects an event: the error code and message.
@@ -36,7 +36,7 @@ pub(crate) async fn put_events(
             "Total size of the entries in the request is over the limit.",
         ));
     }
-    // The model allows ten entries.
+    // Concurrency is bounded, because the API model allows at most ten entries.
     let results = join_all(entries.into_iter().map(|entry| put(cx, entry))).await;
     let failed = results.iter().filter(|result| result.is_err()).count();
     let entries = results.into_iter().map(|result| match result {
@@ -83,7 +83,8 @@ async fn put(cx: &Context, entry: PutEventsRequestEntry) -> Result<String, Entry
     let id = event.id.clone();
     let put = publish(&home, &bus.name, &event, &EventProvenance::default()).await;
     put.map_err(|error| (error.code().name, error.message().to_owned()))?;
-    // "All state change events published by AWS services by default are free."
+    // Events from services are not billed: "All state change events published by AWS services by
+    // default are free."
     if !matches!(cx.caller.identity, Identity::Service { .. }) {
         let bus = format!("events:event-bus/{}", bus.name);
         home.record_usage(home.account(), BUS_EVENTS, &bus, chunks(bytes));

@@ -1,8 +1,9 @@
-//! Replays: an archive's events are published to their bus again.
+//! Replays, which publish an archive's events to their bus again.
 //!
-//! The log leases the least recently leased events first. So a replay that leases as many events as
-//! the archive had, and releases each, has seen all of them. If a gateway is lost, the events that
-//! it held come up again at the end. An archive runs one replay at a time; others wait.
+//! An archive is a queue in the message log, which leases the least recently leased events first.
+//! So a replay has seen every event once it has leased and released as many events as the archive
+//! had. If a gateway fails, the events that it had leased come up again at the end. An archive runs
+//! one replay at a time, and other replays wait.
 
 use std::time::Duration;
 
@@ -30,10 +31,11 @@ const REPLAYS_MAX: u32 = 10_000;
 /// The number of events leased from the archive at once.
 const BATCH: u32 = 50;
 const LEASE: Duration = Duration::from_mins(1);
-/// The time after which an attempt stops and the next one continues. It stops before its own lease
-/// expires.
+/// How long one attempt works on a replay before the next attempt continues, in milliseconds. It is
+/// short enough that an attempt stops before its own lease expires.
 const ATTEMPT_MS: u64 = 20_000;
-/// The delay before rechecking an archive that is in use, or a log that does not respond.
+/// The delay before a replay tries again if another replay is using the archive, or if the message
+/// log did not respond.
 const PAUSE: Duration = Duration::from_secs(1);
 
 fn arn(cx: &Context, name: &str) -> String {
@@ -133,7 +135,8 @@ pub(crate) async fn start_replay(
     })
 }
 
-/// Replays for some time.
+/// Runs one time-limited attempt of a replay. An unfinished replay is continued by the next
+/// attempt.
 pub(crate) async fn attempt(cx: &Context, name: &str) -> DeliveryOutcome {
     match continue_replay(cx, name).await {
         Ok(true) => DeliveryOutcome::Done,
@@ -213,7 +216,8 @@ async fn play_some(
     let messages = cx.platform.messages();
     let batch = messages.lease(requested).await.map_err(log_failure)?;
     if batch.is_empty() {
-        // A lost gateway may still hold some of them, or their retention has expired.
+        // No event could be leased. Either a failed gateway still holds leases on the remaining
+        // events, or their retention period has expired.
         let counts = messages.count(queue).await.map_err(log_failure)?;
         return match counts.leased {
             0 => Ok((left, None)),
@@ -277,7 +281,8 @@ async fn complete_replay(cx: &Context, name: &str, state: &str) -> Result<bool, 
         let state = match &*replay.state {
             "CANCELLING" => "CANCELLED",
             "STARTING" | "RUNNING" => state,
-            // A gateway was lost after it had recorded the completion.
+            // The replay is already complete: a gateway recorded the completion, but failed before
+            // it freed the archive.
             _ => return Ok(replay.archive.clone()),
         };
         state.clone_into(&mut replay.state);

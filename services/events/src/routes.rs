@@ -11,10 +11,11 @@ use tracing::warn;
 use crate::documents::{Rule, RuleView};
 use crate::metrics;
 
-/// The maximum number of accounts whose rules a gateway caches. Beyond that, the cache is reset.
+/// The maximum number of accounts whose rules a gateway caches. When it is exceeded, the whole
+/// cache is cleared.
 const ACCOUNTS_MAX: usize = 1_000;
 
-/// The enabled rules with patterns of one bus.
+/// The rules of one bus that are enabled and have an event pattern.
 #[derive(Debug, Default)]
 struct BusRules {
     rules: Vec<Arc<RuleView>>,
@@ -30,7 +31,7 @@ impl BusRules {
 
 type RulesByBus = Arc<BTreeMap<String, BusRules>>;
 
-/// The rules of all accounts that received events.
+/// A gateway's cache of rules, for each account that has received events.
 #[derive(Debug, Default)]
 pub(crate) struct RuleCache(Mutex<HashMap<AccountId, (VersionMarker, RulesByBus)>>);
 

@@ -34,7 +34,8 @@ pub(crate) async fn find(
     found.ok_or_else(|| missing(&bus.name, rule))
 }
 
-/// Checks that a request may change a rule. Managed rules belong to their service.
+/// Checks that a request may change a rule. A managed rule is protected, because it belongs to the
+/// service that created it.
 pub(crate) fn check_manager(cx: &Context, rule: &Rule, forces: Option<bool>) -> Result<(), Error> {
     let is_service = matches!(cx.caller.identity, Identity::Service { .. });
     match &rule.managed_by {

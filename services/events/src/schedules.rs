@@ -1,6 +1,7 @@
-//! Scheduled rules. The message log always holds the next tick of each rule. Whichever gateway
-//! receives a tick first schedules the next one, then sends the event. So ticks continue while
-//! gateways come and go, and a tick that falls due while no gateway is running fires late.
+//! Scheduled rules. A tick is one scheduled firing of a rule, and the next tick of each rule is
+//! always queued in the message log. The gateway that receives a tick first queues the next one,
+//! and then sends the event. So schedules survive gateway failures, and a tick that falls due while
+//! no gateway is running fires late.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,12 +18,13 @@ use crate::names::rule_arn;
 use crate::publish::{EventProvenance, PublishedEvent};
 use crate::{MODEL, replays};
 
-/// How far back missed ticks are caught up. The limit is Hearth's own: AWS does not document one.
+/// The maximum age, in milliseconds, of a missed tick that is still fired. The limit is Hearth's
+/// own: AWS does not document one.
 const LATE_MAX_MS: u64 = 60 * 60 * 1_000;
-/// The maximum delay. A tick that is further away is redelivered in the meantime, and is dropped if
-/// its rule has changed.
+/// The maximum time for which a tick waits in the message log. A tick that is due later is
+/// redelivered at this interval, so that it can be dropped if its rule has changed.
 const PAUSE_MAX: Duration = Duration::from_hours(24);
-/// The delay after a tick for which the store or the log did not respond.
+/// The retry delay of a tick after the document store or the message log did not respond.
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
 
 /// A time at which a rule fires.
@@ -36,8 +38,8 @@ pub(crate) struct RuleTick {
 }
 
 impl RuleTick {
-    /// Returns the id of the tick and of its event. Each gateway computes the same one. It has the
-    /// form of a UUID: the last group is the time.
+    /// Returns the id of the tick, which is also the id of its event. It is deterministic, so all
+    /// gateways compute the same id. It has the form of a UUID whose last group is the tick's time.
     fn id(&self) -> String {
         let series = self.of.rsplit_once('-').map_or("", |(series, _)| series);
         format!("{series}-{:012x}", self.at_ms / 1_000)
@@ -96,7 +98,8 @@ async fn fire(cx: &Context, tick: &RuleTick) -> Result<DeliveryOutcome, Error> {
     let Some(found) = found.filter(is_current) else {
         return Ok(DeliveryOutcome::Done);
     };
-    // The time is far away, or the clock of this gateway is behind.
+    // Wait if the tick is not due yet. That happens if it is more than a day away, or if this
+    // gateway's clock is behind.
     let after = pause(cx, tick.at_ms);
     if !after.is_zero() {
         return Ok(DeliveryOutcome::Again { after });
@@ -124,8 +127,8 @@ async fn fire(cx: &Context, tick: &RuleTick) -> Result<DeliveryOutcome, Error> {
     Ok(DeliveryOutcome::Done)
 }
 
-/// Makes sure that the log has the next tick of each rule of an account. A gateway may have died
-/// after it changed a rule. Also deletes old replays.
+/// Queues the next tick of each of an account's scheduled rules, in case a gateway failed between
+/// changing a rule and queuing its tick. Also deletes old replays.
 pub(crate) fn keep_up(cx: &Context) -> PeriodicTaskFuture<'_> {
     Box::pin(async move {
         replays::delete_expired(cx).await?;

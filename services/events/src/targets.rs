@@ -14,8 +14,8 @@ use crate::{after, buses, deliver, limit, rules, validation};
 /// "Each rule can have up to five (5) targets associated with it at one time."
 const TARGETS_MAX: usize = 5;
 
-/// Checks that the caller may have a rule write to a log group. No policy is evaluated later, when
-/// events are delivered.
+/// Checks that the caller may make a log group the target of a rule. This is the only check,
+/// because no policy is evaluated later, when events are delivered to the group.
 async fn check_group(cx: &Context, bus: &BusName, arn: &str) -> Result<(), Error> {
     if Arn::parts(arn).account != bus.account.as_str() || bus.account != *cx.account() {
         return Err(validation(format!(

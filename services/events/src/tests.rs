@@ -254,7 +254,7 @@ fn a_rule_fires_by_the_clock_and_each_time_once() {
     let count = || world.function.lock().unwrap().len();
     for (minutes, expected) in [(4, 0), (1, 1), (4, 1), (1, 2), (15, 5)] {
         world.memory.advance(minutes * 60_000);
-        // Each gateway maintains the ticks.
+        // Run the periodic task twice, as two gateways would. That must not duplicate ticks.
         run(world.service.run_periodic_task(&world.cx)).unwrap();
         run(world.service.run_periodic_task(&world.cx)).unwrap();
         world.deliver();
@@ -264,7 +264,7 @@ fn a_rule_fires_by_the_clock_and_each_time_once() {
     let event: Value = serde_json::from_str(payload.as_str().unwrap()).unwrap();
     assert_eq!(event["detail-type"], "Scheduled Event");
     assert_eq!(event["resources"], json!([format!("{ARN}:rule/tick")]));
-    // The log redelivers a distant tick once a day.
+    // A tick that is several days away is redelivered by the message log once a day.
     let rule = json!({"Name": "tick", "ScheduleExpression": "rate(3 days)"});
     world.ok("PutRule", rule);
     for expected in [0, 0, 1] {

@@ -16,14 +16,15 @@ const USED_MS: u64 = 300_000;
 /// How long before its expiry a token is no longer used, in milliseconds.
 const MARGIN_MS: u64 = 30_000;
 
-/// A token as its server issued it.
+/// An OAuth access token, as the authorization server issued it.
 pub(crate) struct Token {
     pub(crate) text: String,
     /// The time for which the token is valid, in seconds.
     pub(crate) valid_s: Option<u64>,
 }
 
-/// The tokens by their credentials, each with the time until which it is used.
+/// A gateway's cache of OAuth tokens, keyed by their credentials. Each entry has the time until
+/// which the token may be used.
 #[derive(Default)]
 pub(crate) struct TokenCache(Mutex<HashMap<String, (u64, String)>>);
 

@@ -8,7 +8,8 @@ use hearth_kit::cloudformation::{
 use serde_json::{Value, json};
 
 const SERVICE: &str = "firehose";
-/// The properties that are destinations, without their suffix.
+/// The names of the template properties that configure a destination, without the suffix
+/// `Configuration`.
 const DESTINATIONS: [&str; 2] = ["ExtendedS3Destination", "S3Destination"];
 
 pub(crate) static PROVIDER: Provider = Provider::new(
@@ -42,7 +43,8 @@ async fn create(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
         .call(SERVICE, "CreateDeliveryStream", input.into())
         .await
     {
-        // A gateway created it and then died.
+        // The stream already exists because an earlier attempt of this step created it before its
+        // gateway failed.
         Err(failure) if failure.is_already_exists() && job.is_own("DeliveryStreamName") => {}
         created => drop(created?),
     }
@@ -73,8 +75,8 @@ async fn update(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     Ok(job.before.cloned().unwrap_or_default())
 }
 
-/// Returns a destination with the defaults of the members that it lacks, because an update keeps
-/// those.
+/// Fills in the defaults of the members that a destination omits. Otherwise an update would keep
+/// the old values of those members.
 fn with_defaults(destination: &Value) -> Value {
     let mut complete = json!({
         "BufferingHints": { "IntervalInSeconds": 300, "SizeInMBs": 5 },

@@ -1,4 +1,4 @@
-//! Deliveries: a stream's buffered records become an object.
+//! Delivers a stream's buffered records to its S3 bucket as an object.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -27,7 +27,8 @@ use crate::records::unpack;
 use crate::transform::{FailedRecord, TransformOutput, transform};
 use crate::{PRINCIPAL, arn};
 
-/// How long no other gateway can lease the records. It is longer than an attempt.
+/// How long leased records are hidden from other gateways. It is longer than a delivery attempt may
+/// take.
 const LEASE: Duration = Duration::from_mins(1);
 /// The maximum object size in bytes. AWS's limit is 128 MiB, but gateways hold the object in
 /// memory.
@@ -36,11 +37,11 @@ const OBJECT_MAX_BYTES: usize = 16 << 20;
 const OBJECT_MAX_MESSAGES: usize = 4_000;
 /// The number of messages leased at once, each of at most 1 MiB.
 const LEASED_AT_ONCE: u32 = 16;
-/// The delay after a failure, and how long deliveries are retried.
+/// The minimum delay before a failed delivery is retried.
 const AFTER_FAILURE: Duration = Duration::from_secs(10);
 const TRIED: Duration = Duration::from_hours(24);
-/// The number of attempts after which records that the function cannot transform are abandoned.
-/// "The invocation is retried three times".
+/// The maximum number of attempts to transform a record with the stream's Lambda function, after
+/// which the record is abandoned. "The invocation is retried three times".
 const INVOCATIONS: u32 = 4;
 /// The characters that are not encoded in the path of an object.
 const PATH: &AsciiSet = &NON_ALPHANUMERIC
@@ -50,15 +51,17 @@ const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'~');
 
-/// Attempts a delivery. Each time slot in which records arrive has one delivery
-/// ([`crate::records`]). It takes all buffered records, regardless of their slots.
+/// Makes one attempt to deliver a stream's buffered records. One delivery is queued for each time
+/// slot in which records arrive ([`crate::records`]), but a delivery takes all buffered records,
+/// regardless of their slots.
 pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     Box::pin(async move {
         match flush(cx, attempt).await {
             Ok(outcome) => outcome,
             Err(reason) if attempt.age > TRIED => DeliveryOutcome::Failed { reason },
             Err(reason) => DeliveryOutcome::Retry {
-                // After a long failure there are many deliveries of the stream.
+                // Back off as the delivery ages, because many deliveries of the same stream pile up
+                // during a long outage.
                 after: AFTER_FAILURE.max(attempt.age / 10),
                 reason,
             },
@@ -73,10 +76,11 @@ struct LeasedBatch {
     is_full: bool,
 }
 
-/// Why records stay in the log.
+/// A failure of a delivery attempt, after which the records stay buffered in the message log.
 struct DeliveryFailure {
     reason: String,
-    /// Whether the function failed. It has a limited number of attempts.
+    /// Whether the transformation function caused the failure. Such failures are retried only a
+    /// limited number of times.
     is_of_function: bool,
 }
 
@@ -102,7 +106,8 @@ async fn flush(cx: &Context, attempt: &DeliveryAttempt) -> Result<DeliveryOutcom
     let LeasedBatch { leased, is_full } = lease(cx, &buffer, &destination).await?;
     if leased.is_empty() {
         let counts = cx.platform.messages().count(&buffer).await;
-        // A gateway that was lost may still hold records.
+        // Try again later if records are still leased, because the gateway that leased them may
+        // have failed.
         return Ok(if counts.is_ok_and(|counts| counts.leased > 0) {
             DeliveryOutcome::Again {
                 after: AFTER_FAILURE,
@@ -161,8 +166,8 @@ async fn lease(
             is_full = bytes >= size || leased.len() >= OBJECT_MAX_MESSAGES;
         }
     }
-    // Records on their last attempt form a separate batch, so that others are not abandoned with
-    // them.
+    // Records on their last transformation attempt form a separate batch, so that newer records are
+    // not abandoned with them.
     let is_last = |one: &QueueLease| one.message.progress.attempts >= INVOCATIONS;
     if leased.iter().any(is_last) {
         let (last, rest): (Vec<_>, Vec<_>) = leased.into_iter().partition(is_last);
@@ -174,8 +179,8 @@ async fn lease(
     Ok(LeasedBatch { leased, is_full })
 }
 
-/// Releases the records to other attempts immediately, ahead of all later records. If this fails,
-/// they become available when the lease expires.
+/// Releases leased records immediately, so that other attempts get them ahead of all later records.
+/// If this fails, the records become available when their lease expires.
 async fn release_records(cx: &Context, leased: &[QueueLease], counts: bool) {
     let step = MessageStep::Return {
         due: UnixMs(0),
@@ -201,8 +206,8 @@ async fn change(cx: &Context, leased: &[QueueLease], step: &MessageStep) -> Resu
     Ok(())
 }
 
-/// Has the function transform records. After the last attempt, they count as rejected by the
-/// function.
+/// Invokes the stream's Lambda function to transform records. If the last attempt fails too, all
+/// records are returned as failed records.
 async fn invoke(
     cx: &Context,
     function: &str,
@@ -282,7 +287,7 @@ async fn deliver(
     Ok(())
 }
 
-/// Writes an object of several parts.
+/// Concatenates `parts` and writes them to the destination bucket as one object.
 async fn write(
     cx: &Context,
     found: &StoredDocument<Stream>,

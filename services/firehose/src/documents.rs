@@ -12,10 +12,9 @@ use serde_json::{Map, Value, json};
 use crate::invalid;
 use crate::model::{BufferingHints, ProcessingConfiguration};
 
-/// The kind of the targets that buffer records.
+/// The kind of the message log targets in which streams buffer their records.
 const BUFFER: &str = "firehose/buffer";
-/// The members of a destination that Hearth does not implement, and the value that switches each
-/// off.
+/// The destination settings that Hearth does not implement.
 const UNKNOWN: [&str; 2] = [
     "DataFormatConversionConfiguration",
     "DynamicPartitioningConfiguration",
@@ -24,12 +23,13 @@ const UNKNOWN: [&str; 2] = [
 /// A delivery stream.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Stream {
-    /// A stream that is recreated with the same name has a different id.
+    /// A unique id, which distinguishes this stream from a deleted one with the same name.
     pub(crate) id: String,
     pub(crate) created_ms: u64,
     pub(crate) changed_ms: u64,
     pub(crate) version: u32,
-    /// The destination as clients see it. [`Destination`] has the members that Hearth reads.
+    /// The destination's full configuration, as it is returned to clients. [`Destination`] has the
+    /// subset that Hearth acts on.
     pub(crate) destination: Map<String, Value>,
 }
 
@@ -38,7 +38,7 @@ impl DocumentType for Stream {
 }
 
 impl Stream {
-    /// Returns the target that buffers the records of the stream.
+    /// Returns the message log target in which the stream buffers its records.
     pub(crate) fn buffer(&self, account: &AccountId, name: &str) -> Target {
         Target {
             account: account.clone(),
@@ -48,7 +48,7 @@ impl Stream {
 
     pub(crate) fn read(&self) -> Destination {
         let destination = Value::Object(self.destination.clone());
-        // The members were parsed when they were stored.
+        // Parsing cannot fail, because the same members were parsed before they were stored.
         serde_json::from_value(destination).unwrap_or_default()
     }
 }
@@ -76,7 +76,8 @@ impl Destination {
         Duration::from_secs(u64::try_from(seconds).unwrap_or_default())
     }
 
-    /// Returns the value of a parameter of the processors of one type.
+    /// Returns the parameters of the first processor of the type `kind`, as names and values.
+    /// `None`: there is no such processor, or processing is disabled.
     pub(crate) fn processor(&self, kind: &str) -> Option<Vec<(String, String)>> {
         let processing = &self.processing_configuration;
         let processors = processing.processors.iter().flatten();

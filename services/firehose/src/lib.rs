@@ -25,10 +25,10 @@ use hearth_kit::{ArnScope, Context, Error, Service};
 use model::codes;
 use serde_json::{Map, Value};
 
-/// The API as AWS's model describes it.
+/// The service's API model from AWS, which defines its operations and their inputs and outputs.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));
 
-/// The name of the service in the trust policies of roles.
+/// Firehose's service principal, as named in the trust policies of IAM roles.
 const PRINCIPAL: &str = "firehose.amazonaws.com";
 
 /// Returns the service with its operations and their handlers.

@@ -1,4 +1,4 @@
-//! The names of objects. Source:
+//! Builds the names of the S3 objects that Firehose writes. Source:
 //! <https://docs.aws.amazon.com/firehose/latest/dev/s3-prefixes.html>.
 
 use time::OffsetDateTime;
@@ -6,7 +6,7 @@ use time::OffsetDateTime;
 /// The part of a name that AWS adds to a prefix without expressions: `YYYY/MM/dd/HH/`.
 const HOUR: &str = "!{timestamp:yyyy/MM/dd/HH}/";
 
-/// The values that expressions can refer to.
+/// The values that the expressions in an S3 prefix can refer to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PrefixVariables<'a> {
     pub(crate) at: OffsetDateTime,

@@ -1,4 +1,5 @@
-//! Buffered records. The message log stores them until they are delivered, many per message.
+//! Buffers incoming records in the message log until they are delivered. One log message holds many
+//! records.
 
 use std::time::Duration;
 
@@ -19,11 +20,14 @@ use crate::streams::stream;
 
 /// "The maximum size of a record sent to Firehose, before base64-encoding, is 1,000 KiB."
 const RECORD_MAX_BYTES: usize = 1_000 << 10;
-/// The maximum payload of a message in bytes. A message can hold 1 MiB.
+/// The maximum payload of one log message of records, in bytes. It stays below the message log's
+/// limit of 1 MiB.
 const MESSAGE_MAX_BYTES: usize = RECORD_MAX_BYTES + (16 << 10);
-/// The minimum time for which records are buffered. AWS also needs a few seconds.
+/// The minimum time for which records are buffered. A delivery on AWS also takes at least a few
+/// seconds.
 const WAIT_MIN: Duration = Duration::from_secs(4);
-/// The tolerated clock skew between two gateways. For short waits it is half of the wait.
+/// The tolerated clock skew between two gateways. If a stream's buffering time is short, only half
+/// of that time is tolerated.
 const CLOCKS: Duration = Duration::from_secs(5);
 /// "Firehose stores data records for a maximum of 24 hours".
 const RETENTION: Duration = Duration::from_hours(24);
@@ -81,8 +85,9 @@ pub(crate) fn unpack(mut packed: Bytes) -> Vec<Bytes> {
     records
 }
 
-/// Returns the id of the one delivery for all records that arrive in a time slot. The slot is
-/// shorter than the wait, so all of its records are stored when the delivery starts.
+/// Returns the delivery id that all records arriving in the same time slot share, so that the slot
+/// gets one delivery. A slot is shorter than the buffering time `wait`, so all of its records are
+/// stored before the delivery starts.
 fn delivery_id(stream: &Stream, wait: Duration, now_ms: u64) -> String {
     let slot = wait.saturating_sub(CLOCKS).max(wait / 2);
     let number = u128::from(now_ms) / slot.as_millis().max(1);

@@ -183,7 +183,8 @@ pub(crate) async fn delete(
         plan.delete(&found);
         if cx.commit(plan).await? {
             let buffer = found.value.buffer(cx.account(), &name);
-            // The log deletes leftover records after a day.
+            // A failed purge is ignored, because the message log deletes leftover records after a
+            // day.
             drop(cx.platform.messages().purge(&buffer).await);
             return Ok(DeleteDeliveryStreamOutput::default());
         }

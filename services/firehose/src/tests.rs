@@ -136,7 +136,8 @@ fn records_of_an_interval_become_one_object() {
         "{path}"
     );
     assert_eq!(&**body, b"one,two,three");
-    // Nothing is left for the second request's delivery.
+    // The first delivery took all records, so the delivery that the second request scheduled writes
+    // nothing.
     assert_eq!(world.after(60), []);
 }
 
@@ -175,7 +176,7 @@ fn records_are_given_up_if_the_function_never_responds() {
     for _ in 0..3 {
         assert_eq!(world.after(100), []);
     }
-    // This record has its own attempt count.
+    // A newer record has its own attempt count, so it is not abandoned with the older ones.
     world.put(&["new"]);
     let objects = world.after(100);
     assert_eq!(objects.len(), 2);

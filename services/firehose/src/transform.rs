@@ -13,12 +13,14 @@ use hearth_kit::Context;
 use hearth_kit::requests::Invoke;
 use serde_json::{Value, json};
 
-/// The maximum bytes of records per invocation, whose request is at most 6 MB in base64.
+/// The maximum total size of the records in one invocation, in bytes. In base64 they must fit
+/// Lambda's request limit of 6 MB.
 const INVOCATION_MAX_BYTES: usize = 3 << 20;
-/// The time limit for transforming the records of an object. It leaves time for the rest of the
-/// attempt.
+/// The time limit for transforming all records of one S3 object. It leaves time for the rest of the
+/// delivery attempt.
 const FUNCTION_MAX: Duration = Duration::from_secs(30);
-/// The maximum length of an error message. Each abandoned record carries it.
+/// The maximum length of an error message. It is limited because each abandoned record carries a
+/// copy.
 const REASON_MAX_CHARS: usize = 500;
 
 /// A record that the function did not transform.
@@ -36,7 +38,7 @@ pub(crate) struct TransformOutput {
     pub(crate) failed: Vec<FailedRecord>,
 }
 
-/// Has a function transform records. The context is that of the stream's role.
+/// Invokes a Lambda function to transform records. `cx` must act as the stream's IAM role.
 ///
 /// # Errors
 /// The function failed, does not exist or did not respond in time.

@@ -15,18 +15,16 @@ use hearth_core::limits::{
 
 use crate::linked_roles;
 
-/// A change of an entity.
+/// A change to one IAM entity: a role, user, group or managed policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum IamChange {
     /// Creates an entity.
     Create {
         /// Kind and name of the entity. The name must be unused.
         key: IamKey,
-        /// Path of the entity.
+        /// The IAM path of the entity, such as `/`.
         path: String,
-        /// Free text.
         description: String,
-        /// Tags.
         tags: BTreeMap<String, String>,
         /// The trust policy of a role, or the first version of a policy.
         document: Option<String>,
@@ -39,7 +37,7 @@ pub(crate) enum IamChange {
     UpdateRole {
         /// Name of the role.
         name: String,
-        /// Free text.
+        /// The new description. `None`: it is unchanged.
         description: Option<String>,
         /// Maximum session duration, in seconds.
         max_session_s: Option<u32>,
@@ -48,35 +46,35 @@ pub(crate) enum IamChange {
     SetTrust {
         /// Name of the role.
         name: String,
-        /// The trust policy.
+        /// The new trust policy, as JSON.
         document: String,
     },
     /// Sets an inline policy of an identity.
     PutInline {
-        /// The identity.
+        /// The role, user or group that gets the policy.
         key: IamKey,
         /// Name of the policy.
         policy: String,
-        /// The policy's document.
+        /// The policy document, as JSON.
         document: String,
     },
     /// Deletes an inline policy.
     DeleteInline {
-        /// The identity.
+        /// The role, user or group that has the policy.
         key: IamKey,
         /// Name of the policy.
         policy: String,
     },
-    /// Attaches a policy. Attaching it again has no effect.
+    /// Attaches a managed policy to an identity. Attaching it again has no effect.
     Attach {
-        /// The identity.
+        /// The role, user or group to attach the policy to.
         key: IamKey,
         /// ARN of the policy.
         arn: String,
     },
-    /// Detaches a policy.
+    /// Detaches a managed policy from an identity.
     Detach {
-        /// The identity.
+        /// The role, user or group to detach the policy from.
         key: IamKey,
         /// ARN of the policy.
         arn: String,
@@ -90,30 +88,30 @@ pub(crate) enum IamChange {
     },
     /// Changes tags.
     Tag {
-        /// The entity.
+        /// The entity whose tags change.
         key: IamKey,
         /// Tags to set.
         set: BTreeMap<String, String>,
-        /// Tags to remove, before the others are set.
+        /// The keys of the tags to remove. They are removed before the tags in `set` are applied.
         remove: Vec<String>,
     },
     /// Adds a user to a group. Adding a member again has no effect.
     Join {
-        /// The user.
+        /// The name of the user.
         user: String,
-        /// The group.
+        /// The name of the group.
         group: String,
     },
     /// Removes a user from a group.
     Leave {
-        /// The user.
+        /// The name of the user.
         user: String,
-        /// The group.
+        /// The name of the group.
         group: String,
     },
     /// Creates an access key for a user.
     CreateKey {
-        /// The user.
+        /// The name of the user who gets the access key.
         user: String,
         /// Id of the key.
         id: String,
@@ -122,7 +120,7 @@ pub(crate) enum IamChange {
     },
     /// Activates or deactivates an access key.
     SetKey {
-        /// The user.
+        /// The name of the user who owns the access key.
         user: String,
         /// Id of the key.
         id: String,
@@ -131,37 +129,37 @@ pub(crate) enum IamChange {
     },
     /// Deletes an access key.
     DeleteKey {
-        /// The user.
+        /// The name of the user who owns the access key.
         user: String,
         /// Id of the key.
         id: String,
     },
     /// Adds a version of a policy.
     CreateVersion {
-        /// The policy.
+        /// The name of the managed policy.
         name: String,
-        /// The document.
+        /// The policy document of the new version, as JSON.
         document: String,
         /// Whether the version becomes the default version.
         is_default: bool,
     },
     /// Chooses the default version of a policy.
     SetDefault {
-        /// The policy.
+        /// The name of the managed policy.
         name: String,
-        /// The version.
+        /// The number of the version that becomes the default.
         version: u32,
     },
     /// Deletes a version of a policy.
     DeleteVersion {
-        /// The policy.
+        /// The name of the managed policy.
         name: String,
-        /// The version.
+        /// The number of the version to delete.
         version: u32,
     },
 }
 
-/// The id and time that a change needs besides its own data.
+/// The generated values that are needed to apply a change: a new id and the current time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ChangeStamp<'a> {
     /// A UUID for a new entity.
@@ -256,7 +254,8 @@ impl IamChange {
     }
 }
 
-/// The maximum number of document bytes per counted character.
+/// The maximum number of document bytes per character that counts toward a policy's size limit. It
+/// bounds how much white space a policy can contain.
 const WHITE_MAX: usize = 4;
 
 fn limit(text: String) -> Error {
@@ -271,9 +270,9 @@ fn not_found(text: String) -> Error {
     Error::new(ErrorCode::NotFound, text)
 }
 
-/// Returns the counted characters of a document. "IAM doesn't count white space when calculating
-/// the size of a policy." Hearth's own rule: if most of a document is white space, a quarter of its
-/// bytes count.
+/// Returns the size of a policy document in characters, as counted toward the size limits. "IAM
+/// doesn't count white space when calculating the size of a policy." Hearth adds a rule of its own:
+/// the size is at least a quarter of the document's bytes.
 fn chars(document: &str) -> usize {
     let dark = document.chars().filter(|c| !c.is_whitespace()).count();
     dark.max(document.len() / WHITE_MAX)

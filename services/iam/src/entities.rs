@@ -1,5 +1,6 @@
-//! The documents of roles, users, groups and policies, and the rules that involve several of them.
-//! A policy or group that is in use has a document for each use, so that it cannot be deleted.
+//! Stores roles, users, groups and policies, and enforces the rules that involve several of them.
+//! Each use of a policy or group by another entity is recorded as a document of its own, which
+//! prevents the deletion of a policy or group that is in use.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +31,8 @@ impl DocumentType for EntityReference {
     const KIND: &'static str = "iam/use";
 }
 
-/// Returns the name prefix of an entity's uses. `None`: the entity is never used.
+/// Returns the common name prefix of the documents that record the uses of an entity. `None`: other
+/// entities cannot use this kind of entity.
 fn uses_of(account: &AccountId, entity: &IamEntity) -> Option<String> {
     match entity.kind {
         IamKind::Policy { .. } => Some(format!("{} ", entity.arn(account))),
@@ -39,7 +41,7 @@ fn uses_of(account: &AccountId, entity: &IamEntity) -> Option<String> {
     }
 }
 
-/// Returns the names of the uses that an entity makes of policies and groups.
+/// Returns the names of the documents that record an entity's uses of policies and groups.
 fn used_by(entity: &IamEntity) -> BTreeSet<String> {
     let rights = entity.rights().into_iter();
     let policies = rights.flat_map(|rights| rights.attached.iter().chain(&rights.boundary));
@@ -163,8 +165,10 @@ async fn require_used(
         }
         _ => None,
     };
-    // AWS has a thousand more policies than Hearth. They are for services that Hearth does not
-    // have, so they would allow nothing here. A boundary that allows nothing would be a trap.
+    // An unknown AWS managed policy may be attached. AWS has about a thousand that Hearth lacks,
+    // but they are for services that Hearth does not have, so they would allow nothing here. An
+    // unknown policy is not accepted as a permissions boundary, because that boundary would deny
+    // everything.
     let is_attached = matches!(change, IamChange::Attach { .. });
     let is_of_aws = |arn: &&String| {
         is_attached && arn.starts_with("arn:aws:iam::aws:policy/") || aws_managed(arn).is_some()
@@ -246,7 +250,7 @@ pub(super) async fn delete_checked(
     Err(too_many_writers())
 }
 
-/// Checks that nothing belongs to an entity that is to be deleted.
+/// Checks that an entity to be deleted has nothing left that belongs to it.
 fn check_empty(entity: &IamEntity) -> Result<(), ApiError> {
     if let Some(rights) = entity.rights() {
         if !rights.attached.is_empty() {
@@ -280,7 +284,7 @@ pub(super) async fn read(cx: &Context, key: IamKey) -> Result<IamEntity, ApiErro
     Ok(find(cx, &key).await?.value)
 }
 
-/// Returns the entities of a kind, and the marker for the rest.
+/// Returns a page of the entities of one kind, and the marker of the next page.
 pub(super) async fn list(
     cx: &Context,
     kind: fn(String) -> IamKey,
@@ -294,7 +298,8 @@ pub(super) async fn list(
     let take =
         |found: StoredDocument<IamEntity>| Some(found.value).filter(|e| e.path.starts_with(&path));
     let (entities, next) = cx.list(&prefix, after, request.size, take).await?;
-    // The token names a document: its name without the kind is that of the last entity.
+    // Convert the store's pagination token to an IAM marker. The token holds the last document's
+    // name, which is a prefix for the kind followed by the entity's name.
     let next = next.as_deref().and_then(kit_page::after);
     let next = next.and_then(|last| Some(marker(last.strip_prefix(&prefix)?)));
     Ok((entities, next))

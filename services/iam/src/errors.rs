@@ -19,7 +19,8 @@ pub fn query_error(error: Error) -> ApiError {
         ErrorCode::NotImplemented => codes::NOT_IMPLEMENTED,
         ErrorCode::Throttled => codes::THROTTLING,
         ErrorCode::Unavailable => codes::SERVICE_UNAVAILABLE,
-        // These codes apply only to functions.
+        // Error codes that apply only to Lambda functions cannot occur in IAM, so they count as
+        // internal errors.
         ErrorCode::CodeSigningConfigNotFound
         | ErrorCode::CodeStorageExceeded
         | ErrorCode::CodeVerificationFailed

@@ -38,10 +38,11 @@ use hearth_node::credentials::Vault;
 pub use model::*;
 use serde_json::{Map, Value};
 
-/// The API as AWS's model describes it.
+/// The service's API model from AWS, which defines its operations and their inputs and outputs.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));
 
-/// The operations on features that Hearth's users never have, with the member of each list.
+/// The operations that list things that IAM users in Hearth never have, such as MFA devices. Each
+/// entry has the operation and the response member of its empty list.
 const ABSENT: [(&str, &str); 5] = [
     ("ListMFADevices", "MFADevices"),
     ("ListSSHPublicKeys", "SSHPublicKeys"),
@@ -131,7 +132,8 @@ pub fn service() -> Service {
     })
 }
 
-/// Adds the operations that exist for several kinds of entities. Each has one handler.
+/// Adds the operations that exist in variants for roles, users, groups or policies. The variants of
+/// an operation share one handler.
 fn of_several_kinds(service: Service) -> Service {
     service
         .on(simulate::principal_policy)
@@ -216,7 +218,8 @@ fn vaults(cx: &Context) -> &Vaults {
     cx.part()
 }
 
-/// Returns the purpose for which the secret of an access key is encrypted.
+/// Returns the purpose string that binds the encrypted secret of an access key to its account and
+/// key id.
 pub fn access_key_purpose(account: &AccountId, id: &str) -> String {
     format!("access key\n{}\n{id}", account.as_str())
 }
@@ -245,8 +248,8 @@ impl Members {
     }
 }
 
-/// Converts a number of the model to an unsigned one. The model has already rejected negative
-/// numbers.
+/// Converts an integer from a request to `u32`. Validation against the API model has already
+/// rejected negative values.
 fn unsigned(value: i32) -> u32 {
     u32::try_from(value).unwrap_or_default()
 }

@@ -1,6 +1,7 @@
 //! Service-linked roles: CreateServiceLinkedRole, DeleteServiceLinkedRole,
-//! GetServiceLinkedRoleDeletionStatus. AWS gives such a role to one of its services. Templates
-//! request them, and Hearth has no use for them.
+//! GetServiceLinkedRoleDeletionStatus. On AWS, such a role gives permissions to one AWS service.
+//! Hearth's services do not use these roles, but the operations exist because templates create
+//! them.
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::{IamEntity, IamKey};
@@ -17,13 +18,14 @@ use crate::{
     GetServiceLinkedRoleDeletionStatusRequest, GetServiceLinkedRoleDeletionStatusResponse,
 };
 
-/// The roles by their services. The file documents its columns.
+/// The table of service-linked roles, one line per service. The included file documents its
+/// columns.
 const ROLES: &str = include_str!("linked.txt");
-/// The path prefix of these roles.
+/// The IAM path prefix of all service-linked roles.
 const PATH: &str = "/aws-service-role/";
 const DOMAIN: &str = ".amazonaws.com";
 
-/// A role of the table.
+/// The definition of a service-linked role: one row of `linked.txt`.
 #[derive(Debug, PartialEq, Eq)]
 struct LinkedRoleSpec {
     role: &'static str,
@@ -31,7 +33,8 @@ struct LinkedRoleSpec {
     takes_suffix: bool,
 }
 
-/// Returns the role of a service: `ecs.amazonaws.com`.
+/// Returns the definition of the service-linked role for a service name such as
+/// `ecs.amazonaws.com`.
 fn linked(service: &str) -> Option<LinkedRoleSpec> {
     let service = service.strip_suffix(DOMAIN)?;
     ROLES.lines().find_map(|line| {
@@ -45,17 +48,18 @@ fn linked(service: &str) -> Option<LinkedRoleSpec> {
     })
 }
 
-/// Returns the name of a role of the table.
+/// Returns the name of a service-linked role, with the optional custom suffix.
 fn name(role: &str, suffix: Option<&str>) -> String {
     let suffix = suffix.map(|suffix| format!("_{suffix}"));
     format!("AWSServiceRoleFor{role}{}", suffix.unwrap_or_default())
 }
 
-/// Returns the ARN of the role that a request creates, or whose deletion it queries. Policies name
-/// this ARN, and the request does not.
+/// Returns the ARN of the service-linked role that a request creates, or whose deletion status it
+/// queries. The ARN must be derived, because policies refer to it but the request does not contain
+/// it.
 pub(super) fn arn(cx: &Context, members: &Members) -> Option<String> {
     let role = match members.optional("DeletionTaskId") {
-        // `task/aws-service-role/SERVICE/ROLE/ID`
+        // A deletion task id has the form `task/aws-service-role/SERVICE/ROLE/ID`.
         Some(task) => task.strip_prefix("task")?.rsplit_once('/')?.0.to_owned(),
         None => {
             let service = members.optional("AWSServiceName")?;
@@ -77,7 +81,8 @@ pub(super) fn is_linked(entity: &IamEntity) -> bool {
     matches!(entity.key(), IamKey::Role(_)) && service(&entity.path).is_some()
 }
 
-/// Returns the ARN of the policy that a role with this path has from its creation.
+/// Returns the ARN of the managed policy that is attached to a service-linked role with this path
+/// when the role is created.
 pub(crate) fn policy(path: &str) -> Option<String> {
     let policy = linked(service(path)?)?.policy;
     Some(format!("arn:aws:iam::aws:policy{PATH}{policy}"))
@@ -157,7 +162,8 @@ pub(super) async fn delete(
     })
 }
 
-/// Reports that a deletion has succeeded: it completed before its task had an id.
+/// Reports the deletion of a service-linked role as succeeded. The role is always deleted before
+/// the client receives the task id.
 pub(super) async fn deletion_status(
     _: &Context,
     input: GetServiceLinkedRoleDeletionStatusRequest,

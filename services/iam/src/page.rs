@@ -1,5 +1,5 @@
-//! Pages of IAM's lists. A page has at most `MaxItems` items. The marker for the rest is the last
-//! item's name in base64.
+//! Pagination of IAM's lists. A page has at most `MaxItems` items. The marker of the next page is
+//! the last item's name in base64.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -24,7 +24,7 @@ impl Members {
     }
 }
 
-/// Does the same as [`Members::page`] for typed members.
+/// Like [`Members::page`], but takes the marker and the page size from a typed request.
 pub(super) fn page(marker: Option<String>, size: Option<i32>) -> Result<PageParams, ApiError> {
     let after = marker.map(|marker| {
         let bytes = URL_SAFE_NO_PAD.decode(&marker).ok();
@@ -41,7 +41,7 @@ pub(super) fn page(marker: Option<String>, size: Option<i32>) -> Result<PagePara
     })
 }
 
-/// Returns the marker of a name.
+/// Encodes the name of a page's last item as the marker of the next page.
 pub(super) fn marker(name: &str) -> String {
     URL_SAFE_NO_PAD.encode(name)
 }

@@ -1,5 +1,6 @@
-//! The policies of roles, users and groups: inline policies, attached policies and boundaries. Each
-//! handler handles all three kinds. Their operations differ in the name of one member.
+//! The policies of roles, users and groups: inline policies, attached policies and permissions
+//! boundaries. One handler serves roles, users and groups alike, because their operations differ
+//! only in the name of one member.
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::{IamEntity, IamKey, IdentityPermissions, check_policy_arn};
@@ -11,7 +12,7 @@ use super::errors::{query_error, unexpected};
 use super::{Members, codes, no_such_entity, show};
 use crate::change::IamChange;
 
-/// Returns the key of the entity that has the policies.
+/// Returns the key of the role, user or group that a request names.
 fn key(members: &Members) -> IamKey {
     if let Some(name) = members.optional("RoleName") {
         return IamKey::Role(name);

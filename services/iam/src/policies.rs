@@ -25,11 +25,12 @@ use crate::{
     PolicyGroup, PolicyRole, PolicyUser, SetDefaultPolicyVersionRequest, codes, directory,
 };
 
-/// The prefix of markers for AWS's policies. These markers are ARNs, and no policy name of an
-/// account can be an ARN.
+/// The prefix that identifies a pagination marker within the list of AWS managed policies. Those
+/// markers are ARNs, so they cannot be confused with the name of an account's own policy.
 const ARN: &str = "arn:";
 
-/// Returns the key of the account's policy with this ARN. AWS's policies cannot be changed.
+/// Returns the key of the account's own policy with this ARN. The ARN of an AWS managed policy is
+/// rejected, because those policies cannot be changed.
 pub(super) fn customer_policy_key(cx: &Context, arn: &str) -> Result<IamKey, ApiError> {
     check_policy_arn(arn).map_err(query_error)?;
     policy_key_from_arn(cx.account(), arn).ok_or_else(|| match aws_policy(arn) {
@@ -68,7 +69,8 @@ pub(super) async fn find(cx: &Context, arn: &str) -> Result<(IamEntity, (u32, u3
         codes::NO_SUCH_ENTITY => not_found(arn),
         _ => error,
     })?;
-    // Without this check, a policy of the same name with another path would be found.
+    // The lookup was by name, so compare the whole ARN. Otherwise a policy with the same name but
+    // another path would match.
     if policy.arn(cx.account()) != arn {
         return Err(not_found(arn));
     }
@@ -113,8 +115,8 @@ pub(super) async fn get(
     })
 }
 
-/// Returns AWS's policies that fit on a page after the account's own. If none fits, the marker says
-/// that more follow.
+/// Returns the AWS managed policies that fit on a page after the account's own policies. If none
+/// fits, the returned marker still indicates that more policies follow.
 fn aws_managed_page(
     used: &HashMap<String, (u32, u32)>,
     path_prefix: &str,
@@ -199,7 +201,8 @@ pub(super) async fn delete(cx: &Context, input: DeletePolicyRequest) -> Result<(
     Ok(())
 }
 
-/// Returns the number in `v7`. The model also accepts a suffix, which no version has.
+/// Parses the number in a policy version id such as `v7`. The API model also allows ids with a
+/// suffix, but no such version exists.
 fn number(version: String, arn: &str) -> Result<u32, ApiError> {
     let number = version.strip_prefix('v').and_then(|n| n.parse().ok());
     number.ok_or_else(|| no_version(arn, &version))

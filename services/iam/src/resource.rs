@@ -16,7 +16,7 @@ use hearth_kit::{
 use super::errors::not_known_yet;
 use super::{Members, codes, directory, linked_roles};
 
-/// The keys that [`condition_values`] evaluates.
+/// The IAM condition keys whose values [`condition_values`] computes.
 pub(super) const KEYS: ConditionKeys = &[
     ("iam:awsservicename", ""),
     ("iam:permissionsboundary", ""),
@@ -79,9 +79,9 @@ fn check(cx: &Context, operation: &Operation, members: &Members) -> Result<(), A
     })
 }
 
-/// Returns the record of the request's resource, if it exists. A policy may deny the request by the
-/// resource's path or tags. So a gateway that has just started authorizes nothing until it knows
-/// all records.
+/// Returns the record of the entity that a request names, if it exists. A gateway that has just
+/// started authorizes nothing until it has loaded all records, because a policy may deny the
+/// request based on the entity's path or tags.
 fn record(
     directory: &Directory,
     caller: &Caller,
@@ -99,8 +99,8 @@ fn record(
     Ok(record)
 }
 
-/// Returns the tagging action that a create request with tags needs besides its own action. A
-/// caller without permission to tag must not choose tags that give others more permissions.
+/// Returns the additional action, such as `iam:TagRole`, that a create request needs if it has
+/// tags. Otherwise a caller who may not tag could choose tags that give others more permissions.
 fn tagging(operation: &str, members: &Members) -> Option<&'static str> {
     let action = match operation {
         "CreatePolicy" => "iam:TagPolicy",
@@ -126,7 +126,8 @@ fn condition_values(
     if let Some(service) = text("AWSServiceName") {
         facts.add("iam:awsservicename", service);
     }
-    // A new entity has the boundary that the request gives, or none.
+    // For a create request, only the permissions boundary in the request counts, not that of an
+    // existing entity with the same name.
     let bounded = known.filter(|_| !operation.starts_with("Create"));
     let boundary = bounded.and_then(|known| known.rights()?.boundary.clone());
     if let Some(boundary) = text("PermissionsBoundary").or(boundary) {
@@ -145,7 +146,7 @@ fn subject_key(operation: &Operation, caller: &Caller, members: &Members) -> Opt
     let named = role
         .or_else(|| members.optional("GroupName").map(IamKey::Group))
         .or_else(|| members.optional("UserName").map(IamKey::User));
-    // If the operation allows a missing user name, the caller's own name is meant.
+    // If the operation's user name is optional and missing, it defaults to the caller's own name.
     let mut input = operation
         .input
         .into_iter()
@@ -193,7 +194,8 @@ fn resource(cx: &Context, operation: &Operation, members: &Members) -> String {
     "*".to_owned()
 }
 
-/// Returns the ARN of an existing entity as it is, or of a new entity with its requested path.
+/// Returns the ARN of an entity. An existing entity's ARN has its stored path, and a new entity's
+/// ARN has the path in the request.
 fn arn(cx: &Context, members: &Members, key: &IamKey) -> String {
     let account = cx.account();
     if let Some(known) = directory(cx).find(account, key) {
@@ -268,7 +270,7 @@ mod tests {
             ("CreateRole", Some("iam:TagRole")),
             ("CreateUser", Some("iam:TagUser")),
             ("CreatePolicy", Some("iam:TagPolicy")),
-            // This operation is the tagging action itself.
+            // TagRole needs no additional action, because it is the tagging action itself.
             ("TagRole", None),
         ] {
             assert_eq!(tagging(operation, &some), expected);

@@ -44,7 +44,8 @@ pub(super) async fn create(
     let role = change(cx, create).await?;
     Ok(CreateRoleResponse {
         role: Some(Role {
-            // This response includes the duration only if the request does.
+            // The response of CreateRole includes the maximum session duration only if the request
+            // does.
             max_session_duration: input.max_session_duration,
             ..show::role(cx.account(), &role)
         }),
@@ -56,7 +57,8 @@ pub(super) async fn get(cx: &Context, input: GetRoleRequest) -> Result<GetRoleRe
     let role = read(cx, key).await?;
     Ok(GetRoleResponse {
         role: Some(Role {
-            // This member is always present. The time of the role's last use is not known.
+            // The response always has this member. It is empty because Hearth does not know when a
+            // role was last used.
             role_last_used: Some(RoleLastUsed::default()),
             ..show::role(cx.account(), &role)
         }),
@@ -69,8 +71,8 @@ pub(super) async fn list(
 ) -> Result<ListRolesResponse, ApiError> {
     let request = page(input.marker, input.max_items)?;
     let (found, marker) = list_entities(cx, IamKey::Role, input.path_prefix, request).await?;
-    // "This operation does not return the following attributes, even though they are an attribute
-    // of the returned object."
+    // AWS omits some attributes of roles in this list: "This operation does not return the
+    // following attributes, even though they are an attribute of the returned object."
     let roles = found.iter().map(|role| Role {
         permissions_boundary: None,
         tags: None,

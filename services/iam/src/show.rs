@@ -23,7 +23,7 @@ pub(super) fn document(text: &str) -> String {
 }
 
 pub(super) fn time(at: UnixMs) -> Option<Timestamp> {
-    // IAM's times are whole seconds.
+    // Round down to whole seconds, because IAM's timestamps have no fraction.
     Timestamp::from_unix_ms(at.0 / 1_000 * 1_000)
 }
 

@@ -18,8 +18,9 @@ use crate::{
     resource,
 };
 
-/// The work budget of one request: the bytes of its policies times the bytes of the values that
-/// they are compared with. A page ends early when it is used up.
+/// The limit on the work of one simulation request, measured as the bytes of its policies times the
+/// bytes of the values that they are compared with. When the limit is reached, the page of results
+/// ends early.
 const WORK_MAX: usize = 200_000_000;
 
 /// A policy with the id and the type that results show for it.
@@ -35,7 +36,7 @@ struct Simulation {
     identity: Vec<NamedPolicy>,
     boundary: Option<Vec<NamedPolicy>>,
     resource: Option<NamedPolicy>,
-    /// The ARN that a resource policy must name.
+    /// The ARN of the simulated caller, which a resource policy must name as its principal.
     caller: String,
     facts: ConditionContext,
 }
@@ -71,7 +72,8 @@ fn stored_policies(record: &DirectoryEntry) -> impl Iterator<Item = NamedPolicy>
 }
 
 impl Simulation {
-    /// Adds the policies of a request. A boundary replaces the principal's own.
+    /// Adds the policies of a request to the simulation. A permissions boundary in the request
+    /// replaces the principal's own boundary.
     fn add_policies(
         &mut self,
         identity: Vec<String>,
@@ -158,7 +160,7 @@ impl Simulation {
         }
     }
 
-    /// Evaluates one page of all pairs of an action and a resource.
+    /// Evaluates each combination of an action and a resource, and returns one page of the results.
     fn run(
         &self,
         actions: &[String],
@@ -174,7 +176,8 @@ impl Simulation {
                 provided.add(key.to_ascii_lowercase(), value.as_str());
             }
         }
-        // The request's entries replace the principal's keys. All other keys are absent.
+        // The request's context entries override the principal's condition keys. Keys that are in
+        // neither count as absent.
         let is_provided = |key: &str| provided.iter().any(|(name, _)| name == key);
         let defaults = self.facts.iter().filter(|(key, _)| !is_provided(key));
         let context: Vec<_> = defaults

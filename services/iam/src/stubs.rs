@@ -1,5 +1,6 @@
-//! IAM features that Hearth's users never have: passwords, devices, certificates, and
-//! service-specific credentials. Tools query each before they delete a user.
+//! Stubs for features that IAM users in Hearth never have: passwords, devices, certificates, and
+//! service-specific credentials. The stubs are needed because tools query these features before
+//! they delete a user.
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::IamKey;
@@ -18,7 +19,8 @@ pub(super) async fn list(cx: &Context, members: Members, member: &str) -> Result
     Ok(json!({member: [], "IsTruncated": false}))
 }
 
-/// Rejects creating a service-specific credential: none of Hearth's services has its own.
+/// Rejects a request to create a service-specific credential, because none of Hearth's services
+/// uses such credentials.
 pub(super) async fn new_credential(cx: &Context, members: Members) -> Result<Value, ApiError> {
     read(cx, IamKey::User(members.text("UserName"))).await?;
     Err(no_such_entity(format!(
@@ -27,7 +29,7 @@ pub(super) async fn new_credential(cx: &Context, members: Members) -> Result<Val
     )))
 }
 
-/// Responds to a request about a service-specific credential.
+/// Responds that the requested service-specific credential does not exist, since Hearth has none.
 pub(super) async fn credential(members: Members) -> Result<Value, ApiError> {
     Err(no_such_entity(format!(
         "No such credential {} exists",

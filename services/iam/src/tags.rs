@@ -35,9 +35,9 @@ fn distinct(
     Ok(tags)
 }
 
-/// Returns the existing keys that equal a requested key, without regard to case. For users and
-/// roles: "you cannot have separate Department and department tag keys". On a policy AWS keeps such
-/// keys apart. Here they are one key too, as they are in conditions. Source:
+/// Returns the existing tag keys that equal a requested key, ignoring case. AWS ignores case for
+/// users and roles ("you cannot have separate Department and department tag keys"), but not for
+/// policies. Hearth ignores it for policies too, as policy conditions do. Source:
 /// <https://docs.aws.amazon.com/IAM/latest/UserGuide/id_tags.html>
 fn matching_keys(there: &BTreeMap<String, String>, request: &[&str]) -> Vec<String> {
     let is_requested = |key: &&String| {
@@ -58,7 +58,7 @@ async fn named_entity(cx: &Context, members: &Members) -> Result<IamEntity, ApiE
         return read(cx, IamKey::User(name)).await;
     }
     let arn = members.text("PolicyArn");
-    // AWS's policies have no tags.
+    // Reject the ARN of an AWS managed policy, because those policies have no tags.
     customer_policy_key(cx, &arn)?;
     let (policy, _) = find(cx, &arn).await?;
     Ok(policy)

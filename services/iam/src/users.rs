@@ -34,8 +34,8 @@ pub(super) async fn create(
     })
 }
 
-/// Returns a user. "If you do not specify a user name, IAM determines the user name implicitly":
-/// the root has none.
+/// Returns a user. "If you do not specify a user name, IAM determines the user name implicitly".
+/// The caller may then be the account's root user, which has no name.
 pub(super) async fn get(cx: &Context, input: GetUserRequest) -> Result<GetUserResponse, ApiError> {
     let caller = &cx.caller;
     if input.user_name.is_none() && caller.is_root() {
@@ -78,7 +78,8 @@ pub(super) async fn delete(cx: &Context, input: DeleteUserRequest) -> Result<(),
     Ok(())
 }
 
-/// Lists the groups of a user. A user is in at most ten groups, and each group is queried.
+/// Lists the groups of a user. Reading each group separately is acceptable because a user is in at
+/// most ten groups.
 pub(super) async fn groups(
     cx: &Context,
     input: ListGroupsForUserRequest,

@@ -21,7 +21,8 @@ use crate::specs::SYMMETRIC;
 use crate::usable_key::ignores_ciphertext;
 use crate::{grants, usable_key};
 
-/// The keys whose values are in the request, and those that [`condition_values`] evaluates.
+/// The IAM condition keys of KMS: those whose values come from request members, and those that
+/// [`condition_values`] computes.
 pub(crate) const KEYS: ConditionKeys = &[
     (
         "kms:bypasspolicylockoutsafetycheck",
@@ -44,7 +45,7 @@ pub(crate) const KEYS: ConditionKeys = &[
     ("kms:wrappingkeyspec", "WrappingKeySpec"),
 ];
 
-/// A permission for a key that a request needs.
+/// A permission that a request needs on one KMS key.
 #[derive(Debug)]
 pub(crate) struct RequiredPermission {
     /// The action without `kms:`.
@@ -52,7 +53,7 @@ pub(crate) struct RequiredPermission {
     pub(crate) address: KeyRef,
     /// The encryption context of the request.
     pub(crate) pairs: EncryptionContext,
-    /// The grant that the request retires. Otherwise it is empty.
+    /// The id of the grant that the request retires. It is empty for other requests.
     pub(crate) grant_id: String,
     /// The operations and the constraints of the grant that the request creates.
     pub(crate) made: (Vec<String>, GrantConstraints),
@@ -95,8 +96,9 @@ fn read<T: DeserializeOwned + Default>(members: &InputMembers, name: &str) -> T 
         .unwrap_or_default()
 }
 
-/// Returns a key that a member names. The owner of an account may use all its keys, so these need
-/// not be looked up. A missing member is rejected later.
+/// Resolves the KMS key that a request member names, for authorization. Returns `None` if no check
+/// is needed: the root user may use all keys of its own account, and a request without the member
+/// is rejected later.
 async fn named_key(cx: &Context, name: Option<&str>) -> Result<Option<KeyRef>, Error> {
     let Some(name) = name else {
         return Ok(None);
@@ -133,7 +135,7 @@ async fn source(
     Ok(Some(address))
 }
 
-/// Returns the permissions for keys that a request needs.
+/// Returns the permissions that a request needs on KMS keys.
 async fn required_permissions(
     cx: &Context,
     operation: &'static str,
@@ -162,7 +164,7 @@ async fn required_permissions(
             need("ReEncryptTo", to, "DestinationEncryptionContext");
         }
         "CreateAlias" | "UpdateAlias" | "DeleteAlias" => {
-            // A name without the alias prefix is rejected later.
+            // Skip a name without the `alias/` prefix, because the handler rejects it later.
             let alias = text(members, "AliasName").filter(|name| name.starts_with(ALIAS));
             if operation != "CreateAlias" {
                 need(operation, named_key(cx, alias).await?, "");
@@ -187,7 +189,8 @@ async fn required_permissions(
     Ok(all)
 }
 
-/// Returns a key from the mirror, or from the store if it is new.
+/// Returns a key from the gateway's mirror, or from the document store if the key is too new to be
+/// in the mirror.
 async fn view(address: &KeyRef) -> Result<Arc<KeyView>, Error> {
     if let Some(view) = address.home.watched::<Key>(&address.id) {
         return Ok(view);

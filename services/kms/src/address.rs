@@ -1,5 +1,5 @@
-//! The names of keys in requests: ids, ARNs, aliases and ARNs of aliases. An ARN may name a key of
-//! another account.
+//! Resolves the ways in which requests name a KMS key: by id, ARN, alias or alias ARN. An ARN may
+//! name a key of another account.
 
 use hearth_core::Arn;
 use hearth_core::ids::AccountId;
@@ -17,10 +17,11 @@ pub(crate) const MULTI_REGION: &str = "mrk-";
 /// A key that a request names.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyRef {
-    /// The context in which the owner's documents are read and changed.
+    /// The context of the account that owns the key, in which the key's documents are read and
+    /// changed.
     pub(crate) home: Context,
     pub(crate) id: String,
-    /// The alias that the request names.
+    /// The alias by which the request named the key, if it used one.
     pub(crate) alias: Option<String>,
 }
 
@@ -92,7 +93,7 @@ impl KeyRef {
         Self { home, id, alias }
     }
 
-    /// Finds a key of the caller's own account. The operation does not support keys of other
+    /// Finds a key of the caller's own account, for operations that do not support keys of other
     /// accounts.
     pub(crate) async fn resolve_in_account(cx: &Context, text: &str) -> Result<Self, Error> {
         let address = Self::resolve(cx, text).await?;
@@ -143,16 +144,15 @@ impl KeyRef {
     }
 }
 
-/// The status of the key that a resource of another service names.
+/// The status of a KMS key that another service's resource is configured to use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyStatus {
-    /// The cluster has no such key, and has not deleted one.
+    /// The key does not exist in the cluster, and is not a key that the cluster has deleted.
     Unknown,
     /// The alias is that of an AWS managed key, which the whole account can use.
     Managed,
-    /// A key of the cluster, with its ARN.
+    /// A customer managed key of the cluster.
     Customer {
-        /// The key's ARN.
         arn: String,
         /// Whether the key is enabled.
         is_enabled: bool,

@@ -16,7 +16,8 @@ use crate::{invalid, managed};
 
 /// The maximum number of aliases per account. This limit is Hearth's own; AWS's is 50 per key.
 const ALIASES_MAX: u32 = 10_000;
-/// The error code for names reserved for AWS services. The model lacks it.
+/// The error code for an alias name that is reserved for AWS services. It is defined here because
+/// the API model lacks it.
 const NOT_AUTHORIZED: ErrorCode = ErrorCode::new("NotAuthorizedException", 400);
 
 fn missing(home: &Context, name: &str) -> Error {
@@ -24,8 +25,9 @@ fn missing(home: &Context, name: &str) -> Error {
     not_found(format!("Alias {arn} is not found."))
 }
 
-/// Returns the id of an alias's key. Keys of AWS services are created only for callers from the
-/// same account, because this runs before the permission check.
+/// Returns the id of the key that an alias points to. A missing AWS managed key is created on first
+/// use, but only for a caller from the same account, because this function runs before the
+/// permission check.
 pub(crate) async fn target(cx: &Context, home: &Context, name: &str) -> Result<String, Error> {
     if let Some(alias) = home.watched::<Alias>(name) {
         return Ok(alias.key_id.clone());

@@ -1,8 +1,8 @@
-//! Ciphertexts of symmetric keys: AES-256-GCM, with a separate key for each message. So the number
-//! of messages per key has no limit.
+//! The ciphertext format of symmetric keys: AES-256-GCM with a separate AES key for each message,
+//! so that a KMS key can encrypt an unlimited number of messages.
 //!
-//! A blob names its key and its key material. Both are authenticated, along with the encryption
-//! context.
+//! A ciphertext blob names its KMS key and its key material. Both names are authenticated, along
+//! with the encryption context.
 
 use std::collections::BTreeMap;
 
@@ -12,15 +12,15 @@ use aws_lc_rs::hmac;
 use hearth_core::ids::AccountId;
 use hearth_kit::Context;
 
-/// The first byte of each blob. A later format would use a different value.
+/// The format version, which is the first byte of each ciphertext blob.
 const FORMAT: u8 = 1;
 const ACCOUNT_LEN: usize = 12;
-/// Both forms of key ids have this length.
+/// The length of a key id. A UUID and a multi-Region id (`mrk-` and 32 digits) are equally long.
 const KEY_ID_LEN: usize = 36;
 const MATERIAL_ID_LEN: usize = 32;
 const SALT_LEN: usize = 16;
 
-/// Returns the key of one message.
+/// Derives the AES key of one message from the key material and a salt.
 fn message_key(secret: &[u8], salt: &[u8]) -> Result<LessSafeKey, Unspecified> {
     let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), salt);
     let key = UnboundKey::new(&AES_256_GCM, derived.as_ref())?;

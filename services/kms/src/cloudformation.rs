@@ -109,7 +109,8 @@ async fn set_states(job: &ResourceJob<'_>, id: &str) -> Result<(), CallError> {
     Ok(())
 }
 
-/// Updates a key. No change replaces it, because data would be lost with it.
+/// Updates a key in place. No property change replaces the key, because the data encrypted with it
+/// would be lost.
 async fn update_key(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let id = job.id();
     if job.changed.contains("Description") {
@@ -132,7 +133,8 @@ async fn update_key(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError
 }
 
 /// Schedules the deletion of a key. A key that is already pending deletion is not an error. A
-/// delete job has no properties, but the attributes hold those of the last update.
+/// delete job has no properties, so it uses those of the last update, which are saved in the
+/// resource's attributes.
 async fn delete_key(job: &ResourceJob<'_>) -> Result<(), CallError> {
     let attributes = job.before.map(|before| &before.attributes);
     let days = attributes.and_then(|known| known.get("PendingWindowInDays"));
@@ -143,13 +145,14 @@ async fn delete_key(job: &ResourceJob<'_>) -> Result<(), CallError> {
     }
 }
 
-/// Adds the policy, the rotation and the tags of a key that was read.
+/// Reads the policy, the rotation status and the tags of a key, and adds them to the resource's
+/// `properties`.
 async fn complete(cx: &Context, properties: &mut Map<String, Value>) -> Result<(), CallError> {
     let of = json!({ "KeyId": properties.get("KeyId") });
     let policy = call(cx, SERVICE, "GetKeyPolicy", of.clone()).await?;
     let policy = document(&member(&policy, "Policy"));
     properties.insert("KeyPolicy".to_owned(), policy);
-    // Only symmetric keys have rotation.
+    // An error is ignored, because only symmetric keys have a rotation status.
     if let Ok(status) = call(cx, SERVICE, "GetKeyRotationStatus", of.clone()).await {
         let is_enabled = status.get("KeyRotationEnabled").cloned();
         properties.insert(

@@ -17,12 +17,13 @@ pub(crate) struct Key {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) description: String,
     pub(crate) spec: Spec,
-    /// `ENCRYPT_DECRYPT`, for example.
+    /// The key usage, such as `ENCRYPT_DECRYPT`.
     pub(crate) usage: String,
     /// Whether clients import the key material.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_external: bool,
-    /// Whether the key belongs to a service, with an alias such as `alias/aws/ssm`.
+    /// Whether this is an AWS managed key: one that belongs to a service and has an alias such as
+    /// `alias/aws/ssm`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_managed: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -45,7 +46,7 @@ impl DocumentType for Key {
     const KIND: &'static str = "kms/key";
 }
 
-/// The rotation of a key.
+/// The rotation settings and state of a key.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Rotation {
     /// Days between two rotations.
@@ -59,18 +60,18 @@ pub(crate) struct Rotation {
     pub(crate) on_demand: u32,
 }
 
-/// The role of key material.
+/// The role of one version of key material in the key's rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MaterialRole {
-    /// It encrypts and decrypts.
+    /// The material is used to encrypt and to decrypt.
     Current,
-    /// It decrypts.
+    /// The material was replaced by a rotation, and is used only to decrypt.
     Former,
-    /// It is imported, and becomes the current one with the next rotation.
+    /// The material was imported, and becomes current with the next rotation.
     Pending,
 }
 
-/// Key material without its secret bytes.
+/// The metadata of one version of key material, without its secret bytes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct KeyMaterial {
     /// 64 hexadecimal digits, derived from the key's id and the secret bytes.
@@ -87,13 +88,14 @@ pub(crate) struct KeyMaterial {
     /// The time of the rotation that made the material the current one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rotated_ms: Option<u64>,
-    /// Whether that rotation was on demand.
+    /// Whether the rotation that made this material current was requested on demand, rather than
+    /// automatic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) was_on_demand: bool,
 }
 
 impl KeyMaterial {
-    /// Creates material that is current from now on.
+    /// Creates the metadata of key material that is current from the start.
     pub(crate) fn current(id: String) -> Self {
         Self {
             id,
@@ -134,7 +136,8 @@ impl KeyLifecycleState {
 }
 
 impl Key {
-    /// Whether the waiting period has ended. Such a key does not exist for any request.
+    /// Whether the waiting period before the key's deletion has ended. Requests then treat the key
+    /// as nonexistent.
     pub(crate) fn is_deleted(&self, now_ms: u64) -> bool {
         self.deletion_ms.is_some_and(|end| end <= now_ms)
     }
@@ -146,8 +149,9 @@ impl Key {
             .find(|one| one.role == MaterialRole::Current)
     }
 
-    /// Deletes imported material. Material pending rotation "is not permanently associated with the
-    /// KMS key", so other material can replace it. Any other material must be imported again.
+    /// Deletes imported key material. Material that is pending rotation "is not permanently
+    /// associated with the KMS key", so different material can be imported in its place. In all
+    /// other cases, the same material must be imported again.
     pub(crate) fn delete_material(&mut self, id: &str) {
         self.materials
             .retain(|one| one.id != id || one.role != MaterialRole::Pending);
@@ -156,8 +160,8 @@ impl Key {
         }
     }
 
-    /// Returns the state at a time. A key with imported material needs all of it, except for the
-    /// material that is pending rotation.
+    /// Returns the key's state at a given time. A key with imported material is usable only if all
+    /// of that material is available, except for material that is pending rotation.
     pub(crate) fn state(&self, now_ms: u64) -> KeyLifecycleState {
         let mut used = self.materials.iter();
         let is_whole =
@@ -205,12 +209,12 @@ impl KeySecrets {
         let Some(text) = &found.secret else {
             return Ok(Self::default());
         };
-        // The parser's error may contain part of the secret text.
+        // Discard the JSON parser's error, because it may quote part of the secret.
         hearth_core::json::from_str(text)
             .map_err(|_| internal_error("The key material cannot be read."))
     }
 
-    /// Returns the secret part of a document.
+    /// Serializes the secret bytes for the secret part of the key's document.
     pub(crate) fn text(&self) -> Result<String, Error> {
         serde_json::to_string(self)
             .map_err(|_| internal_error("The key material cannot be written."))
@@ -227,12 +231,13 @@ pub(crate) fn internal_error(text: &str) -> Error {
     Error::new(codes::KMS_INTERNAL, text)
 }
 
-/// The view of a key that permission checks need.
+/// The parts of a KMS key that gateways keep in memory for permission checks.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyView {
     pub(crate) key: Key,
     pub(crate) tags: BTreeMap<String, String>,
-    /// An unreadable policy cannot be stored.
+    /// The parsed key policy. It is `None` only if parsing fails, which does not happen because
+    /// policies are validated before they are stored.
     pub(crate) policy: Option<Policy>,
 }
 
@@ -248,7 +253,7 @@ impl WatchedDocument for Key {
     }
 }
 
-/// An alias. Its document has the name, `alias/` included.
+/// An alias of a key. The document's name is the alias name, including the prefix `alias/`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Alias {
     /// The id of the key.
@@ -282,7 +287,7 @@ impl DocumentType for Grant {
     const KIND: &'static str = "kms/grant";
 }
 
-/// The terms of a grant.
+/// The terms of a grant: who may use the key, for which operations, and under which constraints.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct GrantTerms {
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -99,7 +99,8 @@ fn data_key_len(spec: Option<&str>, bytes: Option<i32>) -> Result<usize, Error> 
     match (spec, bytes) {
         (Some("AES_128"), None) => Ok(16),
         (Some(_), None) => Ok(32),
-        // The model constrains the number to between 1 and 1,024.
+        // The conversion cannot fail, because the API model limits the number of bytes to between 1
+        // and 1,024.
         (None, Some(bytes)) => Ok(usize::try_from(bytes).unwrap_or_default()),
         _ => Err(invalid(
             "Please specify either number of bytes or key spec.",
@@ -107,8 +108,8 @@ fn data_key_len(spec: Option<&str>, bytes: Option<i32>) -> Result<usize, Error> 
     }
 }
 
-/// Generates a data key and returns it with its encrypted form. AWS's recorded responses have no
-/// `KeyMaterialId`.
+/// Generates a data key, and returns it in plaintext and encrypted. The response omits
+/// `KeyMaterialId`, as do the responses recorded from AWS.
 pub(crate) async fn generate_data_key(
     cx: &Context,
     input: GenerateDataKeyRequest,
@@ -146,7 +147,7 @@ pub(crate) async fn generate_data_key_without_plaintext(
     })
 }
 
-/// A pair of data keys. It has no `Debug` form, since it must not be logged.
+/// An asymmetric data key pair. It does not implement `Debug`, because it must not be logged.
 struct DataKeyPair {
     arn: String,
     public: Blob,
@@ -224,7 +225,8 @@ pub(crate) async fn generate_random(
     }
     let length = input.number_of_bytes;
     let length = length.ok_or_else(|| invalid("NumberOfBytes is required."))?;
-    // The model constrains the number to between 1 and 1,024.
+    // The conversion cannot fail, because the API model limits the number of bytes to between 1 and
+    // 1,024.
     let length = usize::try_from(length).unwrap_or_default();
     Ok(GenerateRandomResponse {
         plaintext: Some(material::random(cx, length).into()),

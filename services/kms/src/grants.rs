@@ -21,9 +21,11 @@ use crate::model::{
 use crate::pages::{self, SHORT_LIST};
 use crate::usable_key::check_dry_run;
 
-/// "Grants per KMS key: 50,000". Hearth allows fewer, since each one is in the replicated state.
+/// The maximum number of grants per key. AWS allows more ("Grants per KMS key: 50,000"), but in
+/// Hearth each grant takes space in the replicated state.
 const GRANTS_MAX: u32 = 1_000;
-/// The operations with an encryption context. Constraints on it apply only to these.
+/// The operations that take an encryption context. A grant's constraints on the encryption context
+/// apply only to these operations.
 const WITH_CONTEXT: [&str; 8] = [
     "Decrypt",
     "Encrypt",
@@ -276,9 +278,9 @@ fn holds(limits: &GrantConstraints, context: &EncryptionContext) -> bool {
         && whole.is_none_or(|pairs| pairs == context)
 }
 
-/// Whether the permission of a grant is enough to create another grant. "The grantee principal can
-/// only create grants that allow some or all of the operations in the parent grant." The
-/// constraints "must be at least as strict".
+/// Whether the grant `parent` allows its grantee to create a grant with these operations and
+/// constraints. "The grantee principal can only create grants that allow some or all of the
+/// operations in the parent grant." The constraints "must be at least as strict".
 fn is_within(parent: &GrantTerms, (operations, limits): &(Vec<String>, GrantConstraints)) -> bool {
     let (whole, none) = (
         limits.encryption_context_equals.as_ref(),
@@ -295,8 +297,8 @@ fn is_within(parent: &GrantTerms, (operations, limits): &(Vec<String>, GrantCons
         && parent.constraints.as_ref().is_none_or(is_strict)
 }
 
-/// Returns a key's policy with a statement for each grant that allows an operation. So an explicit
-/// deny in any policy overrides the grants.
+/// Returns a key's policy, extended by one statement for each grant that allows the operation.
+/// Grants are evaluated as policy statements so that an explicit deny in any policy overrides them.
 pub(crate) async fn with_grants(
     needed: &RequiredPermission,
     policy: &Policy,
@@ -312,7 +314,7 @@ pub(crate) async fn with_grants(
         };
         let is_let = is_held && terms.operations.iter().any(|one| one == operation);
         let is_retired = operation == "RetireGrant";
-        // "It does not apply to RetireGrant operation."
+        // AWS on a grant's source ARN constraint: "It does not apply to RetireGrant operation."
         let source = limits.source_arn.filter(|_| !is_retired);
         let grantee = Some(terms.grantee).filter(|_| is_let);
         for principal in [grantee, terms.retiree.filter(|_| is_retired)] {

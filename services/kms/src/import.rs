@@ -1,7 +1,8 @@
-//! Imported key material. A client wraps it with a public key that was generated for this import.
+//! Import of key material. The client encrypts (wraps) the material with the public key of a key
+//! pair that is generated for this import.
 //!
-//! The import token contains the private key of that pair, encrypted with a secret of the KMS key.
-//! So an import that never happens leaves nothing behind.
+//! The private key of that pair is not stored. It travels in the import token, encrypted with a
+//! secret of the KMS key, so an import that never happens leaves nothing behind.
 
 use hearth_aws_protocol::types::{Blob, Timestamp};
 use hearth_kit::{Context, Error, StoredDocument, timestamp};
@@ -20,7 +21,8 @@ use crate::rotation::{YEAR_DAYS, after_days};
 use crate::specs::{MaterialKind, Spec};
 use crate::{ciphertext, invalid, material, pairs, states, unsupported};
 
-/// The name of the secret that encrypts import tokens, stored alongside those of the key material.
+/// The name of the secret that encrypts import tokens. The secret is stored with the secret bytes
+/// of the key's material.
 pub(crate) const IMPORT_SECRET: &str = "import";
 /// The states in which material can be imported.
 const STATES: [KeyLifecycleState; 2] = [
@@ -33,7 +35,7 @@ const STATES: [KeyLifecycleState; 2] = [
 struct ImportTokenContent {
     /// The algorithm that wraps the material.
     algorithm: String,
-    /// The private key that unwraps it.
+    /// The private key that unwraps the imported material.
     private: Blob,
     valid_to_ms: u64,
 }
@@ -88,7 +90,7 @@ pub(crate) async fn get_parameters_for_import(
     })
 }
 
-/// Returns the secret bytes that a client wrapped for a key.
+/// Decrypts the key material that a client wrapped for an import.
 fn unwrap(
     found: &StoredDocument<Key>,
     now_ms: u64,
@@ -166,7 +168,8 @@ fn material_index(
             key.materials.push(KeyMaterial::current(id.to_owned()));
             return Ok(0);
         }
-        // The default for a key with material is to import the same material again.
+        // If the key already has material, a request reimports it by default. So unknown material
+        // is rejected, unless the request explicitly imports new material into a symmetric key.
         None if is_new != Some(true) || !key.spec.is_symmetric() => return Err(wrong()),
         None => {}
     }
@@ -255,7 +258,8 @@ pub(crate) async fn import_key_material(
     })
 }
 
-/// Deletes imported material: the named one, or the current one.
+/// Deletes imported key material: the material that the request names, or else the key's current
+/// material.
 pub(crate) async fn delete_imported_key_material(
     cx: &Context,
     input: DeleteImportedKeyMaterialRequest,

@@ -211,7 +211,7 @@ pub(crate) async fn list_keys(
     })
 }
 
-/// Returns the algorithms of a key, if it has the usage.
+/// Returns the algorithms that a key supports for `usage`. `None`: the key has a different usage.
 pub(crate) fn algorithms(key: &Key, usage: &str) -> Option<Vec<String>> {
     let algorithms = key.spec.algorithms(usage).filter(|_| key.usage == usage)?;
     Some(algorithms.iter().map(|&name| name.to_owned()).collect())
@@ -264,8 +264,8 @@ fn metadata(address: &KeyRef, key: &Key) -> KeyMetadata {
     }
 }
 
-/// Returns the regions of a multi-Region key. A cluster has one region, so the key is the primary
-/// one and has no replicas.
+/// Returns the multi-Region configuration of a key. A cluster has only one region, so the key is
+/// the primary key and has no replicas.
 fn primary(address: &KeyRef) -> MultiRegionConfiguration {
     MultiRegionConfiguration {
         multi_region_key_type: Some("PRIMARY".to_owned()),

@@ -38,7 +38,7 @@ use hearth_kit::{Error, Service};
 pub use crate::address::{KeyStatus, key_status};
 use crate::model::codes;
 
-/// The API as AWS's model describes it.
+/// The service's API model from AWS, which defines its operations and their inputs and outputs.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));
 
 /// Returns the service with its operations and their handlers.

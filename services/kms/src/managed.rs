@@ -1,5 +1,5 @@
-//! The keys of AWS's services. Each has an alias such as `alias/aws/ssm`, and is created on first
-//! use of that alias.
+//! AWS managed keys, which belong to AWS services. Each has an alias such as `alias/aws/ssm`, and
+//! is created on the first use of that alias.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::rotation::{self, YEAR_DAYS};
 use crate::specs::{ENCRYPT, Spec};
 
 const PREFIX: &str = "alias/aws/";
-/// The services with a key of their own.
+/// The services that have an AWS managed key.
 const SERVICES: [&str; 20] = [
     "acm",
     "backup",
@@ -35,14 +35,14 @@ const SERVICES: [&str; 20] = [
     "xray",
 ];
 
-/// Returns the service of an alias.
+/// Returns the service that an AWS managed alias belongs to, such as `ssm` for `alias/aws/ssm`.
 pub(crate) fn service(alias: &str) -> Option<&'static str> {
     let name = alias.strip_prefix(PREFIX)?;
     SERVICES.into_iter().find(|service| *service == name)
 }
 
-/// Returns AWS's policy for such a key: the service uses it for callers, who can only see its
-/// metadata.
+/// Returns the key policy of an AWS managed key. It lets the service use the key on behalf of
+/// callers, while the callers themselves can only read its metadata.
 fn policy(cx: &Context, service: &str) -> String {
     let (region, account) = (&cx.region, cx.account().as_str());
     let allow = |sid: &str, principal: &str, actions: &[&str]| {
@@ -78,7 +78,8 @@ fn policy(cx: &Context, service: &str) -> String {
 /// Creates the key of a service with its alias, and returns the key's id.
 pub(crate) async fn create(home: &Context, service: &str) -> Result<String, Error> {
     let name = format!("{PREFIX}{service}");
-    // The key is kept even if the operation that first used it is rolled back.
+    // Create the key outside the caller's journal, so that the key is kept even if the operation
+    // that first used it is rolled back.
     let home = &Context {
         journal: None,
         ..home.clone()

@@ -1,4 +1,4 @@
-//! New key material, and the threads for work with private keys.
+//! Generates key material, and runs slow private key operations on blocking threads.
 
 use std::sync::{Arc, LazyLock};
 
@@ -18,7 +18,8 @@ pub(crate) const SYMMETRIC_LEN: usize = 32;
 /// seconds.
 const RSA_AT_ONCE: usize = 4;
 
-/// Counts the RSA key pairs being generated: each holds a clone.
+/// Counts the RSA key pairs that are being generated. Each generation holds a clone of this `Arc`,
+/// so the reference count is the counter.
 static RSA: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
 
 /// Returns random bytes.
@@ -38,7 +39,8 @@ pub(crate) async fn on_thread<T: Send + 'static>(
 /// Generates a key pair.
 pub(crate) async fn pair(kind: MaterialKind) -> Result<DerKeyPair, Error> {
     let place = matches!(kind, MaterialKind::Rsa(_)).then(|| Arc::clone(&RSA));
-    // The static itself and this request hold two of the clones.
+    // The reference count includes this request's clone and the static `RSA` itself, hence the `+
+    // 1`.
     let is_full = |place: &Arc<()>| Arc::strong_count(place) > RSA_AT_ONCE + 1;
     if place.as_ref().is_some_and(is_full) {
         let text = "You have exceeded the rate at which you may call KMS. Reduce the frequency of \

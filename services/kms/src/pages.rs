@@ -1,4 +1,4 @@
-//! Pages of lists. AWS calls their tokens markers.
+//! Pagination of KMS's lists. KMS calls a pagination token a marker.
 
 use hearth_kit::{Error, page};
 
@@ -9,7 +9,7 @@ pub(crate) const LIST: usize = 100;
 /// The default page size for grants and tags.
 pub(crate) const SHORT_LIST: usize = 50;
 
-/// Returns the name in a marker.
+/// Decodes a marker to the name after which the next page starts.
 pub(crate) fn after(marker: Option<&str>) -> Result<Option<String>, Error> {
     let Some(marker) = marker else {
         return Ok(None);
@@ -20,13 +20,14 @@ pub(crate) fn after(marker: Option<&str>) -> Result<Option<String>, Error> {
         .ok_or_else(|| Error::new(codes::INVALID_MARKER, "The marker is invalid."))
 }
 
-/// Returns the limit of a page, which the model constrains to between 1 and 1,000.
+/// Returns the page size that a request asks for, or `default`. The API model limits the size to
+/// between 1 and 1,000.
 pub(crate) fn limit(limit: Option<i32>, default: usize) -> usize {
     limit.map_or(default, |limit| usize::try_from(limit).unwrap_or(default))
 }
 
-/// Returns a page of a list in memory, and the marker of the next page. The name of an item is its
-/// key in the marker.
+/// Extracts one page from a complete list, and returns it with the marker of the next page. `name`
+/// returns the name by which a marker identifies an item.
 pub(crate) fn cut<T>(
     mut items: Vec<T>,
     name: impl Fn(&T) -> Option<&str>,

@@ -1,5 +1,6 @@
-//! Key pairs, in DER: PKCS #8 for private keys, X.509 for public ones. The library generates the
-//! random numbers for RSA and ECDSA itself, since it accepts no external source.
+//! Operations on asymmetric key pairs. Keys are encoded in DER: PKCS #8 for private keys, X.509 for
+//! public keys. The cryptography library generates the random numbers for RSA and ECDSA itself,
+//! because it accepts no external source of randomness.
 
 use aws_lc_rs::agreement;
 use aws_lc_rs::digest::{self, Digest};
@@ -23,7 +24,7 @@ pub(crate) struct DerKeyPair {
     pub(crate) public: Vec<u8>,
 }
 
-/// The part of a message that is signed.
+/// The input of a signature algorithm: a message's digest, or the whole message.
 pub(crate) enum SigningInput {
     /// The digest, for RSA and elliptic curves.
     Digest(Digest),
@@ -212,7 +213,8 @@ pub(crate) fn is_valid_signature(
     verified.is_ok()
 }
 
-/// Returns the secret that a private key shares with the public key of another pair.
+/// Performs a key agreement: returns the shared secret of a private key and another party's public
+/// key.
 pub(crate) fn agree(
     kind: MaterialKind,
     private: &[u8],
@@ -272,8 +274,9 @@ pub(crate) fn decrypt(
     Ok(plaintext)
 }
 
-/// Unwraps key material that a client wrapped with the public key of an import. With an algorithm
-/// `RSA_AES_KEY_WRAP`, the public key wraps an AES key, and that one wraps the material.
+/// Unwraps key material that a client wrapped with the public key of an import. With the
+/// `RSA_AES_KEY_WRAP` algorithms, the public key wraps an AES key, and the AES key wraps the
+/// material.
 pub(crate) fn unwrap(
     algorithm: &str,
     private: &[u8],

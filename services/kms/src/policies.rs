@@ -41,8 +41,8 @@ pub(crate) fn default(account: &AccountId) -> String {
     )
 }
 
-/// Checks a policy that a user wrote for a key. It must let the caller change it again, unless the
-/// caller bypasses this check.
+/// Validates a key policy that a user wrote. Unless the caller bypasses the lockout safety check,
+/// the policy must allow the caller to change the policy again.
 pub(crate) fn check(address: &KeyRef, text: &str, is_bypassed: bool) -> Result<(), Error> {
     let malformed = |text: &str| Error::new(codes::MALFORMED_POLICY_DOCUMENT, text);
     let arn = address.arn();
@@ -76,7 +76,8 @@ fn check_name(name: Option<&str>) -> Result<(), Error> {
 pub(crate) async fn put_key_policy(cx: &Context, input: PutKeyPolicyRequest) -> Result<(), Error> {
     check_name(input.policy_name.as_deref())?;
     let mut address = KeyRef::resolve_in_account(cx, &input.key_id).await?;
-    // The policy must allow the caller itself, not just the account, to change it.
+    // Use the caller's context for the lockout safety check, because the policy must allow the
+    // caller itself, not just the account, to change it.
     address.home = cx.clone();
     let policy = input.policy;
     let is_bypassed = input.bypass_policy_lockout_safety_check == Some(true);

@@ -166,7 +166,8 @@ pub(crate) async fn derive_shared_secret(
     check_dry_run(input.dry_run)?;
     let other = input.public_key;
     let secret = pairs::agree(key.kind(), &key.current_secret()?, &other);
-    // AWS returns no message for a public key that is not on the same curve.
+    // If the other public key is not on this key's curve, the error has an empty message, as on
+    // AWS.
     let secret = secret.map_err(|_| invalid(""))?;
     let is_external = key.found.value.is_external;
     let origin = if is_external { "EXTERNAL" } else { "AWS_KMS" };

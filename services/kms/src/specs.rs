@@ -1,4 +1,5 @@
-//! The table of key specs: the usages of each one, and the algorithms of each usage.
+//! The table of key specs: the key usages that each spec supports, and the algorithms of each
+//! usage.
 
 use aws_lc_rs::rsa::KeySize;
 use serde::{Deserialize, Serialize};
@@ -34,9 +35,9 @@ pub(crate) enum MlDsa {
 /// The kind of a key's material.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MaterialKind {
-    /// 32 bytes for AES.
+    /// A 32-byte AES key.
     Symmetric,
-    /// This many bytes for HMAC.
+    /// An HMAC key, with its length in bytes.
     Hmac(usize),
     Rsa(KeySize),
     Curve(Curve),
@@ -62,7 +63,7 @@ const RSA: &[UsageAlgorithms] = &[
 ];
 const ML_DSA: &[UsageAlgorithms] = &[(SIGN, &["ML_DSA_SHAKE_256"])];
 
-/// A row of the table.
+/// One row of the table of key specs.
 #[derive(Debug)]
 struct SpecRow {
     name: &'static str,
@@ -172,8 +173,8 @@ impl Spec {
         self.0.kind
     }
 
-    /// Whether the keys are symmetric and encrypt. Only these have rotation, data keys and an
-    /// encryption context.
+    /// Whether this is the spec of symmetric encryption keys. Only those keys support rotation,
+    /// data keys and an encryption context.
     pub(crate) fn is_symmetric(self) -> bool {
         self.kind() == MaterialKind::Symmetric
     }

@@ -14,7 +14,7 @@ use crate::model::{
 use crate::pages::SHORT_LIST;
 use crate::{invalid, pages, rotation};
 
-/// The default waiting period.
+/// The default waiting period before a key is deleted, in days.
 const WINDOW_DAYS: i32 = 30;
 /// The number of documents that one transaction deletes.
 const DELETED_AT_ONCE: usize = 50;
@@ -156,14 +156,15 @@ pub(crate) async fn keep_up(cx: &Context) -> Result<(), Error> {
             let work = |found: &mut StoredDocument<Key>| rotation::maintain_key(cx, found);
             cx.update(&id, work).await.map(drop)
         };
-        // A key that fails does not delay the others.
+        // Remember the first error and continue, so that a failure on one key does not delay the
+        // maintenance of the others.
         completed = completed.and(done);
     }
     completed
 }
 
 /// Deletes a key "and all KMS data associated with it, including all aliases that refer to it". If
-/// something has changed meanwhile, the key stays until the next run.
+/// one of these documents changes concurrently, the key stays until the next maintenance run.
 async fn purge(cx: &Context, id: &str) -> Result<(), Error> {
     let key = cx.get::<Key>(id).await?;
     let now_ms = cx.platform.unix_ms();

@@ -19,7 +19,7 @@ mod permissions;
 
 const START_MS: u64 = 1_768_464_000_000;
 
-/// The service, and a caller of it.
+/// A test client: the KMS service together with the caller that sends requests to it.
 struct Client {
     service: Service,
     memory: Arc<InMemoryPlatform>,
@@ -105,7 +105,7 @@ impl Client {
     }
 }
 
-/// IAM's rules, as gateways apply them.
+/// A test authorizer that evaluates IAM policies as gateways do.
 struct Policies {
     directory: Directory,
     caller: Caller,
@@ -342,7 +342,8 @@ fn imported_material_can_be_deleted_imported_again_and_replaced() {
     let second = import(&client, &id, 2, "NEW_KEY_MATERIAL").unwrap();
     let third = import(&client, &id, 3, "NEW_KEY_MATERIAL").unwrap_err();
     assert!(third.contains("is pending rotation."), "{third}");
-    // Nothing is left of material that no rotation used, so other material can be imported.
+    // Deleting material that is still pending rotation removes it completely, so different material
+    // can be imported in its place.
     let unused = json!({"KeyId": id, "KeyMaterialId": second["KeyMaterialId"]});
     client.ok("DeleteImportedKeyMaterial", unused);
     client.rejected("RotateKeyOnDemand", json!({"KeyId": id}));

@@ -26,8 +26,8 @@ pub(crate) fn invalid_ciphertext() -> Error {
     Error::new(codes::INVALID_CIPHERTEXT, "")
 }
 
-/// Returns the error about the key that a ciphertext names. A missing key looks like another
-/// account's key.
+/// Replaces a not-found error for the key that a ciphertext names with an access-denied error, so
+/// that a missing key cannot be told apart from another account's key.
 pub(crate) fn hide_missing_key(error: Error) -> Error {
     if error.code() == codes::NOT_FOUND {
         Error::access_denied(
@@ -39,7 +39,8 @@ pub(crate) fn hide_missing_key(error: Error) -> Error {
     }
 }
 
-/// Rejects a dry run. AWS responds to it with an error.
+/// Returns an error if the request is a dry run, because AWS reports even a successful dry run as
+/// an error.
 pub(crate) fn check_dry_run(dry_run: Option<bool>) -> Result<(), Error> {
     match dry_run {
         Some(true) => {
@@ -55,7 +56,7 @@ pub(crate) fn ignores_ciphertext(dry_run: Option<bool>, modifiers: &[String]) ->
     dry_run == Some(true) && modifiers.iter().any(|one| one == "IGNORE_CIPHERTEXT")
 }
 
-/// Rejects requests whose response is meant only for an enclave.
+/// Rejects a request with a `Recipient`, whose response would have to be encrypted for an enclave.
 pub(crate) fn check_recipient(recipient: Option<&RecipientInfo>) -> Result<(), Error> {
     match recipient {
         None => Ok(()),
@@ -200,8 +201,8 @@ pub(crate) struct DecryptOutput {
     pub(crate) material_id: Option<String>,
 }
 
-/// Returns a reference to the key that a ciphertext is decrypted with. Only the blobs of symmetric
-/// keys name it.
+/// Returns a reference to the key that decrypts a ciphertext. Only ciphertexts of symmetric keys
+/// name their key, so for other ciphertexts the request must name it.
 pub(crate) async fn source(
     cx: &Context,
     key_id: Option<&str>,

@@ -32,7 +32,8 @@ pub(super) async fn create(
         description: input.description.unwrap_or_default(),
         weights: weights(cx, &function, input.routing_config)?,
     };
-    // The error for a missing function names the version, too.
+    // Include the alias's target version in the reference, so that the error for a missing function
+    // names the version too.
     let named = FunctionRef {
         qualifier: target.parse().ok().map(Qualifier::Version),
         ..function
@@ -151,8 +152,8 @@ fn document(function: &Function, name: &str, alias: &Alias, region: &str) -> Ali
     }
 }
 
-/// Parses a version. The model allows strings that are not valid versions, and these count as
-/// nonexistent.
+/// Parses a function version. The API model allows strings that are not valid versions, and those
+/// are reported as nonexistent versions.
 fn version(cx: &Context, function: &FunctionRef, text: &str) -> Result<Version, ApiError> {
     text.parse().map_err(|_| {
         let arn = function_arn(&cx.region, &function.account, &function.name);

@@ -1,5 +1,5 @@
-//! Shared helpers for the handlers of resources that belong to a function. These handlers name a
-//! function and request a change to it.
+//! Shared helpers for the handlers of resources that belong to a function. Each such handler asks
+//! the controllers to change the function that the request names.
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::attached::FunctionSettingsChange;
@@ -16,7 +16,8 @@ use crate::control::{control_function, read};
 use crate::names::owned;
 use crate::part::lambda;
 
-/// Applies a change to a function's resource. A 404 names the function as the request did.
+/// Applies a change to a resource of a function. If the function does not exist, the 404 error
+/// names it in the same form as the request.
 pub(super) async fn change(
     cx: &Context,
     function: &FunctionRef,
@@ -26,7 +27,7 @@ pub(super) async fn change(
     change_with(cx, function, change, plan).await
 }
 
-/// The same, provided that a transaction's conditions hold.
+/// Like `change`, but applies the change only if the conditions of the transaction `plan` hold.
 pub(super) async fn change_with(
     cx: &Context,
     function: &FunctionRef,
@@ -42,14 +43,15 @@ pub(super) async fn change_with(
     control_function(cx, &with_documents(request, plan), function).await
 }
 
-/// Rejects a feature that a function with tenant isolation cannot have. If the function does not
-/// exist, the next step reports it.
+/// Rejects the feature `what` if the function has tenant isolation, which does not support it. A
+/// missing function is not an error here, because the caller's next step reports it.
 pub(super) async fn check_shared(
     cx: &Context,
     function: &FunctionRef,
     what: &str,
 ) -> Result<(), ApiError> {
-    // Either all versions of a function isolate tenants, or none does.
+    // The qualifier can be ignored, because either all versions of a function isolate tenants, or
+    // none does.
     let function = FunctionRef {
         qualifier: None,
         ..function.clone()
@@ -64,7 +66,7 @@ pub(super) async fn check_shared(
     tenant::check_shared(isolates, what).map_err(api_error)
 }
 
-/// Returns the function. `missing` is AWS's 404 if it does not exist.
+/// Reads a function. If it does not exist, returns a 404 error with the message `missing`.
 pub(super) async fn read_or(
     cx: &Context,
     function: &FunctionRef,
@@ -74,8 +76,8 @@ pub(super) async fn read_or(
     found.map_err(|error| if_missing(cx, function, error, missing))
 }
 
-/// Returns the error. If the function does not exist, the error has AWS's own message for the
-/// operation.
+/// If `error` says that the function was not found, replaces its message with `missing`, which is
+/// AWS's message for the operation. Other errors are returned unchanged.
 pub(super) fn if_missing(
     cx: &Context,
     function: &FunctionRef,

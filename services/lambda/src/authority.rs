@@ -1,6 +1,6 @@
-//! Authorization of Lambda operations. The account itself may do everything. For users and sessions
-//! of roles, their policies must allow the action on the ARN of the operation's resource. A
-//! function of another account must allow the operation by its own policy.
+//! Authorization of Lambda operations. The account's root user may do everything. Users and role
+//! sessions need an IAM policy that allows the action on the ARN of the operation's resource. For a
+//! function of another account, the function's resource policy must allow the operation.
 
 use std::sync::Arc;
 
@@ -20,8 +20,8 @@ use crate::conditions;
 use crate::errors::api_error;
 use crate::part::lambda;
 
-/// The operations, besides invocations, that a function's policy may allow to other accounts:
-/// "Cross-account APIs" of Lambda's guide.
+/// The operations, besides invocations, that a function's resource policy can allow to other
+/// accounts. Source: "Cross-account APIs" in Lambda's guide.
 const FOR_OTHERS: [&str; 17] = [
     "CreateAlias",
     "DeleteAlias",
@@ -58,8 +58,8 @@ pub(crate) fn authorize<'a>(
             .ok()
             .flatten()
             .filter(|function| function.account != scope.account);
-        // The policy of a new function may not have arrived yet. It governs access by services and
-        // other accounts.
+        // Load the function first, because a new function may not be in this gateway's catalog yet,
+        // and its resource policy decides access by services and other accounts.
         if let Identity::Service { .. } = &cx.caller.identity
             && let Ok(Some(function)) = named_function(&scope, members)
         {
@@ -67,8 +67,8 @@ pub(crate) fn authorize<'a>(
         } else if let Some(function) = &foreign {
             load_into_catalog(cx, function).await?;
         }
-        // An invalid function name gets the same error as for the account itself. The error does
-        // not show which functions exist.
+        // For an invalid function name, return the same validation error that the root user would
+        // get. That is safe because the error does not reveal which functions exist.
         let function = target_function(&scope, operation.name, members).or_else(|error| {
             crate::check(operation, input)?;
             Err(api_error(error))
@@ -91,8 +91,8 @@ fn is_invocation(operation: &str) -> bool {
     )
 }
 
-/// Looks up a function that is not in the catalog yet, so that its policy is known when it is
-/// checked. A missing function has none.
+/// Loads a function into this gateway's catalog if it is not there yet, so that its resource policy
+/// is available for authorization. A function that does not exist has no policy.
 async fn load_into_catalog(cx: &Context, function: &FunctionRef) -> Result<(), ApiError> {
     let lambda = lambda(cx);
     match lambda.functions.lookups.find(function, lambda.now()).await {
@@ -159,7 +159,8 @@ fn function_policy_allows(
     action: &str,
     context: &[(&str, &str)],
 ) -> bool {
-    // For all operations but invocations, `$LATEST` is the function itself.
+    // Drop the qualifier `$LATEST`, because all operations except invocations treat it as the
+    // unqualified function.
     let qualifier = function.qualifier.clone();
     let function = FunctionRef {
         qualifier: qualifier.filter(|qualifier| *qualifier != LATEST),
@@ -184,8 +185,8 @@ pub(crate) fn denied(caller: &str, region: &str, function: &FunctionRef, action:
     ))
 }
 
-/// Checks that a caller may see a function's tags, along with the function: "only if you have
-/// explicit allow permissions for lambda:ListTags".
+/// Checks that a caller may see a function's tags in the response that describes the function. AWS
+/// returns them "only if you have explicit allow permissions for lambda:ListTags".
 pub(crate) fn check_tags(cx: &Context, function: &FunctionRef) -> Result<(), ApiError> {
     let action = "ListTags";
     // Tags belong to the function, not to a version.
@@ -211,8 +212,8 @@ pub(crate) fn check_tags(cx: &Context, function: &FunctionRef) -> Result<(), Api
     })
 }
 
-/// Whether a new resource will have tags: "Grant this permission to anyone who needs to call
-/// `TagResource` or perform a tag on create."
+/// Whether a request creates a resource with tags, which needs the tagging permission too: "Grant
+/// this permission to anyone who needs to call `TagResource` or perform a tag on create."
 fn is_tagged(operation: &str, members: &Members) -> bool {
     let tags = members.get("Tags").and_then(Value::as_object);
     operation.starts_with("Create") && tags.is_some_and(|tags| !tags.is_empty())
@@ -237,7 +238,8 @@ fn passed_resources(members: &Members) -> impl Iterator<Item = (&'static str, St
 
 type Members = serde_json::Map<String, Value>;
 
-/// Returns the action of an operation. Some operations have the action of another one.
+/// Returns the IAM action that authorizes an operation. Some operations share the action of another
+/// operation.
 fn action(operation: &str) -> &str {
     match operation {
         "GetLayerVersionByArn" => "GetLayerVersion",
@@ -250,8 +252,9 @@ fn text<'m>(members: &'m Members, name: &str) -> Option<&'m str> {
     members.get(name).and_then(Value::as_str)
 }
 
-/// Returns the function that a request names by its name, or by the ARN of a resource with tags or
-/// a policy. An ARN may also name another kind of resource.
+/// Returns the function that a request names, either by the function name member or by the resource
+/// ARN of a tagging or policy operation. `None` if there is none, for example because that ARN
+/// names another kind of resource.
 fn named_function(scope: &NameScope, members: &Members) -> Result<Option<FunctionRef>, Error> {
     let qualifier = text(members, "Qualifier");
     let named = text(members, "FunctionName");
@@ -271,11 +274,13 @@ fn target_function(
     members: &Members,
 ) -> Result<Option<FunctionRef>, Error> {
     if operation.contains("EventSourceMapping") {
-        // These operations are about the mapping, or about no resource.
+        // Operations on event source mappings are authorized against the mapping or against no
+        // resource, never against the function.
         return Ok(None);
     }
     let mut function = named_function(scope, members)?;
-    // For all operations but invocations, `$LATEST` is the function itself.
+    // Drop the qualifier `$LATEST`, because all operations except invocations treat it as the
+    // unqualified function.
     if !is_invocation(operation)
         && let Some(function) = &mut function
         && function.qualifier == Some(LATEST)
@@ -311,22 +316,23 @@ fn resource(scope: &NameScope, function: Option<&FunctionRef>, members: &Members
     }
     if let Some(layer) = text(members, "LayerName") {
         let arn = named("layer", layer);
-        // The separate version member takes precedence over a version in the ARN.
+        // The request's `VersionNumber` takes precedence over a version in the layer's ARN.
         let version = members.get("VersionNumber").and_then(Value::as_u64);
         return match arn.parse::<LayerArn>() {
             Ok(layer) => LayerArn { version, ..layer }.to_string(),
             Err(_) => arn,
         };
     }
-    // A new capacity provider already has its name.
+    // A capacity provider's ARN is built from its name, so it is known even before the provider is
+    // created.
     if let Some(name) = text(members, "CapacityProviderName") {
         return named("capacity-provider", name);
     }
     text(members, "UUID").map_or_else(|| "*".to_owned(), |id| own("event-source-mapping", id))
 }
 
-/// Returns an ARN as handlers read it. All ARNs here are in the partition `aws`, even if the
-/// request has another partition.
+/// Normalizes an ARN in the same way as the handlers: the partition is always `aws`, even if the
+/// request names another one.
 fn normalize_arn(arn: &str) -> String {
     if let Ok(layer) = arn.parse::<LayerArn>() {
         return layer.to_string();

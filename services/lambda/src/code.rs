@@ -30,7 +30,8 @@ pub(super) async fn check(
 ) -> Result<CodeRef, ApiError> {
     let profiles = Arc::clone(&lambda(cx).code.profiles);
     let at = UnixTime::since_unix_epoch(Duration::from_millis(cx.platform.unix_ms()));
-    // This reads and hashes megabytes, which would delay other requests of this thread.
+    // Run this on a blocking thread, because reading and hashing megabytes would delay the other
+    // requests on this thread.
     let work = move || {
         let _permit = permit;
         examine(&zip, &profiles, at)
@@ -59,10 +60,11 @@ fn too_large() -> ApiError {
     )
 }
 
-/// Rejects an archive with too many entries before any entry is stored. `ZipArchive` holds all
-/// entries in memory, where each takes five times its bytes. If `ZipArchive` cannot read the last
-/// directory of an archive, it uses an earlier one. So this function reads the last directory to
-/// its end.
+/// Rejects a zip archive with too many entries before `ZipArchive` loads them, because it holds all
+/// entries in memory, each at five times its size in the file.
+///
+/// This function also reads the archive's last central directory to its end. If that directory were
+/// unreadable, `ZipArchive` would fall back to an earlier one, whose entries were not counted.
 fn check_directory(zip: &[u8]) -> Result<(), ApiError> {
     let directory = ZipIterable::try_new(Cursor::new(zip), Config::default());
     let mut directory = directory.map_err(|_| unreadable())?;
@@ -135,13 +137,15 @@ mod tests {
         }
     }
 
-    /// The directory itself is invalid, so a reader of the directory would report another error.
+    /// The test's central directory is invalid, so reading it would cause a different error. That
+    /// shows that the entry count is checked first.
     #[test]
     fn too_many_entries_are_rejected_by_their_number_alone() {
         let count = ZIP_ENTRIES_MAX as u64 + 1;
         let length = count * 46;
         let mut zip = vec![0_u8; usize::try_from(length).unwrap()];
-        // The end record of large archives, its locator, and the end record of all archives.
+        // Append the ZIP64 end of central directory record, its locator, and the classic end of
+        // central directory record.
         zip.extend(b"PK\x06\x06");
         zip.extend(44_u64.to_le_bytes());
         zip.extend([0; 12]);
@@ -156,7 +160,8 @@ mod tests {
         assert!(error.message().starts_with("Unzipped size"), "{error}");
     }
 
-    /// A reader that accepted another directory could accept any number of entries.
+    /// An archive whose last central directory is broken must be rejected. Falling back to an
+    /// earlier directory would bypass the limit on the number of entries.
     #[test]
     fn the_last_directory_of_an_archive_is_the_one_that_counts() {
         let mut zip = zip_with("main.py", b"x = 1").to_vec();

@@ -20,7 +20,8 @@ use crate::errors::too_busy;
 use crate::part::lambda;
 use crate::{ThrottleReason, codes};
 
-/// The maximum wait for a permit while other archives are being processed.
+/// How long a request waits for a permit to process its archive while other archives are being
+/// processed.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The members of a request that name the archive's source.
@@ -33,7 +34,7 @@ pub(super) struct ArchiveMembers {
 }
 
 impl ArchiveMembers {
-    /// Whether a member about S3 is present.
+    /// Whether the request has any of the members that locate an archive in S3.
     pub(super) fn is_on_s3(&self) -> bool {
         self.bucket.is_some() || self.key.is_some()
     }
@@ -56,8 +57,8 @@ impl ArchiveMembers {
     }
 }
 
-/// Checks the storage mode. A function has its own copy of its code, so changes in the bucket do
-/// not affect it.
+/// Checks the requested storage mode of the code. A function always gets its own copy of its code,
+/// so later changes in the S3 bucket do not affect it.
 pub(super) fn check_storage(mode: Option<&str>) -> Result<(), ApiError> {
     match mode {
         Some("REFERENCE") => Err(unsupported(
@@ -102,7 +103,8 @@ impl ArchiveSource {
             version: version.as_deref(),
         };
         check(cx, object).await?;
-        // Each archive takes as much memory as many requests.
+        // Limit the number of concurrent downloads, because one archive takes as much memory as
+        // many ordinary requests.
         let permit = tokio::time::timeout(PERMIT_TIMEOUT, lambda(cx).code.reads.acquire()).await;
         let _permit = permit.ok().and_then(Result::ok).ok_or_else(too_busy)?;
         let max_bytes = usize::try_from(UNZIPPED_MAX_BYTES).unwrap_or(usize::MAX);
@@ -133,8 +135,8 @@ async fn keep(cx: &Context, zip: Bytes, is_stored: bool) -> Result<CodeRef, ApiE
     Ok(checked)
 }
 
-/// Rejects an account that stores too much code in an hour. Otherwise the controllers' disks could
-/// fill with code that no quota counts.
+/// Counts the code that an account stores, and rejects the request if the account has stored too
+/// much within an hour. Otherwise the controllers' disks could fill with code that no quota counts.
 fn count(cx: &Context, bytes: u64) -> Result<(), ApiError> {
     let mut uploads = lambda(cx)
         .code
@@ -149,8 +151,9 @@ fn count(cx: &Context, bytes: u64) -> Result<(), ApiError> {
     })
 }
 
-/// Checks that the caller may read the object, which is read with the operator's key: the caller
-/// requests its first byte from S3. Unlike a HEAD, that needs the object's KMS key.
+/// Checks that the caller may read the S3 object, because the download itself uses the operator's
+/// credentials. The check requests the object's first byte as the caller. A HEAD request would not
+/// do, because it needs no permission on the object's KMS key.
 async fn check(cx: &Context, object: ObjectName<'_>) -> Result<(), ApiError> {
     if !lambda(cx).events.services.has(Service::S3) {
         let service = Service::S3;
@@ -172,7 +175,7 @@ async fn check(cx: &Context, object: ObjectName<'_>) -> Result<(), ApiError> {
     };
     let request = request.body(Bytes::new()).map_err(|_| no_key())?;
     match cx.platform.send(cx, "s3", request).await {
-        // The later request for the object itself reports the server's error messages.
+        // Other errors from the S3 server are reported later, by the download of the object.
         Ok(_) => Ok(()),
         Err(failure) if failure.status == 403 => {
             Err(denied(object, "AccessDenied", "Access Denied"))
@@ -202,7 +205,8 @@ fn denied(object: ObjectName<'_>, code: &str, message: &str) -> ApiError {
     ))
 }
 
-/// Returns AWS's messages where S3 itself reported the error.
+/// Translates a failure to read the archive from S3. Errors that S3 itself reported get the
+/// messages that AWS Lambda uses for them.
 fn translate_s3_error(error: ServiceError, object: ObjectName<'_>) -> ApiError {
     match &error {
         ServiceError::Rejected { code, message, .. } if code == "AccessDenied" => {

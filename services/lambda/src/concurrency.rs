@@ -47,10 +47,11 @@ pub(super) async fn get(
     })
 }
 
-/// Returns the function to change. A change rejects every qualifier, including `$LATEST`.
+/// Validates the function reference of a request that changes reserved concurrency. Every qualifier
+/// is rejected, including `$LATEST`.
 ///
-/// The returned qualifier is the one with which AWS reports a missing function: `$LATEST` for a
-/// change, none for a read.
+/// The returned reference has the qualifier `$LATEST`, because AWS includes it in the error for a
+/// missing function after a change, though not after a read.
 fn to_change(function: FunctionRef) -> Result<FunctionRef, ApiError> {
     if function.qualifier.is_some() {
         return Err(functions_only());

@@ -17,7 +17,7 @@ use crate::mapping::Mapping;
 use crate::names::resolve;
 use crate::part::lambda;
 
-/// The keys whose values are in the request.
+/// The IAM condition keys whose values come from request members.
 pub(crate) const KEYS: ConditionKeys = &[
     ("lambda:codesigningconfigarn", "CodeSigningConfigArn"),
     ("lambda:eventsourcetoken", ""),
@@ -30,7 +30,7 @@ pub(crate) const KEYS: ConditionKeys = &[
     ("lambda:subnetids", "VpcConfig.SubnetIds"),
 ];
 
-/// Returns the keys whose values are in stored documents.
+/// Returns the IAM condition keys whose values must be read from stored documents.
 pub(crate) async fn stored_keys(
     cx: &Context,
     operation: &str,
@@ -45,7 +45,7 @@ pub(crate) async fn stored_keys(
     let named = |name: &str| resolve(cx.account(), &cx.region, name, None).ok();
     if matches!(operation, "CreateFunction" | "UpdateFunctionConfiguration") {
         facts.declare("lambda:vpcids");
-        // All subnets of a function are in one VPC.
+        // The first subnet determines the VPC id, because all subnets of a function are in one VPC.
         let config = members.get("VpcConfig");
         if let Some(id) = config.and_then(|config| config["SubnetIds"][0].as_str())
             && let Some(subnet) = cx.get::<Subnet>(id).await?
@@ -72,8 +72,9 @@ pub(crate) async fn stored_keys(
     Ok(facts)
 }
 
-/// Returns the tags of a resource. Versions and aliases have those of their function. They come from
-/// the catalog, so invocations need no controller.
+/// Returns the tags of a resource. Versions and aliases have the tags of their function. A
+/// function's tags are read from the gateway's catalog, so that authorizing an invocation needs no
+/// request to a controller.
 pub(crate) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
     Box::pin(async move {
         match arn.type_and_id() {

@@ -1,5 +1,6 @@
-//! The translation of a request to a configuration: defaults, and checks beyond the model. Members
-//! without an effect yet are stored and returned.
+//! Translates a request to a function configuration: applies defaults, and runs the checks that the
+//! API model does not cover. Members that Hearth does not implement yet are only stored and
+//! returned.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +22,8 @@ use crate::{
     UpdateFunctionConfigurationRequest, codes,
 };
 
-/// The variables that the runtime sets. Source: "Defined runtime environment variables" of AWS's
-/// guide, the reserved ones.
+/// The reserved environment variables, which the runtime sets. Source: "Defined runtime environment
+/// variables" in AWS's guide.
 const RESERVED_VARIABLES: [&str; 18] = [
     "_HANDLER",
     "_X_AMZN_TRACE_ID",
@@ -44,20 +45,20 @@ const RESERVED_VARIABLES: [&str; 18] = [
     "LAMBDA_RUNTIME_DIR",
 ];
 
-/// The memory in MB of a function with a capacity provider that specifies no memory size. A
-/// function may have less here, which AWS rejects.
+/// The default memory size, in MB, of a function that has a capacity provider. Hearth accepts a
+/// smaller size for such a function, although AWS rejects it.
 const PROVIDER_MEMORY_MIB: u32 = 2_048;
-/// The values that AWS shows for a function with a capacity provider if the request did not set
-/// them.
+/// The default memory per vCPU, in GiB, that AWS shows for a function with a capacity provider.
 const GIB_PER_VCPU: f64 = 2.0;
 const CONCURRENCY_PER_ENVIRONMENT: i32 = 16;
 
-/// The key that is stored after an update that removed all variables. AWS then shows no
-/// environment. It shows an empty one for a function that was created with an empty one.
+/// The key of a marker that is stored when an update removes all environment variables. The marker
+/// is needed because AWS then omits the environment from responses, whereas it shows an empty
+/// environment for a function that was created with one.
 pub(super) const EMPTIED_ENVIRONMENT: &str = "Environment";
 
-/// The members of the model that are stored but have no effect, in the form in which requests send
-/// them.
+/// The configuration members that are stored and returned but have no effect in Hearth, in the form
+/// in which requests send them.
 #[derive(Default)]
 struct PassthroughMembers(BTreeMap<String, String>);
 
@@ -147,7 +148,8 @@ pub(super) fn from_create_request(
         config.architectures = architectures;
     }
     let mut logging = input.logging_config;
-    // The durable SDKs add the execution's ARN to log records, which needs the JSON format.
+    // Durable functions need the JSON log format, because the durable SDKs add the execution's ARN
+    // to log records.
     if input.durable_config.is_some() {
         let format = &mut logging.get_or_insert_default().log_format;
         format.get_or_insert_with(|| "JSON".to_owned());
@@ -292,7 +294,7 @@ fn check_runtime(runtime: Option<&str>) -> Result<(), ApiError> {
     }
 }
 
-/// The existence of the layers is checked later.
+/// Checks the number of a function's layers. Whether they exist is checked later.
 fn check_layers(layers: Option<&[String]>) -> Result<(), ApiError> {
     if layers.is_some_and(|layers| layers.len() > LAYERS_MAX) {
         return Err(ApiError::new(
@@ -303,9 +305,9 @@ fn check_layers(layers: Option<&[String]>) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Checks the target for failed events, which must be a queue or a topic. Failed events have no
-/// message group, and FIFO queues and topics accept no message without a group. Only the beginning
-/// of AWS's message is known.
+/// Checks the dead-letter target, which must be a standard queue or topic. FIFO queues and topics
+/// are rejected because they require a message group, which failed events do not have. Only the
+/// beginning of AWS's error message is known.
 fn check_dead_letter(config: Option<&DeadLetterConfig>) -> Result<(), ApiError> {
     let target = config.and_then(|config| config.target_arn.as_deref());
     // An empty ARN removes the target.
@@ -324,8 +326,8 @@ fn check_dead_letter(config: Option<&DeadLetterConfig>) -> Result<(), ApiError> 
     ))
 }
 
-/// Rejects members without which the function would behave differently. Such members cannot simply
-/// be stored and ignored.
+/// Rejects a request that sets one of these unsupported members. They cannot simply be stored and
+/// ignored, because the function would then behave differently than on AWS.
 fn check_managed(members: &[(&str, bool)]) -> Result<(), ApiError> {
     match members.iter().find(|(_, is_sent)| *is_sent) {
         Some((name, _)) => Err(unsupported(name)),
@@ -333,7 +335,8 @@ fn check_managed(members: &[(&str, bool)]) -> Result<(), ApiError> {
     }
 }
 
-/// Checks a timeout against the operator's limit, which is lower than the model's.
+/// Checks a function's timeout against the operator's limit, which is lower than the limit in the
+/// API model.
 pub(super) fn check_timeout(seconds: Option<i32>, max_s: u32) -> Result<(), ApiError> {
     match seconds.filter(|seconds| unsigned(*seconds) > max_s) {
         Some(seconds) => Err(at_most(seconds, "timeout", max_s)),
@@ -370,8 +373,8 @@ fn ephemeral_mib(storage: Option<EphemeralStorage>) -> Result<Option<u32>, ApiEr
     ))
 }
 
-/// Rejects a NUL in the strings that become arguments and variables of a process. The model allows
-/// it.
+/// Rejects a NUL character in the strings that become a process's arguments and environment
+/// variables. The API model allows NUL, but those cannot contain it.
 fn check_texts(handler: Option<&str>, image: Option<&ImageConfig>) -> Result<(), ApiError> {
     let lists = image.map(|image| [&image.command, &image.entry_point]);
     let listed = lists.into_iter().flatten().flatten().flatten();

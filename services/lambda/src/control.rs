@@ -13,9 +13,9 @@ use crate::errors::{self, api_error};
 use crate::names::owned;
 use crate::part::lambda;
 
-/// Runs an operation on the controllers. A function in the reply is in this gateway's catalog when
-/// this returns, so that a client reads its own writes here. `named` is the function that a 404
-/// names.
+/// Runs an operation on the controllers. If the reply contains a function, it is put into this
+/// gateway's catalog before this returns, so that a client of this gateway reads its own writes.
+/// `named` is the function to name in a 404 error.
 pub(crate) async fn control(
     cx: &Context,
     request: &ControlRequest,
@@ -28,7 +28,8 @@ pub(crate) async fn control(
         .execute(request)
         .await
         .map_err(|error| match error.code {
-            // The controllers know the function, but not the qualifier in the request.
+            // The controllers' message names the function without a qualifier, so rebuild the error
+            // with the qualifier from the request.
             ErrorCode::NotFound if error.message == unqualified_text(cx, named) => {
                 api_error(hearth_routing::not_found(named, &cx.region))
             }
@@ -53,7 +54,7 @@ fn unqualified_text(cx: &Context, function: &FunctionRef) -> String {
     hearth_routing::not_found(&function, &cx.region).message
 }
 
-/// Does the same as [`control`] for operations that return a function.
+/// Like [`control`], but for operations whose reply is a function.
 pub(crate) async fn control_function(
     cx: &Context,
     request: &ControlRequest,
@@ -66,8 +67,9 @@ pub(crate) async fn control_function(
 fn function_from_reply(reply: ControlReply) -> Result<Function, ApiError> {
     match reply {
         ControlReply::Function(function) => Ok(*function),
-        // An earlier request applied the change, but its response was lost. The function was
-        // deleted since. A 404 would mean that nothing was changed.
+        // An earlier attempt of this request applied the change, but its response was lost, and the
+        // function has been deleted since. Do not return a 404, because that would mean that
+        // nothing was changed.
         ControlReply::Done => Err(ApiError::new(
             codes::SERVICE,
             "The function was deleted in the meantime.",

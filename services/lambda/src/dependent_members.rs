@@ -38,8 +38,8 @@ pub(super) fn wants_snapshots(request: Option<&SnapStart>) -> bool {
     request.and_then(|s| s.apply_on.as_deref()) == Some("PublishedVersions")
 }
 
-/// Returns a function's VPC configuration with all its members, so that it serializes the same
-/// whether defaults were sent or not.
+/// Fills in the missing members of a function's VPC configuration, so that it serializes the same
+/// whether or not the request sent the default values.
 pub(super) fn network(config: VpcConfig) -> Value {
     json!({
         "SubnetIds": config.subnet_ids.unwrap_or_default(),
@@ -70,8 +70,8 @@ fn merged_network(had: VpcConfig, sent: VpcConfig) -> VpcConfig {
     }
 }
 
-/// Returns the logging configuration after an update. Members that were not sent stay as they are.
-/// Only the format JSON has levels, and an update that sends this format resets them.
+/// Merges an update into a logging configuration. Members that were not sent keep their values. Log
+/// levels exist only with the JSON format, and an update that sends that format resets them.
 fn merged_logging(had: LoggingConfig, sent: LoggingConfig) -> LoggingConfig {
     let begins_json = sent.log_format.as_deref() == Some("JSON");
     let log_format = sent.log_format.or(had.log_format);
@@ -145,8 +145,8 @@ pub(super) fn check(config: &FunctionConfig) -> Result<(), ApiError> {
     check_snap_start(config)
 }
 
-/// Checks the runtime of a function with snapshots. Only some runtimes can be notified of
-/// snapshots.
+/// Checks that the runtime of a function with SnapStart supports it. Only some runtimes can be
+/// notified of snapshots.
 fn check_snap_start(config: &FunctionConfig) -> Result<(), ApiError> {
     let request: Option<SnapStart> = member(&config.kept, SNAP_START);
     match config.runtime.as_deref() {

@@ -1,5 +1,5 @@
-//! Functions as AWS returns them. The absent members, the empty ones and those that are always
-//! present were recorded from AWS.
+//! Builds the function descriptions that responses contain. Which members are omitted, empty or
+//! always present follows responses recorded from AWS.
 
 use hearth_core::function::{
     CodeRef, ENVIRONMENT_IS_ENCRYPTED, Function, FunctionConfig, FunctionVersion, PackageType,
@@ -24,11 +24,13 @@ use crate::{
     TracingConfigResponse, VpcConfig, VpcConfigResponse,
 };
 
-/// "The function is being created." AWS also returns this message during an update.
+/// The status reason of a function that is being created. AWS returns the same text during an
+/// update.
 const IN_PROGRESS: &str = "The function is being created.";
 const IN_PROGRESS_CODE: &str = "Creating";
 
-/// Returns the document of `$LATEST`. `qualifier` is the requested one, and is shown in the ARN.
+/// Describes the `$LATEST` version of a function. The ARN in the description ends with `qualifier`,
+/// the qualifier that the request used.
 pub(super) fn configuration(
     function: &Function,
     region: &str,
@@ -49,7 +51,7 @@ pub(super) fn configuration(
     )
 }
 
-/// Returns the document of any version, with the version in its ARN.
+/// Describes any version of a function. The ARN in the description ends with that version.
 pub(super) fn version_document(
     function: &Function,
     version: Version,
@@ -59,8 +61,8 @@ pub(super) fn version_document(
     qualified_document(function, version, region, Some(&qualifier))
 }
 
-/// Returns the document of a version, with the requested qualifier in its ARN. A published version
-/// that does not exist is shown as `$LATEST`, so callers check first that it exists.
+/// Describes a version of a function, with the request's qualifier in the ARN. Callers must first
+/// check that a published version exists, because a missing one is described as `$LATEST`.
 pub(super) fn qualified_document(
     function: &Function,
     version: Version,
@@ -96,14 +98,14 @@ pub(super) fn qualified_document(
     if let Some(snap_start) = document.snap_start.as_mut().filter(|_| is_ready)
         && snap_start.apply_on.as_deref() == Some("PublishedVersions")
     {
-        // The version's sandboxes are prepared, as those of all versions are
+        // Report SnapStart as active, because Hearth prepares sandboxes for every version anyway
         // (docs/internals/adr/0016).
         snap_start.optimization_status = Some("On".to_owned());
     }
     document
 }
 
-/// Removes the members that a list does not have. "The ListFunctions operation returns a subset of
+/// Removes the members that function lists omit. "The ListFunctions operation returns a subset of
 /// the FunctionConfiguration fields."
 pub(super) fn to_list_item(document: FunctionConfiguration) -> FunctionConfiguration {
     FunctionConfiguration {
@@ -184,7 +186,8 @@ fn environment(config: &FunctionConfig) -> Option<EnvironmentResponse> {
 pub(super) fn image_location(uri: &str, digest: Digest) -> FunctionCodeLocation {
     let resolved = uri.parse::<Reference>().ok();
     FunctionCodeLocation {
-        // AWS has no other registry type.
+        // Report `ECR` for every registry, because AWS's API has no other repository type for
+        // images.
         repository_type: Some("ECR".to_owned()),
         image_uri: Some(uri.to_owned()),
         resolved_image_uri: resolved.map(|reference| reference.pinned(digest).to_string()),
@@ -265,8 +268,8 @@ pub(super) fn runtime_version(runtime: &str, region: &str) -> RuntimeVersionConf
     }
 }
 
-/// Returns the members that have no effect yet, as they were sent. Members that AWS always shows
-/// have AWS's defaults if they were not sent.
+/// Returns the configuration members that Hearth stores but does not implement yet, as they were
+/// sent. If a member that AWS always shows was not sent, it gets AWS's default.
 fn passthrough_members(config: &FunctionConfig, name: &str) -> FunctionConfiguration {
     let tracing: Option<TracingConfig> = member(config, "TracingConfig");
     let mode = tracing
@@ -296,13 +299,13 @@ fn passthrough_members(config: &FunctionConfig, name: &str) -> FunctionConfigura
     }
 }
 
-/// Returns the ARN of the key of the environment variables.
+/// Returns the ARN of the KMS key that is configured for the function's environment variables.
 pub(super) fn key(config: &FunctionConfig) -> Option<String> {
     member(config, "KMSKeyArn").filter(|arn: &String| !arn.is_empty())
 }
 
-/// Returns a pass-through member, which was validated when it was sent. A member that cannot be
-/// read counts as not sent.
+/// Parses a configuration member that is stored without effect. It was validated when it was sent,
+/// so a value that fails to parse is treated as not sent.
 fn member<T: DeserializeOwned>(config: &FunctionConfig, name: &str) -> Option<T> {
     hearth_core::json::from_str(config.kept.get(name)?).ok()
 }

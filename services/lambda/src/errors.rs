@@ -9,7 +9,8 @@ use hearth_routing::InvokeError;
 
 use crate::codes;
 
-/// The time after which a client may retry if the cluster cannot serve it now.
+/// The number of seconds after which a client is told to retry if the cluster cannot serve its
+/// request now.
 const RETRY_AFTER_S: u32 = 1;
 
 /// The messages of `InvalidParameterValueException` that AWS sends without a `Type`.
@@ -20,8 +21,8 @@ const UNTYPED: [&str; 4] = [
     "$LATEST is not supported for an alias",
 ];
 
-/// The controllers' message about a function that is being created. AWS uses this message for
-/// invocations.
+/// The error message with which the controllers reject a request for a function that is still being
+/// created. AWS uses the same message for invocations.
 const PENDING: &str = "The operation cannot be performed at this time. The function is currently in the following state: Pending";
 
 /// Returns the error for a part of an operation that Hearth does not support yet.
@@ -29,7 +30,7 @@ pub fn unsupported(what: &str) -> ApiError {
     ApiError::not_implemented(format!("Hearth does not implement {what} yet."))
 }
 
-/// Translates an error of the core to AWS's.
+/// Translates an error from Hearth's core to the corresponding AWS error.
 pub fn api_error(error: Error) -> ApiError {
     let Error {
         code,
@@ -89,9 +90,10 @@ pub(super) fn from_kit_error(error: ApiError) -> ApiError {
     error_code.with_source(error)
 }
 
-/// Returns the error for an update or publication while the function is being created, with AWS's
-/// message. Tools match on it to know that they may retry. The controllers' own message cannot
-/// change: they store their rejections, and controllers of two releases must store the same.
+/// Translates the error for updating or publishing a function that is still being created to AWS's
+/// message, which tools match on to decide whether to retry. The controllers cannot return that
+/// message themselves, because they store their rejections, and controllers of different releases
+/// must store identical ones.
 pub(super) fn translate_update_error(request: &ControlRequest, arn: &str, error: Error) -> Error {
     let request = match request {
         ControlRequest::WithDocuments { first, .. } => first,
@@ -130,7 +132,7 @@ fn throttled(reason: &str) -> ApiError {
     crate::throttled(known.unwrap_or(Reason::ConcurrentInvocationLimitExceeded))
 }
 
-/// Returns AWS's error for an invocation without an outcome.
+/// Returns AWS's error for an invocation that failed without producing a function result.
 pub fn invoke_error(error: InvokeError, arn: &str) -> ApiError {
     match error {
         InvokeError::Throttled { reason } => throttled(&reason),
@@ -167,8 +169,8 @@ pub fn invoke_error(error: InvokeError, arn: &str) -> ApiError {
     }
 }
 
-/// Returns the error for a request above the limits. A flood of requests is rejected before it
-/// costs anything.
+/// Returns the error for a request that exceeds the gateway's load limits. Rejecting such requests
+/// early keeps a flood of them from consuming resources.
 pub fn too_busy() -> ApiError {
     ApiError::service_unavailable("Too many requests are in flight. Try again.").with_retry_after(1)
 }

@@ -178,8 +178,8 @@ fn members(
         .as_ref()
         .and_then(Destinations::fifo_destination)
     {
-        // AWS does not send to FIFO queues and topics either ("a standard SQS queue", "a standard
-        // SNS topic"). AWS's message for this error is not known.
+        // Reject FIFO queues and topics as destinations, as AWS does ("a standard SQS queue", "a
+        // standard SNS topic"). AWS's message for this error is not known.
         return Err(ApiError::new(
             codes::INVALID_PARAMETER_VALUE,
             format!("The destination {arn} is of the kind FIFO, which cannot be a destination."),

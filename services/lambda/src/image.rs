@@ -1,5 +1,5 @@
-//! Container images as code. A reference is resolved once, here, and the function keeps the image
-//! that was found. The workers pull the images.
+//! Container images as function code. This module resolves an image reference once, and the
+//! function keeps using the image that was found. The workers pull the images.
 
 use std::time::Duration;
 
@@ -12,10 +12,11 @@ use hearth_oci_registry::RegistryError;
 use crate::codes;
 use crate::part::lambda;
 
-/// The timeout for resolving a reference. It is shorter than client timeouts.
+/// The timeout for resolving an image reference at its registry. It is shorter than the timeouts of
+/// clients, so that they receive the error.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Returns the code that a reference names now.
+/// Resolves an image reference to the image that it names at this moment.
 pub(super) async fn resolve(
     cx: &Context,
     uri: &str,
@@ -50,7 +51,8 @@ pub(super) async fn resolve(
     })
 }
 
-/// Returns the error with AWS's message. The part in brackets has details that AWS does not report.
+/// Translates a registry error to AWS's message. Details that AWS does not report are appended in
+/// brackets.
 fn translate_registry_error(uri: &str, error: RegistryError) -> ApiError {
     tracing::info!(%uri, %error, "an image was rejected");
     match &error {

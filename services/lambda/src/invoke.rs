@@ -35,7 +35,7 @@ use crate::{
 
 /// The IAM action of an invocation.
 const ACTION: &str = "lambda:InvokeFunction";
-/// The status of an accepted event.
+/// The HTTP status of an asynchronous invocation that was accepted.
 const ACCEPTED: i32 = 202;
 /// The status of a dry-run invocation.
 const CHECKED: i32 = 204;
@@ -48,7 +48,8 @@ pub trait InvokingPrincipal: Sync {
     fn arn(&self) -> String;
     /// The caller's ARN, or that of the resource for which a service calls.
     fn source(&self) -> String;
-    /// Whether the caller may invoke its account's functions without their policies.
+    /// Whether the caller may invoke the functions of its own account without a check of their
+    /// resource policies.
     fn is_owner(&self) -> bool {
         true
     }
@@ -74,9 +75,9 @@ impl InvokingPrincipal for Context {
 /// The trace that an invocation belongs to.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Trace<'a> {
-    /// AWS's form: the header `X-Amzn-Trace-Id`.
+    /// The trace id in AWS's format, from the header `X-Amzn-Trace-Id`.
     pub id: &'a str,
-    /// The W3C's form: the header `traceparent`.
+    /// The trace context in the W3C format, from the header `traceparent`.
     pub parent: &'a str,
 }
 
@@ -101,7 +102,8 @@ impl fmt::Debug for Invocation<'_> {
     }
 }
 
-/// Handles `Invoke` for other services. Gateways have a fast path for their clients.
+/// Handles `Invoke` requests from other services. Requests from clients bypass this handler,
+/// because gateways have a fast path for them.
 pub(crate) async fn handle(
     cx: &Context,
     input: InvocationRequest,
@@ -113,7 +115,8 @@ pub(crate) async fn handle(
     };
     let invocation = Invocation {
         caller: cx,
-        // A service may invoke several functions for one request.
+        // Generate a new request id, because a service may invoke several functions while it
+        // handles one request.
         request_id: &cx.uuid(),
         function_name: input.function_name.as_str(),
         qualifier: input.qualifier.as_deref(),
@@ -245,7 +248,8 @@ pub async fn prepare(
     check_payload(&invocation.payload)?;
     check_client_context(&invocation.client_context)?;
     let record = match lambda.functions.lookups.find(&function, lambda.now()).await {
-        // Without a response, the function's policy is unknown.
+        // If the lookup itself failed, return that error, because the function's policy is unknown
+        // and the caller cannot be authorized.
         Err(error) if error.code != ErrorCode::NotFound => return Err(api_error(error)),
         found => found,
     };
@@ -286,7 +290,7 @@ pub async fn prepare(
         parts: None,
         tenant,
         trace_id: match invocation.trace.id {
-            // The caller is a service that is not part of a request chain.
+            // Start a new trace if the caller is a service that is not part of a request chain.
             "" => lambda.functions.new_trace_id(),
             sent => trace_id(sent),
         },
@@ -296,8 +300,8 @@ pub async fn prepare(
     })
 }
 
-/// Returns the trace id of the request, with room for the text that is added before the function
-/// runs.
+/// Copies the request's trace id into a string with spare capacity for the text that is appended
+/// before the function runs.
 fn trace_id(sent: &str) -> String {
     let mut text = String::with_capacity(sent.len() + lineage::FIRST_BYTES);
     text.push_str(sent);
@@ -411,7 +415,8 @@ mod tests {
         );
     }
 
-    /// Clients that write Latin-1 send other bytes.
+    /// A payload with bytes that are not valid UTF-8, such as Latin-1 text from some clients, is
+    /// rejected.
     #[test]
     fn texts_of_a_payload_are_utf_8() {
         assert!(check_payload("{\"ä\":\"ü\"}".as_bytes()).is_ok());

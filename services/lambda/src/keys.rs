@@ -9,7 +9,7 @@ use hearth_kit::{Context, KeyUse};
 use crate::control::read;
 use crate::{EnvironmentError, FunctionConfiguration, codes, documents};
 
-/// The name of the function's ARN in the encryption context.
+/// The name of the entry in the KMS encryption context whose value is the function's ARN.
 const CONTEXT: &str = "aws:lambda:FunctionArn";
 
 /// Checks that the caller can encrypt with the key, if the function has a key and variables.
@@ -42,7 +42,8 @@ pub(crate) async fn check_write(
     }
 }
 
-/// Returns an error in place of the variables if the caller cannot decrypt with the function's key.
+/// Replaces the environment variables in a function's description with an error if the caller may
+/// not decrypt with the function's KMS key.
 pub(crate) async fn redact(
     cx: &Context,
     mut document: FunctionConfiguration,
@@ -54,7 +55,7 @@ pub(crate) async fn redact(
         return Ok(document);
     }
     let arn = document.function_arn.as_deref().unwrap_or_default();
-    // The ARN of a version or an alias has an eighth field.
+    // Strip the qualifier, which is the eighth field in the ARN of a version or an alias.
     let unqualified = arn
         .match_indices(':')
         .nth(6)
@@ -91,8 +92,9 @@ pub(crate) async fn redact_all(
     Ok(all)
 }
 
-/// Checks an update that changes the key or the variables. A new key encrypts the old variables
-/// again, so the caller must be able to read them.
+/// Checks the caller's KMS permissions for an update that changes the key or the environment
+/// variables. Changing the key re-encrypts the existing variables, so the caller must also be
+/// allowed to decrypt them.
 pub(crate) async fn check_update(
     cx: &Context,
     function: &FunctionRef,

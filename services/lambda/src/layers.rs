@@ -126,8 +126,8 @@ async fn to_output(
     Ok(document(cx, &found))
 }
 
-/// Returns a version in the response format of the single-version operations. Their outputs have
-/// the same members.
+/// Describes a layer version. The operations that return a single version share this function,
+/// because their responses have the same members.
 fn document(cx: &Context, version: &LayerVersion) -> GetLayerVersionResponse {
     let item = listed(cx, version);
     GetLayerVersionResponse {
@@ -146,7 +146,8 @@ fn document(cx: &Context, version: &LayerVersion) -> GetLayerVersionResponse {
 pub(super) async fn delete(cx: &Context, input: DeleteLayerVersionRequest) -> Result<(), ApiError> {
     let layer = own_layer(cx, "DeleteLayerVersion", &input.layer_name)?;
     let version = version_number(input.version_number)?;
-    // Functions that name the version keep it. A version that does not exist counts as deleted.
+    // Delete without further checks: functions that use the version keep it, and deleting a version
+    // that does not exist is not an error.
     let cx = &cx.in_account(&layer.account);
     let mut plan = cx.plan();
     plan.remove::<LayerVersion>(&LayerVersion::document_name(&layer.name, version));
@@ -178,7 +179,8 @@ pub(super) async fn list_versions(
     })
 }
 
-/// The marker with the number of the version that the kit's token names.
+/// Converts a pagination token of the document store to Lambda's marker, which holds only the layer
+/// version's number.
 fn numbered(token: &str) -> Option<String> {
     let name = hearth_kit::page::after(token)?;
     let version = LayerVersion::number(&name)?;
@@ -188,14 +190,16 @@ fn numbered(token: &str) -> Option<String> {
 /// A position in the list of layers at which the next page resumes.
 #[derive(Debug, PartialEq)]
 enum LayerCursor {
-    /// After all versions of a layer that the list has.
+    /// Resume after all versions of this layer, because the layer has already been listed.
     After(LayerName),
-    /// After the document of a version. No newer version of that layer matches the filter.
+    /// Resume after this version's document, within a layer whose newer versions did not match the
+    /// filter.
     Within(String),
 }
 
 impl LayerCursor {
-    /// Returns the position after a document. `listed` is the last layer in the list.
+    /// Returns the cursor that resumes after a version's document. `listed` is the last layer that
+    /// the page included.
     fn after_document(document: String, listed: Option<&LayerName>) -> Self {
         let layer = document.split_once('/').map(|(layer, _)| layer);
         match listed {
@@ -225,7 +229,7 @@ impl FromStr for LayerCursor {
     }
 }
 
-/// The newest matching version of each layer.
+/// Lists layers, each with its newest version that matches the request's filter.
 pub(super) async fn list(
     cx: &Context,
     input: ListLayersRequest,
@@ -236,7 +240,8 @@ pub(super) async fn list(
         architecture: input.compatible_architecture,
     };
     let (after, mut last) = match place {
-        // After all versions of the layer, the oldest of which would be number 0.
+        // A layer's versions are listed newest first, so resuming after version 0 skips all of
+        // them.
         Some(LayerCursor::After(name)) => (Some(LayerVersion::document_name(&name, 0)), Some(name)),
         Some(LayerCursor::Within(document)) => (Some(document), None),
         None => (None, None),
@@ -327,7 +332,8 @@ fn denial(caller: &Caller, action: &str, layer: &LayerArn) -> String {
     )
 }
 
-/// The archives of the layers that a function of the caller's account names, in their order.
+/// Returns the archives of the layers that a function of the caller's account uses, in the order of
+/// `arns`.
 pub(super) async fn contents(cx: &Context, arns: &[String]) -> Result<Vec<CodeRef>, ApiError> {
     let region = &cx.region;
     check_foreign(&cx.caller, region, arns)?;
@@ -355,8 +361,8 @@ pub(super) async fn contents(cx: &Context, arns: &[String]) -> Result<Vec<CodeRe
     .map_err(api_error)
 }
 
-/// Rejects layers of other accounts in other regions for a function. The error that layers must be
-/// in the function's region applies to the account's own layers.
+/// Denies access to a layer that belongs to another account and is in another region. Only the
+/// account's own layers get the error that layers must be in the function's region.
 fn check_foreign(caller: &Caller, region: &str, layers: &[String]) -> Result<(), ApiError> {
     let mut layers = layers.iter().filter_map(|arn| arn.parse::<LayerArn>().ok());
     let foreign = layers.find(|arn| arn.region != region && arn.account != caller.account);

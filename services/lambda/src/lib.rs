@@ -90,14 +90,15 @@ pub use signature::ProfilesError;
 pub use throttled::{ThrottleReason, throttled};
 pub use urls::PREFIX as URL_PREFIX;
 
-/// The API as AWS's model describes it.
+/// Lambda's API model from AWS, which defines its operations and their inputs and outputs.
 pub static MODEL: LazyLock<Model> = LazyLock::new(|| {
     let mut model = Model::read(include_str!("../model.json"));
     model.malformed = codes::INVALID_REQUEST_CONTENT;
     model
 });
 
-/// The operation that most requests call.
+/// The `Invoke` operation of the API model. It is looked up only once, because most requests call
+/// it.
 static INVOKE: LazyLock<&'static AwsOperation> = LazyLock::new(|| {
     let invoke = MODEL.operation("Invoke");
     invoke.expect("a test routes an invocation")
@@ -240,8 +241,9 @@ fn add_resource_operations(service: Service) -> Service {
         .on(mappings::update)
 }
 
-/// Returns the limit of an operation's body: an event, a document with an archive, or a document
-/// without one. AWS's message names the invoke operations by their permission.
+/// Returns the size limit of an operation's request body. The limit depends on whether the body is
+/// an invocation's payload, JSON that contains a code archive, or other JSON. In AWS's error
+/// message, invoke operations are named by their IAM permission.
 fn body_limit(operation: &'static str) -> BodyLimit {
     let (max_bytes, operation) = match operation {
         "Invoke" | "InvokeAsync" | "InvokeWithResponseStream" => {
@@ -269,8 +271,9 @@ pub fn route(parts: &Parts) -> Result<Route, ApiError> {
     }
 }
 
-/// Returns the table's result for the invocation of a function with an unescaped name. Most
-/// requests are of this kind, and the table is long.
+/// A fast path that routes an `Invoke` request whose function name has no percent escapes, with the
+/// same result as the routing table. It exists because most requests are of this kind, and
+/// searching the long table is slow.
 fn invocation(method: &Method, path: &str) -> Option<Route> {
     let path = path.strip_prefix("/2015-03-31/functions/")?;
     let name = path.strip_suffix("/invocations")?;
@@ -281,7 +284,8 @@ fn invocation(method: &Method, path: &str) -> Option<Route> {
     })
 }
 
-/// Checks members as Lambda does: the model's constraints, then Lambda's own.
+/// Validates a request's members as Lambda does: against the API model's constraints first, then
+/// against Lambda's additional rules.
 ///
 /// # Errors
 /// One message lists all constraints that the members violate.

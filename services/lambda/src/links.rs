@@ -8,12 +8,12 @@ use hearth_core::ids::Digest;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
-/// The path prefix of the URLs. No AWS path starts with it.
+/// The path prefix of the signed code URLs. No path of an AWS API starts with it.
 pub const PREFIX: &str = "/_hearth/code/";
 /// The lifetime of a URL. "a presigned URL that's valid for 10 minutes".
 const LIFETIME_MS: u64 = 10 * 60 * 1_000;
 
-/// Signs and verifies the URLs.
+/// Signs and verifies the URLs from which clients download a function's code.
 pub struct CodeUrlSigner {
     key: Hmac<Sha256>,
 }
@@ -79,7 +79,8 @@ impl CodeUrlSigner {
         let signature = parameter("signature")
             .and_then(|text| hex::decode(text).ok())
             .ok_or(CodeUrlError::Malformed)?;
-        // This comparison takes constant time.
+        // The signature is compared in constant time, so that timing reveals nothing about the
+        // valid signature.
         self.mac(name, expires)
             .verify_slice(&signature)
             .map_err(|_| CodeUrlError::Malformed)?;

@@ -68,8 +68,8 @@ const KEPT_OF_NEW: [&str; 5] = [
     "Topics",
 ];
 
-/// The newest mapping of a function. Each creation writes this document, so that concurrent
-/// creations conflict.
+/// A document that records a function's newest mapping. Each creation of a mapping writes it, so
+/// that concurrent creations for the same function conflict.
 #[derive(Debug, Serialize, Deserialize)]
 struct NewestMapping {
     id: String,
@@ -228,7 +228,8 @@ pub(super) async fn delete(
         }
         if resources::commit(cx, plan).await? {
             if let Err(error) = delete_positions(cx, &id).await {
-                // Nothing reads them any more.
+                // Only warn, because leftover positions are harmless: nothing reads them after the
+                // mapping is deleted.
                 warn!(%error, id, "positions of a deleted event source mapping are left");
             }
             let deleted = Mapping {
@@ -267,7 +268,8 @@ pub(super) async fn get(
 ) -> Result<EventSourceMappingConfiguration, ApiError> {
     let found = find::<Mapping>(cx, &input.uuid).await?;
     let mapping = found.ok_or_else(not_found)?.value;
-    // A stream's mapping shows the result of its last batches.
+    // For a stream, the mapping's `LastProcessingResult` comes from the progress documents of its
+    // shards.
     let own = ShardProgress::name(&mapping.id, "");
     let positions = cx.scan::<ShardProgress>(&own, None, PAGE_MAX).await;
     let (positions, _) = positions.map_err(from_kit_error)?;
@@ -312,7 +314,7 @@ pub(super) async fn list(
     })
 }
 
-/// AWS's 404.
+/// Returns AWS's 404 error for a mapping that does not exist.
 fn not_found() -> ApiError {
     ApiError::new(
         codes::RESOURCE_NOT_FOUND,
@@ -364,16 +366,16 @@ async fn check_function(cx: &Context, name: Option<&str>) -> Result<(), ApiError
     check_shared(cx, &function, "Event source mapping").await
 }
 
-/// Whether an update names another function than the mapping's, or another version of it. Another
-/// version may have another role and another timeout.
+/// Whether an update points the mapping to a different function, or to a different version of it. A
+/// different version counts because it may have another role and timeout.
 fn names_other_function(fields: &MappingRequestFields, before: &Mapping) -> bool {
     let had = (&before.function, &before.qualifier);
     let named = fields.function.as_ref();
     named.is_some_and(|(name, qualifier)| (name, qualifier) != had)
 }
 
-/// Checks that the function may read the queue or the stream. For brokers, the reader reports
-/// connection problems.
+/// Checks that the function may read the mapping's queue or stream. Brokers are not checked here:
+/// their reader reports connection problems later.
 async fn check_source(
     cx: &Context,
     name: Option<&str>,
@@ -390,24 +392,28 @@ async fn check_source(
     }
 }
 
-/// Whether there are filters. Empty criteria remove the filters of a mapping.
+/// Whether a request's filter criteria contain any filter. Empty criteria remove the filters of a
+/// mapping.
 fn has_filters(criteria: &FilterCriteria) -> bool {
     let filters = criteria.filters.as_ref();
     filters.is_some_and(|filters| !filters.is_empty())
 }
 
-/// Whether there is a limit. An empty configuration removes the limit of a mapping.
+/// Whether a request's scaling configuration sets a concurrency limit. An empty configuration
+/// removes the limit of a mapping.
 fn has_limit(scaling: &ScalingConfig) -> bool {
     scaling.maximum_concurrency.is_some()
 }
 
-/// Whether there are metrics. An empty configuration removes the metrics of a mapping.
+/// Whether a request's metrics configuration enables any metric. An empty configuration removes the
+/// metrics of a mapping.
 fn has_metrics(config: &EventSourceMappingMetricsConfig) -> bool {
     let metrics = config.metrics.as_ref();
     metrics.is_some_and(|metrics| !metrics.is_empty())
 }
 
-/// Whether there are pollers. An empty configuration removes the pollers of a mapping.
+/// Whether a request's configuration sets provisioned pollers. An empty configuration removes the
+/// pollers of a mapping.
 fn has_pollers(config: &ProvisionedPollerConfig) -> bool {
     *config != ProvisionedPollerConfig::default()
 }
@@ -417,7 +423,8 @@ fn document(cx: &Context, mapping: &Mapping) -> EventSourceMappingConfiguration 
     let (region, account) = (&cx.region, cx.account());
     let kind = mapping.kind().ok();
     let now = UnixMs(cx.platform.unix_ms());
-    // The reason for missing events is shown here, where users look for it.
+    // If this gateway cannot read the source, say so in the mapping's state transition reason,
+    // where users look when no events arrive.
     let is_read = mapping.enabled && mapping.transition_in_progress(now).is_none();
     let unreadable = lambda(cx).events.check_source(account, mapping).err();
     let reason = match unreadable.filter(|_| is_read) {
@@ -445,7 +452,7 @@ fn document(cx: &Context, mapping: &Mapping) -> EventSourceMappingConfiguration 
         parallelization_factor: members.get("ParallelizationFactor"),
         filter_criteria: members.get("FilterCriteria").filter(has_filters),
         filter_criteria_error: None,
-        // An empty string removes the key of a mapping.
+        // An empty ARN means that an update removed the mapping's KMS key.
         kms_key_arn: members
             .get("KMSKeyArn")
             .filter(|arn: &String| !arn.is_empty()),

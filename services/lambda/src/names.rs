@@ -18,7 +18,8 @@ pub(crate) fn function_named(
     resolve(cx.account(), &cx.region, name, qualifier)
 }
 
-/// Returns a function of any account. `account` is the account of a name without one.
+/// Parses a function's name or ARN into a reference to a function of any account. `account` is used
+/// if the name does not specify one.
 pub(crate) fn resolve(
     account: &AccountId,
     region: &str,
@@ -32,7 +33,8 @@ pub(crate) fn resolve(
     FunctionRef::resolve(name, qualifier, &scope).map_err(api_error)
 }
 
-/// Returns the function for an operation without qualifiers. `$LATEST` is the function itself.
+/// Parses the function name of an operation that accepts no qualifier. `$LATEST` is allowed,
+/// because it means the function itself.
 pub(crate) fn unqualified(cx: &Context, name: &str) -> Result<FunctionRef, ApiError> {
     without_qualifier(function_named(cx, name, None)?)
 }
@@ -60,8 +62,8 @@ pub(crate) fn owned(function: &FunctionRef) -> (AccountId, FunctionName) {
     (function.account.clone(), function.name.clone())
 }
 
-/// Converts a number of the model to an unsigned one. The model has already rejected negative
-/// numbers.
+/// Converts an integer from a request to `u32`. Validation against the API model has already
+/// rejected negative values.
 pub(crate) fn unsigned(value: i32) -> u32 {
     u32::try_from(value).unwrap_or_default()
 }

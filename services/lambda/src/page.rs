@@ -1,5 +1,5 @@
-//! Lists that a gateway itself paginates. The controllers return the complete list of one
-//! function's items. A marker is the last item's key in base64.
+//! Pagination on the gateway, for lists of one function's items that the controllers return in
+//! full. A marker is the last item's key in base64.
 
 use std::str::FromStr;
 
@@ -10,8 +10,8 @@ use hearth_core::limits::LIST_DEFAULT;
 
 use crate::codes;
 
-/// Returns the key in a marker, and rejects an invalid key. If the list restarted at the first page
-/// instead, clients would never reach its end.
+/// Decodes the key in a pagination marker. An invalid marker is rejected rather than treated as the
+/// first page, because clients would then never reach the end of the list.
 pub(super) fn from_marker<K: FromStr>(marker: &str) -> Result<K, ApiError> {
     let bytes = URL_SAFE_NO_PAD.decode(marker).ok();
     let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
@@ -24,7 +24,7 @@ pub(super) fn from_marker<K: FromStr>(marker: &str) -> Result<K, ApiError> {
     })
 }
 
-/// Returns the marker of a key.
+/// Encodes the key of a page's last item as the marker of the next page.
 pub(super) fn marker(key: &str) -> String {
     URL_SAFE_NO_PAD.encode(key)
 }

@@ -16,10 +16,11 @@ use crate::links::CodeUrlSigner;
 use crate::signature::{Profiles, ProfilesError};
 use crate::uploads::UploadLimiter;
 
-/// The number of archives that are read from S3 at the same time. Each may be 250 MB.
+/// The maximum number of code archives that are downloaded from S3 concurrently. It is low because
+/// each may be 250 MB.
 const CODE_READS: usize = 2;
-/// The number of archives that are examined at the same time. The names and sizes of all files of
-/// one archive may take 100 MB.
+/// The maximum number of code archives that are validated concurrently. It is low because the list
+/// of files of one archive may take 100 MB of memory.
 const CODE_CHECKS: usize = 2;
 
 /// The node components that serve functions.
@@ -57,7 +58,7 @@ pub struct CodeTransfers {
     pub links: CodeUrlSigner,
     /// The registry from which container images come.
     pub(crate) registry: Registry,
-    /// The signing profiles with accepted signatures.
+    /// The signing profiles, which determine the code signatures that are accepted.
     pub(crate) profiles: Arc<Profiles>,
     /// The amount of code that accounts stored recently.
     pub(crate) uploads: Mutex<UploadLimiter>,

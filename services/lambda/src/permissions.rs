@@ -83,8 +83,8 @@ pub(super) async fn remove(cx: &Context, input: RemovePermissionRequest) -> Resu
         sid: input.statement_id,
         revision_id: input.revision_id,
     };
-    // A missing function has its own error. A missing version or alias has the same error as
-    // elsewhere.
+    // AWS has a specific error here for a missing function. A missing version or alias gets the
+    // same error as in other operations.
     let (account, name) = (&function.account, &function.name);
     let arn = function_arn(&cx.region, account, name);
     let unqualified = FunctionRef {
@@ -180,7 +180,8 @@ fn resource(cx: &Context, arn: &str) -> Result<FunctionRef, ApiError> {
     })
 }
 
-/// Returns the key of the policy. `$LATEST` has the function's own policy.
+/// Returns the qualifier under which a resource policy is stored. It is `None` for `$LATEST`, which
+/// shares the policy of the unqualified function.
 fn policy_key(function: &FunctionRef) -> Option<Qualifier> {
     let latest = Qualifier::Version(Version::Latest);
     function.qualifier.clone().filter(|q| *q != latest)

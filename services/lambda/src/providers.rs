@@ -1,7 +1,8 @@
 //! Capacity providers: Create, Get, Update, Delete and List, and the list of function versions that
-//! name one. `hearth_core::provider` selects the workers of a provider. A change is complete when
-//! the response is sent. The response shows the state at the start of the change, as AWS's does,
-//! and the next request shows the final state.
+//! use one. `hearth_core::provider` selects the workers of a provider.
+//!
+//! A change is already complete when its response is sent. To match AWS, that response still shows
+//! the transitional state, and the next request shows the final state.
 
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::control::{ControlReply, ControlRequest};
@@ -31,7 +32,7 @@ use crate::{
     UpdateCapacityProviderRequest, UpdateCapacityProviderResponse, codes,
 };
 
-/// The state of every existing provider.
+/// The state that is reported for every existing capacity provider.
 const ACTIVE: &str = "Active";
 /// The maximum number of capacity providers per account.
 const PROVIDERS_MAX: u32 = 1_000;
@@ -66,7 +67,8 @@ pub(super) async fn create(
             secret: None,
         };
         plan.create(new).map_err(from_kit_error)?;
-        // All other operations use this error for a cluster that has no room for more metadata.
+        // If the cluster has no room for more metadata, report the limit error that is specific to
+        // capacity providers instead of the generic one that other operations use.
         let is_created = cx.commit(plan).await.map_err(|error| {
             if error.code() == shared::LIMIT_EXCEEDED {
                 ApiError::new(codes::CAPACITY_PROVIDER_LIMIT_EXCEEDED, error.message())
@@ -96,7 +98,8 @@ pub(super) async fn update(
         "PropagateTags",
         "TelemetryConfig",
     ];
-    // Members that are not in this request were checked when they were sent.
+    // Validate only the members in this request, because the others were validated when they were
+    // sent.
     let members = resources::passthrough_members(&sent, &updated);
     check_selector(&members).map_err(api_error)?;
     let name = name(cx, &input.capacity_provider_name)?;
@@ -115,7 +118,8 @@ pub(super) async fn update(
     Err(from_kit_error(too_many_writers()))
 }
 
-/// Stores a provider, and tells the functions that name it which workers it selects now.
+/// Stores a capacity provider, and updates the functions that use it with the workers that it now
+/// selects.
 async fn place_functions(
     cx: &Context,
     account: &AccountId,
@@ -140,8 +144,8 @@ async fn place_functions(
     }
 }
 
-/// The placement of a version whose configuration names a provider. The transaction requires that
-/// the provider does not change.
+/// Returns the placement (the eligible workers) of a version whose configuration names a capacity
+/// provider. The transaction fails if the provider changes in the meantime.
 pub(super) async fn place(
     cx: &Context,
     arn: String,
@@ -208,7 +212,8 @@ fn used_by(
 ) -> Option<String> {
     let (function, latest, _) = users.first()?;
     let count = users.chunk_by(|one, next| one.0 == next.0).count();
-    // AWS names a published version, if there is any.
+    // Like AWS, name a published version of the function in the message if one uses the provider,
+    // rather than `$LATEST`.
     let second = users.get(1).filter(|(name, ..)| name == function);
     let version = second.map_or(latest, |(_, version, _)| version);
     let user = arn(function);
@@ -286,7 +291,8 @@ fn after(marker: &str) -> Result<(FunctionName, Version), ApiError> {
     parsed.ok_or_else(invalid)
 }
 
-/// Returns the provider's name from a request, which has the name itself or an ARN of this account.
+/// Extracts a capacity provider's name from a request, which gives either the name or an ARN of
+/// this account.
 fn name(cx: &Context, request: &str) -> Result<String, ApiError> {
     if !request.starts_with("arn:") {
         return Ok(request.to_owned());
@@ -297,8 +303,8 @@ fn name(cx: &Context, request: &str) -> Result<String, ApiError> {
     }
 }
 
-/// Returns the error with the missing provider's name as the request gave it. Other operations name
-/// a missing provider by its ARN.
+/// Rewrites a not-found error so that it names the capacity provider as the request did. Other
+/// operations name a missing provider by its ARN.
 fn with_requested_name(error: ApiError, request: &str) -> ApiError {
     if error.code() == codes::RESOURCE_NOT_FOUND {
         return api_error(provider_not_found(request));

@@ -1,5 +1,5 @@
-//! The check that a queue or a stream can be read for a function. It runs before the mapping is
-//! created, so that the client gets the error immediately.
+//! Checks that a function can read a queue or a stream. The check runs before the event source
+//! mapping is created, so that the client gets the error immediately.
 
 use hearth_aws_client::ServiceError;
 use hearth_aws_protocol::ApiError;
@@ -16,9 +16,9 @@ use crate::events::retry::AttemptOutcome;
 use crate::part::lambda;
 use crate::sources::stream::client::StreamClient;
 
-/// Checks four conditions: the function may name the queue, the queue exists, the function's role
-/// may read the queue, and its messages stay hidden for as long as the function may run. A queue
-/// that does not respond now is accepted, because its reader will retry.
+/// Checks that the function is allowed to refer to the queue, that the queue exists, that the
+/// function's role may read it, and that its visibility timeout is at least the function's timeout.
+/// A queue that does not respond now is accepted, because its reader will retry.
 pub(super) async fn check_queue(
     cx: &Context,
     function: &FunctionRef,
@@ -44,8 +44,9 @@ pub(super) async fn check_queue(
     }
 }
 
-/// Returns the function that will receive events from a source, if it may name the source. `None`
-/// if the function is not known now. The controllers check it again when the mapping is created.
+/// Returns the function that will receive a source's events, after checking that it is allowed to
+/// refer to the source. Returns `None` if the function cannot be looked up now. That is not an
+/// error, because the controllers check the function again when the mapping is created.
 async fn reader(
     cx: &Context,
     function: &FunctionRef,
@@ -60,8 +61,9 @@ async fn reader(
     Ok(found.ok())
 }
 
-/// Checks three conditions: the function may name the stream, its role may read the stream, and the
-/// stream exists. A service that does not respond now is accepted.
+/// Checks that the function is allowed to refer to the stream, that its role may read the stream,
+/// and that the stream exists. If the stream's service does not respond now, the stream is
+/// accepted.
 pub(super) async fn check_stream(
     cx: &Context,
     function: &FunctionRef,
@@ -120,7 +122,8 @@ fn check_visibility(hidden_s: u64, timeout_s: u64) -> Result<(), ApiError> {
     ))
 }
 
-/// Returns AWS's messages for non-transient errors.
+/// Rejects the request with AWS's message if the source's service returned a permanent error. A
+/// transient error is ignored.
 fn reject_if_permanent(error: &ServiceError) -> Result<(), ApiError> {
     let text = match error {
         _ if error.is_queue_not_found() => {

@@ -38,7 +38,7 @@ pub(super) async fn commit(cx: &Context, plan: TransactionBuilder) -> Result<boo
     cx.commit(plan).await.map_err(from_kit_error)
 }
 
-/// Stores a document under a name that no other document ever has.
+/// Stores a new document whose name is unique, so that it cannot conflict with another document.
 pub(super) async fn store<T: DocumentType + Sync>(
     cx: &Context,
     name: &str,
@@ -82,7 +82,8 @@ pub(super) async fn change<T: DocumentType + Sync>(
     Err(from_kit_error(too_many_writers()))
 }
 
-/// A change of a function, together with what a transaction checks and writes.
+/// Combines a request that changes a function with the checks and writes of a document transaction,
+/// so that the controllers apply them together.
 pub(super) fn with_documents(first: ControlRequest, plan: TransactionBuilder) -> ControlRequest {
     let transaction = plan.into_transaction();
     if transaction.checks.is_empty() && transaction.writes.is_empty() {
@@ -94,10 +95,11 @@ pub(super) fn with_documents(first: ControlRequest, plan: TransactionBuilder) ->
     }
 }
 
-/// Versions of functions, each with its state, and whether there are more.
+/// A page of the function versions that use a resource, each with its state, and whether more pages
+/// follow.
 pub(super) type Dependents = (Vec<(FunctionName, Version, State)>, bool);
 
-/// Lists versions of functions that name an ARN.
+/// Lists the function versions that refer to the resource with this ARN.
 pub(super) async fn dependents(
     cx: &Context,
     account: &AccountId,

@@ -1,5 +1,6 @@
-//! The checks of a function's role: it must trust Lambda, and have the permissions that the
-//! function's destinations and sources need. An operator enables most of them.
+//! Checks of a function's execution role: it must trust Lambda, and have the permissions that the
+//! function's destinations and sources need. Most of these checks run only if the operator has
+//! enabled them.
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
@@ -46,7 +47,8 @@ pub(crate) fn check_destination(
     ))
 }
 
-/// Does the same check for a dead-letter queue.
+/// Checks that the function's role may send to its dead-letter queue, if the operator has enabled
+/// role checks.
 pub(crate) fn check_dead_letter(
     cx: &Context,
     function: &FunctionRef,
@@ -62,7 +64,8 @@ pub(crate) fn check_dead_letter(
     check_provided(cx, function, role, action, resource.as_str())
 }
 
-/// Does the same check for a queue from which the function will receive messages.
+/// Checks that the function's role may receive messages from a source queue, if the operator has
+/// enabled role checks.
 pub(crate) fn check_source(
     cx: &Context,
     function: &FunctionRef,
@@ -72,7 +75,8 @@ pub(crate) fn check_source(
     check_provided(cx, function, role, "sqs:ReceiveMessage", queue)
 }
 
-/// Checks that the function may name a queue, topic or event bus at all.
+/// Checks that the function is allowed to refer to a queue, topic or event bus at all, regardless
+/// of its role's permissions.
 pub(crate) fn check_owner(cx: &Context, function: &FunctionRef, arn: &str) -> Result<(), ApiError> {
     let services = &lambda(cx).events.services;
     let checked = services.check_owner(function.account.as_str(), arn);
@@ -112,7 +116,7 @@ fn send_permission(destination: &str) -> Option<(&'static str, String)> {
     })
 }
 
-/// Whether a role has a permission, or the operator has not enabled the check.
+/// Whether a role has a permission. Always true if the operator has not enabled role checks.
 pub(crate) fn may_role(
     cx: &Context,
     function: &FunctionRef,

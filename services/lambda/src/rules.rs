@@ -1,6 +1,6 @@
-//! The cases in which Lambda departs from its own model: parameters that cause an
-//! `InvalidParameterValueException`, with AWS's messages. Rules that need a limit of the
-//! installation or the state of a function are in the handlers.
+//! Validation rules that Lambda applies beyond or instead of its API model. A violation causes an
+//! `InvalidParameterValueException` with AWS's message. Rules that depend on a limit of the
+//! installation or on a function's state are in the handlers.
 
 use hearth_aws_protocol::model::Operation;
 use hearth_aws_protocol::protocol::rest_json::jackson;
@@ -39,7 +39,8 @@ pub const DEPRECATED_RUNTIMES: [&str; 20] = [
     "provided",
 ];
 
-/// Runtimes that are in the model but not in AWS's message.
+/// Runtimes that the API model allows, but that AWS's error message for an invalid runtime does not
+/// list.
 const UNLISTED_RUNTIMES: [&str; 7] = [
     "custom",
     "java8.al2023",
@@ -50,7 +51,7 @@ const UNLISTED_RUNTIMES: [&str; 7] = [
     "ruby4.0",
 ];
 
-/// Runs Lambda's checks that come before those of its model.
+/// Runs Lambda's own checks that come before validation against the API model.
 pub(super) fn before_model(operation: &str, members: &Map<String, Value>) -> Result<(), ApiError> {
     match operation {
         "GetLayerVersion" | "DeleteLayerVersion" => layer_version(members),
@@ -59,7 +60,7 @@ pub(super) fn before_model(operation: &str, members: &Map<String, Value>) -> Res
     }
 }
 
-/// Runs Lambda's checks that come after those of its model.
+/// Runs Lambda's own checks that come after validation against the API model.
 pub(super) fn after_model(operation: &str, members: &Map<String, Value>) -> Result<(), ApiError> {
     match operation {
         "CreateFunction" => {
@@ -71,7 +72,8 @@ pub(super) fn after_model(operation: &str, members: &Map<String, Value>) -> Resu
     }
 }
 
-/// Whether Lambda reports a violation of the model by a rule of its own instead.
+/// Whether a violation of the API model is ignored, because one of Lambda's own rules validates
+/// that member instead.
 pub(super) fn is_lenient(violation: &Violation) -> bool {
     violation.path == "runtime"
 }
@@ -80,7 +82,7 @@ fn text<'a>(members: &'a Map<String, Value>, name: &str) -> Option<&'a str> {
     members.get(name).and_then(Value::as_str)
 }
 
-/// Checks `Runtime`. It is an enum in the model, but Lambda also accepts an ARN.
+/// Checks `Runtime`. The API model defines it as an enum, but Lambda also accepts an ARN.
 fn runtime(members: &Map<String, Value>) -> Result<(), ApiError> {
     let Some(runtime) = text(members, "Runtime") else {
         return Ok(());
@@ -105,8 +107,8 @@ fn runtime(members: &Map<String, Value>) -> Result<(), ApiError> {
     ))
 }
 
-/// Checks the length of the function's name. The model allows 140 characters including everything
-/// around the name, but the name itself has a lower limit.
+/// Checks the length of the bare function name. The API model allows 140 characters because the
+/// member may be a whole ARN, but the name itself has a lower limit.
 fn function_name(members: &Map<String, Value>) -> Result<(), ApiError> {
     let Some(provided) = text(members, "FunctionName") else {
         return Ok(());
@@ -201,7 +203,7 @@ pub fn check_payload_is_json(payload: &[u8]) -> Result<(), ApiError> {
     if payload.is_empty() {
         return Ok(());
     }
-    // The parser does not check the UTF-8 of strings that it ignores.
+    // Validate UTF-8 separately, because the JSON parser does not check the strings that it skips.
     let is_json = std::str::from_utf8(payload)
         .is_ok_and(|text| serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok());
     if is_json {

@@ -21,7 +21,7 @@ pub struct RunningInvocation {
     /// The invocation's future, until it has completed.
     run: Option<BoxFuture<'static, InvocationResult>>,
     parts: PartReceiver,
-    /// A chunk of the response that was already read from `parts`.
+    /// The first chunk of the response, if it has been read from `parts` but not yet returned.
     first: Option<Bytes>,
     /// The result of the invocation, until it is taken.
     end: Option<InvocationResult>,
@@ -48,8 +48,8 @@ impl RunningInvocation {
         }
     }
 
-    /// Waits for the first chunk of the response or the end of the invocation. An earlier failure
-    /// is returned as an error.
+    /// Waits for the first chunk of the response or the end of the invocation. If the invocation
+    /// fails before its first chunk, that failure is returned as an error.
     pub fn poll_started(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ApiError>> {
         self.first = ready!(self.poll_part(cx));
         match self.end.take() {
@@ -83,7 +83,8 @@ impl RunningInvocation {
         if let Some(run) = &mut self.run {
             self.end = Some(ready!(run.as_mut().poll(cx)));
             self.run = None;
-            // All chunks arrived before the end, but perhaps after the poll above.
+            // Poll for chunks once more, because the last ones may have arrived between the
+            // previous poll and the end of the invocation.
             if let Poll::Ready(part) = self.parts.poll_next(cx) {
                 return Poll::Ready(Some(part));
             }

@@ -1,6 +1,6 @@
-//! The settings for running a function that are not in its configuration: Put- and Get- of
-//! FunctionRecursionConfig and RuntimeManagementConfig. Runtime management has no effect yet, as
-//! the docs say.
+//! Function settings that are separate from its configuration: the Put and Get operations of
+//! FunctionRecursionConfig and RuntimeManagementConfig. Runtime management settings have no effect
+//! in Hearth yet.
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::attached::{FunctionSettingsChange, LATEST, RuntimeManagement};
@@ -122,8 +122,8 @@ async fn found(cx: &Context, function: &FunctionRef) -> Result<Function, ApiErro
     Ok(found)
 }
 
-/// Checks the runtime management. A runtime has only one version here, so no other version can be
-/// pinned.
+/// Validates a runtime management setting. Hearth has only one version of each runtime, so no other
+/// version can be pinned.
 fn check_management(
     function: &Function,
     management: &RuntimeManagement,

@@ -69,7 +69,8 @@ fn named(cx: &Context, name: &str, qualifier: &str) -> Result<(FunctionRef, u64)
     let function = unqualified(cx, name)?;
     match qualifier.parse() {
         Ok(Qualifier::Version(Version::Number(version))) => Ok((function, version)),
-        // This includes `$LATEST.PUBLISHED`, which no function has here.
+        // Anything but a version number is reported as missing. That includes `$LATEST.PUBLISHED`,
+        // which Hearth's functions never have.
         Ok(_) | Err(_) => Err(missing(cx, &function, qualifier)),
     }
 }

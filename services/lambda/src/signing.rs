@@ -130,7 +130,8 @@ pub(super) async fn list_functions(
     let (region, account) = (&cx.region, cx.account());
     let own = signing_arn(region, account, &config(cx, &arn).await?.value.id);
     let after = input.marker.as_deref().map(page::from_marker).transpose()?;
-    // A function is signed as a whole, so it is listed once: as `$LATEST`.
+    // A code signing configuration applies to a whole function, so each function is listed only
+    // once, as `$LATEST`.
     let after = after.map(|name| (name, Version::Latest));
     let limit = page::size(input.max_items);
     let (found, more) = resources::dependents(cx, account, &own, after, limit).await?;
@@ -151,7 +152,8 @@ pub(super) async fn put_function(
 ) -> Result<PutFunctionCodeSigningConfigResponse, ApiError> {
     let arn = input.code_signing_config_arn;
     let mut plan = cx.plan();
-    // The configuration is looked up before the function.
+    // Look up the code signing configuration first, so that a missing configuration is reported
+    // before a missing function.
     require(cx, &arn, &mut plan).await?;
     let function = zip_function(cx, &input.function_name).await?.0;
     let set = FunctionSettingsChange::SetCodeSigning { arn: Some(arn) };
@@ -162,8 +164,8 @@ pub(super) async fn put_function(
     })
 }
 
-/// Reads the configuration that a function will have. The transaction requires that it does not
-/// change.
+/// Reads the code signing configuration that a function will have. The transaction `plan` fails if
+/// the configuration changes in the meantime.
 pub(super) async fn require(
     cx: &Context,
     arn: &str,
@@ -178,7 +180,7 @@ pub(super) async fn require(
     Ok(found.value)
 }
 
-/// Checks that a function may have these archives, by the code signing configuration that it has.
+/// Checks that a function's code signing configuration allows these archives.
 pub(super) async fn check(
     cx: &Context,
     function: &Function,
@@ -206,7 +208,7 @@ pub(super) async fn get_function(
     input: GetFunctionCodeSigningConfigRequest,
 ) -> Result<GetFunctionCodeSigningConfigResponse, ApiError> {
     let (_, found) = zip_function(cx, &input.function_name).await?;
-    // For a function without a configuration, the response is an empty document.
+    // For a function without a code signing configuration, the response is an empty JSON object.
     let arn = found.attached.code_signing;
     Ok(GetFunctionCodeSigningConfigResponse {
         function_name: arn.as_ref().map(|_| found.name.to_string()),

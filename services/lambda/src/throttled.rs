@@ -9,7 +9,8 @@ pub fn throttled(reason: ThrottleReason) -> ApiError {
     ApiError::new(codes::TOO_MANY_REQUESTS, "Rate Exceeded.").with_reason(reason.as_str())
 }
 
-/// The model's `ThrottleReason`: the limit that an invocation exceeds.
+/// The limit that a throttled invocation exceeds, as in the enum `ThrottleReason` of AWS's API
+/// model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ThrottleReason {
     CallerRateLimitExceeded,

@@ -1,12 +1,14 @@
-//! The amount of code that accounts store through this gateway. Code that is rejected or replaced
-//! later stays on all controllers until they garbage-collect it, and no quota counts it.
+//! Limits the rate at which accounts store code through this gateway. The limit is needed because
+//! code that is rejected or replaced stays on all controllers until they garbage-collect it, and no
+//! quota counts it.
 
 use std::collections::BTreeMap;
 
 use hearth_core::ids::{AccountId, MonotonicMs};
 
-/// The maximum that an account may store in an hour. Controllers keep code without a function for
-/// about an hour. This is Hearth's own limit: a quarter of the default quota for functions.
+/// The maximum number of bytes of code that an account may store per hour, which is about how long
+/// controllers keep unused code. The limit is Hearth's own: a quarter of the default quota for
+/// function code.
 const BYTES_AN_HOUR: u64 = 20 * 1024 * 1024 * 1024;
 const HOUR_MS: u64 = 3_600_000;
 

@@ -52,10 +52,11 @@ pub(super) async fn create(
     })
 }
 
-/// Returns the `InvokeMode` for the response to a change. AWS omits it until a request has set one.
+/// Returns the `InvokeMode` for the response to a create or update request. AWS omits it until a
+/// request has set one.
 ///
-/// The stored state does not distinguish the default from a `BUFFERED` that an earlier request has
-/// set.
+/// A stored `BUFFERED` is omitted unless this request set it, because the stored state does not
+/// distinguish an explicit `BUFFERED` from the default.
 fn mode_of_change(invoke_mode: Option<String>, holds: Option<String>) -> Option<String> {
     invoke_mode.or_else(|| holds.filter(|mode| mode != BUFFERED))
 }
@@ -217,8 +218,8 @@ fn cors(cors: Cors) -> WireCors {
     }
 }
 
-/// Returns the function URL. It is under the cluster's domain in AWS's form, or at the host to
-/// which the request was sent.
+/// Returns a function's URL. If the cluster has a domain for function URLs, it is a host name in
+/// AWS's form under that domain. Otherwise it is a path on the host to which this request was sent.
 fn url_of_function(cx: &Context, id: &str) -> String {
     let domain = &lambda(cx).url_domain;
     if !domain.is_empty() {

@@ -9,7 +9,7 @@ use hearth_core::ids::AccountId;
 use hearth_core::logs::ConstraintViolation;
 use hearth_core::logs::name::{GroupName, StreamName};
 
-/// `LogGroupIdentifier` of the service model.
+/// The pattern of `LogGroupIdentifier` in AWS's API model.
 const IDENTIFIER_PATTERN: &str = r"[\w#+=/:,.@-]*";
 const IDENTIFIER_MAX: usize = 2_048;
 
@@ -22,7 +22,8 @@ pub enum GroupError {
     /// An ARN is not that of a group.
     #[error("{0} is not the ARN of a log group")]
     Arn(String),
-    /// "You must include either logGroupIdentifier or logGroupName, but not both."
+    /// The request has both or neither of the two members: "You must include either
+    /// logGroupIdentifier or logGroupName, but not both."
     #[error("You must include either logGroupIdentifier or logGroupName, but not both.")]
     NotOne,
     /// The group belongs to another account or region.
@@ -49,7 +50,7 @@ pub(crate) struct LogArn {
     pub region: String,
     /// The account that owns the group.
     pub account: AccountId,
-    /// The group.
+    /// The name of the log group.
     pub group: GroupName,
     /// The stream, if the ARN is that of a stream.
     pub stream: Option<StreamName>,
@@ -142,8 +143,8 @@ pub(crate) enum GroupIdentifier {
 impl FromStr for GroupIdentifier {
     type Err = GroupError;
     fn from_str(text: &str) -> Result<Self, GroupError> {
-        // The pattern has no asterisk: "If you specify an ARN, the ARN can't end with an asterisk
-        // (*)."
+        // This also rejects asterisks, which the pattern does not allow: "If you specify an ARN,
+        // the ARN can't end with an asterisk (*)."
         ConstraintViolation::check_text(
             "logGroupIdentifier",
             text,

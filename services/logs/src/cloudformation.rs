@@ -96,7 +96,8 @@ const TYPES: &[ResourceHandlers] = &[
     },
 ];
 
-/// Returns a resource of a log group. Its deletion needs the group's name.
+/// Builds the physical resource for something that belongs to a log group. The group's name is
+/// stored with it, because deleting it needs that name.
 fn group_resource(job: &ResourceJob<'_>, name: String) -> PhysicalResource {
     let group = job.text("LogGroupName").unwrap_or_default();
     physical(name, Value::Null, json!({ "LogGroupName": group }))
@@ -106,8 +107,8 @@ fn group_resource(job: &ResourceJob<'_>, name: String) -> PhysicalResource {
 async fn remove(job: &ResourceJob<'_>, operation: &str, member: &str) -> Result<(), CallError> {
     let group = job.handle("LogGroupName");
     if group.is_null() {
-        // The stack is from a release that did not store the name. The resource is deleted with its
-        // group.
+        // An earlier release of Hearth created this resource without storing its log group's name,
+        // so it cannot be deleted here. It is deleted together with its log group.
         return Ok(());
     }
     let mut input = Map::new();
@@ -120,15 +121,17 @@ async fn stream(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.name("LogStreamName", NAME_MAX);
     let input = json!({ "logGroupName": job.text("LogGroupName"), "logStreamName": name });
     match job.call(SERVICE, "CreateLogStream", input).await {
-        // An existing stream that the template names belongs to someone else. The stack must not
-        // delete it later.
+        // Accept an existing stream only if its name was generated for this resource. An existing
+        // stream that the template names belongs to someone else, and the stack must not adopt it
+        // and delete it later.
         Err(failure) if failure.is_already_exists() && job.text("LogStreamName").is_none() => {}
         created => drop(created?),
     }
     Ok(group_resource(job, name))
 }
 
-/// Returns metric transformations with their dimensions as a map. Templates have a list.
+/// Converts a template's metric transformations to the API's format, where the dimensions are a map
+/// instead of a list.
 fn transformations(provided: &Value) -> Value {
     let mut provided = provided.clone();
     for one in provided.as_array_mut().into_iter().flatten() {
@@ -178,7 +181,8 @@ async fn destination(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallErro
     let policy = input.remove("DestinationPolicy");
     input.insert("DestinationName".to_owned(), name.as_str().into());
     input.insert("Tags".to_owned(), job.tag_map());
-    // No operation removes a policy. A new destination of the same name has the same ARN.
+    // To remove the policy, delete and recreate the destination, because no operation removes a
+    // destination's policy. The new destination has the same name, and so the same ARN.
     if job.is_removed("DestinationPolicy") {
         let named = json!({ "destinationName": name });
         job.remove(SERVICE, "DeleteDestination", named).await?;

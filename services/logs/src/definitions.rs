@@ -18,7 +18,7 @@ use crate::{
 /// The maximum number of definitions per account.
 const DEFINITIONS_MAX: u32 = 1_000;
 
-/// A definition. The document has its id.
+/// A saved Logs Insights query. The document's name is the query definition's id.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct SavedQuery {
     name: String,

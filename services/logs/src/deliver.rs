@@ -27,10 +27,11 @@ const TRIED: Duration = Duration::from_hours(24);
 /// The maximum delay between attempts. The first delay is a second, and each one doubles.
 const PAUSE_MAX_S: u64 = 300;
 
-/// A receiver of log events.
+/// The target to which a subscription filter sends log events.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SubscriptionTarget {
-    /// The ARN of a function, a stream, a delivery stream or a destination.
+    /// The ARN of a Lambda function, a Kinesis stream, a Firehose delivery stream or a CloudWatch
+    /// Logs destination.
     pub(super) arn: String,
     /// The role that may write to the stream.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -47,23 +48,24 @@ impl SubscriptionTarget {
         Arn::parts(&self.arn).account
     }
 
-    /// Returns the name after the resource type.
+    /// Returns the target's name: the part of its ARN after the resource type.
     pub(super) fn name(&self) -> &str {
         Arn::parts(&self.arn).type_and_id().1
     }
 }
 
-/// The details of a delivery.
+/// The description of a delivery of log events to a subscriber, as queued in the message log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct LogDelivery {
-    /// The name of the log group. A control message has none.
+    /// The name of the log group. It is empty for a control message, which only tests that the
+    /// target is reachable.
     pub(super) group: String,
     pub(super) target: SubscriptionTarget,
     /// The partition key, which determines the shard.
     pub(super) key: String,
 }
 
-/// The document that subscribers receive.
+/// The JSON document in which subscribers receive log events.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct SubscriptionMessage<'a> {
@@ -75,7 +77,7 @@ pub(super) struct SubscriptionMessage<'a> {
     pub(super) log_events: Vec<MessageEvent<'a>>,
 }
 
-/// An event in that document.
+/// One log event in the JSON document that subscribers receive.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct MessageEvent<'a> {
     pub(super) id: String,
@@ -94,7 +96,8 @@ impl SubscriptionMessage<'_> {
 }
 
 impl LogDelivery {
-    /// Returns the ARN that the policies of functions name.
+    /// Returns the log group's ARN in the form that a Lambda function's resource policy names as
+    /// the source of the invocation.
     fn source(&self, cx: &Context) -> String {
         cx.arn("logs", &format!("log-group:{}:*", self.group))
     }
@@ -114,7 +117,7 @@ impl LogDelivery {
     }
 }
 
-/// Attempts a delivery.
+/// Makes one attempt to deliver log events to a subscriber.
 pub(super) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     Box::pin(async move {
         let log_delivery = match attempt.details.read::<LogDelivery>() {
@@ -126,7 +129,8 @@ pub(super) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
         };
         match send(cx, &log_delivery, &attempt.payload).await {
             Ok(()) => DeliveryOutcome::Done,
-            // A deleted function or stream gets nothing, and must not fill the message log.
+            // Drop the delivery if the function or stream was deleted, because retries for it would
+            // only fill the message log.
             Err(failure) if failure.is_not_found() => DeliveryOutcome::Done,
             Err(failure) if failure.is_retryable() && attempt.age < TRIED => {
                 DeliveryOutcome::Retry {
@@ -176,7 +180,8 @@ pub(super) async fn test(cx: &Context, log_delivery: &LogDelivery) -> Result<(),
             Err(failure) if failure.status == 403 || failure.is_not_found() => Err(invalid(
                 "Could not execute the lambda function. Make sure you have given CloudWatch Logs permission to execute your function.",
             )),
-            // A function that cannot run yet gets its events later.
+            // Ignore other errors, because a function that cannot run yet will get its events
+            // later.
             _ => Ok(()),
         };
     }

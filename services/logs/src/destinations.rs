@@ -21,7 +21,8 @@ use crate::{
     PutDestinationResponse, codes,
 };
 
-/// A destination. The document has the destination's name.
+/// A CloudWatch Logs destination: a stream to which other accounts may subscribe their log groups.
+/// The document has the destination's name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Destination {
     created_ms: u64,
@@ -148,7 +149,8 @@ pub(super) async fn delete(cx: &Context, input: DeleteDestinationRequest) -> Res
     Err(too_many_writers())
 }
 
-/// Returns the owner of a target, and the destination if the target is one.
+/// Looks up the destination that a subscription target names. Returns the context of the account
+/// that owns the target, and the destination if it exists.
 async fn find(
     cx: &Context,
     target: &SubscriptionTarget,
@@ -193,7 +195,8 @@ pub(super) async fn check_subscriber(
     }
 }
 
-/// Returns the final receiver of log events, and its owner.
+/// Resolves a subscription target to the final receiver of the log events, following a destination
+/// if it is one. Also returns the receiver's owner.
 ///
 /// # Errors
 /// The target is a destination that does not exist.

@@ -20,7 +20,8 @@ pub(super) fn from_core(error: impl Into<Error>) -> ApiError {
         ErrorCode::ResourceConflict => codes::OPERATION_ABORTED,
         ErrorCode::Throttled => codes::THROTTLING,
         ErrorCode::Unavailable => codes::SERVICE_UNAVAILABLE,
-        // These codes apply only to functions and entities.
+        // Error codes that apply only to Lambda functions and IAM entities cannot occur in the logs
+        // API.
         ErrorCode::CodeSigningConfigNotFound
         | ErrorCode::CodeStorageExceeded
         | ErrorCode::CodeVerificationFailed

@@ -24,7 +24,8 @@ use crate::{
     GetLogEventsResponse, OutputLogEvent, codes,
 };
 
-/// Returns a time of the request. The model allows no negative times.
+/// Converts a time in a request to unsigned milliseconds. Validation against the API model has
+/// already rejected negative times.
 fn ms(time: Option<i64>) -> Option<u64> {
     time.map(|ms| u64::try_from(ms).unwrap_or_default())
 }
@@ -91,8 +92,9 @@ async fn check_stream(cx: &Context, group: &Group, stream: &StreamName) -> Resul
     find(&group.streams(cx, stream.as_str()).await?, stream)
 }
 
-/// Rejects names of missing streams. A stream with events on the page exists. A stream may also be
-/// on a worker that does not respond.
+/// Rejects a request that names a log stream that does not exist. Streams with events on the page
+/// are known to exist, and the others are looked up on the workers. A stream is not reported as
+/// missing if it could be on a worker that does not respond.
 async fn check_named(
     cx: &Context,
     group: &Group,
@@ -108,8 +110,8 @@ async fn check_named(
     let (Some(first), Some(last)) = (missing.first(), missing.last()) else {
         return Ok(());
     };
-    // One request covers all the names. For each request, workers write their buffered events and
-    // search all their streams.
+    // List all the missing names with one request for their common prefix. Requests are expensive,
+    // because for each one the workers write their buffered events and search all their streams.
     let prefix = common_prefix(first.as_str(), last.as_str());
     let listed = group.streams(cx, prefix).await?;
     for found in &listed.found {
@@ -125,7 +127,7 @@ async fn check_named(
     Ok(())
 }
 
-/// Returns the common prefix of both names. All names between them in order have it, too.
+/// Returns the common prefix of two names. Every name that sorts between them has this prefix too.
 fn common_prefix<'a>(first: &'a str, last: &str) -> &'a str {
     let both = first.chars().zip(last.chars());
     let same = both.take_while(|(one, other)| one == other);
@@ -145,11 +147,13 @@ fn find(listed: &WorkerListing<WorkerLogStream>, stream: &StreamName) -> Result<
     }
 }
 
-/// Caps a page at the current time if it would reach into the future. Workers are read one after
-/// the other, so without this cap a page could contain an event from one worker but miss an earlier
-/// event from another. The workers first flush their buffered events. The last lines of an
-/// invocation get their timestamp only then, and a client that has received the invocation's
-/// response must see these lines.
+/// Limits a query's time range to the current time if it reaches into the future. Workers are read
+/// one after the other, so without this limit a page could contain an event from one worker but
+/// miss an earlier event from another.
+///
+/// The workers flush their buffered events first, because an invocation's last lines get their
+/// timestamps only then, and a client that has received the invocation's response must see these
+/// lines.
 async fn until_now(
     cx: &Context,
     group: &Group,
@@ -160,7 +164,7 @@ async fn until_now(
         return Ok(query);
     }
     let settled_ms = group.flush_output(cx).await?;
-    // A worker's clock may be ahead of this one.
+    // Use the later of the two times, because a worker's clock may be ahead of this gateway's.
     Ok(query.until(settled_ms.max(cx.platform.unix_ms())))
 }
 
@@ -212,7 +216,8 @@ pub(super) async fn filter(
     }
     let scanned = found.events.len() - usize::from(found.is_cut);
     let deleted = group.deleted_streams();
-    // Matching a pattern against megabytes may be slow.
+    // Run this on a blocking thread, because matching a pattern against megabytes of events may be
+    // slow.
     let page = blocking::run(move || {
         let is_deleted = |event: &LogEvent| {
             let before = deleted.get(&event.stream);
@@ -234,7 +239,7 @@ pub(super) async fn filter(
     };
     Ok(FilterLogEventsResponse {
         events: Some(page.events.into_iter().map(event).collect()),
-        // "This parameter will be deprecated. This list will be empty."
+        // AWS says of this member: "This parameter will be deprecated. This list will be empty."
         searched_log_streams: Some(Vec::new()),
         next_token: page.next,
     })

@@ -16,8 +16,9 @@ use super::merge::LogEvent;
 use super::metric_filters::{MetricFilter, MetricFilterView, split};
 use super::subscriptions::{CompiledSubscription, Subscription};
 
-/// The maximum bytes of messages in one document for a subscriber. A single message can be larger.
-/// The limit is that of function events, with room for base64.
+/// The maximum total size of the log messages in one document for a subscriber, in bytes. A single
+/// message may exceed it. It keeps the document within the size limit of a Lambda event after
+/// base64 encoding.
 const DOCUMENT_BYTES: usize = 512 * 1024;
 
 /// The filters of one log group, by name.
@@ -31,11 +32,13 @@ struct GroupFilters {
 #[derive(Debug, Default)]
 pub(super) struct AccountFilters {
     groups: BTreeMap<String, GroupFilters>,
-    /// The state of the documents that the filters were built from.
+    /// The versions of the stored metric filters and subscriptions from which these filters were
+    /// built. They reveal whether the filters are out of date.
     pub(super) marks: [VersionMarker; 2],
 }
 
-/// A minute of a metric filter with a default value.
+/// Identifies one minute of one metric filter that has a default value. The default is emitted if
+/// no event of that minute matches.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FilterMinute {
     group: String,
@@ -54,7 +57,7 @@ pub(super) struct SubscriberBatch {
 #[derive(Debug, Default)]
 pub(super) struct FilterOutput {
     pub(super) points: Vec<Point>,
-    /// Whether any event of these minutes matched.
+    /// For each minute of a metric filter with a default value, whether any event matched.
     pub(super) minutes: BTreeMap<FilterMinute, bool>,
     pub(super) parcels: Vec<SubscriberBatch>,
 }
@@ -77,7 +80,7 @@ impl AccountFilters {
         Self { groups, marks }
     }
 
-    /// Returns the state of an account's filters now.
+    /// Returns the current versions of an account's stored metric filters and subscriptions.
     pub(super) fn marks(mirror: &Mirror, account: &AccountId) -> [VersionMarker; 2] {
         [
             mirror.mark::<MetricFilter>(account),
@@ -99,7 +102,8 @@ impl AccountFilters {
         all.min().unwrap_or_default()
     }
 
-    /// Returns the value of a minute without matching events.
+    /// Returns the data point with the metric filter's default value, for a minute without matching
+    /// events.
     pub(super) fn default_of(&self, minute: &FilterMinute) -> Option<Point> {
         let filter = self
             .groups
@@ -197,7 +201,8 @@ fn subscriber_batches(
             };
             message.pack()
         };
-        // The key of a document determines its shard.
+        // Choose the document's partition key, which determines its shard: an event id for random
+        // distribution, or else the log stream's name.
         let key = match (filter.is_random, events.first()) {
             (true, Some(first)) => event_id(TokenScope::group(group), first.at),
             _ => stream.chars().take(256).collect(),

@@ -1,8 +1,9 @@
 //! Reads new log events for metric filters and subscriptions.
 //!
-//! One gateway reads for each account, and sends a heartbeat every few seconds. If it goes silent,
-//! another one resumes from the stored position. So no event is lost, and events are forwarded
-//! twice only if a gateway is lost. An event is forwarded within a day.
+//! For each account, one gateway reads the events and sends a heartbeat every few seconds. If the
+//! heartbeats stop, another gateway resumes from the stored position. So no event is lost, and
+//! events are forwarded twice only after a gateway failure. Events older than a day are not
+//! forwarded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::{Pin, pin};
@@ -35,7 +36,7 @@ use super::subscriptions::Subscription;
 use super::workers::{DEADLINE, LogReaders, WorkerReader, timed_out};
 use crate::codes;
 
-/// The name of the document with the reader of an account.
+/// The name of the document that records which gateway reads an account's new log events.
 const DOCUMENT: &str = "reader";
 /// The interval between checks of all accounts, and between queries to the workers.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -45,13 +46,14 @@ const BEAT_EVERY: Duration = Duration::from_secs(3);
 const SILENT_POLLS: u32 = 10;
 /// The age at which events are no longer forwarded.
 const DAY_MS: u64 = 86_400_000;
-/// The number of events in a round after which the next round starts immediately.
+/// If a round of reading returns this many events, the next round starts without a pause.
 const MANY: usize = 1_000;
 /// The number of workers read concurrently. Each response is a few megabytes.
 const WORKERS_AT_ONCE: usize = 4;
 /// The number of subscribers that receive documents concurrently.
 const AT_ONCE: usize = 16;
-/// The longest wait for a subscriber. After that, the message log delivers the documents.
+/// The longest wait for a subscriber to accept documents. After that, the documents are queued in
+/// the message log for later delivery.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The position up to which a worker's events have been forwarded.
@@ -64,9 +66,10 @@ struct ReadPosition {
 /// The gateway that reads for an account, and the positions that it has reached.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct ReaderState {
-    /// The random id of the gateway's process. Empty: no gateway reads.
+    /// The random process id of the gateway that reads the account's events. Empty: no gateway
+    /// does.
     owner: String,
-    /// The heartbeat counter.
+    /// A counter that the reading gateway increments with each heartbeat.
     beat: u64,
     /// The positions by worker id.
     workers: BTreeMap<u64, ReadPosition>,
@@ -101,14 +104,16 @@ fn readers(cx: &Context) -> Option<&LogReaders> {
     readers.filter(|readers| !readers.drain.is_draining())
 }
 
-/// Reads for accounts until the gateway exits.
+/// Forwards the new log events of the accounts that this gateway reads for, until the gateway
+/// exits.
 pub(super) fn work(cx: Context) -> BackgroundTaskFuture {
     Box::pin(async move {
         let me = cx.uuid();
         let mut running: FuturesUnordered<Pin<Box<dyn Future<Output = AccountId> + Send>>> =
             FuturesUnordered::new();
         let mut own: BTreeSet<AccountId> = BTreeSet::new();
-        // The number of checks since the last heartbeat of an account's reader.
+        // For each account, the last heartbeat counter seen from its reading gateway, and the
+        // number of checks since that counter changed.
         let mut silent: BTreeMap<AccountId, (u64, u32)> = BTreeMap::new();
         loop {
             let accounts = match readers(&cx) {
@@ -149,7 +154,8 @@ pub(super) fn work(cx: Context) -> BackgroundTaskFuture {
     })
 }
 
-/// Takes over reading for an account, unless another gateway was faster.
+/// Makes this gateway the reader of an account's log events. Returns `false` if another gateway
+/// took over first.
 async fn take_over(cx: &Context, beat: u64, me: &str) -> Result<bool, ApiError> {
     let mut plan = cx.plan();
     match cx.get::<ReaderState>(DOCUMENT).await? {
@@ -173,7 +179,8 @@ async fn take_over(cx: &Context, beat: u64, me: &str) -> Result<bool, ApiError> 
     cx.commit(plan).await
 }
 
-/// Changes the document. Returns `false` if another gateway reads now.
+/// Updates the document that records the account's reader. Returns `false` if another gateway has
+/// taken over.
 async fn change(
     cx: &Context,
     me: &str,
@@ -189,7 +196,8 @@ async fn change(
     Ok(changed.await?.unwrap_or(false))
 }
 
-/// Reads for an account, until it has no filters or another gateway reads.
+/// Reads and forwards an account's new log events, until the account has no filters or another
+/// gateway takes over.
 async fn follow(cx: Context, me: String) -> AccountId {
     {
         let reading = pin!(read_on(&cx, &me));
@@ -219,7 +227,8 @@ async fn read_on(cx: &Context, me: &str) {
         let filters = AccountFilters::for_account(cx.platform.mirror(), cx.account());
         let readers = readers(cx).filter(|_| !filters.groups().is_empty());
         let Some(readers) = readers else {
-            // Another gateway may take over immediately.
+            // Give up ownership, so that another gateway can take over without waiting for missed
+            // heartbeats.
             drop(change(cx, me, |reading| reading.owner.clear()).await);
             return;
         };
@@ -302,7 +311,7 @@ fn merge(minutes: &mut BTreeMap<FilterMinute, bool>, more: BTreeMap<FilterMinute
     }
 }
 
-/// The result for one worker.
+/// The result of reading and forwarding one worker's new events in a round.
 struct WorkerProgress {
     worker: u64,
     /// The position up to which all events have been forwarded. `None`: the next round retries
@@ -334,7 +343,8 @@ async fn follow_worker(
         }
     };
     let count = events.len();
-    // A filter that was created during the read must get the events after it.
+    // If the filters changed during the read, discard the events and read them again in the next
+    // round. Otherwise a new filter would miss events written after its creation.
     if count > 0 && AccountFilters::marks(cx.platform.mirror(), cx.account()) != filters.marks {
         return nothing;
     }
@@ -352,8 +362,8 @@ async fn follow_worker(
     }
 }
 
-/// Reads the new events of a worker. They are few enough to fit in memory. Subscribers may be slow,
-/// and the worker does not wait for them.
+/// Reads all new events of a worker into memory, so that the worker does not have to wait for slow
+/// subscribers. One response is small enough for that.
 async fn read(
     mut reader: WorkerReader,
     request: pb::ReadNewLogEventsRequest,
@@ -372,14 +382,17 @@ async fn read(
     }
 }
 
-/// Counts and delivers some events. Returns the minutes of metric filters.
+/// Applies the filters to events: records the metric values and delivers the subscribers'
+/// documents. Returns, for each minute of a metric filter with a default value, whether any event
+/// matched.
 async fn forward_events(
     cx: &Context,
     filters: &Arc<AccountFilters>,
     events: Vec<pb::TailedLogEvent>,
 ) -> Result<BTreeMap<FilterMinute, bool>, ApiError> {
     let (filters, owner) = (Arc::clone(filters), cx.account().to_string());
-    // Matching patterns against megabytes may be slow.
+    // Run this on a blocking thread, because matching patterns against megabytes of events may be
+    // slow.
     let sifting = blocking::run(move || {
         let mut groups: BTreeMap<GroupName, Vec<LogEvent>> = BTreeMap::new();
         for event in events {
@@ -426,7 +439,8 @@ async fn send(cx: &Context, parcel: &SubscriberBatch, is_slow: &AtomicBool) -> u
     lost
 }
 
-/// Delivers a document, or has the message log do so if a subscriber was slow.
+/// Delivers a document to its subscriber directly, or queues it in the message log if a subscriber
+/// has been slow.
 async fn deliver_or_enqueue(
     cx: &Context,
     parcel: &SubscriberBatch,
@@ -444,7 +458,8 @@ async fn deliver_or_enqueue(
     cx.enqueue_delivery(delivery).await
 }
 
-/// Adds values to the metrics of the account. This gateway writes them soon.
+/// Adds the values from metric filters to this gateway's counters, which are written to the workers
+/// shortly afterwards.
 fn count_all(cx: &Context, sifted: &FilterOutput) {
     let counters = cx.platform.parts().get::<Counters>();
     let Some(counters) = counters.filter(|_| !sifted.points.is_empty()) else {

@@ -21,7 +21,8 @@ use crate::{
     ListLogGroupsResponse, LogGroup as Document, LogGroupSummary, PutRetentionPolicyRequest,
 };
 
-/// The only class of groups. Hearth's groups also have the features that AWS's other classes lack.
+/// The only log group class in Hearth. It has all features, including those that AWS's other
+/// classes lack.
 const STANDARD: &str = "STANDARD";
 
 fn named(name: &str) -> Result<GroupName, ApiError> {
@@ -50,12 +51,13 @@ pub(super) async fn create(cx: &Context, input: CreateLogGroupRequest) -> Result
 
 pub(super) async fn delete(cx: &Context, input: DeleteLogGroupRequest) -> Result<(), ApiError> {
     let name = named(&input.log_group_name)?;
-    // A later group with this name must not inherit the filters.
+    // Delete the group's filters too, so that a later group with the same name does not inherit
+    // them.
     remove_all::<MetricFilter>(cx, &name).await?;
     remove_all::<Subscription>(cx, &name).await?;
     let deleted = settings::change(cx, name.clone(), LogGroupChange::Delete).await?;
-    // The connected workers delete the events now. Other workers do so when they connect and read
-    // the settings of groups.
+    // Tell the connected workers to delete the group's events now. Other workers delete them when
+    // they reconnect and read the group settings.
     if let Some(at) = deleted.deleted {
         workers(cx).delete(cx.account(), &name, at).await;
     }
@@ -271,7 +273,7 @@ fn document(cx: &Context, row: &GroupRow) -> Document {
     }
 }
 
-/// Converts a number to the model's type.
+/// Converts an unsigned number to the signed integer type that the API model uses.
 pub(super) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }

@@ -57,7 +57,7 @@ pub use workers::LogReaders;
 
 use crate::arn::LogArn;
 
-/// The API as AWS's model describes it.
+/// The service's API model from AWS, which defines its operations and their inputs and outputs.
 static MODEL: LazyLock<Model> = LazyLock::new(|| {
     Model::read(include_str!("../model.json")).with_validation_code(codes::INVALID_PARAMETER)
 });
@@ -121,7 +121,7 @@ fn with_filters(service: Service) -> Service {
         .with_background_task(work)
 }
 
-/// Adds Insights.
+/// Adds the operations of CloudWatch Logs Insights.
 fn with_queries(service: Service) -> Service {
     service
         .on(queries::start)
@@ -136,7 +136,7 @@ fn with_queries(service: Service) -> Service {
         .with_component::<searches::LocalQueries>()
 }
 
-/// Adds the deliveries of other services' logs.
+/// Adds the operations that configure the delivery of other services' logs.
 fn with_deliveries(service: Service) -> Service {
     service
         .on(vended::put)
@@ -196,8 +196,9 @@ fn keep_up(cx: &Context) -> PeriodicTaskFuture<'_> {
     })
 }
 
-/// Checks the constraints of an input. The delivery operations have their own error code for
-/// violations, and their own order for formats.
+/// Validates an input against the API model. For the log delivery operations, a violation is
+/// reported as on AWS: with the validation error code, and with the allowed output formats listed
+/// in a different order than in the model.
 fn validate(operation: &'static Operation, members: &InputMembers) -> Result<(), ApiError> {
     MODEL.check(operation, members).map_err(|error| {
         let is_other = operation.name.contains("Delivery") || operation.name.contains("Deliveries");

@@ -1,6 +1,6 @@
-//! StartLiveTail: new log events, in one update per second. The workers send events as they write
-//! them. If a client is too slow, the workers have to wait and drop events, so no buffer grows
-//! here.
+//! StartLiveTail: streams new log events to a client, in one update per second. The workers send
+//! events as they write them. If the client is too slow, backpressure makes the workers drop
+//! events, so no buffer grows on the gateway.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -30,7 +30,7 @@ use crate::{
     StartLiveTailRequest, codes,
 };
 
-/// The number of updates in a session.
+/// The maximum number of updates in a session, after which the session ends.
 const UPDATES: u64 = TAIL_SESSION_MS / TAIL_PERIOD_MS;
 
 /// The maximum bytes of messages that are buffered for one second.
@@ -45,9 +45,9 @@ type OpenTailFuture = Pin<Box<dyn Future<Output = (NodeId, Option<TailStream>)> 
 #[derive(Default)]
 struct PendingUpdate {
     events: Vec<LiveTailSessionLogEvent>,
-    /// The bytes of their messages.
+    /// The total size of the buffered events' messages, in bytes.
     bytes: usize,
-    /// The number of all events that matched.
+    /// The number of events that matched during this second, including those that were not kept.
     matched: usize,
 }
 
@@ -149,7 +149,8 @@ impl TailSession {
                 Some((id, tail)) = self.opening.next() => self.opened(id, tail),
                 Some((id, part)) = self.tails.next() => match part {
                     Some(part) => self.take(part),
-                    // The stream is reopened in the next second.
+                    // The worker's stream has ended. Forget the worker, so that its stream is
+                    // reopened in the next second.
                     None => drop(self.responders.remove(&id)),
                 },
             }
@@ -185,7 +186,7 @@ impl TailSession {
 
     fn take(&mut self, part: pb::LogTailPart) {
         if part.missed {
-            // The number of dropped events is not known.
+            // The worker dropped an unknown number of events, so count them as one.
             self.second.matched += 1;
         }
         for reported in part.events {
@@ -224,8 +225,8 @@ impl TailSession {
         }
     }
 
-    /// Waits for the streams of the connected workers. So the client sees all events after the
-    /// session's start.
+    /// Waits until the streams to all connected workers are open, so that the client sees all
+    /// events after the session's start.
     async fn open_first(&mut self) {
         while let Some((id, tail)) = self.opening.next().await {
             self.opened(id, tail);
@@ -240,7 +241,8 @@ impl TailSession {
     }
 }
 
-/// Opens the stream of a worker. The first part confirms that the stream is open.
+/// Opens the live tail stream of a worker. The worker's first message confirms that the stream is
+/// open.
 async fn open(
     mut reader: WorkerReader,
     request: pb::TailLogEventsRequest,

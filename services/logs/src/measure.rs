@@ -16,7 +16,7 @@ const DIMENSIONS_MAX: usize = 3;
 enum ValueSource {
     /// The same value for each matching event, such as 1 to count errors.
     Fixed(f64),
-    /// A reference to a value of the event.
+    /// A reference to the field of the log event that holds the value.
     Field(String),
 }
 
@@ -25,7 +25,7 @@ enum ValueSource {
 pub(super) struct CompiledMetricFilter {
     pattern: Pattern,
     source: ValueSource,
-    /// The dimensions by name, with the references to their values.
+    /// The metric's dimensions: each name with a reference to the event field that holds its value.
     dimensions: BTreeMap<String, String>,
     metric: Metric,
     unit: String,
@@ -40,7 +40,7 @@ pub(super) enum FilterOutcome {
     Other,
     /// The event matches, but its value is not a number, or a dimension is missing.
     Unfit,
-    /// The event has a value.
+    /// The event matches, and yields this data point.
     Value(Point),
 }
 
@@ -99,7 +99,7 @@ impl CompiledMetricFilter {
         })
     }
 
-    /// Returns the value of an event.
+    /// Applies the filter to a log event, and returns the resulting data point if there is one.
     pub(super) fn count(&self, at_ms: u64, message: &str) -> FilterOutcome {
         if !self.pattern.matches(message) {
             return FilterOutcome::Other;
@@ -107,7 +107,7 @@ impl CompiledMetricFilter {
         let references: Vec<&str> = self.dimensions.values().map(String::as_str).collect();
         let found = self.pattern.extract(message, &references);
         let dimensions = self.dimensions.keys().zip(found);
-        // CloudWatch accepts no other values.
+        // Treat a dimension value that CloudWatch would reject as missing.
         let dimensions = dimensions.map(|(name, value)| {
             let value = value.filter(|value| embedded::is_name(value, 1_024))?;
             Some((name.clone(), value))
@@ -134,7 +134,8 @@ impl CompiledMetricFilter {
         }
     }
 
-    /// Returns the value of a minute in which no event matches.
+    /// Returns the data point with the filter's default value, for a minute in which no event
+    /// matches.
     pub(super) fn default(&self, at_s: u64) -> Option<Point> {
         self.default.map(|value| self.point(at_s, value))
     }

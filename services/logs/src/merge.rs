@@ -18,7 +18,8 @@ use tonic::{Code, Status, Streaming};
 use super::workers::{DEADLINE, WorkerReader, missing, streams_to_proto, timed_out};
 use crate::codes;
 
-/// The maximum bytes of events that are read for one page, counted as for limits.
+/// The maximum total size of the events that are scanned for one page, in bytes, with sizes counted
+/// as for the API's limits.
 const SCANNED_MAX_BYTES: usize = 8 << 20;
 
 /// Selects the events to read.
@@ -54,7 +55,7 @@ impl PageEvent for LogEvent {
 }
 
 impl LogEvent {
-    /// Reads an event from its message. Returns `None` if it is invalid.
+    /// Converts an event from its protobuf message. Returns `None` if it is invalid.
     pub(super) fn read(event: pb::LogEvent) -> Option<Self> {
         let at: [u8; 18] = event.position.as_ref().try_into().ok()?;
         Some(Self {
@@ -135,7 +136,7 @@ impl WorkerEvents {
     }
 }
 
-/// Whether a worker that did not start responding is connected and may respond on a retry.
+/// Whether a worker's error means that it is connected but overloaded, so that a retry may succeed.
 fn is_busy(status: &Status) -> bool {
     matches!(
         status.code(),
@@ -143,7 +144,8 @@ fn is_busy(status: &Status) -> bool {
     )
 }
 
-/// Returns the source with the next event of all sources.
+/// Returns the index of the worker whose next event comes first in the requested order. `heads` has
+/// the position of each worker's next event.
 fn next(heads: impl Iterator<Item = Option<EventPosition>>, is_ascending: bool) -> Option<usize> {
     let heads = heads
         .enumerate()

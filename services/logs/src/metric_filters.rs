@@ -22,7 +22,7 @@ use crate::{
 
 /// "The maximum number of metric filters that can be associated with a log group is 100."
 const FILTERS_MAX: u32 = 100;
-/// "If you don't specify a value, the default is up to 50 items."
+/// The default page size: "If you don't specify a value, the default is up to 50 items."
 pub(super) const PAGE: i32 = 50;
 
 /// A metric filter. The name of the document is `GROUP:FILTER`.
@@ -41,7 +41,8 @@ impl DocumentType for MetricFilter {
 #[derive(Debug)]
 pub(super) struct MetricFilterView {
     pub(super) since_ms: u64,
-    /// The compiled filter. `None`: a later release wrote it.
+    /// The compiled filter. `None`: it cannot be compiled, because a newer release of Hearth stored
+    /// it.
     pub(super) counter: Option<CompiledMetricFilter>,
 }
 
@@ -190,7 +191,8 @@ pub(super) async fn test(
     let pattern = Pattern::parse(&input.filter_pattern);
     let pattern = pattern.map_err(from_core)?;
     let messages = input.log_event_messages;
-    // Matching a pattern against megabytes may be slow.
+    // Run this on a blocking thread, because matching a pattern against megabytes of messages may
+    // be slow.
     let matches = blocking::run(move || matches(&pattern, messages)).await;
     let matches = matches.map_err(|error| ApiError::internal_failure(error.to_string()))?;
     Ok(TestMetricFilterResponse {

@@ -21,7 +21,7 @@ const POLICIES_MAX: u32 = 10;
 /// The number of policies per page.
 const PAGE: i32 = 50;
 
-/// A policy. The document has the policy's name.
+/// A stored resource policy. Its document is named after the policy.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Policy {
     /// The policy in JSON, as the user wrote it.
@@ -57,7 +57,9 @@ pub(super) async fn put(
     if parsed.is_none_or(|policy| !policy.contains_key("Statement")) {
         return Err(invalid("Invalid resource policy"));
     }
-    // These policies let services write. Hearth checks the caller who configures the service instead.
+    // On AWS, resource policies allow other services to write logs. Hearth does not evaluate them,
+    // and authorizes the caller who configures the service instead. A Deny statement would have no
+    // effect, so it is rejected.
     let statements =
         hearth_core::json::from_str::<hearth_core::policy::Policy>(&text).map(|one| one.statement);
     let denies = |one: &Statement| one.effect == Effect::Deny;

@@ -39,7 +39,8 @@ const BATCH_MAX_BYTES: usize = 1_048_576;
 /// keeps them in memory.
 const EMPTY_STREAMS_MAX: u32 = 10_000;
 
-/// The maximum number of documents removed in one run. The next run is a few minutes later.
+/// The maximum number of stream documents that one cleanup run removes. The rest wait for the next
+/// run, a few minutes later.
 const FORGOTTEN_MAX: usize = 100 * TRANSACTION_MAX;
 
 /// A stream that a request created. The name of the document is `GROUP:STREAM`.
@@ -53,13 +54,15 @@ impl DocumentType for CreatedStream {
 }
 
 impl CreatedStream {
-    /// Whether the stream has not been deleted together with its group.
+    /// Whether the stream still exists. It does not if its log group was deleted after the stream
+    /// was created.
     fn exists(&self, group: &Group) -> bool {
         self.created.0 > group.deleted_ms()
     }
 }
 
-/// Returns the streams of a group that requests created, if their names start with `prefix`.
+/// Returns the group's explicitly created streams whose names start with `prefix`, each with its
+/// creation time.
 pub(super) async fn created_streams(
     cx: &Context,
     group: &Group,
@@ -77,7 +80,7 @@ pub(super) async fn created_streams(
     Ok(all)
 }
 
-/// Whether a request created the stream.
+/// Whether the stream was created explicitly by an API request.
 pub(super) async fn is_created(
     cx: &Context,
     group: &Group,
@@ -118,7 +121,8 @@ pub(super) async fn delete(cx: &Context, input: DeleteLogStreamRequest) -> Resul
     let found = listed.found.iter().filter(|found| found.name == stream);
     match found.map(|found| found.last_ingested_ms).max() {
         Some(last_ms) => {
-            // The clock of a worker may be ahead.
+            // A worker's clock may be ahead of this gateway's, so the deletion cutoff must also lie
+            // after the stream's last ingestion time.
             let before = UnixMs(cx.platform.unix_ms().max(last_ms.saturating_add(1)));
             let stream = stream.clone();
             let change = LogGroupChange::DeleteStream { stream, before };
@@ -167,7 +171,8 @@ async fn record_stream(cx: &Context, group: &Group, stream: &StreamName) -> Resu
     Err(too_many_writers())
 }
 
-/// Removes the documents of streams after a day. Those with events need none.
+/// Removes the documents of created streams once they are a day old. A stream that has events
+/// continues to exist without its document.
 pub(super) fn remove_old_stream_documents(cx: &Context) -> PeriodicTaskFuture<'_> {
     Box::pin(async move {
         let end_ms = cx.platform.unix_ms().saturating_sub(DAY_MS);
@@ -255,7 +260,8 @@ pub(super) async fn put(
             group.check(cx).await?;
             return Err(no_stream());
         }
-        // The next request need not query the workers. A full group has no room for the document.
+        // Record the stream, so that the next request need not ask the workers whether it exists. A
+        // failure is ignored, because a group at its stream limit has no room for the document.
         let _ = record_stream(cx, &group, &stream).await;
     }
     let now_ms = cx.platform.unix_ms();
@@ -274,7 +280,8 @@ pub(super) async fn put(
     };
     append(cx, request).await?;
     Ok(PutLogEventsResponse {
-        // "The sequence token is now ignored". Old clients still want one.
+        // AWS says "The sequence token is now ignored", but old clients still expect one in the
+        // response.
         next_sequence_token: Some(format!("{now_ms:056}")),
         rejected_log_events_info: rejected,
         rejected_entity_info: None,
@@ -303,7 +310,8 @@ async fn append(cx: &Context, mut request: pb::AppendLogEventsRequest) -> Result
                 request.events.drain(..accepted);
             }
             Ok(Err(status)) => warn!(worker = %reader.id, %status, "a worker took no log events"),
-            // The worker may have the events already, but a lost event is worse than a duplicate.
+            // The failed worker may have stored the events anyway. The next worker is still tried,
+            // because a duplicate is better than a lost event.
             Err(_) => warn!(worker = %reader.id, "a worker did not take log events in time"),
         }
     }

@@ -32,7 +32,8 @@ const GROUPS_MAX: usize = 50;
 /// Hearth's own.
 const RETENTION_MS: u64 = 86_400_000;
 const RETAINED_MAX: usize = 2_000;
-/// The hard limit on stored queries. Every few minutes, those above the lower limit are deleted.
+/// The hard limit on the number of stored queries. A cleanup runs every few minutes and deletes the
+/// queries above the lower limit `RETAINED_MAX`.
 const QUERIES_MAX: u32 = 5_000;
 /// The time range in which GetLogGroupFields searches for events, and how many it reads.
 const FIELDS_MS: u64 = 16 * 60_000;
@@ -66,13 +67,13 @@ pub(super) struct QueryParams {
     pub(super) groups: Vec<GroupName>,
     pub(super) text: String,
     pub(super) from_ms: u64,
-    /// The last millisecond.
+    /// The end of the queried time range, inclusive, in milliseconds since 1970.
     pub(super) to_ms: u64,
     /// The maximum number of results.
     pub(super) limit: usize,
 }
 
-/// A query. The document has the query's id.
+/// A stored Logs Insights query. Its document is named after the query id.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct StoredQuery {
     asked: QueryParams,
@@ -203,8 +204,8 @@ pub(super) async fn record_completion(cx: &Context, id: &str, status: QueryState
         }
         Ok(())
     });
-    // Without this record, the query appears to be running until it is deleted. Its results are not
-    // affected.
+    // A failed write is ignored. The query then appears to be running until it is deleted, but its
+    // results are not affected.
     drop(noted.await);
 }
 
@@ -423,7 +424,7 @@ pub(super) async fn group_fields(
     let found = workers(cx).read(&selection).await?.events.into_iter();
     let events = found.map(|event| searches::to_query_event(&group.name, "", event));
     let events = events.collect();
-    // Parsing megabytes of JSON is slow.
+    // Parsing megabytes of JSON is slow, so it runs on a blocking thread.
     let shares = blocking::run(move || searches::shares(events)).await;
     let shares = shares.map_err(|error| ApiError::internal_failure(error.to_string()))?;
     let fields = shares.into_iter().map(|(name, percent)| LogGroupField {

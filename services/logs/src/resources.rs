@@ -84,14 +84,16 @@ pub(super) fn resources(
     operation: &str,
     members: &Map<String, Value>,
 ) -> Vec<String> {
-    // Only the members that the operation reads count, because clients may send more.
+    // Clients may send extra request members, so the ARN is built only from those that the
+    // operation really uses.
     let text = |name: &str| members.get(name).and_then(Value::as_str);
     if matches!(
         operation,
         "TagResource" | "UntagResource" | "ListTagsForResource"
     ) {
         let arn = text("resourceArn").unwrap_or_default();
-        // Handlers find the resource by its name alone.
+        // The handlers look the resource up by its name alone. So the ARN is rebuilt with the
+        // caller's region and account, to authorize the resource that is really accessed.
         let resource = Arn::parts(arn.strip_suffix(":*").unwrap_or(arn)).resource;
         return vec![scope.arn("logs", resource)];
     }
@@ -125,7 +127,8 @@ pub(super) fn resources(
         _ if is_delivery || WHOLE.contains(&operation) => return vec![],
         _ => {}
     }
-    // A request that names two groups is rejected.
+    // Taking the first of the two members is safe, because a request that names two groups is
+    // rejected.
     let group = text("logGroupName").or_else(|| text("logGroupIdentifier"));
     let group = plain(group.unwrap_or("*"));
     match text("logStreamName").filter(|_| {

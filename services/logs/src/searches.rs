@@ -80,8 +80,9 @@ impl LocalQuery {
 }
 
 impl LocalQueries {
-    /// Returns the progress of a query, and starts running it if this gateway does not know it.
-    /// `status` is the one that the controllers know. A query without results does not run again.
+    /// Returns the progress of a query, and starts running it if this gateway does not know it yet.
+    /// `status` is the query's status as stored by the controllers. A query that ended without
+    /// results is not run again.
     pub(super) fn progress(
         &self,
         account: &AccountId,
@@ -198,7 +199,8 @@ async fn run(cx: &Context, search: &Arc<LocalQuery>) -> Result<QueryState, ApiEr
     for name in &request.groups {
         let group = settings::group(cx, name.clone()).await?;
         if request.to_ms >= began_ms {
-            // Flush the last lines of functions first.
+            // Make the workers flush buffered function output first, so that the query sees the
+            // latest lines.
             group.flush_output(cx).await?;
         }
         let from = EventPosition::start_of(request.from_ms).max(group.expired(cx));
@@ -220,7 +222,8 @@ async fn run(cx: &Context, search: &Arc<LocalQuery>) -> Result<QueryState, ApiEr
                     before.is_none_or(|before| event.ingested_ms >= *before)
                 };
                 for event in found.into_iter().filter(is_visible) {
-                    // A regular expression can take seconds for one event.
+                    // Check the time limit before each event, because a regular expression can take
+                    // seconds for a single event.
                     let is_late = platform.unix_ms().saturating_sub(began_ms) > RUN_MS;
                     if is_late || run.is_too_large() || search_here.status() != QueryState::Running
                     {
@@ -299,7 +302,7 @@ fn record_progress(search: &LocalQuery, run: &QueryRun, scanned: usize, bytes: u
     progress.status == QueryState::Running
 }
 
-/// Returns an event as queries see it.
+/// Converts a log event to the form that Logs Insights queries operate on.
 pub(super) fn to_query_event(group: &GroupName, log: &str, event: LogEvent) -> Event {
     let at: String = event
         .at
@@ -317,7 +320,7 @@ pub(super) fn to_query_event(group: &GroupName, log: &str, event: LogEvent) -> E
     }
 }
 
-/// Returns the group and the position of an event by its pointer.
+/// Parses the pointer of a query result into the event's log group and its position in that group.
 pub(super) fn parse_pointer(pointer: &str) -> Option<(GroupName, EventPosition)> {
     let text = page::after(pointer)?;
     let (digits, group) = text.split_once(':')?;
@@ -329,7 +332,8 @@ pub(super) fn parse_pointer(pointer: &str) -> Option<(GroupName, EventPosition)>
     Some((group.parse().ok()?, EventPosition::from_bytes(at)))
 }
 
-/// Returns the shares of events that have each field, the most frequent first.
+/// Returns each field name with the percentage of the events that have the field, the most frequent
+/// first.
 pub(super) fn shares(events: Vec<Event>) -> Vec<(String, usize)> {
     let all = events.len().max(1);
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();

@@ -1,6 +1,6 @@
-//! The number of Live Tails that each account has on this gateway. A worker serves a limited number
-//! concurrently, for all gateways together. Clients of further sessions get no events from it. So
-//! one account must not take all sessions.
+//! Counts each account's Live Tail sessions on this gateway, so that one account cannot use them
+//! all. A worker serves only a limited number of concurrent sessions across all gateways, and
+//! sessions beyond that limit get no events from it.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

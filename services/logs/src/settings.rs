@@ -24,19 +24,22 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// Whether a request created the group, or changed it while it existed.
+    /// Whether the group was created explicitly: a request either created it or changed the
+    /// settings of the existing group.
     pub(super) fn is_explicitly_created(&self) -> bool {
         let agreed = self.agreed.as_ref();
         agreed.is_some_and(|group| group.created.is_some())
     }
 
-    /// Returns the time of the last deletion. Earlier events are deleted.
+    /// Returns the time at which the log group was last deleted. Events from before that time count
+    /// as deleted.
     pub(super) fn deleted_ms(&self) -> u64 {
         let agreed = self.agreed.as_ref();
         agreed.and_then(|group| group.deleted).map_or(0, |at| at.0)
     }
 
-    /// Returns the times before which events of deleted streams are deleted.
+    /// Returns the deletion time of each deleted stream, by stream name. A stream's events from
+    /// before that time count as deleted.
     pub(super) fn deleted_streams(&self) -> BTreeMap<String, u64> {
         let agreed = self.agreed.as_ref();
         let deleted = agreed.into_iter().flat_map(|group| &group.deleted_streams);
@@ -71,7 +74,7 @@ impl Group {
         })
     }
 
-    /// Returns the workers' data about the group.
+    /// Asks all workers what they store for this log group.
     async fn listed(&self, cx: &Context) -> Result<WorkerListing<WorkerLogGroup>, ApiError> {
         let deleted = [(self.name.clone(), self.deleted_ms())];
         let deleted: &[_] = if deleted[0].1 > 0 { &deleted } else { &[] };
@@ -108,7 +111,8 @@ impl Group {
     }
 }
 
-/// Returns the time of the clock that is furthest ahead, or 0 without any clock.
+/// Returns the latest time among the clocks of the workers that responded, or 0 if `found` is
+/// empty.
 fn latest(found: &[WorkerLogGroup]) -> u64 {
     let clocks = found.iter().map(|group| group.now_ms);
     clocks.max().unwrap_or_default()
@@ -137,7 +141,8 @@ pub(super) async fn change(
     change: LogGroupChange,
 ) -> Result<LogGroup, ApiError> {
     let known = group(cx, name).await?;
-    // A group that was created exists, so the workers need not be queried.
+    // An explicitly created group exists whether or not it has events, so the workers need not be
+    // queried.
     let has_events = if known.is_explicitly_created() {
         false
     } else {
@@ -176,7 +181,8 @@ pub(super) async fn change(
         match cx.commit(plan).await {
             Ok(true) => return Ok(changed),
             Ok(false) => {}
-            // A full cluster returns the same code. No deletion record is evicted in that case.
+            // The commit hit the account's group limit. The message is compared because a full
+            // cluster returns the same error code, and that case must not evict a deletion record.
             Err(error) if has_capacity && error.message() == full().message() => {
                 has_capacity = false;
             }
@@ -186,7 +192,7 @@ pub(super) async fn change(
     Err(too_many_writers())
 }
 
-/// AWS's error message.
+/// Returns AWS's error for an account that has reached its limit of log groups.
 fn full() -> ApiError {
     ApiError::new(shared::LIMIT_EXCEEDED, "Resource limit exceeded.")
 }
@@ -217,14 +223,15 @@ async fn evict_oldest_deletion(cx: &Context) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Whether a group is assumed to have events when only unresponsive workers could tell. `None`: the
-/// change must wait for these workers.
+/// Decides whether to assume that a group has events when only unresponsive workers could tell.
+/// `None` means that neither assumption is safe for this change, so it must wait for those workers.
 fn assumes_events(change: &LogGroupChange) -> Option<bool> {
     match change {
-        // The events stay deleted when a worker with such events returns.
+        // Assume events, so that the deletion is recorded and still applies when a worker with
+        // events of the group comes back.
         LogGroupChange::Delete => Some(true),
-        // If a worker returns with events, they belong to the new group. A lost machine must not
-        // prevent new groups.
+        // Assume no events, because a lost worker must not prevent the creation of groups. If the
+        // worker comes back with events, they belong to the new group.
         LogGroupChange::Create { .. } => Some(false),
         LogGroupChange::SetRetention { .. }
         | LogGroupChange::Tag { .. }
@@ -232,7 +239,8 @@ fn assumes_events(change: &LogGroupChange) -> Option<bool> {
     }
 }
 
-/// Returns the error if only unresponsive workers know whether a group or stream exists.
+/// Returns the error for a request that cannot tell whether a group or stream exists, because the
+/// workers that might know did not respond.
 pub(super) fn missing_workers() -> ApiError {
     let text = "Workers that may have events of this log group do not respond. Try again.";
     ApiError::new(codes::SERVICE_UNAVAILABLE, text)

@@ -43,7 +43,8 @@ impl DocumentType for Subscription {
 #[derive(Debug)]
 pub(super) struct CompiledSubscription {
     pub(super) since_ms: u64,
-    /// The filter pattern. `None`: a later release wrote it.
+    /// The parsed filter pattern. `None` if the stored pattern cannot be parsed because a later
+    /// Hearth release wrote it.
     pub(super) pattern: Option<Pattern>,
     pub(super) target: SubscriptionTarget,
     /// Whether the events of a log stream may go to several shards.
@@ -87,7 +88,8 @@ fn check_target(cx: &Context, target: &SubscriptionTarget) -> Result<(), ApiErro
     }
 }
 
-/// Rejects subscribing a function to its own log. Each of its lines would cause another one.
+/// Rejects subscribing a function to its own log group, because each line that it logs would invoke
+/// it again in an endless loop.
 pub(super) async fn check_loop(
     cx: &Context,
     group: &GroupName,
@@ -101,7 +103,8 @@ pub(super) async fn check_loop(
     };
     let actions = &["lambda:GetFunctionConfiguration"];
     let owner = cx.service_linked("logs.amazonaws.com", actions, "*");
-    // The test message detects a missing function.
+    // A failed lookup is ignored here, because the subscription's test message reports a missing
+    // function.
     let function = owner.send(&request).await.ok();
     let own = function.and_then(|function| function.logging_config?.log_group);
     let name = target.name().split(':').next().unwrap_or_default();
@@ -170,7 +173,8 @@ fn full() -> ApiError {
     ApiError::new(shared::LIMIT_EXCEEDED, "Resource limit exceeded.")
 }
 
-/// Rejects a third subscription before its target gets a test message.
+/// Rejects a subscription beyond the log group's limit of two. This is checked early, so that the
+/// target gets no test message.
 async fn check_quota(cx: &Context, group: &GroupName) -> Result<(), ApiError> {
     let max = usize::try_from(SUBSCRIPTIONS_MAX).unwrap_or(usize::MAX);
     let (found, _) = cx

@@ -30,7 +30,7 @@ pub enum TailError {
     /// A group is not valid.
     #[error(transparent)]
     Group(#[from] GroupError),
-    /// The streams are not valid, or may not be named.
+    /// The selection of log streams is invalid, or is not allowed in this request.
     #[error(transparent)]
     Streams(#[from] StreamsError),
 }
@@ -84,7 +84,8 @@ impl TailScope {
 /// TAIL_UPDATE_MAX_EVENTS`.
 pub(crate) fn sample(matched: usize) -> impl Iterator<Item = usize> {
     let output = matched.min(TAIL_UPDATE_MAX_EVENTS);
-    // The remainder is computed first, so that nothing overflows.
+    // This computes `n * matched / output` from the quotient and the remainder, so that the
+    // multiplication cannot overflow.
     let (each, rest) = (matched / output.max(1), matched % output.max(1));
     (0..output).map(move |n| n * each + n * rest / output)
 }

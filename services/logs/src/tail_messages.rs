@@ -20,7 +20,7 @@ pub(crate) enum SessionEnd {
 }
 
 impl SessionEnd {
-    /// Name of the exception in the model.
+    /// Returns the name of the exception in AWS's API model.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Streaming => "SessionStreamingException",
@@ -29,7 +29,7 @@ impl SessionEnd {
     }
 }
 
-/// The members of both exceptions.
+/// The payload of an exception message. Both kinds of exception have the same members.
 #[derive(Serialize)]
 struct Exception<'a> {
     message: &'a str,
@@ -41,13 +41,13 @@ pub(crate) fn session_start(start: &LiveTailSessionStart) -> Bytes {
     event_stream::json_event("sessionStart", start)
 }
 
-/// The event with the lines of a second, which may be none.
+/// Encodes the event that carries one second's log lines, which may be none.
 #[must_use]
 pub(crate) fn session_update(update: &LiveTailSessionUpdate) -> Bytes {
     event_stream::json_event("sessionUpdate", update)
 }
 
-/// The last message.
+/// Encodes the exception message that ends the session.
 #[must_use]
 pub(crate) fn end(end: SessionEnd, message: &str) -> Bytes {
     event_stream::exception(end.name(), &Exception { message })

@@ -26,7 +26,7 @@ use crate::{
     PutDeliverySourceResponse, codes,
 };
 
-/// A destination. The document has the destination's name.
+/// A stored log delivery destination. Its document is named after the destination.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct DeliveryDestination {
     kind: String,
@@ -58,7 +58,8 @@ fn no_source() -> ApiError {
     missing("Delivery Source")
 }
 
-/// Returns the kind of a destination by its resource.
+/// Returns AWS's destination type for the ARN of a target resource, or `None` for an unsupported
+/// service.
 fn kind(target: &str) -> Option<&'static str> {
     match Arn::parse(target)?.service {
         "s3" => Some("S3"),

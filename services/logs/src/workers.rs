@@ -23,10 +23,11 @@ use super::merge::{self, EventBatch, EventSelection};
 use super::sessions::SessionCounts;
 use crate::codes;
 
-/// The deadline for a worker's whole list, and for each chunk of its events. It is longer than the
-/// time that a request waits for its permit on a worker.
+/// The timeout for receiving a worker's whole list of groups or streams, and for each chunk of its
+/// events. It is longer than the time for which a worker may queue the request for a read permit.
 pub(super) const DEADLINE: Duration = Duration::from_secs(10);
-/// The number of pages that are built at the same time. Each takes some megabytes.
+/// The maximum number of pages of log events that this gateway builds concurrently. It limits
+/// memory, because each page takes some megabytes.
 const READS: usize = 16;
 /// The time that a request waits for its permit to build a page.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -49,13 +50,13 @@ pub(super) struct WorkerReader {
 pub struct LogReaders {
     invoker: Arc<Invoker>,
     dialer: Dialer,
-    /// The channels for logs. The channels of invocations are separate, because a page of logs
-    /// would delay invocations.
+    /// The gRPC channels for log requests, by worker. Invocations use separate channels, because a
+    /// large page of logs would delay them.
     channels: Mutex<HashMap<NodeId, (String, ClusterChannel)>>,
     reads: Semaphore,
-    /// The drain state, in which this node closes all sessions.
+    /// Tells whether this node is draining. A draining node closes all Live Tail sessions.
     pub(super) drain: DrainHandle,
-    /// The Live Tails.
+    /// The number of open Live Tail sessions of each account.
     pub(super) sessions: Arc<SessionCounts>,
 }
 
@@ -118,7 +119,8 @@ impl LogReaders {
         readers.collect()
     }
 
-    /// Whether this number of connected workers covers all existing workers.
+    /// Whether `connected`, the number of connected workers, accounts for every worker of the
+    /// cluster.
     pub fn covers_all_workers(&self, connected: usize) -> bool {
         self.invoker.knows_all_workers() && connected >= self.invoker.addresses().len()
     }
@@ -151,8 +153,9 @@ impl LogReaders {
         found
     }
 
-    /// Returns an account's groups with events, by worker. With `name`, only that group is
-    /// returned. `deleted` are deletions that workers may not know yet.
+    /// Lists the account's log groups that have events, with one entry per group and worker. If
+    /// `name` is given, only that group is listed. `deleted` passes on group deletions that the
+    /// workers may not know of yet.
     pub(super) async fn groups(
         &self,
         account: &AccountId,
@@ -246,7 +249,7 @@ impl LogReaders {
 
     async fn permit(&self) -> Result<SemaphorePermit<'_>, ApiError> {
         let permit = tokio::time::timeout(PERMIT_TIMEOUT, self.reads.acquire()).await;
-        // The semaphore is never closed.
+        // The semaphore is never closed, so the only possible failure is the timeout.
         permit
             .ok()
             .and_then(Result::ok)
@@ -265,7 +268,7 @@ impl LogReaders {
     }
 }
 
-/// Returns each group with the clock of its worker.
+/// Pairs each group in a worker's response with the worker's current time.
 fn with_clock(part: pb::LogGroupsPart) -> Vec<(pb::LogGroupSummary, u64)> {
     let now_ms = part.now_ms;
     let groups = part.groups.into_iter();
@@ -316,7 +319,7 @@ pub(super) fn missing(worker: NodeId, status: &Status) {
     warn!(%worker, %status, "a response lacks the log events of one worker");
 }
 
-/// Converts the selection of streams to its message.
+/// Converts a selection of log streams to its protobuf message.
 pub(super) fn streams_to_proto(streams: &StreamSelection) -> pb::LogStreams {
     let texts =
         |names: &mut dyn Iterator<Item = &StreamName>| names.map(StreamName::to_string).collect();

@@ -1,5 +1,5 @@
-//! Processes a batch in a pipe: enrichment, then target. The source's reader has filtered it.
-//! Source:
+//! Processes a batch of events in a pipe: calls the enrichment, then the target. The event source
+//! reader has already applied the pipe's filter. Source:
 //! <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-pipes-batching-concurrency.html>.
 
 use hearth_core::Arn;
@@ -54,9 +54,9 @@ async fn carry(cx: &Context, facts: &PipeVariables<'_>, batch: &[u8]) -> Result<
     Ok(redelivery_response(&events, is_enriched, &failed))
 }
 
-/// Returns the response for the events that the target did not accept. If they cannot be mapped to
-/// source events, all events are redelivered. An enrichment may reorder events, so their positions
-/// say nothing about the source.
+/// Builds the batch response that asks the source to redeliver the events that the target rejected.
+/// If these cannot be mapped back to source events, the whole batch is redelivered. Positions
+/// cannot be mapped after an enrichment, because it may reorder the events.
 fn redelivery_response(events: &[PipeEvent], is_enriched: bool, failed: &FailedEvents) -> String {
     match failed {
         FailedEvents::Places(places) if places.is_empty() => batch_response([].into_iter()),

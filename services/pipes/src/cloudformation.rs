@@ -49,7 +49,8 @@ async fn pipe(job: &ResourceJob<'_>, operation: &str) -> Result<PhysicalResource
     input["Name"] = name.as_str().into();
     input["Tags"] = job.tag_map();
     match job.call(SERVICE, operation, input).await {
-        // A gateway created it and then died.
+        // The pipe already exists because an earlier attempt created it before its gateway died.
+        // That counts as success.
         Err(failure)
             if failure.code == "ConflictException"
                 && job.before.is_none()
@@ -77,12 +78,14 @@ fn complete_properties(properties: &Map<String, Value>, changed: &BTreeSet<Strin
         "SourceParameters": {"FilterCriteria": {"Filters": []}},
         "TargetParameters": {},
     });
-    // All other sources need parameters.
+    // SQS is the only source whose parameters a template may omit, so only it needs an empty
+    // default.
     let source = properties.get("Source").map(text).unwrap_or_default();
     if Arn::parts(&source).service == "sqs" {
         all["SourceParameters"]["SqsQueueParameters"] = json!({});
     }
-    // A pipe may be stopped manually, and no other change starts it.
+    // Reset the state only if the template changed it. Otherwise an unrelated update would restart
+    // a pipe that was stopped manually.
     if changed.contains("DesiredState") {
         all["DesiredState"] = "RUNNING".into();
     }

@@ -1,5 +1,5 @@
-//! The stored settings of a pipe. `hearth_lambda::mapping::Pipe` has what readers need, and this part
-//! is for the service alone.
+//! The stored settings of a pipe that only the Pipes service uses. The settings that event source
+//! readers need are in `hearth_lambda::mapping::Pipe`.
 
 use hearth_core::store::JsonBody;
 use hearth_kit::Error;
@@ -11,13 +11,13 @@ use crate::model::{PipeEnrichmentParameters, PipeSourceParameters, PipeTargetPar
 /// The maximum number of pipes per account: "Pipes per account: 1,000".
 pub(crate) const PIPES_MAX: u32 = 1_000;
 
-/// The settings as they were sent.
+/// The settings of a pipe, as the client sent them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PipeSettings {
     pub(crate) created_ms: u64,
     pub(crate) modified_ms: u64,
     pub(crate) description: Option<String>,
-    /// The source as the request named it. That of a self-managed cluster is not an ARN.
+    /// The source as the request named it: an ARN, except for a self-managed Kafka cluster.
     pub(crate) source: String,
     pub(crate) source_parameters: Option<PipeSourceParameters>,
     pub(crate) enrichment: Option<String>,
@@ -25,7 +25,8 @@ pub(crate) struct PipeSettings {
     pub(crate) target: String,
     pub(crate) target_parameters: Option<PipeTargetParameters>,
     pub(crate) log: Option<PipeLogSettings>,
-    /// The key that the caller named. The cluster's own key encrypts all documents.
+    /// The KMS key that the caller named. It is not used for encryption, because the cluster's own
+    /// key encrypts all documents.
     pub(crate) kms_key: Option<String>,
 }
 

@@ -1,16 +1,17 @@
-//! Splits a batch into individual events in the format of pipes: the members of a Kinesis record
-//! are not nested. Source:
+//! Splits a batch into individual events in the format that pipes use. Unlike in a function's
+//! event, the members of a Kinesis record are at the top level. Source:
 //! <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-pipes-event-source.html>.
 
 use serde_json::{Map, Value, json};
 
-/// One event.
+/// One event of a batch from the pipe's source.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PipeEvent {
-    /// The id by which a target reports the event: "For Amazon SQS, this is the `messageId`. For
-    /// Kinesis and DynamoDB, this is the `eventID`."
+    /// The id with which a target reports that this event failed: "For Amazon SQS, this is the
+    /// `messageId`. For Kinesis and DynamoDB, this is the `eventID`."
     pub(crate) id: String,
-    /// The id by which the reader of the source knows the event.
+    /// The id with which the event source reader identifies the event, such as the sequence number
+    /// of a stream record.
     pub(crate) key: String,
     pub(crate) value: Value,
 }

@@ -16,7 +16,7 @@ pub(crate) struct PipeVariables<'a> {
     pub(crate) settings: &'a PipeSettings,
     /// The time at which the service received the event, in milliseconds since 1970.
     pub(crate) unix_ms: u64,
-    /// The same time as a string.
+    /// The time of `unix_ms`, formatted as a string.
     pub(crate) at: String,
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn input(
         "aws.pipes.event.ingestion-time" => Some(at.as_str().into()),
         "aws.pipes.event" => Some(event.clone()),
         "aws.pipes.event.json" => Some(readable.clone()),
-        // A path to a missing field is an empty string.
+        // A path to a field that the event lacks yields an empty string.
         path => path
             .starts_with('$')
             .then(|| find_path(&readable, path).unwrap_or_else(|| "".into())),
@@ -90,7 +90,8 @@ pub(crate) fn text(value: &Value) -> String {
     }
 }
 
-/// Returns a setting, or the part of the event that it names: `$.body.key`.
+/// Resolves a setting for one event. A JSON path such as `$.body.key` yields that part of the
+/// event, and any other value is returned as it is.
 pub(crate) fn setting(setting: Option<&String>, event: &Value) -> Option<String> {
     let setting = setting?;
     if setting.starts_with("$.") {

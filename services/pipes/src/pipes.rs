@@ -1,5 +1,6 @@
-//! The pipe lifecycle. A change takes effect as soon as the event source readers see it, so states
-//! between `RUNNING` and `STOPPED` appear only in the responses to changes.
+//! The pipe lifecycle operations. A change takes effect as soon as the event source readers see it.
+//! So AWS's transitional states between `RUNNING` and `STOPPED` appear only in the response to the
+//! request that makes the change.
 
 use hearth_kit::{
     Context, Error, HandlerFuture, InputMembers, NewDocument, SerializedOutput, StoredDocument,
@@ -19,7 +20,7 @@ use crate::model::{
 };
 use crate::{PRINCIPAL, invalid, source, target};
 
-/// The number of positions deleted in one transaction.
+/// The number of stored stream read positions that one transaction deletes.
 const POSITIONS: usize = 500;
 
 pub(crate) fn missing(name: &str) -> Error {
@@ -51,7 +52,8 @@ fn reason(source: &Mapping) -> String {
     }
 }
 
-/// Builds the response to a change. All changes have the same response.
+/// Builds the response of an operation that changes a pipe. All these operations have the same
+/// response members.
 macro_rules! changed {
     ($answer:ident, $pipe:expr, $desired:expr, $current:expr) => {{
         let (pipe, settings) = $pipe;
@@ -298,7 +300,7 @@ pub(crate) async fn delete_pipe(
     Err(too_many_writers())
 }
 
-/// Deletes the positions of a pipe in its stream.
+/// Deletes the stored read positions of a pipe in its source stream.
 async fn delete_positions(cx: &Context, id: &str) -> Result<(), Error> {
     let own = ShardProgress::name(id, "");
     loop {

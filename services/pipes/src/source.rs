@@ -1,5 +1,5 @@
-//! The source of a pipe as an event source mapping. Both have the same settings under different
-//! names.
+//! Converts the source of a pipe to a Lambda event source mapping. Pipes and mappings have the same
+//! source settings under different names.
 
 use hearth_core::Arn;
 use hearth_core::ids::UnixMs;
@@ -14,7 +14,8 @@ use crate::model::PipeSourceParameters;
 
 /// The name prefix of a self-managed Kafka cluster.
 const SELF_MANAGED: &str = "smk://";
-/// The settings of a source that an update cannot change, and does not name.
+/// The source settings that are fixed when a pipe is created. Update requests do not contain them,
+/// so their old values are kept.
 const FIXED: [&str; 8] = [
     "StartingPosition",
     "StartingPositionTimestamp",
@@ -25,7 +26,7 @@ const FIXED: [&str; 8] = [
     "AdditionalBootstrapServers",
     "Credentials",
 ];
-/// The names of credentials in pipes and in mappings.
+/// Pairs the name of each kind of credentials in a pipe with its name in an event source mapping.
 const CREDENTIALS: [(&str, &str); 4] = [
     ("BasicAuth", "BASIC_AUTH"),
     ("SaslScram512Auth", "SASL_SCRAM_512_AUTH"),
@@ -51,7 +52,8 @@ pub(crate) fn mapping(
     enabled: bool,
 ) -> Result<Mapping, Error> {
     let rejected = |error: hearth_core::Error| invalid(error.message);
-    // Names of pipes may have dots.
+    // The mapping uses the pipe's name as its function name. Pipe names may contain dots and
+    // function names may not, so dots are replaced.
     let function: FunctionName = name
         .replace('.', "-")
         .parse()
@@ -70,7 +72,8 @@ fn members(settings: &PipeSettings) -> MappingRequestFields {
     if let Some(filters) = all.remove("FilterCriteria") {
         put("FilterCriteria", filters);
     }
-    // One kind of source is left.
+    // After the filter criteria are removed, the only remaining member is the parameter object for
+    // the kind of source.
     let parameters = all.into_iter().next().map(|(_, parameters)| parameters);
     let parameters = object(parameters);
     let mut access = Vec::new();
@@ -132,9 +135,9 @@ fn members(settings: &PipeSettings) -> MappingRequestFields {
     fields
 }
 
-/// Returns the settings of a source after an update. The settings of its kind are replaced as a
-/// whole: "EventBridge updates the fields in these objects atomically as one and overrides existing
-/// values."
+/// Returns the source parameters after an update. The parameter object for the kind of source is
+/// replaced as a whole: "EventBridge updates the fields in these objects atomically as one and
+/// overrides existing values."
 pub(crate) fn updated(
     before: Option<&PipeSourceParameters>,
     update: Value,

@@ -22,7 +22,7 @@ pub(crate) struct OutgoingEvent {
 
 /// The events that the target did not accept.
 pub(crate) enum FailedEvents {
-    /// The indexes of the events.
+    /// The positions of the rejected events in the list that was sent.
     Places(Vec<usize>),
     /// The ids that the target reported.
     Ids(Vec<String>),
@@ -108,7 +108,8 @@ pub(crate) async fn request(
         }
         _ => call_destination(cx, parameters.as_ref(), arn, &sent.input).await,
     };
-    // An error response, or no response, counts as an attempt.
+    // Report a connection failure or a bad gateway as a client error, so that it counts as a
+    // delivery attempt like any other error response.
     let response = response.map_err(|failure| match failure.code.as_str() {
         "SDK_CLIENT_ERROR" | "BadGateway" => CallError::new(failure.code, failure.message, 400),
         _ => failure,
@@ -118,7 +119,8 @@ pub(crate) async fn request(
     Ok(hearth_core::json::from_slice(body).unwrap_or_else(|_| plain()))
 }
 
-/// Returns the HTTP parameters, which have the same names everywhere.
+/// Converts the HTTP parameters of an enrichment or a target to the common type. The conversion
+/// goes through JSON, because all these types have the same member names.
 pub(crate) fn http(parameters: Option<&impl serde::Serialize>) -> Option<HttpParameters> {
     serde_json::from_value(serde_json::to_value(parameters?).ok()?).ok()
 }

@@ -19,9 +19,9 @@ const ROLE: &str = "arn:aws:iam::123456789012:role/pipes";
 /// The calls to other services.
 type RecordedCalls = Arc<Mutex<Vec<Value>>>;
 
-/// Creates a fake service that records its inputs. The function returns its events without those
-/// that contain the text `drop`, and reports those with the text `bad`. Others report entries with
-/// that text.
+/// Creates a fake service that records its inputs. As a function, it returns its events except
+/// those that contain `drop`, and reports those that contain `bad` as failed. As any other service,
+/// it reports the entries that contain `bad` as failed.
 fn fake(name: &str, operation: &'static str, seen: &RecordedCalls) -> Service {
     let any = json!({"shape": "Any"});
     let names = [
@@ -258,7 +258,7 @@ fn events_that_the_target_did_not_take_come_again() {
     let body: Value =
         serde_json::from_str(seen[0]["Entries"][0]["MessageBody"].as_str().unwrap()).unwrap();
     assert_eq!(body, records[0], "the whole event");
-    // It is unknown which source events an enrichment turned into the failed one.
+    // There is no way to tell which source events the enrichment turned into the failed event.
     let enriched =
         json!({"Enrichment": format!("{FUNCTION}-enrich"), "Target": format!("{QUEUE}2")});
     let (response, _) = world.pass(enriched, records);

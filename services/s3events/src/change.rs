@@ -4,7 +4,7 @@
 use http::Method;
 use http::request::Parts;
 
-/// The extension of a request that the gateway sends for an upload form.
+/// A request extension that marks the request that the gateway sends to S3 for an HTML form upload.
 #[derive(Clone, Copy, Debug)]
 pub struct FormUpload;
 
@@ -16,7 +16,8 @@ pub(crate) const ACL: &str = "ObjectAcl:Put";
 pub(crate) const RESTORE: &str = "ObjectRestore:Post";
 pub(crate) const RESTORED: &str = "ObjectRestore:Completed";
 
-/// The subresources of objects that a method changes, with the events.
+/// The requests to an object's subresources that cause events: HTTP method, subresource and event
+/// name.
 const OF_OBJECTS: [(Method, &str, &str); 6] = [
     (Method::PUT, "acl", ACL),
     (Method::PUT, "tagging", "ObjectTagging:Put"),
@@ -30,15 +31,17 @@ const OF_OBJECTS: [(Method, &str, &str); 6] = [
     (Method::DELETE, "versionId", DELETED),
 ];
 
-/// The parameters without an effect on the event.
+/// The query parameters that do not affect which event a request causes.
 const PLAIN: [&str; 2] = ["x-id", "versionId"];
-/// The prefix of other such parameters. SDKs move headers into presigned URLs.
+/// The prefix of query parameters that stand for headers, as SDKs put them into presigned URLs.
+/// They do not affect the event either.
 const HEADERS: &str = "x-amz-";
 
 /// The change that a request makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum S3Change {
-    /// One object has this event. For a deletion, only the response says which event it is.
+    /// The request causes this event for one object. For a deletion, the exact event is known only
+    /// from the response.
     Object(&'static str),
     /// Several objects are deleted.
     Objects,
@@ -49,7 +52,8 @@ pub(crate) enum S3Change {
 }
 
 impl S3Change {
-    /// Returns the change of a request, if it has events or concerns a document of this crate.
+    /// Classifies a request by the change that it makes. Returns `None` if it causes no events and
+    /// does not affect the bucket's stored policy or notification configuration.
     pub(crate) fn from_request(head: &Parts, key: &str) -> Option<Self> {
         let method = &head.method;
         let query = head.uri.query().unwrap_or_default();

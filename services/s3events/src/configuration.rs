@@ -20,7 +20,7 @@ const FILTER_MAX_BYTES: usize = 1_024;
 const DOCUMENT_MAX_BYTES: usize = 512 << 10;
 const NAMESPACE: &str = "xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"";
 
-/// The groups of events, with the events of each.
+/// The categories of S3 events, each with its event types.
 const EVENTS: [(&str, &[&str]); 10] = [
     ("ReducedRedundancyLostObject", &[]),
     (
@@ -49,7 +49,7 @@ const EVENTS: [(&str, &[&str]); 10] = [
     ("ObjectAcl", &["Put"]),
 ];
 
-/// A bucket with a configuration. Its document has the name of the bucket.
+/// The event notification configuration of a bucket. Its document is named after the bucket.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct BucketNotifications {
     /// The region of the bucket.
@@ -70,13 +70,13 @@ impl WatchedDocument for BucketNotifications {
 }
 
 impl BucketNotifications {
-    /// Returns a bucket with a configuration.
+    /// Returns the notification configuration of a bucket, if it has one.
     pub(crate) async fn load(cx: &Context, name: &str) -> Result<Option<Arc<Self>>, Error> {
         crate::cached_document::<Self>(cx, name).await
     }
 }
 
-/// The XML document of the two configuration requests.
+/// The XML body of the requests that get and put a bucket's notification configuration.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename = "NotificationConfiguration")]
 struct NotificationDocument {
@@ -84,7 +84,7 @@ struct NotificationDocument {
     entries: Vec<NotificationEntry>,
 }
 
-/// One configuration of a bucket.
+/// One entry of a bucket's notification configuration.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum NotificationEntry {
     #[serde(rename = "TopicConfiguration")]
@@ -130,7 +130,7 @@ struct KeyFilter {
     parts: Vec<KeyFilterRule>,
 }
 
-/// A key prefix or suffix.
+/// A filter rule that matches object keys by prefix or suffix.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct KeyFilterRule {
     #[serde(rename = "Name")]
@@ -248,7 +248,8 @@ impl NotificationRule {
     }
 }
 
-/// Whether an event or a group such as `s3:ObjectCreated:*` includes an event.
+/// Whether `requested` covers `event`. `requested` is one event type, or a category such as
+/// `s3:ObjectCreated:*`.
 fn covers(requested: &str, event: &str) -> bool {
     let group = requested.strip_suffix('*');
     requested == event || group.is_some_and(|group| event.starts_with(group))

@@ -13,7 +13,8 @@ use crate::configuration::{self, BucketNotifications, NotificationEntry, rules};
 use crate::deliver;
 use crate::error_document::{S3ErrorDocument, document};
 
-/// The header that stores a configuration even if its targets do not accept events.
+/// The request header that skips the validation of targets, so that a configuration is stored even
+/// if they do not accept events.
 const SKIPS_TARGETS: &str = "x-amz-skip-destination-validation";
 /// The header with the account that a client expects to own the bucket.
 const EXPECTED_OWNER: &str = "x-amz-expected-bucket-owner";
@@ -39,8 +40,8 @@ pub async fn configure(cx: &Context, head: &Parts, bucket: &str, body: &[u8]) ->
     done.unwrap_or_else(|rejection| rejection.to_response(&cx.request.id))
 }
 
-/// The S3 response with the region of a bucket. A text alone would be the line break after the XML
-/// declaration.
+/// S3's response to GetBucketLocation. It is parsed as a struct, because a plain string would yield
+/// the line break after the XML declaration instead of the region.
 #[derive(Default, Deserialize)]
 struct BucketLocation {
     #[serde(rename = "$text", default)]

@@ -1,5 +1,5 @@
-//! The delivery of an event to its targets. The log keeps a delivery that a target does not accept,
-//! so no event is lost.
+//! Delivers S3 events to their targets. A delivery that a target does not accept stays in the
+//! message log and is retried, so no event is lost.
 
 use std::time::Duration;
 
@@ -20,12 +20,13 @@ use crate::{S3, follow};
 
 /// The target name for EventBridge. Other targets are named by ARN.
 const EVENT_BRIDGE: &str = "events";
-/// The target name for waiting until a restore completes.
+/// The name of a pseudo target. A delivery to it waits until the restore of an archived object
+/// completes.
 const RESTORATION: &str = "restoration";
 /// The number of concurrent deliveries per request.
 const AT_A_TIME: usize = 16;
-/// The number of attempts for a target that does not exist or denies the event. Other gateways may
-/// learn of a new target a moment later.
+/// The number of attempts for a target that does not exist or denies the event. It is retried at
+/// all because a new target may take a moment to become known to all gateways.
 const REJECTED_MAX: u32 = 4;
 /// How long a target that does not respond is retried.
 const GIVE_UP: Duration = Duration::from_hours(24);
@@ -35,7 +36,7 @@ const RESTORATION_MAX: Duration = Duration::from_hours(72);
 /// The maximum delay between attempts.
 const PAUSE_MAX: Duration = Duration::from_mins(10);
 
-/// The details of a delivery.
+/// The metadata that is stored with the queued delivery of an S3 event.
 #[derive(Serialize, Deserialize)]
 struct S3EventDelivery {
     bucket: String,
@@ -75,13 +76,15 @@ pub(crate) async fn deliver_events(
             deliveries.push(delivery(name, event, target, &message)?);
         }
     }
-    // One request may delete a thousand objects.
+    // Deliver concurrently but with a limit, because one request may delete a thousand objects and
+    // cause an event for each.
     stream::iter(deliveries.into_iter().map(Ok))
         .try_for_each_concurrent(AT_A_TIME, |one| cx.deliver(one, deliver))
         .await
 }
 
-/// Schedules the event for a completed restore to follow the event for its start.
+/// Queues a delivery that waits for a restore to complete, and then sends the
+/// `ObjectRestore:Completed` event.
 pub(crate) async fn await_restoration(
     cx: &Context,
     name: &str,
@@ -171,7 +174,8 @@ async fn restoration(cx: &Context, name: &str, attempt: &DeliveryAttempt) -> Del
     again
 }
 
-/// Sends a message to a target as S3. The policy of the target must allow it.
+/// Sends a message to a target as the S3 service principal. The target's resource policy must allow
+/// it.
 async fn send(
     cx: &Context,
     details: &S3EventDelivery,
@@ -195,7 +199,8 @@ async fn send(
     cx.as_service_principal(S3, &bucket).put_event(event).await
 }
 
-/// Returns the context in which S3 reads a bucket for its events.
+/// Returns a context with read-only access to a bucket, with which S3 looks up the object details
+/// for events.
 pub(crate) fn reader(cx: &Context, bucket: &str) -> Context {
     cx.service_linked(
         S3,
@@ -204,7 +209,8 @@ pub(crate) fn reader(cx: &Context, bucket: &str) -> Context {
     )
 }
 
-/// Whether a queue or a topic exists. Services learn only that they may not use it.
+/// Whether a queue or a topic exists. This needs a separate lookup, because a service principal
+/// that sends to a missing target is only told that access is denied.
 pub(crate) async fn exists(cx: &Context, target: &str) -> bool {
     let actions = &["sqs:GetQueueAttributes", "sns:GetTopicAttributes"];
     let owner = cx.service_linked(S3, actions, target);
@@ -232,7 +238,7 @@ pub(crate) async fn test(cx: &Context, bucket: &str, target: &str) -> Result<(),
         let service = cx.as_service_principal(S3, &crate::arn(bucket));
         return match service.send(&Invoke::dry_run(target)).await {
             Err(failure) if failure.status == 403 || failure.is_not_found() => Err(failure),
-            // A function that cannot run yet gets its events later.
+            // Other errors are accepted: a function that cannot run yet gets its events later.
             Ok(_) | Err(_) => Ok(()),
         };
     }

@@ -1,5 +1,6 @@
-//! The events of a request that S3 handles. The gateway delivers them before the client gets the
-//! response, so a client never sees a response without the events.
+//! Tracks a request that is forwarded to S3, and produces its events. The gateway delivers or
+//! queues the events before it responds, so a client never gets a response whose events could still
+//! be lost.
 
 use std::sync::Arc;
 
@@ -23,10 +24,12 @@ use crate::record::{EventCause, ObjectEvent, ObjectState, encoded};
 
 const CONTENT_MD5: HeaderName = HeaderName::from_static("content-md5");
 const TRACE: HeaderName = HeaderName::from_static("x-amzn-trace-id");
-/// The element by which a client requests only the failures.
+/// The XML element with which a multi-object delete asks for a response that lists only the
+/// failures.
 const QUIET: &str = "<Quiet>true</Quiet>";
 
-/// A request that has events, or that changes a document about its bucket.
+/// An S3 request that the gateway tracks, because it causes events or changes what is stored about
+/// its bucket.
 #[derive(Debug)]
 pub struct TrackedRequest {
     name: String,
@@ -35,7 +38,7 @@ pub struct TrackedRequest {
     change: S3Change,
     /// The version that the request names.
     version: Option<String>,
-    /// The length of the body, if the head has it.
+    /// The length of the request body, if the headers declare it.
     length: Option<u64>,
     trace: String,
     /// The access control list before the request.
@@ -102,7 +105,8 @@ impl TrackedRequest {
             S3Change::Object(_) | S3Change::Objects => false,
         };
         if is_about_policy {
-            // A bucket may have a policy without a configuration.
+            // A change of the policy must be tracked even if the bucket has no notification
+            // configuration.
             bucket = Some(bucket.unwrap_or_default());
         }
         Ok(bucket.and_then(|bucket| Self::new(head, name, bucket, key, change)))
@@ -164,7 +168,8 @@ impl TrackedRequest {
             Ok(text) if self.change == S3Change::Objects && text.contains(QUIET) => text,
             _ => return Ok(body),
         };
-        // A quiet response does not say which versions and markers there are now.
+        // A quiet response omits the deleted versions and delete markers, which the events need. So
+        // S3 is asked for the full response, and the client gets it reduced to the failures.
         self.is_quiet = true;
         let body = Bytes::from(text.replace(QUIET, ""));
         let headers = &mut head.headers;
@@ -208,7 +213,8 @@ impl TrackedRequest {
         cx: &Context,
         response: Response<Bytes>,
     ) -> Result<Response<Bytes>, Error> {
-        // A copy or an upload may fail after the response head is sent.
+        // S3 may report a failed copy or upload in the body of a successful response, because it
+        // sends the status before it has finished.
         let is_error = |body: &[u8]| String::from_utf8_lossy(body).contains("<Error>");
         let is_single = matches!(self.change, S3Change::Object(_));
         if !response.status().is_success() || is_single && is_error(response.body()) {
@@ -348,7 +354,8 @@ impl DeletedEntry {
     }
 }
 
-/// Returns the response with only the failures.
+/// Reduces the response of a multi-object delete to its failures, for a client that asked for quiet
+/// mode.
 fn quiet(mut response: DeleteResultBody) -> Result<Bytes, Error> {
     response
         .all

@@ -34,7 +34,7 @@ use hearth_kit::{Context, Error, Service, WatchedDocument};
 pub use policy::policy_of;
 pub use report::report;
 
-/// The name of S3 in policies.
+/// The service principal of S3, as policies name it.
 const S3: &str = "s3.amazonaws.com";
 
 /// The service has no operations of its own. Its work is triggered by S3 requests.
@@ -65,8 +65,8 @@ fn arn(bucket: &str) -> String {
     format!("arn:aws:s3:::{bucket}")
 }
 
-/// Returns a document about a bucket. The gateway has it in memory, except for a moment after the
-/// gateway's start.
+/// Returns a stored document about a bucket from the gateway's in-memory mirror. Just after the
+/// gateway starts, the mirror is incomplete, and the document is read from the store.
 async fn cached_document<T: WatchedDocument>(
     cx: &Context,
     bucket: &str,

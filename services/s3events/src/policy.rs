@@ -1,5 +1,5 @@
-//! The policies of buckets. S3 stores the documents for its clients, and gateways evaluate them. So
-//! each gateway has them in its memory. Source:
+//! Bucket policies. The S3 server stores the policy documents and returns them to clients, but the
+//! gateways evaluate them, so each gateway keeps them in memory. Source:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucket-policies.html>
 
 use std::collections::BTreeMap;

@@ -54,13 +54,13 @@ pub(crate) struct EventCause {
     /// The IP address of the client.
     pub(crate) source: String,
     pub(crate) request_id: String,
-    /// S3's second id of the request.
+    /// S3's extended request id (`x-amz-id-2`).
     pub(crate) host_id: String,
     /// The trace in the format of the header `X-Amzn-Trace-Id`.
     pub(crate) trace: String,
 }
 
-/// Returns the id of a customer, which AWS shows instead of the account.
+/// Derives the opaque customer id that S3 events show in place of the account id.
 fn owner(account: &AccountId) -> String {
     let digest = md5::compute(account.as_str());
     format!("A{}", &format!("{digest:X}")[..13])
@@ -81,7 +81,7 @@ pub(crate) fn time(unix_ms: u64) -> String {
     at.format(form).unwrap_or_default()
 }
 
-/// Returns the members that have a value.
+/// Builds a JSON object from the given members, leaving out those without a value.
 fn present<const N: usize>(members: [(&str, Value); N]) -> Map<String, Value> {
     let members = members.into_iter().filter(|(_, value)| !value.is_null());
     members
@@ -118,7 +118,8 @@ impl ObjectEvent {
         let cause = &self.cause;
         let is_setting = sequencer.is_null();
         let owner = owner(cx.account());
-        // S3 itself completes a restore.
+        // A restore is completed by S3 and not by a caller, so its event names the bucket owner as
+        // the principal.
         let principal = if self.name == RESTORED {
             format!("AmazonCustomer:{owner}")
         } else {

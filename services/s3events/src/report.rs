@@ -87,7 +87,7 @@ impl WebhookRecord {
         let name = self.event_name.trim_start_matches("s3:");
         let known = NAMES.iter().find(|(own, _)| *own == name);
         let name = known.map_or(name, |(_, name)| name);
-        // A server may have events that AWS does not have.
+        // Skip event types that this server has but AWS does not.
         if !is_known(&format!("s3:{name}")) {
             return None;
         }

@@ -50,7 +50,8 @@ async fn schedule(job: &ResourceJob<'_>, operation: &str) -> Result<PhysicalReso
     let mut input = job.properties.clone();
     input.insert("Name".to_owned(), name.as_str().into());
     let response = match job.call(SERVICE, operation, Value::Object(input)).await {
-        // A gateway created it and then died.
+        // The schedule may already exist because an earlier attempt created it before its gateway
+        // died.
         Err(failure) if failure.is_already_exists() || failure.code == "ConflictException" => {
             if operation == "CreateSchedule" && job.is_own("Name") {
                 let input = json!({ "Name": name, "GroupName": job.text("GroupName") });

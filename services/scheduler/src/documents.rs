@@ -1,4 +1,4 @@
-//! The stored documents.
+//! The documents that the Scheduler stores: schedules and schedule groups.
 
 use hearth_kit::DocumentType;
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,8 @@ pub(crate) const SCHEDULES_MAX: u32 = 100_000;
 pub(crate) struct CreationInfo {
     /// The time in milliseconds since 1970.
     pub(crate) created_ms: u64,
-    /// The `ClientToken` of the request. Repeating the request is not a conflict.
+    /// The `ClientToken` of the creating request. A repeated request with the same token does not
+    /// fail with a conflict.
     pub(crate) token: Option<String>,
 }
 
@@ -35,14 +36,16 @@ impl DocumentType for Group {
 pub(crate) struct Schedule {
     pub(crate) origin: CreationInfo,
     pub(crate) modified_ms: u64,
-    /// The random id of this revision of the schedule. Ticks of earlier revisions are discarded.
+    /// A random id of this revision of the schedule. Each queued tick (a scheduled time) carries
+    /// it, so that ticks of earlier revisions can be discarded.
     pub(crate) series: String,
     pub(crate) times: ScheduleTiming,
     pub(crate) is_enabled: bool,
     /// The length of the window in which the call may happen after its scheduled time.
     pub(crate) window_minutes: Option<u32>,
     pub(crate) description: Option<String>,
-    /// The key that the caller named. The cluster's own key encrypts all documents.
+    /// The KMS key that the caller named. It is not used for encryption, because the cluster's own
+    /// key encrypts all documents.
     pub(crate) kms_key_arn: Option<String>,
     pub(crate) target: Target,
     /// Whether the schedule is deleted after its last call.

@@ -27,7 +27,8 @@ use serde_json::{Map, Value};
 static MODEL: LazyLock<Model> =
     LazyLock::new(|| Model::read(include_str!("../model.json")).with_validation_code(VALIDATION));
 
-/// The error code for rejected input. The model capitalizes the name of the message member.
+/// The error code for invalid input. This API's model spells the error's message member as
+/// `Message`, with a capital.
 const VALIDATION: ErrorCode = model::codes::VALIDATION.with_capital();
 
 /// The name of the service in the trust policies of roles.
@@ -81,7 +82,7 @@ fn invalid(text: impl Into<String>) -> Error {
     Error::new(VALIDATION, text)
 }
 
-/// Returns the name in a pagination token.
+/// Decodes a pagination token into the name after which the list continues.
 fn after(token: Option<&str>) -> Result<Option<String>, Error> {
     let read = |token| hearth_kit::page::after(token).ok_or_else(|| invalid("Invalid NextToken."));
     token.map(read).transpose()

@@ -101,7 +101,8 @@ pub(crate) async fn create_schedule(
     let name = document(input.group_name.clone(), input.name.clone());
     let schedule = read(cx, input)?;
     let (group, short) = name.split_once('/').unwrap_or_default();
-    // The first tick is discarded if the schedule is not stored.
+    // Queue the first tick before the schedule is stored. If storing fails, the tick finds no
+    // schedule and is discarded.
     ticks::enqueue_first_tick(cx, &name, &schedule).await?;
     let created = CreateScheduleOutput {
         schedule_arn: Some(arn(cx, &name)),

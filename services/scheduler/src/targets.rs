@@ -11,7 +11,7 @@ use crate::model::{RetryPolicy, Target};
 const AGE_MAX_S: i32 = 86_400;
 /// The maximum number of retries.
 const RETRIES_MAX: i32 = 185;
-/// The prefix of ARNs that name an operation.
+/// The ARN prefix of universal targets, which name an API operation instead of a resource.
 const UNIVERSAL: &str = "arn:aws:scheduler:::aws-sdk:";
 /// The services whose names in AWS's SDK for Java differ from their names here.
 const RENAMED: [(&str, &str); 4] = [
@@ -23,7 +23,7 @@ const RENAMED: [(&str, &str); 4] = [
 /// The services that an external server may provide.
 const EXTERNAL_SERVICES: [&str; 3] = ["dynamodb", "kinesis", "sqs"];
 
-/// An operation with its input.
+/// The API operation that a universal target calls, with its input.
 struct ApiCall {
     service: String,
     operation: String,
@@ -136,7 +136,8 @@ fn message<'a>(target: &'a Target, input: &'a str) -> Result<TargetMessage<'a>, 
     Ok(message)
 }
 
-/// Returns the call of an ARN such as `arn:aws:scheduler:::aws-sdk:sqs:createQueue`.
+/// Returns the API call for a universal target, whose ARN has a form such as
+/// `arn:aws:scheduler:::aws-sdk:sqs:createQueue`.
 fn universal(named: &str, input: &str) -> Result<ApiCall, String> {
     let (service, operation) = named
         .split_once(':')

@@ -1,7 +1,9 @@
-//! Ticks: the scheduled times as deliveries. The message log always holds the next tick of each
-//! schedule. A tick queues the following tick and the call of the target. Both have ids that every
-//! gateway computes identically, so each happens once, and ticks that fall due while no gateway is
-//! running fire late.
+//! Fires schedules. A tick is a delayed delivery in the message log that falls due at a scheduled
+//! time, and the log always holds the next tick of each schedule.
+//!
+//! When a tick falls due, it queues the following tick and the call of the target. Every gateway
+//! computes the same ids for these two, so each is queued only once. Ticks that fall due while no
+//! gateway is running fire late.
 
 use std::time::Duration;
 
@@ -20,22 +22,23 @@ use crate::model::Target;
 use crate::schedules::arn;
 use crate::targets;
 
-/// The maximum delay. A tick that is further away is redelivered in the meantime, and is dropped if
-/// its schedule has changed.
+/// The longest delay with which a tick is queued. A tick that is due later is delivered early and
+/// queued again, or dropped if its schedule has changed in the meantime.
 const DELAY_MAX: Duration = Duration::from_hours(24);
-/// The maximum time it takes to store a schedule. Requests complete sooner.
+/// How long a tick waits for its schedule to be stored before it is discarded. The first tick is
+/// queued before the schedule is stored, and the request that does both takes less time than this.
 const STORED_WITHIN: Duration = Duration::from_mins(1);
-/// The first delay of a tick that waits for its schedule. Each further delay is longer.
+/// The first retry delay for a tick whose schedule is not stored yet. Each further delay is longer.
 const SOON: Duration = Duration::from_millis(50);
-/// The delay after the store or the log did not respond.
+/// The retry delay after the document store or the message log did not respond.
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
-/// The maximum delay between two calls.
+/// The maximum delay between two attempts to call a target, in seconds.
 const PAUSE_MAX_S: u64 = 300;
 
-/// The details of a delivery.
+/// The kind and metadata of a delivery that the Scheduler queues in the message log.
 #[derive(Debug, Serialize, Deserialize)]
 enum ScheduleDelivery {
-    /// A scheduled time.
+    /// A tick: the schedule falls due at this time.
     Tick {
         /// [`Schedule::series`]. A tick of another revision of the schedule is discarded.
         series: String,
@@ -45,14 +48,16 @@ enum ScheduleDelivery {
     Call(Box<TargetCall>),
 }
 
-/// A call of a target. The payload is its input.
+/// A queued call of a schedule's target. The target's input is stored separately, as the payload of
+/// the delivery.
 #[derive(Debug, Serialize, Deserialize)]
 struct TargetCall {
     at_ms: u64,
     execution_id: String,
     /// The target without its input.
     target: Target,
-    /// The series of a schedule that is deleted after this call.
+    /// The revision id (`series`) of the schedule, if the schedule is to be deleted after this
+    /// call.
     ends: Option<String>,
 }
 
@@ -153,7 +158,8 @@ async fn tick(
             DeliveryOutcome::Done
         });
     };
-    // The time is far away, or the clock of this gateway is behind.
+    // The tick may not be due yet, because its time was beyond the maximum delay or because this
+    // gateway's clock is behind. In that case it is queued again.
     let after = pause(cx, at_ms);
     if !after.is_zero() {
         return Ok(DeliveryOutcome::Again { after });
@@ -273,7 +279,8 @@ impl TargetCall {
         }
     }
 
-    /// Returns the context of the role. Trust policies name the group of the schedule `name`.
+    /// Assumes the target's execution role. The ARN of the schedule's group is passed as the
+    /// source, because trust policies name the group. `name` has the form `group/name`.
     fn role(&self, cx: &Context, name: &str) -> Result<Context, CallError> {
         let role = self.target.role_arn.as_str();
         let group = crate::groups::arn(cx, name.split('/').next().unwrap_or_default());
@@ -284,7 +291,8 @@ impl TargetCall {
         targets::send(&self.role(cx, name)?, &self.target, input).await
     }
 
-    /// Returns the delay before the next call, if there is one.
+    /// Returns the delay before a failed call is retried, or `None` if the failure is permanent or
+    /// the retry policy is exhausted.
     fn retry(&self, cx: &Context, failure: &CallError, number: u32) -> Option<Duration> {
         let (age_s, retries) = targets::retries(&self.target);
         let seconds = PAUSE_MAX_S.min(1 << number.min(16));

@@ -29,7 +29,8 @@ impl Zone for IanaZone {
                 Time::from_hms(hour, minute, second).ok()?,
             ))
         };
-        // Both crates support all years that schedules can have.
+        // The fallback to UTC is not expected to be used, because both time libraries support all
+        // years that a schedule can have.
         local().unwrap_or(utc)
     }
 
@@ -106,8 +107,8 @@ impl ScheduleTiming {
         self.within(first)
     }
 
-    /// Returns the time after another one. Times before `oldest_ms` are skipped: their calls would
-    /// be too late.
+    /// Returns the next scheduled time after `at_ms`. Times before `oldest_ms` are skipped, because
+    /// their calls would be too late.
     pub(crate) fn following(&self, at_ms: u64, oldest_ms: u64) -> Option<u64> {
         let expression = read(&self.expression)?;
         let next = match expression {
@@ -175,7 +176,7 @@ mod tests {
         assert_eq!(times.following(first, 0), Some(ms("2026-01-01T12:00:00Z")));
         assert_eq!(times.following(ms("2026-01-01T12:00:00Z"), 0), None);
         times.end_ms = None;
-        // No gateway ran for a day.
+        // After a day without a running gateway, the missed times are skipped.
         assert_eq!(
             times.following(first, ms("2026-01-02T11:00:00Z")),
             Some(ms("2026-01-02T12:00:00Z"))

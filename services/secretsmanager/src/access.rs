@@ -14,7 +14,7 @@ use crate::documents::{self, ResourcePolicy, Secret};
 use crate::model::codes;
 use crate::names;
 
-/// The keys whose values are members of the request.
+/// The IAM condition keys that take their values from the request, each with its request member.
 pub(crate) const KEYS: ConditionKeys = &[
     (
         "secretsmanager:addreplicaregions",
@@ -76,7 +76,8 @@ pub(crate) fn authorize<'a>(
     })
 }
 
-/// Checks that the caller may read the current value of a secret in a batch.
+/// Checks that the caller may read the current value of one of the secrets in a
+/// `BatchGetSecretValue` request.
 pub(crate) async fn check_read(
     cx: &Context,
     id: &str,
@@ -134,7 +135,7 @@ async fn check(
     })
 }
 
-/// Checks that the caller can use the secret's key for a version.
+/// Checks that the caller may use the secret's KMS key to encrypt or decrypt a version.
 ///
 /// # Errors
 /// `AccessDeniedException`, or `DecryptionFailure` or `EncryptionFailure` if the key is not usable.

@@ -15,20 +15,21 @@ use crate::names;
 /// Versions by id.
 pub(crate) type SecretVersions = BTreeMap<String, Version>;
 
-/// A secret without its values. The document has the secret's name, and guards the other documents:
-/// each change of one of them replaces this document too.
+/// A secret without its values. Its document is named after the secret. Every change to one of the
+/// secret's other documents also rewrites this one, so that concurrent changes conflict.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Secret {
     /// The six random characters at the end of the ARN.
     pub(crate) suffix: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) description: Option<String>,
-    /// The key as the user named it. It controls the access to all versions.
+    /// The KMS key, as the user named it. Access to any version of the secret requires permission
+    /// to use this key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) kms_key_id: Option<String>,
     pub(crate) created_ms: u64,
     pub(crate) changed_ms: u64,
-    /// Midnight of the day of the last read.
+    /// The day on which the secret was last read, as the time of its midnight.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) accessed_ms: Option<u64>,
     /// The end of the recovery window of a deleted secret.
@@ -38,7 +39,8 @@ pub(crate) struct Secret {
     pub(crate) versions: SecretVersions,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rotation: Option<Rotation>,
-    /// Whether the secret has ever had tags. Responses then show an empty list, as AWS's do.
+    /// Whether the secret has ever had tags. If so, responses show an empty list once all tags are
+    /// removed, as AWS's do.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) was_tagged: bool,
 }
@@ -48,7 +50,8 @@ impl DocumentType for Secret {
 }
 
 impl Secret {
-    /// Whether the recovery window has ended. Such a secret does not exist for any request.
+    /// Whether the secret was deleted and its recovery window has ended. All requests treat such a
+    /// secret as nonexistent.
     pub(crate) fn is_deleted(&self, now_ms: u64) -> bool {
         self.deletion_ms.is_some_and(|end| end <= now_ms)
     }
@@ -58,7 +61,7 @@ impl Secret {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Version {
     pub(crate) created_ms: u64,
-    /// Midnight of the day of the last read.
+    /// The day on which the version was last read, as the time of its midnight.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) accessed_ms: Option<u64>,
     /// Staging labels. A version without labels is deprecated.
@@ -70,22 +73,23 @@ pub(crate) struct Version {
     pub(crate) is_empty: bool,
 }
 
-/// The rotation of a secret by a function.
+/// The rotation settings and state of a secret that a Lambda function rotates.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Rotation {
     /// ARN of the function.
     pub(crate) function: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rules: Option<RotationRulesType>,
-    /// False after `CancelRotateSecret`.
+    /// Whether rotation is enabled. `CancelRotateSecret` disables it.
     pub(crate) is_enabled: bool,
     /// When the last successful rotation completed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) last_ms: Option<u64>,
-    /// The next rotation by schedule.
+    /// The time of the next scheduled rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) next_ms: Option<u64>,
-    /// Time until which no other rotation starts. A rotation that completes clears it.
+    /// While a rotation is in progress, the time until which no other rotation may start. It is
+    /// cleared when the rotation completes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) busy_until_ms: Option<u64>,
     /// Time after which a rotation that failed is retried.
@@ -96,10 +100,11 @@ pub(crate) struct Rotation {
     pub(crate) is_test: bool,
 }
 
-/// The value of a version. The value itself is the secret part of the document.
+/// The document that holds the value of one version. The value itself is in the document's
+/// encrypted secret part.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredValue {
-    /// Whether the secret part is base64 of binary data.
+    /// Whether the value is binary data, which is stored in base64.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_binary: bool,
 }

@@ -17,7 +17,8 @@ pub(crate) fn no_such_secret() -> Error {
     Error::new(codes::RESOURCE_NOT_FOUND, text)
 }
 
-/// Returns the error for a missing value: `of` is `VersionId: ID` or `staging label: LABEL`.
+/// Returns the error for a secret value that does not exist. The argument `of` names the requested
+/// version, in the form `VersionId: ID` or `staging label: LABEL`.
 pub(crate) fn no_such_value(of: &str) -> Error {
     let text = format!("Secrets Manager can't find the specified secret value for {of}");
     Error::new(codes::RESOURCE_NOT_FOUND, text)

@@ -1,6 +1,6 @@
-//! Filters of `ListSecrets` and `BatchGetSecretValue`. A secret must match each filter, by one of
-//! its values. A value that starts with an exclamation mark matches the secrets that the rest does
-//! not match.
+//! Filters of `ListSecrets` and `BatchGetSecretValue`. A secret must match every filter, and it
+//! matches a filter if it matches any of the filter's values. A leading exclamation mark negates a
+//! value.
 
 use hearth_kit::{Error, StoredDocument};
 

@@ -41,7 +41,7 @@ pub(crate) fn no_token() -> Error {
     Error::new(codes::INVALID_NEXT_TOKEN, text)
 }
 
-/// Returns the sort key of a list by time. The id makes it unique.
+/// Returns the key by which a list is sorted by time. The id is appended to make the key unique.
 pub(crate) fn by_time(unix_ms: u64, id: &str) -> String {
     format!("{unix_ms:020} {id}")
 }

@@ -9,8 +9,8 @@ use crate::random;
 
 const SUFFIX_CHARS: usize = 6;
 
-/// Stands for the suffix in the ARN of a secret that is known by its name only. The wildcards `*`
-/// and `?` of a policy match these characters.
+/// The placeholder for the ARN suffix of a secret that is known only by its name. The wildcards `*`
+/// and `?` in a policy's resource match these characters.
 const ANY_SUFFIX: &str = "??????";
 
 /// Returns the ARN prefix of all secrets of the caller's account.
@@ -36,7 +36,8 @@ pub(crate) fn new_suffix(cx: &Context) -> String {
 /// The name has a character that AWS does not allow.
 pub(crate) fn check(name: &str) -> Result<(), Error> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/_+=.@-".contains(&byte);
-    // Services mark their secrets, such as those of EventBridge's connections.
+    // Secrets of EventBridge connections have the prefix `events!`, which is allowed although `!`
+    // is otherwise invalid.
     let unprefixed = name.strip_prefix("events!").unwrap_or(name);
     if !unprefixed.is_empty() && unprefixed.bytes().all(is_allowed) {
         return Ok(());

@@ -21,10 +21,10 @@ pub(crate) async fn get_random_password(
     })
 }
 
-/// Generates a password. `below` draws a random number below its argument.
+/// Generates a password. `below(n)` must return a random number less than `n`.
 ///
 /// # Errors
-/// No character is left, or the password is too short for one character of each type.
+/// The rules exclude all characters, or the password is too short for one character of each type.
 fn password(
     rules: &GetRandomPasswordRequest,
     mut below: impl FnMut(usize) -> usize,
@@ -68,7 +68,7 @@ fn password(
     while password.len() < length {
         password.push(all[below(all.len())]);
     }
-    // The required characters must not always be the first ones.
+    // Shuffle the password, so that the required characters are not always at its start.
     for last in (1..password.len()).rev() {
         password.swap(last, below(last + 1));
     }
@@ -79,7 +79,7 @@ fn password(
 mod tests {
     use super::*;
 
-    /// Returns a source of different numbers, which are the same in each run.
+    /// Returns a deterministic replacement for the random number generator.
     fn below() -> impl FnMut(usize) -> usize {
         let mut state = 1_usize;
         move |limit| {

@@ -2,7 +2,8 @@
 
 use hearth_kit::Context;
 
-/// Draws random numbers below a limit, which is small: the modulo bias is less than one in 2^50.
+/// Returns a generator of random numbers below a given limit. The limits are small, so the modulo
+/// bias is less than one in 2^50.
 pub(crate) fn below(cx: &Context) -> impl FnMut(usize) -> usize + '_ {
     |limit| {
         let mut bytes = [0; 8];

@@ -16,15 +16,16 @@ use crate::model::{
 };
 use crate::{schedule, stages};
 
-/// The service as policies of functions name it.
+/// The service principal of Secrets Manager, as the resource policies of functions name it.
 const PRINCIPAL: &str = "secretsmanager.amazonaws.com";
 const STEPS: [&str; 4] = ["createSecret", "setSecret", "testSecret", "finishSecret"];
-/// The step that checks the function when a rotation is configured without being started.
+/// The only step that runs when a rotation is configured but not started. It tests the rotation
+/// function.
 const TEST: [&str; 1] = ["testSecret"];
 
 const HOUR_MS: u64 = 60 * 60 * 1_000;
-/// Time in which no second rotation of a secret starts. Each of the four steps takes at most 15
-/// minutes.
+/// How long a running rotation blocks other rotations of the secret. An hour is enough for its four
+/// steps of at most 15 minutes each.
 const BUSY_MS: u64 = HOUR_MS;
 /// Time after which a failed rotation is retried.
 const RETRY_MS: u64 = HOUR_MS;
@@ -41,7 +42,8 @@ struct RotationRequest {
     rules: Option<RotationRulesType>,
     /// Whether the schedule triggered the rotation, rather than a user.
     is_scheduled: bool,
-    /// Whether the rotation is only being configured.
+    /// Whether the request only configures rotation and tests the function, without rotating the
+    /// secret.
     is_test: bool,
 }
 
@@ -53,7 +55,8 @@ struct StartedRotation {
     is_new: bool,
     /// Whether there is nothing to do: the rotation has completed, or another gateway runs it.
     is_repeated: bool,
-    /// The previous configuration.
+    /// The secret's rotation settings before this request. They are restored if the function cannot
+    /// be invoked.
     before: Option<Rotation>,
 }
 
@@ -92,10 +95,11 @@ fn begin(
     })?;
     let pending = stages::pending(&secret.versions).map(str::to_owned);
     let is_same = pending.as_ref() == Some(&request.token);
-    // A repeated request continues with its version. Its client may have given up on the first
-    // request, which was then interrupted. Functions expect to see a step twice.
+    // A repeated request with the same token resumes the rotation with the same pending version,
+    // because the first request may have been interrupted when its client gave up. This is safe,
+    // because rotation functions must tolerate repeated steps.
     let is_repeated = if request.is_scheduled {
-        // Another gateway may have been faster.
+        // If the rotation is no longer due, another gateway has started it first.
         !is_due(secret, now_ms)
     } else {
         !is_same && secret.versions.contains_key(&request.token)
@@ -137,7 +141,7 @@ fn begin(
         let dropped = stages::add_pending(&mut secret.versions, &request.token, now_ms);
         return Ok((started, dropped));
     };
-    // The pending version of an earlier rotation is used first.
+    // Reuse the pending version that an earlier rotation left, instead of creating a new one.
     started.version = pending;
     Ok((started, Vec::new()))
 }
@@ -222,8 +226,8 @@ fn finish_rotation(
     is_rotated
 }
 
-/// Rotates a secret. Returns the secret, the id of the new version, and whether it is the current
-/// one; `None` if there was nothing to do.
+/// Rotates a secret. Returns the secret, the id of the new version, and whether that version has
+/// become the current one. The last value is `None` if there was nothing to do.
 async fn rotate(
     cx: &Context,
     id: &str,
@@ -320,7 +324,7 @@ pub(crate) async fn cancel_rotate_secret(
 /// The result of [`rotate_due`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MaintenanceReport {
-    /// Secrets that have a new value.
+    /// The number of secrets that were rotated to a new value.
     pub rotated: usize,
     /// The number of secrets with a failed rotation. The rotation is retried after an hour.
     pub failed: usize,
@@ -387,7 +391,7 @@ mod tests {
         client: Arc<Client>,
         /// The steps that the function was invoked for.
         steps: Arc<Mutex<Vec<String>>>,
-        /// The step that fails.
+        /// The rotation step at which the fake function fails, if any.
         failing: Arc<Mutex<Option<&'static str>>>,
     }
 
@@ -400,7 +404,8 @@ mod tests {
             };
             rotating.client.create("a", "one");
             let (steps, failing) = (Arc::clone(&rotating.steps), Arc::clone(&rotating.failing));
-            // Weak, because the client owns the memory, and the memory owns the function.
+            // The function holds a weak reference to avoid a cycle: the client owns the in-memory
+            // platform, which owns the function.
             let client = Arc::downgrade(&rotating.client);
             rotating.client.memory.function(FUNCTION, move |event| {
                 let event: Json = serde_json::from_slice(event).unwrap();
@@ -440,7 +445,7 @@ mod tests {
         }
     }
 
-    /// Does the work of AWS's template for one step.
+    /// Performs one rotation step as AWS's template for rotation functions does.
     fn work(client: &Client, step: &str, event: &Json) {
         let (id, version) = (&event["SecretId"], &event["ClientRequestToken"]);
         let stages =
@@ -496,10 +501,10 @@ mod tests {
         ] {
             assert_eq!(described[member], expected, "{member}");
         }
-        // A repeated request.
+        // Repeating the request with the same token runs no steps.
         rotating.rotate(2, json!({})).unwrap();
         assert_eq!(rotating.steps(), "");
-        // The next one needs no function.
+        // The next request need not name the function, because the secret has stored it.
         rotating.rotate(3, json!({})).unwrap();
         assert_eq!(rotating.value(), format!("new-{}", token(3)));
     }
@@ -613,20 +618,21 @@ mod tests {
 
     #[test]
     fn a_rotation_is_due_by_schedule_or_after_a_failure() {
-        // next, busy until, retry, pending version, and whether the rotation is due at the time 100
+        // Each case has: the next rotation time, the busy-until time, the retry time, whether a
+        // pending version exists, and whether a rotation is due at time 100.
         for (next_ms, busy_until_ms, retry_ms, has_pending, expected) in [
             (None, None, None, false, false),
             (Some(100), None, None, false, true),
             (Some(101), None, None, false, false),
             (Some(100), Some(101), None, false, false),
             (Some(101), Some(101), None, true, false),
-            // The gateway exited midway.
+            // The rotation was interrupted because its gateway exited.
             (Some(101), Some(100), None, true, true),
             (None, None, Some(100), true, true),
             (None, None, Some(101), true, false),
-            // The user removed the label.
+            // A retry is not due, because the user removed the `AWSPENDING` label.
             (None, None, Some(100), false, false),
-            // The user created the version.
+            // The pending version was created by the user and not by a rotation.
             (None, None, None, true, false),
         ] {
             let mut secret = Secret {

@@ -58,7 +58,8 @@ pub(crate) async fn create_secret(
             if !old.value.is_deleted(now_ms) {
                 return handle_repeated_create(cx, old, value).await;
             }
-            // The recovery window has ended, and the name is free.
+            // The old secret's recovery window has ended, so it is purged and its name can be
+            // reused.
             documents::purge(&mut plan, &old);
             cx.commit(plan).await?;
             continue;
@@ -192,7 +193,9 @@ pub(crate) async fn update_secret(
             secret.value.description = Some(description.clone()).filter(|text| !text.is_empty());
         }
         if let Some(key) = &input.kms_key_id {
-            // AWS re-encrypts the versions. Otherwise a caller could replace a key that denies it.
+            // Changing the KMS key requires permission to decrypt with the old key, because AWS
+            // re-encrypts the versions. Otherwise a caller could get around a key that denies it
+            // access by replacing that key.
             let current = stages::select(&secret.value.versions, None, None).ok();
             if let Some(version) = current.filter(|_| secret.value.kms_key_id.as_ref() != Some(key))
             {

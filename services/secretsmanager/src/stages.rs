@@ -39,8 +39,9 @@ fn put(versions: &mut SecretVersions, stage: &str, id: &str) {
     }
 }
 
-/// Moves a label to a version. The version that loses `AWSCURRENT` gets `AWSPREVIOUS`, and loses
-/// `AWSPENDING`. That version has been current, so no rotation in progress fills it.
+/// Moves a staging label to a version. If the label is `AWSCURRENT`, the version that had it gets
+/// `AWSPREVIOUS`. That version also loses `AWSPENDING`, because a version that has been current
+/// cannot belong to an unfinished rotation.
 fn attach(versions: &mut SecretVersions, stage: &str, id: &str) {
     let before = holder(versions, stage).map(str::to_owned);
     put(versions, stage, id);
@@ -140,7 +141,7 @@ pub(crate) fn update(
         }
         return Ok(());
     };
-    // Clients must find a value at `AWSCURRENT`.
+    // `AWSCURRENT` must not move to an empty version, because clients expect a value there.
     let target = versions.get(to);
     if target.is_none_or(|version| version.is_empty && stage == CURRENT) {
         return Err(no_such_value(&format!("VersionId: {to}")));
@@ -289,7 +290,7 @@ mod tests {
             format_labels(&versions),
             "2:AWSPREVIOUS,PUT1 3:AWSCURRENT,PUT2"
         );
-        // Back to the previous value.
+        // Move `AWSCURRENT` back to the previous version.
         update(&mut versions, CURRENT, Some("3"), Some("2")).unwrap();
         assert_eq!(
             format_labels(&versions),
@@ -355,7 +356,7 @@ mod tests {
             assert_eq!(error.message(), expected);
             assert_eq!(versions, before);
         }
-        // A label that is there already, and a label that is on no version, need no `from`.
+        // `from` may be omitted if the label is already on the target version, or on no version.
         update(&mut versions, "x", None, Some("2")).unwrap();
         update(&mut versions, "y", None, Some("2")).unwrap();
         assert_eq!(format_labels(&versions), "1:AWSCURRENT 2:x,y 3:AWSPENDING");
@@ -414,7 +415,8 @@ mod tests {
         assert!(add(&mut SecretVersions::new(), "1", &stages[1..], 0).is_ok());
     }
 
-    /// A rotation function may leave `AWSPENDING` on the version that it made the current one.
+    /// A rotation function may leave `AWSPENDING` on the version that it made current. When that
+    /// version is replaced, it must not look like an unfinished rotation.
     #[test]
     fn a_replaced_version_is_no_unfinished_rotation() {
         let mut versions = SecretVersions::new();

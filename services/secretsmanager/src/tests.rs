@@ -13,7 +13,7 @@ const START_MS: u64 = 1_768_464_000_000;
 const MARKED: &str = "InvalidRequestException: You can't perform this operation on the secret because it was marked for deletion.";
 const MISSING: &str = "ResourceNotFoundException: Secrets Manager can't find the specified secret.";
 
-/// The service, and a caller of it.
+/// A test client that calls the Secrets Manager handlers on an in-memory platform.
 pub(crate) struct Client {
     pub(crate) service: Service,
     pub(crate) memory: Arc<InMemoryPlatform>,

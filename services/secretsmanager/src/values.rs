@@ -25,7 +25,7 @@ use crate::{access, stages};
 /// The maximum size of a value in bytes, as on AWS.
 const VALUE_MAX: usize = 65_536;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
-/// The key that a secret without `KmsKeyId` shows.
+/// The key name that responses report for a secret without a `KmsKeyId`.
 const DEFAULT_KEY: &str = "DefaultEncryptionKey";
 
 /// A value from a request, and the id of its version.
@@ -100,8 +100,8 @@ impl NewValue {
         })
     }
 
-    /// Whether the secret has this value already in a version of this id: the request is a repeated
-    /// one.
+    /// Whether the request is a repeat, which means that the secret already has a version with this
+    /// id and this value.
     ///
     /// # Errors
     /// The version has a different value.
@@ -214,8 +214,8 @@ async fn read(
     })
 }
 
-/// Records the day of a read, so there is at most one write per day for each version. The read
-/// succeeds even if this fails.
+/// Records the day on which a version was read. Only the day is stored, so that reads cause at most
+/// one write per version and day. The read succeeds even if this write fails.
 async fn touch(cx: &Context, secret: &mut StoredDocument<Secret>, id: &str) {
     let now_ms = cx.platform.unix_ms();
     let today = Some(now_ms - now_ms % DAY_MS);
@@ -257,7 +257,8 @@ pub(crate) async fn batch_get_secret_value(
     };
     for id in secrets {
         let found = match find_active(cx, &id).await {
-            // Filters name no secrets, so the permission for each is checked here.
+            // A request with filters names no secrets that could be authorized in advance, so each
+            // secret is authorized here.
             Ok(secret) => match access::check_read(cx, &id, &secret).await {
                 Ok(()) => read(cx, secret, None, None).await,
                 Err(error) => Err(error),

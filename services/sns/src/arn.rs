@@ -9,9 +9,8 @@ use crate::invalid;
 /// The topic that a request names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TopicArn {
-    /// The owner.
+    /// The account that owns the topic.
     pub(crate) account: AccountId,
-    /// The topic's name.
     pub(crate) name: String,
 }
 
@@ -31,11 +30,11 @@ fn read<'a>(cx: &Context, member: &str, arn: &'a str) -> Result<(AccountId, &'a 
     }
 }
 
-/// Returns the member that names the topic of a request, and the ARN in it. `Publish` has two such
-/// members.
+/// Returns the request member that names the topic, and the ARN in it. `Publish` accepts the topic
+/// in either of two members.
 ///
 /// # Errors
-/// The request has both, so they may be different.
+/// The request has both members, which could name different topics.
 pub(crate) fn topic_member<'a>(
     topic: Option<&'a str>,
     target: Option<&'a str>,

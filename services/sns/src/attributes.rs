@@ -13,7 +13,8 @@ use crate::retries::DeliveryRetryPolicy;
 /// Attributes by their names.
 pub(crate) type Attributes = BTreeMap<String, String>;
 
-/// The attributes of topics with their defaults, and whether they may change later.
+/// The attributes of topics: name, default value, and whether the attribute may be changed after
+/// the topic is created.
 const OF_TOPICS: [(&str, &str, bool); 10] = [
     ("ContentBasedDeduplication", "false", true),
     ("DeliveryPolicy", "", true),
@@ -35,7 +36,8 @@ const OF_SUBSCRIPTIONS: [(&str, &str); 6] = [
     ("RedrivePolicy", ""),
     (ROLE, ""),
 ];
-/// The role that sends messages to a delivery stream.
+/// The name of the subscription attribute that holds the IAM role for writing to a Firehose
+/// delivery stream.
 pub(crate) const ROLE: &str = "SubscriptionRoleArn";
 /// The maximum length of a display name.
 const DISPLAY_NAME_MAX: usize = 100;
@@ -164,8 +166,8 @@ fn check_redrive(text: &str, is_fifo: bool) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether an existing resource has all attributes that another request for it names. Defaults
-/// count.
+/// Whether a repeated create request matches the existing topic or subscription: each attribute
+/// that the request names must have the same value, including default values.
 pub(crate) fn attributes_match(
     existing: &Attributes,
     request: &Attributes,
@@ -225,7 +227,7 @@ pub(crate) fn default_policy(arn: &str, owner: &str) -> Value {
     })
 }
 
-/// Returns the attributes of a subscription that are stored in its own record.
+/// Returns those attributes of a subscription that are kept in dedicated fields of its document.
 pub(crate) fn subscription_attributes(subscription: &Subscription) -> Attributes {
     let mut shown = subscription.attributes.clone();
     let mut add = |name: &str, value: String| {

@@ -74,7 +74,8 @@ const TYPES: &[ResourceHandlers] = &[
             Box::pin(async move {
                 let place = json!({ "SubscriptionArn": job.id() });
                 let mut names = SUBSCRIPTION;
-                // Only a filter of message bodies may be nested, so that scope comes first.
+                // A nested filter policy is valid only with the scope `MessageBody`, so in that
+                // case the scope must be set before the policy.
                 if job.text("FilterPolicyScope").as_deref() == Some("MessageBody") {
                     names.reverse();
                 }
@@ -100,14 +101,16 @@ fn attributes(job: &ResourceJob<'_>, names: &[&str]) -> Value {
     Value::Object(provided.collect())
 }
 
-/// Sets the attributes whose properties changed. A missing property has an empty attribute.
+/// Sets the attributes whose template properties changed. A removed property sets its attribute to
+/// the empty string.
 async fn set_attributes(
     job: &ResourceJob<'_>,
     operation: &str,
     place: &Value,
     names: &[&str],
 ) -> Result<(), CallError> {
-    // A role cannot be unset. Only subscriptions that require one use it.
+    // `SubscriptionRoleArn` cannot be unset, so its removal is skipped. This is harmless, because
+    // only subscriptions that require a role use it.
     let is_due = |name: &str| {
         job.needs_setting(name) && !(name == "SubscriptionRoleArn" && job.is_removed(name))
     };
@@ -168,8 +171,8 @@ async fn update_topic(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallErr
     Ok(updated)
 }
 
-/// Creates the subscriptions in a topic's own properties, and deletes earlier ones that are no
-/// longer among them. Returns the record of them.
+/// Creates the subscriptions in a topic's `Subscription` property, and deletes earlier ones that
+/// are no longer listed. Returns their ARNs, to be stored for the next update.
 async fn subscribe_all(
     job: &ResourceJob<'_>,
     topic: &str,
@@ -236,7 +239,8 @@ async fn put_policy(job: &ResourceJob<'_>, property: &str) -> Result<PhysicalRes
     ))
 }
 
-/// Resets the previously named topics to their default policy, except for the given ones.
+/// Resets the topics that this resource named before the change to their default policy, except for
+/// those in `except`.
 async fn reset_policies(job: &ResourceJob<'_>, except: &BTreeSet<String>) -> Result<(), CallError> {
     let before = job.handle_items("Topics");
     let before = before.iter().map(text);
@@ -270,14 +274,14 @@ fn tags(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget>
     (job.kind == "AWS::SNS::Topic").then_some(target)
 }
 
-/// Adds the name, which is the last part of `TopicArn`.
+/// Adds the property `TopicName`, which is the last part of `TopicArn`.
 async fn add_name(properties: &mut Map<String, Value>) -> Result<(), CallError> {
     let whole = properties.get("TopicArn").map(text).unwrap_or_default();
     properties.insert("TopicName".to_owned(), whole.rsplit(':').next().into());
     Ok(())
 }
 
-/// Reads the subscriptions that the topic's own properties created.
+/// Reads the subscriptions that were created from the topic's `Subscription` property.
 async fn read_topic(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let mut subscriptions = Vec::new();
     for arn in job.handle_items("Subscriptions") {

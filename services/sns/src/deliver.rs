@@ -24,13 +24,13 @@ use crate::subscriptions::full_arn;
 use crate::topics::arn_of;
 use crate::{PRINCIPAL, endpoints, metrics, signer};
 
-/// The delay after a dead-letter queue did not respond.
+/// The retry delay after a dead-letter queue did not respond.
 const AFTER_DEAD_LETTERS: Duration = Duration::from_secs(20);
 /// The maximum number of message attributes that a queue accepts. "If you map more than ten message
 /// attributes, the message is discarded."
 const ATTRIBUTES_MAX: usize = 10;
 
-/// The details of a delivery.
+/// The metadata of a queued delivery, which identifies the subscriber.
 #[derive(Debug, Serialize, Deserialize)]
 struct SubscriberRef {
     /// The name of the subscription's document.
@@ -38,11 +38,12 @@ struct SubscriberRef {
     /// The id of the message, by which operators find its deliveries.
     #[serde(default)]
     message: String,
-    /// The subscription, for a message about the subscription itself. It may be deleted by now.
+    /// A copy of the subscription, for a subscribe or unsubscribe confirmation. The stored
+    /// subscription may be deleted before the delivery.
     subscription: Option<Subscription>,
 }
 
-/// The reason for a message about the subscription itself.
+/// Whether a confirmation message is about a new subscription or a deleted one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ConfirmationKind {
     Subscribed,
@@ -70,7 +71,7 @@ pub(crate) fn delivery(
     })
 }
 
-/// Returns the bytes of a message for its deliveries.
+/// Serializes a message as the payload of its deliveries.
 pub(crate) fn payload(notice: &SubscriberMessage) -> Result<Bytes, Error> {
     let text = serde_json::to_vec(notice);
     let text = text.map_err(|error| Error::internal_failure(error.to_string()))?;
@@ -85,7 +86,7 @@ pub(crate) async fn request_confirmation(
     subscription: &Subscription,
     occasion: ConfirmationKind,
 ) -> Result<(), Error> {
-    // Email would need the operator's mail server, which Hearth does not know.
+    // No confirmation is sent by email, because Hearth has no mail server to send it through.
     if subscription.protocol.starts_with("email") {
         return Ok(());
     }
@@ -180,7 +181,8 @@ fn tracing(cx: &Context, notice: &SubscriberMessage) -> Context {
     }
 }
 
-/// Returns a subscription from the mirror, or from the store if it is new.
+/// Returns a subscription from the gateway's in-memory mirror, or from the store if it is too new
+/// to be mirrored.
 async fn view(cx: &Context, name: &str) -> Result<Option<Arc<SubscriptionView>>, Error> {
     if let Some(view) = cx.watched::<Subscription>(name) {
         return Ok(Some(view));
@@ -307,7 +309,8 @@ impl SubscriberDelivery<'_> {
         if is_raw {
             message.attributes = self.queue_attributes();
         }
-        // Queues get the trace only if it is recorded, or if it counts function invocations.
+        // The trace header is passed to the queue only if the trace is sampled, or if it carries
+        // the invocation counts (`Lineage`) that detect recursive loops.
         let trace_id = &notice.trace_id;
         if trace_id.contains("Sampled=1") || trace_id.contains("Lineage=") {
             message.trace_header = Some(trace_id);

@@ -1,5 +1,5 @@
-//! The stored documents. Gateways mirror all of them, so that a message needs no controller to find
-//! its subscribers.
+//! The documents that SNS stores. Gateways mirror all of them in memory, so that publishing finds a
+//! topic's subscribers without asking a controller.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ impl Topic {
     }
 }
 
-/// The view of a topic that publishing needs.
+/// The in-memory form of a topic, with the parts that publishing needs.
 #[derive(Debug)]
 pub(crate) struct TopicView {
     pub(crate) topic: Topic,
@@ -81,9 +81,9 @@ pub(crate) struct Subscription {
     pub(crate) attributes: BTreeMap<String, String>,
     /// Whether the receiver has confirmed the subscription.
     pub(crate) is_confirmed: bool,
-    /// Whether a signed request confirmed it.
+    /// Whether the subscription was confirmed by a signed request.
     pub(crate) is_authenticated: bool,
-    /// Whether only a signed request may delete it.
+    /// Whether unsubscribing requires a signed request (`AuthenticateOnUnsubscribe`).
     pub(crate) is_guarded: bool,
     /// The token with which the receiver confirms the subscription.
     pub(crate) token: Option<String>,
@@ -94,14 +94,15 @@ impl DocumentType for Subscription {
 }
 
 impl Subscription {
-    /// Whether messages go to the receiver, or at least to the dead-letter queue. Hearth cannot
-    /// reach a phone, for example.
+    /// Whether deliveries are attempted for this subscription. It must be confirmed, and must have
+    /// a dead-letter queue if Hearth cannot reach its protocol, such as SMS.
     pub(crate) fn is_served(&self) -> bool {
         let is_reachable = endpoints::unreachable(&self.protocol).is_none();
         self.is_confirmed && (is_reachable || self.dead_letters().is_some())
     }
 
-    /// Whether the receiver gets a message as it was published.
+    /// Whether raw message delivery is enabled: the receiver gets the message as it was published,
+    /// without SNS's JSON envelope.
     pub(crate) fn is_raw(&self) -> bool {
         self.attributes
             .get("RawMessageDelivery")
@@ -116,7 +117,7 @@ impl Subscription {
     }
 }
 
-/// The view of a subscription that publishing needs.
+/// The in-memory form of a subscription, with the parts that publishing needs.
 #[derive(Debug)]
 pub(crate) struct SubscriptionView {
     pub(crate) subscription: Subscription,
@@ -154,7 +155,8 @@ impl DocumentType for CancelledSubscription {
     const KIND: &'static str = "sns/cancelled";
 }
 
-/// The certificate of an account's messages. The secret part is the private key, in base64.
+/// The certificate with which subscribers verify the signatures of an account's messages. The
+/// document's secret part is the private key, in base64.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Certificate {
     /// The id in the certificate's URL.

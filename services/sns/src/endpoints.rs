@@ -7,8 +7,9 @@ use hearth_kit::Error;
 use crate::invalid;
 use crate::model::codes;
 
-/// The protocols whose receivers Hearth cannot reach, with the reason. Their subscriptions exist,
-/// so that templates can be deployed. Their messages go only to dead-letter queues.
+/// The protocols that Hearth cannot deliver to, each with the reason. Subscriptions with these
+/// protocols are accepted, so that templates which have them can be deployed, but their messages go
+/// only to dead-letter queues.
 const UNREACHABLE: [(&str, &str); 4] = [
     (
         "application",

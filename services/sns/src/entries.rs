@@ -26,7 +26,7 @@ const SUBJECT_MAX: usize = 100;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PublishedMessage {
     pub(crate) subject: Option<String>,
-    /// The text for all protocols without a text of their own.
+    /// The default message text, for protocols that have no text of their own.
     pub(crate) text: String,
     /// The protocol-specific texts.
     pub(crate) texts: BTreeMap<String, String>,
@@ -86,10 +86,10 @@ impl PublishedMessage {
         self.texts.get(protocol).unwrap_or(&self.text)
     }
 
-    /// Checks the message's ordering members.
+    /// Checks `MessageGroupId` and `MessageDeduplicationId` against the type of the topic.
     ///
     /// # Errors
-    /// The topic needs other members.
+    /// The message lacks a member that the topic requires, or has one that it does not allow.
     pub(crate) fn check_order(&self, topic: &Topic) -> Result<(), Error> {
         let has_id = self.deduplication_id.is_some();
         if topic.is_fifo() {
@@ -175,7 +175,8 @@ fn is_subject(text: &str) -> bool {
     is_graphic && text.len() <= SUBJECT_MAX && text.bytes().all(is_shown)
 }
 
-/// Reads the texts of a message for several protocols.
+/// Parses a JSON message with a text per protocol. Returns the default text and the
+/// protocol-specific ones.
 fn texts(message: &str) -> Result<(String, BTreeMap<String, String>), Error> {
     let unreadable = "Message Structure - JSON message body failed to parse";
     let all: Map<String, Value> =

@@ -20,7 +20,8 @@ const DEPTH_MAX: usize = 64;
 /// A filter policy.
 #[derive(Clone, Debug)]
 pub(crate) struct FilterPolicy {
-    /// The pattern. `None`: a later release wrote the policy, and no message matches.
+    /// The parsed pattern. `None` if a later Hearth release wrote a policy that this one cannot
+    /// parse, in which case no message matches.
     pattern: Option<Pattern>,
     is_for_body: bool,
 }
@@ -33,7 +34,8 @@ pub(crate) fn json(text: &str) -> Result<Value, String> {
     hearth_core::json::from_str(text).map_err(|error| format!("failed to parse JSON. {error}"))
 }
 
-/// Whether the filter of these attributes applies to the message body.
+/// Whether a subscription with these attributes applies its filter policy to the message body
+/// rather than to the message attributes.
 pub(crate) fn is_for_body(attributes: &Attributes) -> bool {
     attributes
         .get("FilterPolicyScope")
@@ -102,7 +104,8 @@ impl FilterPolicy {
     }
 }
 
-/// Returns the number of combinations of values. A nested list counts as often as its depth says.
+/// Returns the number of value combinations in a filter policy: the product of the lengths of its
+/// value lists. The length of a nested list is multiplied by its nesting depth.
 fn combinations(fields: &Map<String, Value>, depth: usize, before: usize) -> Option<usize> {
     if depth > DEPTH_MAX {
         return None;
@@ -117,7 +120,7 @@ fn combinations(fields: &Map<String, Value>, depth: usize, before: usize) -> Opt
                     sum.checked_add(combinations(choice, depth, count)?)
                 })
             }
-            // The pattern's own check rejects empty lists.
+            // An empty list counts as one value here, because the pattern parser rejects it anyway.
             Value::Array(values) => count.checked_mul(values.len().max(1) * depth),
             _ => Some(count),
         })

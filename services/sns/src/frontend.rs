@@ -1,5 +1,6 @@
-//! The links in messages: the confirmation and the cancellation of a subscription, and the
-//! certificate that signatures are checked with. Knowing a link is sufficient authorization.
+//! Serves the links in SNS messages: to confirm a subscription, to unsubscribe, and to download the
+//! certificate that verifies signatures. These requests are not signed, because knowing a link is
+//! sufficient authorization.
 
 use bytes::Bytes;
 use hearth_core::Arn;

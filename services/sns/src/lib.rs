@@ -125,7 +125,7 @@ fn no_subscription() -> Error {
     Error::new(codes::NOT_FOUND, "Subscription does not exist")
 }
 
-/// Returns the name in a pagination token.
+/// Decodes a pagination token into the name after which the list continues.
 fn after(token: Option<&str>) -> Result<Option<String>, Error> {
     let read = |token: &str| hearth_kit::page::after(token).ok_or_else(|| invalid("NextToken"));
     token

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
-/// The type of messages from publishers. The other types belong to [`ConfirmationLink`].
+/// The `Type` of a published message. Confirmation messages take their type from
+/// [`ConfirmationLink`].
 const NOTIFICATION: &str = "Notification";
 
 /// A message for subscribers.
@@ -20,12 +21,12 @@ pub(crate) struct SubscriberMessage {
     /// The time of the publication, as text.
     pub(crate) time: String,
     pub(crate) attributes: BTreeMap<String, PublishedAttribute>,
-    /// The group of messages that keep their order.
+    /// The message group id. Messages of one group keep their order.
     pub(crate) group_id: Option<String>,
     /// The FIFO metadata of a message.
     pub(crate) fifo: Option<FifoMetadata>,
     pub(crate) signed: Option<MessageSignature>,
-    /// The link of a message about the subscription itself.
+    /// The confirmation link, if this message is a subscribe or unsubscribe confirmation.
     pub(crate) link: Option<ConfirmationLink>,
     /// Scheme and host of links in the message.
     pub(crate) origin: String,
@@ -36,7 +37,7 @@ pub(crate) struct SubscriberMessage {
 /// An attribute that a publisher gave a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PublishedAttribute {
-    /// Such as `String` or `Number`.
+    /// The data type, such as `String` or `Number`.
     pub(crate) kind: String,
     /// The value. Binary values are in base64.
     pub(crate) value: String,
@@ -56,10 +57,10 @@ pub(crate) struct FifoMetadata {
     pub(crate) sequence_number: String,
 }
 
-/// A signature.
+/// The signature with which subscribers verify a message.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct MessageSignature {
-    /// 1: SHA-1, 2: SHA-256.
+    /// The `SignatureVersion`: "1" for SHA-1, or "2" for SHA-256.
     pub(crate) version: String,
     pub(crate) signature: String,
     pub(crate) certificate_url: String,
@@ -183,7 +184,8 @@ impl SubscriberMessage {
         ])
     }
 
-    /// Returns the event for a function. AWS names version 1 of the signature in all events.
+    /// Returns the message as the event for a Lambda function. As on AWS, the event always reports
+    /// `SignatureVersion` 1.
     pub(crate) fn event(&self, subscription_arn: &str) -> String {
         let signed = self.signed.as_ref();
         json!({"Records": [{

@@ -50,14 +50,16 @@ pub(crate) fn authorize<'a>(
     members: &'a InputMembers,
 ) -> AuthorizeFuture<'a> {
     Box::pin(async move {
-        // The token is the permission to confirm.
+        // `ConfirmSubscription` needs no policy check, because its token is the authorization.
+        // Neither does the root user for its own topics.
         if cx.caller.is_root() && is_own(cx, members) || operation.name == "ConfirmSubscription" {
             return Ok(());
         }
         let named = |member: &str| members.named.get(member).and_then(Value::as_str);
         let topic = arn::topic_member(named("TopicArn"), named("TargetArn"))?;
         let topic = topic.map(|(_, arn)| arn).or_else(|| named("ResourceArn"));
-        // A malformed ARN gets its error from the handler.
+        // A malformed ARN is not rejected here, because the handler returns the proper error for
+        // it.
         let topic = match (topic, named("SubscriptionArn")) {
             (Some(arn), _) => arn::topic(cx, "TopicArn", arn).ok(),
             (None, Some(arn)) => arn::subscription(cx, arn).ok().map(|(topic, _)| topic),
@@ -77,7 +79,8 @@ pub(crate) fn authorize<'a>(
         let home = topic.owner_context(cx);
         let view = view(&home, &topic.name).await?;
         let resource = &arn_of(&home, &topic.name);
-        // The default policy matters only for services. The account's own callers need their policies.
+        // The topic's default policy is evaluated only for service principals. Users and roles of
+        // the account must be allowed by their identity policies.
         let is_service = matches!(cx.caller.identity, Identity::Service { .. });
         let default = is_service.then(|| default_policy(resource, topic.account.as_str()));
         let default: Option<Policy> = default.and_then(|one| serde_json::from_value(one).ok());
@@ -89,7 +92,8 @@ pub(crate) fn authorize<'a>(
             is_own: topic.account == *cx.account(),
             context: &[],
         };
-        // The root user needs no check for its own resources. Other accounts' topics must allow it.
+        // A root user gets here only for another account's topic, so the topic's policy must allow
+        // the request.
         if cx.caller.is_root() && !cx.permissions.resource_policy_allows(&question) {
             let text = format!(
                 "User: {} is not authorized to perform: {} on resource: {}",
@@ -129,7 +133,7 @@ pub(crate) async fn check_key(
     })
 }
 
-/// Whether a request names no topic of another account.
+/// Whether every topic that the request names belongs to the caller's account.
 fn is_own(cx: &Context, members: &InputMembers) -> bool {
     let mut arns = ["TopicArn", "TargetArn", "ResourceArn", "SubscriptionArn"]
         .iter()
@@ -137,7 +141,8 @@ fn is_own(cx: &Context, members: &InputMembers) -> bool {
     arns.all(|arn| Arn::parse(arn).is_none_or(|parts| parts.account == cx.account().as_str()))
 }
 
-/// Returns a topic from the mirror, or from the store if it is new.
+/// Returns a topic from the gateway's in-memory mirror, or from the store if it is too new to be
+/// mirrored.
 pub(crate) async fn view(
     home: &Context,
     name: &str,
@@ -165,7 +170,7 @@ async fn change(
         let mut policy =
             configured.unwrap_or_else(|| default_policy(&topic_arn, arn.account.as_str()));
         let statements = &mut policy["Statement"];
-        // A single statement need not be in a list.
+        // A policy's `Statement` may be a single object instead of a list.
         if !statements.is_array() {
             *statements = json!([statements.take()]);
         }
@@ -176,7 +181,7 @@ async fn change(
     changed.await?.ok_or_else(no_topic)
 }
 
-/// Returns a list, or its only element.
+/// Converts values to JSON: a string if there is exactly one, and an array otherwise.
 fn one_or_many(mut values: Vec<String>) -> Value {
     match values.len() {
         1 => values.remove(0).into(),

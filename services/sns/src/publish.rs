@@ -31,8 +31,8 @@ const AT_A_TIME: usize = 32;
 pub(crate) struct Sequence(AtomicU64);
 
 impl Sequence {
-    /// Returns a number greater than all earlier ones, including those from earlier milliseconds on
-    /// other nodes.
+    /// Returns the next FIFO sequence number. It is derived from the time, so it exceeds all
+    /// earlier numbers of this node, and those that other nodes issued in earlier milliseconds.
     fn next(&self, unix_ms: u64) -> String {
         let least = unix_ms.saturating_mul(1_000);
         let step = |last: u64| Some(least.max(last.saturating_add(1)));
@@ -83,7 +83,8 @@ async fn target(cx: &Context, arn: TopicArn) -> Result<PublishTarget, Error> {
 }
 
 impl PublishTarget {
-    /// Returns the message without its text and signature.
+    /// Builds the message for subscribers. Its text and signature are left empty, because they
+    /// depend on the subscriber's protocol.
     fn notice(&self, entry: &PublishedMessage) -> SubscriberMessage {
         let cx = &self.home;
         let now = cx.platform.unix_ms();
@@ -134,7 +135,8 @@ impl PublishTarget {
         requested.collect()
     }
 
-    /// Returns the bytes of a message with a text. Messages of FIFO topics have no signature.
+    /// Serializes the message with the given text and signs it. Messages of FIFO topics are not
+    /// signed.
     async fn signed_payload(&self, notice: &SubscriberMessage, text: &str) -> Result<Bytes, Error> {
         let mut notice = notice.clone();
         text.clone_into(&mut notice.text);
@@ -190,8 +192,9 @@ impl PublishTarget {
                 self.home.enqueue_delivery(delivery).await
             }
             None => self.home.deliver(delivery, deliver::attempt).await,
-            // The queue deduplicates, and a later message must not overtake this one. So the
-            // publisher retries after a transient failure.
+            // A FIFO queue gets the message directly, without a retry through the message log,
+            // because a later message must not overtake this one. After a transient failure the
+            // publisher retries, and the queue deduplicates.
             Some(_) if subscription.endpoint.ends_with(".fifo") => {
                 let attempt = DeliveryAttempt {
                     id: notice.id.clone(),
@@ -209,7 +212,8 @@ impl PublishTarget {
                     }
                 }
             }
-            // Other queues accept duplicates, so the message log deduplicates.
+            // A standard queue does not deduplicate, so the delivery goes through the message log,
+            // which drops duplicates by id.
             Some(fifo) => {
                 let id = format!("{}\n{name}\n{}", notice.topic_arn, fifo.deduplication_id);
                 let id = hex::encode(Sha256::digest(id));
@@ -261,7 +265,7 @@ pub(crate) async fn publish_batch(
     for (_, entry) in &entries {
         entry.check_order(&target.view.topic)?;
     }
-    // Messages of a FIFO topic keep their order.
+    // Entries for a FIFO topic are published one at a time, so that they keep their order.
     let at_a_time = if target.view.topic.is_fifo() {
         1
     } else {

@@ -47,7 +47,8 @@ const PAGE: usize = 100;
 /// The number of devices that one transaction deletes.
 const DELETED: usize = 200;
 
-/// An app. Its document has the name `platform/name`. The secret part has the credentials.
+/// A platform application for mobile push. Its document has the name `platform/name`, and the
+/// document's secret part has the credentials.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PushApp {
     attributes: Attributes,
@@ -76,7 +77,7 @@ fn no_device() -> Error {
     Error::new(codes::NOT_FOUND, "Endpoint does not exist")
 }
 
-/// Returns the name of the document of an ARN, such as
+/// Returns the document name for an app or device ARN, such as
 /// `arn:aws:sns:us-east-1:123456789012:app/GCM/a`.
 fn document<'a>(cx: &Context, kind: ArnKind, arn: &'a str) -> Result<&'a str, Error> {
     let ArnKind { member, prefix } = kind;
@@ -155,7 +156,7 @@ pub(crate) async fn create_application(
     let secret = secret.map_err(|error| Error::internal_failure(error.to_string()))?;
     let document = format!("{platform}/{name}");
     for mut plan in cx.attempts() {
-        // A second request overwrites the attributes.
+        // Creating an app that already exists overwrites its attributes.
         match cx.get::<PushApp>(&document).await? {
             Some(found) => plan.unchanged(&found),
             None => {
@@ -321,7 +322,7 @@ pub(crate) async fn create_endpoint(
     Err(too_many_writers())
 }
 
-/// Returns the error for a message to a device.
+/// Returns the error with which a message to a mobile device is rejected.
 ///
 /// # Errors
 /// The documents cannot be read.

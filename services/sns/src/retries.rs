@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::filters;
 
-/// The maximum delay.
+/// The maximum delay between retries that a delivery policy may set, in seconds.
 const PAUSE_MAX_S: u32 = 3_600;
 /// The maximum number of retries.
 const RETRIES_MAX: u32 = 100;
@@ -29,7 +29,7 @@ pub(crate) struct DeliveryRetryPolicy {
     backoff_function: Backoff,
 }
 
-/// How delays grow.
+/// The function by which retry delays grow during the backoff phase.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Backoff {

@@ -1,5 +1,5 @@
-//! Signatures of messages. An account has one key and a certificate, which the first message
-//! creates. The controllers store the private key encrypted.
+//! Signs SNS messages. Each account has one signing key and certificate, which are created when it
+//! publishes its first message. The controllers store the private key encrypted.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,7 +20,8 @@ use crate::PRINCIPAL;
 use crate::documents::Certificate;
 use crate::notice::{MessageSignature, SubscriberMessage};
 
-/// The name of the certificate's document. A later key would have a different one.
+/// The name of the document with the current signing certificate. If keys were ever rotated, a
+/// later one would get a different name.
 const CURRENT: &str = "1";
 
 /// The keys of the accounts whose messages this node has signed.
@@ -41,8 +42,8 @@ fn broken(error: impl std::fmt::Display) -> Error {
     ))
 }
 
-/// Generates a key and its certificate. The system's random numbers are used, as for the keys of
-/// nodes. This takes some tens of milliseconds, once for each account.
+/// Generates a signing key and its certificate from the operating system's random numbers, as for
+/// the keys of nodes. This takes some tens of milliseconds, once for each account.
 fn generate_certificate() -> Result<(String, String), rcgen::Error> {
     let key = KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, RsaKeySize::_2048)?;
     let mut params = CertificateParams::new(vec![PRINCIPAL.to_owned()])?;
@@ -95,8 +96,8 @@ pub(crate) async fn sign(
     let signer = signer(home).await?;
     let mut seed = [0; 32];
     home.platform.fill_random(&mut seed);
-    // The random numbers protect the key against timing attacks. The signature does not depend on
-    // them.
+    // The random numbers only protect the private key against timing attacks. They do not affect
+    // the signature.
     let mut random = StdRng::from_seed(seed);
     let text = notice.signed_text();
     let signature = match version {

@@ -12,7 +12,7 @@ use crate::model::{
     SetSMSAttributesResponse, codes,
 };
 
-/// The name of the document.
+/// The name of the document that holds an account's SMS settings.
 const NAME: &str = "settings";
 /// The settings, with the defaults of those that have one.
 const KNOWN: [(&str, Option<&str>); 6] = [

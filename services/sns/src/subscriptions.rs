@@ -25,11 +25,12 @@ const PAGE: usize = 100;
 /// The time for which a cancelled subscription can be restored: "Confirmation tokens are valid for
 /// two days" (`Subscribe`).
 const RESTORABLE_MS: u64 = 48 * 3_600 * 1_000;
-/// The number of old cancelled subscriptions that one cancellation removes.
+/// The maximum number of old cancelled subscriptions that are cleaned up each time a subscription
+/// is cancelled.
 const FORGOTTEN: usize = 100;
 
-/// Returns the id of a subscription. The same receiver of the same topic has the same id, so that
-/// no receiver has two subscriptions.
+/// Derives the id of a subscription from its topic, protocol and endpoint. The id is deterministic,
+/// so that one receiver cannot subscribe to a topic twice.
 fn id_of(topic: &Topic, protocol: &str, endpoint: &str) -> String {
     uuid_from_text(&format!("{}\n{protocol}\n{endpoint}", topic.id))
 }
@@ -72,7 +73,7 @@ fn id_in(token: &str) -> Result<String, Error> {
 
 fn settings(request: &Attributes, is_fifo: bool) -> Result<Attributes, Error> {
     let mut requested = Attributes::new();
-    // The filter scope determines which filter format is valid.
+    // `FilterPolicyScope` is applied first, because it determines which filter policies are valid.
     let (scope, others): (Vec<_>, Vec<_>) = request
         .iter()
         .partition(|(name, _)| *name == "FilterPolicyScope");
@@ -191,7 +192,8 @@ pub(crate) async fn confirm_subscription(
     confirm(cx, input, true).await
 }
 
-/// Confirms a subscription. Links in messages do so without a signature.
+/// Confirms a subscription. `is_signed` is false when the request comes from the confirmation link
+/// in a message.
 pub(crate) async fn confirm(
     cx: &Context,
     input: ConfirmSubscriptionInput,

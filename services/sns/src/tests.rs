@@ -23,8 +23,8 @@ const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 /// The inputs that a fake service received.
 type RecordedInputs = Arc<Mutex<Vec<Value>>>;
 
-/// Creates a fake service with one operation, which records its inputs. Texts with `gone` are for a
-/// resource that does not exist.
+/// Creates a fake service with one operation, which records its inputs. An input that contains
+/// `gone` is treated as a request for a resource that does not exist.
 fn fake(name: &str, operation: &'static str, seen: &RecordedInputs) -> Service {
     let any = json!({"shape": "Any"});
     let model = json!({

@@ -53,7 +53,7 @@ pub(crate) fn authorize<'a>(
         // "Actions such as `SendMessageBatch` need the permission of the single action."
         let action = format!("sqs:{}", operation.name.trim_end_matches("Batch"));
         match named_queue(cx, members) {
-            // For the caller, tasks of other accounts' queues do not exist.
+            // The message move tasks of another account's queue are treated as nonexistent.
             Some(address)
                 if operation.name.contains("MessageMoveTask")
                     && address.account != *cx.account() =>
@@ -85,7 +85,8 @@ pub(crate) async fn check_action(
         is_own,
         context: &[],
     };
-    // The root user needs no check for its own queues. Other accounts' queues must allow it.
+    // A root user needs no identity policy. For another account's queue, however, the queue's
+    // policy must allow the request.
     if cx.caller.is_root() && !cx.permissions.resource_policy_allows(&question) {
         let (caller, resource) = (cx.caller.arn(), question.resource);
         let text = format!(

@@ -20,8 +20,9 @@ pub(crate) struct QueueRef {
 }
 
 impl QueueRef {
-    /// Parses a queue URL: `http://HOST/ACCOUNT/NAME`. The host differs between clients. AWS also
-    /// accepts the bare name of a queue in the caller's account.
+    /// Parses a queue URL: `http://HOST/ACCOUNT/NAME`. The host is ignored, because clients reach
+    /// the cluster under different names. As on AWS, the bare name of a queue in the caller's
+    /// account is accepted too.
     pub(crate) fn from_url(cx: &Context, url: &str) -> Result<Self, Error> {
         if url.is_empty() {
             return Err(missing("QueueUrl"));

@@ -17,7 +17,8 @@ enum AllowedValues {
     Number(u64, u64),
     Bool,
     OneOf(&'static [&'static str]),
-    /// A string with its own rules. The empty string removes the attribute.
+    /// A string that is validated by rules specific to the attribute. The empty string removes the
+    /// attribute.
     Text,
 }
 
@@ -25,7 +26,7 @@ enum AllowedValues {
 struct AttributeSpec {
     name: &'static str,
     values: AllowedValues,
-    /// The default. Empty: the attribute is absent.
+    /// The default value. An empty string means that the attribute is absent by default.
     default: &'static str,
     is_of_fifo: bool,
 }
@@ -141,7 +142,7 @@ pub(crate) fn check(provided: &Attributes, is_fifo: bool) -> Result<Attributes, 
         let text = "Invalid value for the parameter FifoQueue. Reason: Modifying queue type is not supported.";
         return Err(Error::new(codes::INVALID_ATTRIBUTE_VALUE, text));
     }
-    // A queue has only one kind of encryption at a time.
+    // Encryption with a KMS key and SQS-managed encryption are mutually exclusive.
     if checked
         .get("KmsMasterKeyId")
         .is_some_and(|key| !key.is_empty())

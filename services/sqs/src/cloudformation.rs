@@ -68,7 +68,8 @@ async fn queue(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     if !is_fifo {
         attributes.remove("FifoQueue");
     }
-    // `CreateQueue` succeeds for a queue that exists, and the stack would take it over.
+    // Check that the name is free. `CreateQueue` succeeds for an existing queue, so the stack would
+    // otherwise take over a queue that it did not create.
     if !job.is_own("QueueName") {
         let known = job.call("sqs", "GetQueueUrl", json!({ "QueueName": name }));
         if known.await.is_ok() {
@@ -84,7 +85,8 @@ async fn queue(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
 
 async fn update_queue(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let mut changed = attributes(job);
-    // A queue has one kind of encryption, and that of SQS is the default.
+    // When the KMS key is removed, the queue returns to SQS-managed encryption, the default, unless
+    // the template disables it.
     if job.is_removed("KmsMasterKeyId") {
         let is_managed = job.text("SqsManagedSseEnabled");
         let is_managed = is_managed.unwrap_or_else(|| "true".to_owned());
@@ -115,7 +117,7 @@ async fn remove_policies(job: &ResourceJob<'_>, queues: Vec<Value>) -> Result<()
     Ok(())
 }
 
-/// Sets the policy of several queues. A queue that the template no longer names loses it.
+/// Sets the policy of several queues, and removes it from queues that the template no longer names.
 async fn queue_policy(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let queues = job.items("Queues");
     let id = job.label(80);
@@ -166,7 +168,7 @@ fn tags(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget>
     (job.kind == "AWS::SQS::Queue").then_some(target)
 }
 
-/// Adds the name, which is the last part of `QueueUrl`.
+/// Adds the property `QueueName`, which is the last part of `QueueUrl`.
 async fn add_name(properties: &mut Map<String, Value>) -> Result<(), CallError> {
     let whole = properties.get("QueueUrl").map(text).unwrap_or_default();
     properties.insert("QueueName".to_owned(), whole.rsplit('/').next().into());

@@ -1,5 +1,6 @@
-//! The deletion of queues. For a moment, other gateways still accept messages for a deleted queue.
-//! So a new queue with the same name is created only after that moment.
+//! The deletion of queues. Other gateways still accept messages for a deleted queue until they
+//! learn of the deletion a moment later. So the creation of a new queue with the same name waits
+//! for that moment to pass.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +21,8 @@ use crate::model::DeleteQueueRequest;
 
 /// The time within which all gateways learn of a deletion, in milliseconds.
 const MIRRORED_MS: u64 = 500;
-/// The prefix of the receiver names of these deliveries. No queue has such a name.
+/// The prefix of the receiver name in the delayed deliveries that purge a deleted queue's messages.
+/// It cannot collide with a queue name.
 const RECEIVER: &str = "deleted:";
 
 /// The tombstone of a deleted queue. Its document has the queue's name.
@@ -34,8 +36,9 @@ impl DocumentType for QueueTombstone {
     const KIND: &'static str = "sqs/deleted";
 }
 
-/// Deletes a queue with its messages. Those that other gateways accept a moment later are deleted
-/// too. If the gateway is lost before that, the messages expire after the retention period.
+/// Deletes a queue with its messages. A delayed second purge deletes the messages that other
+/// gateways accept before they learn of the deletion. If this gateway dies before it schedules that
+/// purge, those messages expire after the retention period.
 pub(crate) async fn delete_queue(cx: &Context, input: DeleteQueueRequest) -> Result<(), Error> {
     let address = QueueRef::from_url(cx, &input.queue_url)?;
     let home = address.owner_context(cx);
@@ -52,7 +55,7 @@ pub(crate) async fn delete_queue(cx: &Context, input: DeleteQueueRequest) -> Res
         })?;
         if home.commit(plan).await? {
             let target = found.value.target(&address);
-            // The queue is deleted, whether or not the log responds.
+            // A failed purge is ignored, because the deletion of the queue is already committed.
             drop(home.platform.messages().purge(&target).await);
             let purge = Delivery {
                 service: "sqs",
@@ -69,7 +72,8 @@ pub(crate) async fn delete_queue(cx: &Context, input: DeleteQueueRequest) -> Res
     Err(too_many_writers())
 }
 
-/// Waits until no gateway knows an earlier queue with a name, and removes its tombstone.
+/// If a queue with this name was just deleted, waits until all gateways have learned of that, and
+/// adds the removal of its tombstone to the transaction.
 pub(crate) async fn wait(
     cx: &Context,
     plan: &mut TransactionBuilder,
@@ -85,7 +89,8 @@ pub(crate) async fn wait(
     Ok(())
 }
 
-/// Deletes the messages of a deleted queue. Returns `None` if the delivery is for something else.
+/// Runs the delayed purge of a deleted queue's messages. Returns `None` if `to` names another kind
+/// of delivery.
 pub(crate) async fn attempt(cx: &Context, to: &str) -> Option<DeliveryOutcome> {
     let queue = to.strip_prefix(RECEIVER)?;
     let target = Target {

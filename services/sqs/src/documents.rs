@@ -16,8 +16,9 @@ use crate::redrive::{RedriveAllowPolicy, RedrivePolicy};
 /// A queue. Its document has the queue's name, and its tags.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Queue {
-    /// A random string that no client sees. It distinguishes the queue's messages from those of an
-    /// earlier queue with the same name, and is the key of receipt handles.
+    /// A random id that clients never see. It distinguishes the queue's messages from those of an
+    /// earlier queue with the same name. It is also the secret key that authenticates receipt
+    /// handles.
     pub(crate) id: String,
     /// The attributes that clients can set, with their defaults.
     pub(crate) attributes: Attributes,
@@ -33,15 +34,16 @@ pub(crate) struct Queue {
     pub(crate) purged_ms: Option<u64>,
 }
 
-/// The time after which a changed deduplication scope applies. "changes can take up to 60 seconds".
-/// A client that resends in the meantime does not create a duplicate.
+/// The delay before a changed deduplication scope takes effect. AWS says "changes can take up to 60
+/// seconds". The delay ensures that a client which resends a message in the meantime does not
+/// create a duplicate.
 const CHANGE_MS: u64 = 60_000;
 
 impl DocumentType for Queue {
     const KIND: &'static str = "sqs/queue";
 }
 
-/// The view of a queue that message requests need.
+/// The in-memory form of a queue, with the parts that message operations need.
 #[derive(Debug)]
 pub(crate) struct QueueView {
     pub(crate) queue: Queue,
@@ -52,7 +54,7 @@ pub(crate) struct QueueView {
 impl QueueView {
     fn of(queue: Queue) -> Self {
         let text = |name: &str| queue.attributes.get(name);
-        // An unreadable policy cannot be stored.
+        // Parse errors are ignored, because policies are validated before they are stored.
         let policy = text("Policy").and_then(|text| hearth_core::json::from_str(text).ok());
         let redrive = text("RedrivePolicy").and_then(|text| RedrivePolicy::read(text).ok());
         Self {
@@ -78,7 +80,7 @@ impl Queue {
         text.and_then(|text| text.parse().ok()).unwrap_or_default()
     }
 
-    /// Whether an attribute has a value.
+    /// Whether the attribute `name` is set to `value`.
     pub(crate) fn has(&self, name: &str, value: &str) -> bool {
         self.attributes.get(name).is_some_and(|text| text == value)
     }
@@ -92,7 +94,7 @@ impl Queue {
         scope.map_or("", String::as_str)
     }
 
-    /// Sets the attributes that apply from now on.
+    /// Replaces the queue's attributes as of `now_ms`.
     pub(crate) fn change(&mut self, attributes: Attributes, now_ms: u64) {
         const SCOPE: &str = "DeduplicationScope";
         if attributes.get(SCOPE) != self.attributes.get(SCOPE) {
@@ -103,14 +105,14 @@ impl Queue {
         self.modified_ms = now_ms;
     }
 
-    /// Returns the rule for the queues that may use this one for dead letters.
+    /// Returns the policy that says which queues may use this queue as their dead-letter queue.
     pub(crate) fn redrive_allow_policy(&self) -> RedriveAllowPolicy {
         let text = self.attributes.get("RedriveAllowPolicy");
         let allowed = text.and_then(|text| RedriveAllowPolicy::read(text).ok());
         allowed.unwrap_or_default()
     }
 
-    /// Returns the target of the queue's messages in the log.
+    /// Returns the address under which the message log stores this queue's messages.
     pub(crate) fn target(&self, address: &QueueRef) -> Target {
         Target {
             account: address.account.clone(),
@@ -119,7 +121,8 @@ impl Queue {
     }
 }
 
-/// Returns a queue from the mirror, or from the store if it is new.
+/// Returns a queue from the gateway's in-memory mirror, or from the store if it is too new to be
+/// mirrored.
 pub(crate) async fn view(
     cx: &Context,
     address: &QueueRef,

@@ -1,8 +1,8 @@
-//! The content of a message as stored in the log: the body, followed by the attributes in the
-//! encoding that their digest is computed from.
+//! The content of a message as the message log stores it: the body, followed by the attributes.
 //!
-//! "Encode the individual parts (Name, Data type, Value) of each message attribute into a buffer",
-//! each prefixed by its length: this encoding can be decoded again.
+//! The attributes use the encoding from which AWS computes their MD5 digest: "Encode the individual
+//! parts (Name, Data type, Value) of each message attribute into a buffer". Each part is prefixed
+//! by its length, so the encoding can also be decoded.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ const NAME_MAX: usize = 256;
 const TEXT: u8 = 1;
 const BYTES: u8 = 2;
 
-/// The details of a message in the log.
+/// The metadata that the message log stores with each SQS message.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct MessageMetadata {
     /// The id of the message, for clients.
@@ -34,9 +34,10 @@ pub(crate) struct MessageMetadata {
     pub(crate) sender: String,
     /// The time of the first send, in milliseconds since 1970.
     pub(crate) sent_ms: u64,
-    /// The length of the body.
+    /// The length of the message body in bytes. The encoded attributes follow the body in the
+    /// payload.
     pub(crate) body: usize,
-    /// The sender's trace.
+    /// The sender's X-Ray trace header.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) trace: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -180,7 +181,7 @@ fn text(bytes: Bytes) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Returns the digest that clients compare.
+/// Returns the MD5 digest with which clients verify a message's body or attributes.
 pub(crate) fn md5(bytes: &[u8]) -> String {
     format!("{:x}", md5::compute(bytes))
 }

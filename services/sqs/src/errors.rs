@@ -1,8 +1,9 @@
-//! The errors of SQS. AWS's model lacks the codes of the query protocol, and some common errors.
+//! The error codes of SQS. They are defined here because AWS's API model lacks their query protocol
+//! names, and omits some common errors.
 
 use hearth_kit::{Error, ErrorCode};
 
-/// Returns a code with its name in the query protocol.
+/// Defines an error code with status 400. `query` is the name of the error in the query protocol.
 const fn code(name: &'static str, query: &'static str) -> ErrorCode {
     ErrorCode::new(name, 400).with_protocol_overrides(400, query, 400)
 }

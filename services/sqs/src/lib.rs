@@ -43,7 +43,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| {
     model.with_query_protocol("http://queue.amazonaws.com/doc/2012-11-05/", &FORMS)
 });
 
-/// The names in the query protocol, which older clients speak.
+/// The names of flattened lists and maps in the query protocol, which older clients use.
 static FORMS: FlattenedNames = FlattenedNames {
     names: &[
         ("AWSAccountIds", "AWSAccountId"),
@@ -76,7 +76,8 @@ pub fn service() -> Service {
         .with_validator(validate)
         .with_delivery_handler(metrics::attempt)
         .with_background_task(metrics::work)
-        // Messages for a client that has disconnected would be hidden from the other consumers.
+        // Cancel a receive when its client disconnects. Otherwise it would lease messages that
+        // nobody gets, and hide them from other consumers.
         .with_cancel_on_disconnect(&["ReceiveMessage"])
         .with_watched::<documents::Queue>()
         .on(moves::cancel_message_move_task)

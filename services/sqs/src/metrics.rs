@@ -21,7 +21,8 @@ use crate::documents::{Queue, QueueView};
 use crate::moves;
 
 const MINUTE_MS: u64 = 60_000;
-/// The receiver of the deliveries that count messages. No queue has such a name.
+/// The receiver name of the deliveries that trigger the measurement of queue depths. It cannot
+/// collide with a queue name.
 const DEPTHS: &str = "*depths";
 /// The number of queues whose messages are counted concurrently.
 const AT_ONCE: usize = 16;
@@ -35,7 +36,7 @@ pub(crate) fn count(cx: &Context, account: &AccountId, queue: &str, values: &[(&
     cx.count(account, counted, values);
 }
 
-/// Converts a number. Numbers beyond four billion count as four billion.
+/// Converts a count to a metric value, saturating at `u32::MAX`.
 pub(crate) fn number<T: TryInto<u32>>(count: T) -> f64 {
     f64::from(count.try_into().unwrap_or(u32::MAX))
 }
@@ -56,7 +57,7 @@ pub(crate) fn record_sent(cx: &Context, target: &Target, bytes: usize) {
     cx.record_usage(&target.account, item, &format!("sqs:{name}"), chunks(bytes));
 }
 
-/// Counts the messages that are in a queue: visible, hidden and delayed ones.
+/// Records the depth metrics of a queue: its numbers of visible, hidden and delayed messages.
 pub(crate) fn depths(cx: &Context, address: &QueueRef, [visible, hidden, delayed]: [f64; 3]) {
     let values = [
         ("ApproximateNumberOfMessagesVisible", "Count", visible),
@@ -66,8 +67,8 @@ pub(crate) fn depths(cx: &Context, address: &QueueRef, [visible, hidden, delayed
     count(cx, &address.account, &address.name, &values);
 }
 
-/// Schedules the counts for a minute. All gateways do so, and the log deduplicates them into one
-/// delivery.
+/// Schedules the measurement of queue depths for the current minute. Every gateway does so with the
+/// same id, so the message log deduplicates them into one delivery.
 async fn schedule_counts(cx: &Context) -> Result<(), Error> {
     let mirror = cx.platform.mirror();
     let mut accounts = mirror.accounts().into_iter();
@@ -88,14 +89,15 @@ async fn schedule_counts(cx: &Context) -> Result<(), Error> {
         .await
 }
 
-/// Schedules the counts for each minute.
+/// The background task that schedules the measurement of queue depths once a minute.
 pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
     Box::pin(async move {
         loop {
             let passed_ms = cx.platform.unix_ms() % MINUTE_MS;
             let pause = Duration::from_millis(MINUTE_MS - passed_ms);
             cx.platform.wait(pause).await;
-            // Without the log, the minute has no counts.
+            // A failure is ignored. If the message log is unavailable, this minute has no depth
+            // metrics.
             drop(schedule_counts(&cx).await);
         }
     })
@@ -122,7 +124,8 @@ async fn measure(cx: &Context) {
     counting.await;
 }
 
-/// Attempts a delivery: the counts of a minute, or a task that moves or deletes messages.
+/// Handles a due delivery of SQS. It either measures the queue depths, continues a message move
+/// task, or purges a deleted queue.
 pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     if attempt.to != DEPTHS {
         return moves::attempt(cx, attempt);

@@ -38,7 +38,8 @@ const BATCH: u32 = 50;
 /// The time for which a message is hidden while it is moved.
 const LEASE: Duration = Duration::from_millis(LEASE_MS);
 const LEASE_MS: u64 = 60_000;
-/// The maximum time between queuing a task's delivery and storing its document.
+/// The maximum time between queuing a task's delivery and storing its document. A delivery that
+/// finds no document after this time is dropped.
 const STORED_AFTER: Duration = Duration::from_mins(1);
 /// The maximum duration of one attempt, in milliseconds.
 const ATTEMPT_MS: u64 = 20_000;
@@ -49,7 +50,8 @@ fn no_resource(parameter: &str) -> Error {
     ))
 }
 
-/// Returns the queue of a parameter that is an ARN, if it exists in the caller's account.
+/// Looks up the queue whose ARN is in the request parameter `parameter`. The queue must exist in
+/// the caller's account.
 async fn existing_queue(cx: &Context, arn: &str, parameter: &str) -> Result<QueueRef, Error> {
     let address = QueueRef::from_arn(arn).filter(|address| address.account == *cx.account());
     let address = address.ok_or_else(|| no_resource(parameter))?;
@@ -98,7 +100,8 @@ async fn check_start(
     if let Some(destination) = &input.destination_arn {
         sources = vec![existing_queue(cx, destination, "DestinationArn").await?];
     }
-    // The task itself runs without the caller.
+    // Check the caller's permissions now, because the task later runs in the background without the
+    // caller's identity.
     for action in ["sqs:ReceiveMessage", "sqs:DeleteMessage"] {
         check_action(cx, action, source).await?;
     }
@@ -154,7 +157,8 @@ pub(crate) async fn start_message_move_task(
                 "There is already a task running. Only one active task is allowed for a source queue arn at a given time.",
             ));
         }
-        // The newest task guards the others.
+        // Make the transaction conditional on the newest task, so that it conflicts with a
+        // concurrent change to that task.
         if let Some(newest) = known.first() {
             plan.unchanged(newest);
         }
@@ -168,7 +172,9 @@ pub(crate) async fn start_message_move_task(
             tags: &BTreeMap::new(),
             secret: None,
         })?;
-        // Without the delivery, a task would be active forever if this gateway were lost now.
+        // Queue the delivery that runs the task before the commit. Otherwise a crash of this
+        // gateway between the two steps would leave a task that stays active forever and never
+        // runs.
         if !std::mem::replace(&mut is_promised, true) {
             cx.enqueue_delivery(delivery(&name)?).await?;
         }
@@ -196,7 +202,7 @@ fn handle(task: &MoveTask) -> String {
     STANDARD.encode(json!({"taskId": task.id, "sourceArn": task.source}).to_string())
 }
 
-/// Returns the id of the task and the ARN of its source that a handle names.
+/// Parses a task handle into the task's id and the ARN of its source queue.
 pub(crate) fn read_handle(text: &str) -> Option<(String, String)> {
     let parts: Value = hearth_core::json::from_slice(&STANDARD.decode(text).ok()?).ok()?;
     let part = |name: &str| parts.get(name)?.as_str().map(str::to_owned);
@@ -271,7 +277,7 @@ pub(crate) async fn cancel_message_move_task(
     })
 }
 
-/// Attempts a task, or the deletion of a queue's messages.
+/// Handles a due delivery that continues a message move task or purges a deleted queue.
 pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     Box::pin(async move {
         if let Some(outcome) = deletion::attempt(cx, &attempt.to).await {
@@ -281,7 +287,8 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
             Ok(found) => found.is_some(),
             Err(_) => true,
         };
-        // The delivery is queued before the task is stored.
+        // The delivery is queued before the task is stored, so a missing task is given up only
+        // after `STORED_AFTER`.
         if !is_known && attempt.age > STORED_AFTER {
             return DeliveryOutcome::Done;
         }
@@ -325,7 +332,8 @@ async fn continue_task(cx: &Context, name: &str) -> Result<bool, Error> {
             .await
             .map_err(from_log_error)?;
         if leased.is_empty() {
-            // An attempt that was lost may hold messages until its lease expires.
+            // An empty receive does not prove that the task is done, because a crashed attempt may
+            // still hold messages until its lease expires.
             let is_recent = cx.platform.unix_ms() < task.changed_ms + 2 * LEASE_MS;
             let target = view.queue.target(&source);
             let counts = cx.platform.messages().count(&target).await;
@@ -396,7 +404,8 @@ async fn move_one(cx: &Context, leased: &QueueLease, task: &MoveTask) -> Result<
     let Some(view) = documents::view(cx, &target).await? else {
         return Ok(false);
     };
-    // A repeated move by the same task must produce the same message.
+    // The new id is derived from the task id and the old id, so that a retried move produces the
+    // same message.
     details.id = derived_uuid(&format!("{} {}", task.id, details.id));
     details.sent_ms = leased.message.accepted.0.max(task.started_ms);
     forward(cx, leased, details, 0, &target, &view).await?;

@@ -34,7 +34,7 @@ async fn change_policy(
         let new = || json!({"Version": "2012-10-17", "Id": id, "Statement": []});
         let mut policy: Value = configured.unwrap_or_else(new);
         let statements = &mut policy["Statement"];
-        // A single statement need not be in a list.
+        // A policy's `Statement` may be a single object instead of a list.
         if !statements.is_array() {
             *statements = json!([statements.take()]);
         }
@@ -52,7 +52,7 @@ async fn change_policy(
     .await
 }
 
-/// Returns a list, or its only element.
+/// Converts values to JSON: a string if there is exactly one, and an array otherwise.
 fn one_or_many(mut values: Vec<String>) -> Value {
     match values.len() {
         1 => values.remove(0).into(),

@@ -127,7 +127,8 @@ pub(crate) async fn set_queue_attributes(
     .await
 }
 
-/// Returns one attribute, unless it is removed.
+/// Returns a map with only the attribute `name`. The map is empty if the attribute is absent or is
+/// being removed by an empty value.
 fn only_attribute(provided: &Attributes, name: &str) -> Attributes {
     let own = provided
         .iter()
@@ -218,7 +219,8 @@ pub(crate) async fn get_queue_url(
     Ok(GetQueueUrlResult { queue_url })
 }
 
-/// Returns the name in a token, and the size of a page.
+/// Parses the pagination parameters. Returns the queue name after which the page starts, and the
+/// page size.
 fn page_of(token: Option<&str>, max: Option<i32>) -> Result<(Option<String>, usize), Error> {
     let limit = match max {
         None => PAGE_MAX,
@@ -281,7 +283,7 @@ pub(crate) async fn list_dead_letter_source_queues(
     })
 }
 
-/// Whether a queue sends its dead letters to the queue of an ARN.
+/// Whether the queue's dead-letter queue is the one with this ARN.
 pub(crate) fn is_source(queue: &Queue, arn: &str) -> bool {
     let policy = queue.attributes.get("RedrivePolicy");
     let policy = policy.and_then(|text| RedrivePolicy::read(text).ok());

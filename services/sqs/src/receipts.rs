@@ -21,12 +21,13 @@ use crate::{batch, metrics};
 
 /// The maximum visibility timeout, in seconds.
 pub(crate) const HIDDEN_MAX: i32 = 43_200;
-/// The length of the three numbers of a handle.
+/// The total length in bytes of the three numbers that identify the lease in a receipt handle.
 const NUMBERS_BYTES: usize = 20;
 /// The length of the digest in a handle.
 const DIGEST_BYTES: usize = 16;
 
-/// The lease of a message, and the number of its group in the log.
+/// The content of a receipt handle: the message's lease, and the number of the message log group
+/// that stores it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Receipt {
     group: u32,
@@ -42,8 +43,8 @@ impl Receipt {
         all
     }
 
-    /// Reads a handle. Only messages of the queue with this id have such a handle, so a caller
-    /// cannot reach the messages of other queues.
+    /// Parses a receipt handle and verifies its digest against the queue's id, so that a caller
+    /// cannot use a handle to reach the messages of another queue.
     fn read(handle: &str, queue_id: &str) -> Option<Self> {
         let bytes = URL_SAFE_NO_PAD.decode(handle).ok()?;
         let (numbers, digest) = bytes.split_at_checked(NUMBERS_BYTES)?;
@@ -60,7 +61,8 @@ impl Receipt {
     }
 }
 
-/// Returns the digest keyed by the queue's id, which no client knows.
+/// Returns the digest that authenticates a receipt handle. It is keyed with the queue's id, which
+/// no client knows.
 fn digest(numbers: &[u8], queue_id: &str) -> [u8; DIGEST_BYTES] {
     let digest = Sha256::new()
         .chain_update(queue_id)
@@ -81,7 +83,8 @@ pub(crate) fn handle(leased: &QueueLease, queue_id: &str) -> String {
     URL_SAFE_NO_PAD.encode([numbers.as_slice(), &digest(&numbers, queue_id)].concat())
 }
 
-/// Applies a step to one message. Returns whether it was applied.
+/// Applies a change, such as a deletion or a new visibility timeout, to the message of a receipt
+/// handle. Returns whether the change was applied.
 async fn apply_step(
     cx: &Context,
     view: &QueueView,

@@ -22,12 +22,13 @@ use crate::{metrics, receipts};
 
 /// The maximum number of messages per response.
 const COUNT_MAX: i32 = 10;
-/// The number of dead-lettered messages after which a request whose wait is over returns without a
-/// message.
+/// The number of messages that one receive request moves to the dead-letter queue before it may
+/// stop. Once its wait time is also over, it returns without a message.
 const MOVED_MAX: usize = 10;
 /// The maximum wait for messages, in seconds.
 const WAIT_MAX: i32 = 20;
-/// How long a request without a wait looks for a new log leader, in milliseconds.
+/// How long a receive request without long polling waits for the message log to elect a new leader,
+/// in milliseconds.
 const ELECTION_MS: u64 = 5_000;
 /// The delay after a failed request to the log.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -114,7 +115,8 @@ async fn receive(
             return Ok(ReceiveMessageResult::default());
         }
         let messages = wishes.messages(cx, address, view, &leased).await?;
-        // All messages may have moved to the dead-letter queue. One request does not move them all.
+        // If all leased messages went to the dead-letter queue, the loop leases more. They are
+        // counted so that one request does not drain the whole queue.
         moved += leased.len();
         let passed = cx.platform.unix_ms().saturating_sub(begin);
         if !messages.is_empty() || passed >= wait_ms && moved >= MOVED_MAX {
@@ -152,8 +154,9 @@ impl<'a> AttributeSelection<'a> {
             })
     }
 
-    /// Returns the messages that stay in the queue. A message that fails becomes visible again, and
-    /// fails the request only if there is no other one.
+    /// Converts leased messages for the response, except those that are moved to the dead-letter
+    /// queue. A message that cannot be processed becomes visible again. Its error fails the request
+    /// only if there is no other message to return.
     async fn messages(
         &self,
         cx: &Context,
@@ -266,7 +269,7 @@ async fn dead_letter_if_exhausted(
     let Some(target) = QueueRef::from_arn(&redrive.dead_letter_target_arn) else {
         return Ok(false);
     };
-    // Without its dead-letter queue, the queue keeps the message.
+    // If the dead-letter queue no longer exists, the message stays in its queue.
     let Some(other) = documents::view(cx, &target).await? else {
         return Ok(false);
     };
@@ -288,8 +291,9 @@ pub(crate) async fn release(cx: &Context, leased: &QueueLease) {
     drop(cx.platform.messages().change(leased.group, &change).await);
 }
 
-/// Moves a message to another queue. That queue receives it first, so it may arrive twice, but is
-/// never lost. The id makes a repeated move the same message. The age shortens the retention.
+/// Moves a message to another queue. It is added there before it is deleted here, so it may arrive
+/// twice but is never lost. A retried move uses the same id, so it yields the same message.
+/// `age_ms` is subtracted from the retention period in the new queue.
 pub(crate) async fn forward(
     cx: &Context,
     leased: &QueueLease,

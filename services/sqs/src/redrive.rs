@@ -17,7 +17,7 @@ const SOURCES_MAX: usize = 10;
 pub(crate) struct RedrivePolicy {
     /// The ARN of the dead-letter queue.
     pub(crate) dead_letter_target_arn: String,
-    /// The number of receives after which a message goes there.
+    /// The number of receives after which a message is moved to the dead-letter queue.
     pub(crate) max_receive_count: u32,
 }
 
@@ -57,7 +57,7 @@ impl RedrivePolicy {
     }
 }
 
-/// The queues that may use a queue for dead letters.
+/// The policy that says which queues may use a queue as their dead-letter queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(tag = "redrivePermission", rename_all = "camelCase")]
 pub(crate) enum RedriveAllowPolicy {
@@ -85,7 +85,7 @@ impl RedriveAllowPolicy {
         }
     }
 
-    /// Whether a queue may send its dead letters.
+    /// Whether the queue with this ARN may use the policy's queue as its dead-letter queue.
     pub(crate) fn allows(&self, arn: &str) -> bool {
         match self {
             Self::AllowAll => true,

@@ -90,8 +90,9 @@ pub(crate) async fn send_message_batch(
     if bytes > BATCH_MAX_BYTES {
         return Err(batch_too_long(BATCH_MAX_BYTES, bytes));
     }
-    // The log stores messages in the order in which they are sent. So those of a group wait for one
-    // another. In a standard queue, no message waits.
+    // The message log stores messages in the order in which they are sent to it. So the entries of
+    // one FIFO message group are sent sequentially. Entries for a standard queue are all sent
+    // concurrently.
     let mut groups: BTreeMap<String, Vec<_>> = BTreeMap::new();
     for (place, entry) in entries.into_iter().enumerate() {
         let group = entry.message_group_id.clone();
@@ -169,7 +170,8 @@ fn check_ids(
     }
 }
 
-/// Returns the request's trace if it is recorded, or if it counts function invocations.
+/// Returns the request's trace header if it must travel with the message: if the trace is sampled,
+/// or if it carries the invocation counts (`Lineage`) that detect recursive loops.
 fn request_trace(cx: &Context) -> Option<String> {
     let is_retained = |trace: &String| trace.contains("Sampled=1") || trace.contains("Lineage=");
     Some(cx.request.trace_id.clone()).filter(is_retained)
@@ -290,7 +292,7 @@ fn encode_system(system: BTreeMap<String, MessageSystemAttributeValue>) -> Resul
     envelope::encode(&system.collect())
 }
 
-/// Encodes the details for the log.
+/// Serializes a message's metadata for the message log.
 pub(crate) fn encoded(details: &MessageMetadata) -> Result<JsonBody, Error> {
     JsonBody::from_value(details).map_err(|error| Error::internal_failure(error.to_string()))
 }
@@ -333,7 +335,7 @@ async fn send(cx: &Context, ready: PreparedMessage) -> Result<SendMessageBatchRe
     metrics::record_sent(cx, &target, bytes);
     if result.sequence_number.is_some() {
         result.sequence_number = Some(sequence(sent.number));
-        // A duplicate has the id of the first message.
+        // If the message is a duplicate, the response has the id of the original message.
         result.message_id = sent.id.split('/').next().map(str::to_owned);
     }
     Ok(result)

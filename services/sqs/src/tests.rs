@@ -212,11 +212,12 @@ fn dead_letters_go_to_their_queue_and_back() {
             (&task["Status"], &task["ApproximateNumberOfMessagesMoved"]),
             (&json!(status), &json!(moved))
         );
-        // Until then, another consumer has the message.
+        // Let the visibility timeout expire, because another consumer holds the message until then.
         sqs.memory.advance(30_000);
     }
     assert_eq!(sqs.counts(&dead), ["0", "0", "0"]);
-    // The retention period restarts.
+    // The message is still there after three more days, because the move restarted its retention
+    // period.
     sqs.memory.advance(THREE_DAYS_MS);
     assert_eq!(bodies(&sqs.receive(&url)), ["bad"]);
 }

@@ -37,7 +37,7 @@ async fn parameter(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError>
         Some(_) => drop(input.insert("Overwrite".to_owned(), true.into())),
         None => drop(input.insert("Tags".to_owned(), job.tag_list())),
     }
-    // Each call creates a version.
+    // Each `PutParameter` creates a new version, so it is skipped if only the tags changed.
     if job.before.is_none() || job.changed.iter().any(|name| name != "Tags") {
         job.update("ssm", "PutParameter", input).await?;
     }

@@ -1,8 +1,8 @@
-//! The stored documents.
+//! The documents that Parameter Store stores.
 //!
-//! A parameter is one document: its latest version and the labels of all versions. Each older
-//! version is a document of its own. Every change of a parameter replaces its first document. So
-//! the revision of that document guards the others.
+//! A parameter's main document has its latest version and the labels of all versions. Each older
+//! version is a document of its own. Every change of a parameter rewrites the main document, so
+//! checking that document's revision detects any concurrent change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,6 @@ pub(crate) const SECURE: &str = "SecureString";
 /// value of the latest version, if that is a SecureString.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Parameter {
-    /// The latest version.
     pub(crate) latest: StoredVersion,
     /// Labels, each with the number of its version.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -55,11 +54,11 @@ impl Parameter {
 /// A version of a parameter. The secret part of its document is the value of a SecureString.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct StoredVersion {
-    /// The number, from 1.
+    /// The version number, starting at 1.
     pub(crate) number: i64,
     /// `String`, `StringList` or `SecureString`.
     pub(crate) kind: String,
-    /// The value, unless it is secret.
+    /// The value. `None` for a SecureString, whose value is in the document's secret part.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) value: Option<String>,
     /// The caller's description.
@@ -68,12 +67,12 @@ pub(crate) struct StoredVersion {
     /// The regular expression that values must match.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) allowed_pattern: Option<String>,
-    /// The key of a SecureString, as the caller wrote it.
+    /// The KMS key of a SecureString, as the caller named it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) key_id: Option<String>,
     /// `Standard` or `Advanced`.
     pub(crate) tier: String,
-    /// `text`, for example.
+    /// The data type of the value, such as `text`.
     pub(crate) data_type: String,
     /// The time of the change, in milliseconds since 1970.
     pub(crate) modified_ms: u64,
@@ -109,9 +108,8 @@ impl StoredVersion {
     }
 }
 
-/// A version that was read, with its value. Not to be logged.
+/// A version together with its value. It must not be logged, because the value may be secret.
 pub(crate) struct VersionWithValue {
-    /// The version.
     pub(crate) version: StoredVersion,
     secret: Option<String>,
 }

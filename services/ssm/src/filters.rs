@@ -1,4 +1,5 @@
-//! Filters of lists: the keys and options that each list allows, and the parameters that match.
+//! Filters of the list operations: which keys and options each operation allows, and which
+//! parameters match.
 
 use hearth_kit::{Error, StoredDocument};
 
@@ -6,7 +7,7 @@ use crate::documents::Parameter;
 use crate::model::{ParameterStringFilter, codes};
 use crate::names::ParameterPath;
 
-/// A list that can be filtered.
+/// The list operation that a filter is used with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ListKind {
     /// DescribeParameters, which also allows filters by tag.
@@ -28,7 +29,8 @@ impl ListKind {
 #[derive(Debug)]
 pub(crate) struct FilterSet(Vec<Filter>);
 
-/// A filter. A parameter matches if one of the tests holds, or if there are none and it has a text.
+/// One filter of a list request. A parameter matches if its value for `key` passes any of the
+/// tests. Without tests, the parameter only needs to have a value for `key`.
 #[derive(Debug)]
 struct Filter {
     key: String,
@@ -42,7 +44,8 @@ enum StringMatcher {
     BeginsWith(String),
     /// Contains the text, ignoring case.
     Contains(String),
-    /// Below a path: at any depth if true, directly if false.
+    /// Matches names below the path. The flag is true for any depth, and false for direct children
+    /// only.
     Below(ParameterPath, bool),
 }
 

@@ -15,7 +15,7 @@ pub(crate) async fn get_parameter_history(
     let name = input.name.as_str();
     let name = ParameterRef::parse_unversioned(cx.scope(), name)?;
     let after = after(input.next_token.as_deref())?;
-    // The token of a page has the number of its last version.
+    // The pagination token holds the number of the last version on the previous page.
     let after: i64 = after.and_then(|number| number.parse().ok()).unwrap_or(0);
     let found = cx.get::<Parameter>(name.document()).await?;
     let found = found.ok_or_else(not_found)?;

@@ -80,7 +80,7 @@ fn attach(
         parameter.labels.insert(label.clone(), number);
     }
     if parameter.labels_of(number).len() > LABELS_MAX {
-        // AWS has no space after the first sentence.
+        // AWS's message has no space after its first sentence, and this text copies that.
         let text = "A parameter version can have maximum 10 labels.\
                     Move one or more labels to another version and try again.";
         return Err(Error::new(
@@ -91,7 +91,8 @@ fn attach(
     Ok(())
 }
 
-/// Whether a string can be a label. The model bounds its length.
+/// Whether a string is a valid label. Its length is not checked here, because validation against
+/// the API model already does that.
 fn is_valid(label: &str) -> bool {
     let lower = label.to_ascii_lowercase();
     let is_allowed =

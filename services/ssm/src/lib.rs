@@ -65,8 +65,8 @@ pub fn service() -> Service {
         .on(maintenance_window)
 }
 
-/// Responds that a maintenance window does not exist, since Hearth has none. Tools check whether a
-/// window has been deleted.
+/// Always responds that the maintenance window does not exist, because Hearth has none. The
+/// operation exists for tools that check whether a window has been deleted.
 async fn maintenance_window(
     _: &Context,
     input: GetMaintenanceWindowRequest,
@@ -86,7 +86,7 @@ fn not_found() -> Error {
     Error::new(codes::PARAMETER_NOT_FOUND, "")
 }
 
-/// Returns the name in a pagination token.
+/// Decodes a pagination token into the name after which the list continues.
 fn after(token: Option<&str>) -> Result<Option<String>, Error> {
     let Some(token) = token else {
         return Ok(None);

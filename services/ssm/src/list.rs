@@ -65,7 +65,8 @@ pub(crate) async fn describe_parameters(
         let matches = filters.match_parameter(&found);
         matches.then(|| metadata(cx, found))
     };
-    // No other account shares its parameters.
+    // The list of shared parameters is always empty, because accounts cannot share parameters in
+    // Hearth.
     let (parameters, next_token) = match input.shared {
         Some(true) => (Vec::new(), None),
         _ => {

@@ -9,8 +9,8 @@ use hearth_kit::{ArnScope, Error};
 use crate::invalid;
 use crate::model::codes;
 
-/// The maximum number of levels above a name. AWS documents 15 levels in all, but accepts 15 above
-/// the name.
+/// The maximum number of path levels before the last part of a name. AWS documents 15 levels in
+/// total, but accepts 15 plus the last part.
 const DEPTH_MAX: usize = 15;
 /// The maximum length of a parameter's ARN in characters.
 const ARN_MAX: usize = 1_011;
@@ -19,7 +19,7 @@ const ARN_MAX: usize = 1_011;
 const MALFORMED: &str = "Parameter name: can't be prefixed with \"ssm\" (case-insensitive). \
     If formed as a path, it can consist of sub-paths divided by slash symbol; each sub-path can be \
     formed as a mix of letters, numbers and the following 3 symbols .-_";
-/// AWS's error message for malformed paths, with its backslashes.
+/// AWS's error message for malformed paths, copied exactly, including its backslashes.
 const MALFORMED_PATH: &str = "The parameter doesn't meet the parameter name requirements. \
     The parameter name must begin with a forward slash \"/\". \
     It can't be prefixed with \\\"aws\\\" or \\\"ssm\\\" (case-insensitive). \
@@ -83,12 +83,13 @@ impl ParameterName {
         &self.0
     }
 
-    /// Returns the name of the document of an older version. No parameter's name has a colon.
+    /// Returns the name of the document that stores an older version. It contains a colon, so it
+    /// cannot collide with a parameter name.
     pub(crate) fn version(&self, number: i64) -> String {
         format!("{}:{number:010}", self.0)
     }
 
-    /// Returns the name in the list format: without its slash, if it has one level.
+    /// Returns the name as list responses show it: a name with only one level has no leading slash.
     pub(crate) fn display_name(&self) -> &str {
         let bare = &self.0[1..];
         if bare.contains('/') { &self.0 } else { bare }
@@ -114,11 +115,10 @@ pub(crate) enum VersionSelector {
 /// An existing parameter as a request names it: `name`, `name:3`, `name:label` or an ARN.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ParameterRef {
-    /// The parameter.
     pub(crate) name: ParameterName,
     /// The name as responses echo it, with or without a slash.
     pub(crate) spelling: String,
-    /// The version.
+    /// The version that the reference selects.
     pub(crate) selector: VersionSelector,
 }
 
@@ -164,7 +164,7 @@ impl ParameterRef {
         })
     }
 
-    /// Parses a reference to a parameter with all its versions.
+    /// Parses a reference to a parameter as a whole, for operations that do not select a version.
     pub(crate) fn parse_unversioned(
         scope: ArnScope<'_>,
         text: &str,
@@ -177,7 +177,8 @@ impl ParameterRef {
     }
 }
 
-/// Returns the name in an ARN, with its slash and its selector.
+/// Extracts the parameter name from an ARN, including its leading slash and any version or label
+/// selector.
 fn resource_of<'a>(scope: ArnScope<'_>, arn: &'a str) -> Result<&'a str, Error> {
     let Arn {
         region,

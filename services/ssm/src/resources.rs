@@ -12,8 +12,8 @@ pub(crate) fn resources(
     operation: &str,
     members: &Map<String, Value>,
 ) -> Vec<String> {
-    // Handlers reject a malformed name later. A caller with a policy for all parameters may see the
-    // reason.
+    // A malformed name still gets an ARN here and is rejected later by the handler. So a caller
+    // whose policy covers all parameters gets the validation error instead of an access denial.
     let as_sent = |text: &str| {
         let text = text.trim().trim_start_matches('/');
         scope.arn("ssm", &format!("parameter/{text}"))

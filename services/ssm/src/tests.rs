@@ -147,7 +147,8 @@ fn an_overwrite_keeps_the_members_that_it_leaves_out() {
         json!({"Name": "a", "Value": "x", "Overwrite": true}),
     );
     assert_eq!(code, codes::PARAMETER_PATTERN_MISMATCH);
-    // An empty pattern removes the old one, as Terraform expects. Another type needs no key.
+    // An empty `AllowedPattern` removes the old pattern, as Terraform expects. Changing the type to
+    // `String` needs no KMS key.
     store.ok(
         "PutParameter",
         json!({"Name": "a", "Value": "x", "Overwrite": true, "AllowedPattern": "",

@@ -15,7 +15,7 @@ const ADVANCED_CHARS: usize = 8_192;
 const STANDARD: &str = "Standard";
 /// The tier of long values.
 const ADVANCED: &str = "Advanced";
-/// Selects the lowest tier that fits.
+/// The tier option that selects the lowest tier that fits the value.
 const INTELLIGENT: &str = "Intelligent-Tiering";
 
 /// Rejects values that no parameter can have. No error message includes the value, which may be
@@ -113,7 +113,8 @@ pub(crate) fn check_data_type(data_type: &str, value: &str) -> Result<(), Error>
     }
 }
 
-/// Rejects parameter policies, which would need a service that watches them. `[{}]` means none.
+/// Rejects parameter policies, because Hearth has no background service that would enforce them.
+/// `[{}]` means no policies and is accepted.
 pub(crate) fn check_policies(policies: &str) -> Result<(), Error> {
     let parsed: Result<Vec<serde_json::Map<String, serde_json::Value>>, _> =
         hearth_core::json::from_str(policies);

@@ -1,4 +1,5 @@
-//! The state of buckets. S3 responds with XML, and each setting has its own URL.
+//! Reads the current state of S3 buckets for CloudFormation. S3 responds with XML, and each bucket
+//! setting has its own URL.
 
 use hearth_kit::cloudformation::{ResourceJob, get_s3, is_equivalent, is_non_empty, text};
 use hearth_kit::{CallError, Context};
@@ -6,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use crate::xml;
 
-/// The settings that are read: property and subresource.
+/// The bucket settings that are read, each as its CloudFormation property and its S3 subresource.
 const SETTINGS: [(&str, &str); 6] = [
     ("BucketEncryption", "encryption"),
     ("CorsConfiguration", "cors"),
@@ -27,7 +28,7 @@ pub(super) fn attributes(region: &str, name: &str) -> Value {
     })
 }
 
-/// Adds the settings of a bucket to its name.
+/// Reads the settings of the bucket that `properties` names, and adds them to `properties`.
 pub(super) async fn read(
     cx: &Context,
     properties: &mut Map<String, Value>,
@@ -68,8 +69,9 @@ pub(super) async fn list(cx: &Context) -> Result<Vec<Map<String, Value>>, CallEr
         .collect())
 }
 
-/// Reads the settings that [`read`] lacks. Templates have several forms of each, so a setting is
-/// compared as the document that it becomes, and one that differs is reported in S3's form.
+/// Reads the bucket settings that [`read`] does not cover. A template can write each of them in
+/// several equivalent forms, so the desired value is converted to its S3 document before the
+/// comparison. A setting that differs is reported in S3's form.
 pub(super) async fn read_others(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let mut found = json!({});
     for (property, subresource, root) in crate::buckets::SETTINGS {

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use super::bucket_state;
 use crate::xml;
 
-/// The settings of a bucket: the property, the subresource, and the root of the document. Versioning
-/// and Object Lock are the first two.
+/// The bucket settings, each as its CloudFormation property, its S3 subresource and the root
+/// element of its XML document. Versioning and Object Lock come first.
 pub(super) const SETTINGS: [(&str, &str, &str); 12] = [
     (
         "VersioningConfiguration",
@@ -105,7 +105,7 @@ pub(super) const TYPES: &[ResourceHandlers] = &[
     },
 ];
 
-/// Sends a request about a bucket: method, bucket and subresource.
+/// Sends an S3 request for a bucket or one of its subresources.
 async fn s3(
     job: &ResourceJob<'_>,
     method: Method,
@@ -141,8 +141,8 @@ async fn bucket(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
             .unwrap_or_else(|| job.name("", 63).to_lowercase()),
     };
     if job.before.is_none() {
-        // An owner may create a bucket twice, and the stack would take over a bucket that it did
-        // not create.
+        // Check that the bucket does not exist yet. S3 may let an owner create the same bucket
+        // again, so the stack would otherwise take over a bucket that it did not create.
         if !job.is_own("BucketName")
             && s3(job, Method::HEAD, name.as_str(), "", Bytes::new())
                 .await
@@ -179,7 +179,8 @@ async fn settings(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
         }
         let is_reset =
             !job.unresolved.contains_key(property) && (property != "Tags" || value.is_none());
-        // A reset must not enable Object Lock, which cannot be disabled again.
+        // Skip resetting the Object Lock setting of a bucket without Object Lock. Writing the
+        // setting would enable the lock, which can never be disabled again.
         if is_reset && subresource == "object-lock" && !has_object_lock(job, name).await? {
             continue;
         }
@@ -191,7 +192,8 @@ async fn settings(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
             None => s3(job, Method::DELETE, name, subresource, Bytes::new()).await,
         };
         match result {
-            // A server without a setting has nothing to reset.
+            // Status 501 means that the S3 server does not implement this setting, so there is
+            // nothing to reset.
             Err(failure) if failure.status == 501 && is_reset => {}
             Err(failure) if failure.status == 501 => {
                 let text = format!("The S3 server does not implement {property}.");

@@ -1,5 +1,5 @@
-//! `AWS::DynamoDB::GlobalTable`: a table with replicas. A cluster is one region, so the replica of
-//! this region is the table.
+//! `AWS::DynamoDB::GlobalTable`: a table with replicas in several regions. A Hearth cluster is a
+//! single region, so a global table becomes an ordinary table made from this region's replica.
 
 use std::sync::Mutex;
 
@@ -24,10 +24,10 @@ pub(super) const TYPES: &[ResourceHandlers] = &[ResourceHandlers {
     },
 }];
 
-/// Returns the properties of the table that a global table has in a region.
+/// Converts the properties of a global table to those of an ordinary table in `region`.
 ///
 /// # Errors
-/// The template has no replica for this region alone.
+/// The template does not have exactly one replica, in this region.
 fn regional_properties(
     properties: &Map<String, Value>,
     region: &str,
@@ -44,7 +44,8 @@ fn regional_properties(
     let mut table = properties.clone();
     table.remove("Replicas");
     table.extend(own.clone().into_iter().filter(|(name, _)| name != "Region"));
-    // The capacity is in two places, with rules for scaling in both.
+    // The read capacity is set on the replica and the write capacity on the global table. Either
+    // may be given as auto scaling settings.
     let reads = own.get("ReadProvisionedThroughputSettings");
     let writes = properties.get("WriteProvisionedThroughputSettings");
     if let (Some(reads), Some(writes)) = (reads, writes) {
@@ -93,7 +94,8 @@ async fn as_table(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> 
     if let Some(partial) = table_job.take_partial() {
         job.record_partial(&partial);
     }
-    // The tags are in the replica.
+    // A global table has its tags in the replica, so they are reconciled from the regional table's
+    // properties.
     let physical = created?;
     reconcile_tags(&table_job, &physical).await?;
     Ok(physical)

@@ -66,7 +66,8 @@ fn with_numbers(value: Value) -> Value {
     }
 }
 
-/// Returns the parts of a table's properties that have another form in the operations.
+/// Builds the input for DynamoDB's API from a table's template properties, converting those that
+/// have a different form in the API.
 fn table_input(job: &ResourceJob<'_>, name: &str) -> Map<String, Value> {
     let own = job
         .properties
@@ -111,8 +112,8 @@ pub(super) async fn table(job: &ResourceJob<'_>) -> Result<PhysicalResource, Cal
     table_settings(job, &name).await
 }
 
-/// Waits until a table is ready, applies the settings that have their own operations, and returns
-/// its record.
+/// Waits until a table is ready, applies the settings that need separate API calls, and returns the
+/// table as a physical resource.
 async fn table_settings(job: &ResourceJob<'_>, name: &str) -> Result<PhysicalResource, CallError> {
     let table = active_table(job, name).await?;
     if job.needs_setting("TimeToLiveSpecification") {
@@ -125,7 +126,8 @@ async fn table_settings(job: &ResourceJob<'_>, name: &str) -> Result<PhysicalRes
             .unwrap_or(&off);
         let input = json!({ "TableName": name, "PointInTimeRecoverySpecification": recovery });
         match job.call("dynamodb", "UpdateContinuousBackups", input).await {
-            // Servers other than AWS's have backups of their own.
+            // A DynamoDB server other than AWS's may not implement this operation. The error is
+            // ignored, because such a server is backed up by other means.
             Err(failure) if failure.code.contains("Unknown") || failure.status == 501 => {}
             created => drop(created?),
         }
@@ -134,8 +136,8 @@ async fn table_settings(job: &ResourceJob<'_>, name: &str) -> Result<PhysicalRes
     Ok(physical(name, attributes, Value::Null))
 }
 
-/// Reconciles the expiry of items. The service rejects a call that changes nothing, and another
-/// attribute while one is in use.
+/// Reconciles the table's time-to-live setting. DynamoDB rejects a call that changes nothing, and
+/// rejects a new TTL attribute while another one is enabled.
 async fn time_to_live(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
     let rule = job.property("TimeToLiveSpecification");
     let rule = rule.filter(|rule| text(&rule["Enabled"]) == "true");
@@ -214,7 +216,8 @@ pub(super) async fn update_table(job: &ResourceJob<'_>) -> Result<PhysicalResour
         change["TableName"] = name.into();
         let ends_encryption = change["SSESpecification"]["Enabled"] == false;
         match job.call("dynamodb", "UpdateTable", change).await {
-            // A server that cannot change the encryption sees a call without changes.
+            // A server that does not support changing the encryption ignores that member, and so
+            // rejects the call as having no changes. That error is ignored.
             Err(failure) if ends_encryption && failure.message.starts_with("At least one of") => {}
             response => drop(response?),
         }
@@ -223,11 +226,12 @@ pub(super) async fn update_table(job: &ResourceJob<'_>) -> Result<PhysicalResour
     table_settings(job, name).await
 }
 
-/// Returns the changes of settings, one for each call.
+/// Returns the input of one `UpdateTable` call for each setting that changed.
 fn setting_changes(job: &ResourceJob<'_>, current: &Value, desired: &Value) -> Vec<Value> {
     let mut changes = Vec::new();
     let is_protected = desired["DeletionProtectionEnabled"] == true;
-    // A global table has some settings in its replica.
+    // A global table has some of these settings in `Replicas`, so a change of that property counts
+    // too.
     let is_changed = |name: &str| job.changed.contains(name) || job.changed.contains("Replicas");
     if is_changed("DeletionProtectionEnabled")
         && is_protected != (current["DeletionProtectionEnabled"] == true)
@@ -263,7 +267,8 @@ fn setting_changes(job: &ResourceJob<'_>, current: &Value, desired: &Value) -> V
         let stream = &table["StreamSpecification"];
         (stream["StreamEnabled"] == true).then(|| stream["StreamViewType"].clone())
     };
-    // The records of a stream keep their form, so another view type needs a new stream.
+    // The view type of an existing DynamoDB stream cannot be changed, so a different view type
+    // needs a new stream.
     if job.changed.contains("StreamSpecification") && view(current) != view(desired) {
         changes.extend(
             view(current).map(|_| json!({ "StreamSpecification": { "StreamEnabled": false } })),
@@ -318,10 +323,10 @@ fn capacity_change(job: &ResourceJob<'_>, current: &Value, desired: &Value) -> O
     (!change.is_empty()).then(|| change.into())
 }
 
-/// Returns the deletions and the creations of indexes, one for each call.
+/// Returns the input of one `UpdateTable` call for each index to delete or create.
 ///
 /// # Errors
-/// An index has other keys or another projection, which the service cannot change.
+/// The keys or the projection of an existing index changed, which DynamoDB does not support.
 fn index_changes(
     job: &ResourceJob<'_>,
     current: &Value,
@@ -353,7 +358,9 @@ fn index_changes(
                 "AttributeDefinitions": desired["AttributeDefinitions"],
                 "GlobalSecondaryIndexUpdates": [{ "Create": new }],
             })),
-            // An earlier release has ignored such changes, and a rollback must succeed.
+            // During a rollback a changed index layout is ignored, because an earlier Hearth
+            // release accepted such changes without applying them, and the rollback must still
+            // succeed.
             Some(old) if layout(old) == layout(new) || job.stack.is_rollback => {}
             Some(_) => {
                 let text = "Cannot update GSI's properties other than Provisioned Throughput and Contributor Insights Specification. You can create a new GSI with a different name.";

@@ -1,5 +1,5 @@
-//! The documents of S3 for the settings of buckets. Names in templates differ from those of S3 in some
-//! places.
+//! Converts bucket settings between CloudFormation properties and S3's XML documents. Some elements
+//! have different names in the two.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -26,7 +26,7 @@ const ITEMS: [(&str, &str); 13] = [
     ("TopicConfigurations", "TopicConfiguration"),
     ("Transitions", "Transition"),
 ];
-/// The other names that differ.
+/// The names, other than those of lists, that differ between templates and S3's XML.
 const NAMES: [(&str, &str); 11] = [
     ("DestinationBucketName", "TargetBucket"),
     ("ExpirationInDays", "Days"),
@@ -52,8 +52,8 @@ pub(crate) fn checksum(body: &[u8]) -> String {
     STANDARD.encode(Sha256::digest(body))
 }
 
-/// Returns the document of a bucket's setting. `property` is the name in templates, and `root` that of
-/// the document.
+/// Converts a template property to the XML document of a bucket setting. `property` is the
+/// property's name, and `root` is the document's root element.
 pub(crate) fn bucket_setting(property: &str, root: &str, value: &Value) -> String {
     let value = match property {
         "Tags" => json!({ "TagSet": { "Tag": value } }),
@@ -75,7 +75,8 @@ pub(crate) fn bucket_setting(property: &str, root: &str, value: &Value) -> Strin
     out + &format!("</{root}>")
 }
 
-/// Returns the encryption rules. Templates may leave the algorithm out, and S3 requires it.
+/// Returns the encryption rules with AES256 as the default algorithm, because templates may omit
+/// the algorithm but S3 requires it.
 fn encryption(value: &Value) -> Value {
     let mut out = value.clone();
     let rules = out.get_mut("ServerSideEncryptionConfiguration");
@@ -87,7 +88,8 @@ fn encryption(value: &Value) -> Value {
     out
 }
 
-/// Returns the notification configuration with S3's names. Templates can switch EventBridge off.
+/// Converts a notification configuration to S3's element names. If the template disables
+/// EventBridge, its element is left out, because in S3 the element's presence enables it.
 fn notification(value: &Value) -> Value {
     let mut out = value.as_object().cloned().unwrap_or_default();
     for entry in out.values_mut().filter_map(Value::as_array_mut).flatten() {
@@ -105,7 +107,8 @@ fn notification(value: &Value) -> Value {
     out.into()
 }
 
-/// Returns the rules with the parts that S3 has in elements of their own.
+/// Converts lifecycle rules to S3's form, which nests properties such as the filter and the
+/// expiration in elements of their own.
 fn lifecycle(value: &Value) -> Value {
     let rule = |rule: &Value| {
         let mut out = Map::new();
@@ -187,14 +190,14 @@ fn write(out: &mut String, value: &Value) {
     }
 }
 
-/// Returns a setting of a bucket as templates write it.
+/// Converts the XML document of a bucket setting to the form that templates use.
 pub(crate) fn read_setting(property: &str, document: &str) -> Value {
     let body = document.trim_start();
     let body = body.strip_prefix("<?").map_or(body, |rest| {
         rest.split_once("?>").map_or("", |(_, body)| body)
     });
     let (value, _) = read(property, body, DEPTH_MAX);
-    // The only member is the root of the document.
+    // The parsed value has a single member, the document's root element, which is unwrapped here.
     match value {
         Value::Object(members) => members.into_iter().next().map(|(_, value)| value),
         _ => None,
@@ -236,7 +239,7 @@ fn read<'d>(property: &str, document: &'d str, depth: usize) -> (Value, &'d str)
         };
         rest = after;
         let value = match name {
-            // The presence of this element is the setting.
+            // This element has no content: its presence alone means that EventBridge is enabled.
             "EventBridgeConfiguration" => json!({ "EventBridgeEnabled": true }),
             _ if value.is_null() => continue,
             _ => value,

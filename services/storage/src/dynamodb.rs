@@ -27,21 +27,22 @@ use crate::{Options, StartError};
 const UNKNOWN_OPERATION: &str =
     r#"{"__type":"com.amazon.coral.service#UnknownOperationException"}"#;
 
-/// The tables of one directory.
+/// The embedded DynamoDB backend, which stores all its tables in one directory.
 pub(crate) struct Tables {
     database: Database,
     file: PathBuf,
     clock: SharedClock,
-    /// The region and account of the tables as clients see it, and as dynoxide does.
+    /// The region and account in the ARNs that clients see. The next field has those that dynoxide
+    /// uses internally.
     ours: ArnScope,
     theirs: ArnScope,
 }
 
-/// The region and the account of tables.
+/// The region and account that appear in table ARNs.
 #[derive(Clone, Debug)]
 struct ArnScope {
     region: String,
-    /// The region and the account in ARNs.
+    /// The substring of an ARN that has the region and the account.
     part: String,
 }
 
@@ -136,7 +137,8 @@ impl Backend for Tables {
                     error!(%error, operation, "a request to DynamoDB failed");
                 }
                 let (status, mut text) = error_response(&error);
-                // This operation has a code of its own for a missing table.
+                // For a missing table, this operation returns `TableNotFoundException` instead of
+                // `ResourceNotFoundException`.
                 if operation == "DescribeContinuousBackups" {
                     text = text.replacen("ResourceNotFound", "TableNotFound", 1);
                 }
@@ -165,10 +167,12 @@ impl Backend for Tables {
     }
 }
 
-/// Replaces the region and the account in the members that name resources. Items keep their values,
-/// because a string of an item is never the value of such a member itself.
+/// Replaces the region and the account in the JSON members that name resources. Item data is never
+/// changed: an item's strings are wrapped in type descriptors, so none is directly the value of
+/// such a member.
 ///
-/// The document is not parsed, since its parsed form may be a hundred times as large.
+/// The document is scanned rather than parsed, because its parsed form may be a hundred times as
+/// large.
 fn rewrite_arns(text: &str, from: &ArnScope, to: &ArnScope) -> String {
     if !text.contains(&from.region) {
         return text.to_owned();
@@ -186,7 +190,8 @@ fn rewrite_arns(text: &str, from: &ArnScope, to: &ArnScope) -> String {
     out + rest
 }
 
-/// Splits JSON before and after its first string, which keeps its quotation marks.
+/// Splits JSON text into three parts: the text before its first string, that string with its
+/// quotation marks, and the rest.
 fn next_string(text: &str) -> Option<(&str, &str, &str)> {
     let start = text.find('"')?;
     let mut end = start + 1;
@@ -203,8 +208,9 @@ fn next_string(text: &str) -> Option<(&str, &str, &str)> {
 fn rename(name: &str, string: &str, from: &ArnScope, to: &ArnScope) -> Option<String> {
     let text = || serde_json::from_str::<String>(string).ok();
     let new = match name {
-        // Requests may name a table by its ARN, which dynoxide does not know. Policies treat a
-        // string with any other prefix as a name.
+        // Requests may name a table by its ARN, but dynoxide accepts only names. Only an ARN of
+        // this region and account is converted, because policy evaluation treats any other string
+        // as a plain table name.
         "TableName" => {
             let prefix = format!("arn:aws:dynamodb{}table/", from.part);
             text()?.strip_prefix(&prefix)?.to_owned()
@@ -231,8 +237,8 @@ fn run<I: DeserializeOwned, O: Serialize>(
         .map_err(|error| DynoxideError::InternalServerError(error.to_string()))
 }
 
-/// Returns the error for a request that cannot be read. dynoxide marks the kind of some errors at
-/// the start of their text.
+/// Converts the message of a deserialization error to the error for the client. For some errors,
+/// dynoxide puts the error kind at the start of the message.
 fn unreadable(text: &str) -> DynoxideError {
     let text = text.split(" at line ").next().unwrap_or_default();
     let is_invalid = |text: &str| {

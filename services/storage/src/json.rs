@@ -1,6 +1,6 @@
-//! The HTTP frontend of the servers with a JSON protocol. It checks the key of a request, gives the
-//! request a thread, and lets the readers of streams wait for a record. `form` has documents in
-//! CBOR, and `subscription` streamed responses.
+//! The HTTP frontend of the servers with a JSON protocol, DynamoDB and Kinesis. It authenticates a
+//! request, runs it on a blocking thread, and lets stream readers long-poll for records. `form`
+//! converts CBOR documents, and `subscription` produces streamed responses.
 
 mod form;
 mod subscription;
@@ -35,15 +35,16 @@ const BODY_MAX_BYTES: usize = 17 << 20;
 const TIDY_EVERY: Duration = Duration::from_secs(60);
 /// The maximum number of requests that occupy a thread at a time.
 const TURNS: usize = 8;
-/// The header with the longest wait of `GetRecords` for a record, in milliseconds. The readers of
-/// event sources send it.
+/// The request header that enables long polling: it gives the longest time that `GetRecords` waits
+/// for a record, in milliseconds. Hearth's event source readers send it.
 const WAIT: &str = "x-hearth-wait-ms";
 /// The longest wait for a record.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// The pause after a write, so that many writes are read together.
+/// How long a waiting `GetRecords` pauses after a write wakes it, so that it returns several writes
+/// in one response.
 const WRITES: Duration = Duration::from_millis(5);
 
-/// The status and the document of a response.
+/// The HTTP status and the JSON body of a response.
 pub(crate) type JsonResponse = (StatusCode, String);
 
 /// Why a request fails without a result from its operation.
@@ -59,10 +60,11 @@ pub(crate) enum RequestFailure {
 
 /// The service behind the frontend. Its functions may block.
 pub(crate) trait Backend: Send + Sync + 'static {
-    /// The service in the scope of credentials.
+    /// The service name that the credential scope of a request's signature must have.
     const NAME: &'static str;
     const CONTENT_TYPE: &'static str;
-    /// The name of the members with bytes, if clients may use CBOR.
+    /// The name of the JSON members that hold binary data, if the service accepts CBOR. `None` for
+    /// a service that accepts only JSON.
     const BLOB: Option<&'static str> = None;
 
     /// Executes an operation.
@@ -80,9 +82,11 @@ pub(crate) struct JsonFrontend<B>(Arc<Inner<B>>);
 
 struct Inner<B> {
     backend: B,
-    /// The permits for requests that occupy a thread. The database serves one at a time.
+    /// Limits the number of requests that occupy a blocking thread. More threads would not help,
+    /// because the database serves one request at a time.
     turns: Semaphore,
-    /// The number of operations that may have written. `GetRecords` waits for the next one.
+    /// Counts the operations that may have written data. A long-polling `GetRecords` waits for this
+    /// counter to change.
     written: watch::Sender<u64>,
     clock: SharedClock,
     verifier: Verifier,
@@ -97,7 +101,8 @@ impl<B> Clone for JsonFrontend<B> {
 }
 
 impl<B: Backend> JsonFrontend<B> {
-    /// Returns the service for clients with this key.
+    /// Creates the frontend for a backend. It accepts only requests that are signed with the given
+    /// access key.
     pub(crate) fn new(
         backend: B,
         access_key_id: String,
@@ -127,18 +132,18 @@ impl<B: Backend> JsonFrontend<B> {
             .is_some()
         {
             let inner = Arc::clone(&self.0);
-            // The next round does what a lost thread left undone.
+            // A failure of the blocking task is ignored, because the next round finishes its work.
             let _ = blocking::run(move || inner.backend.tidy()).await;
             self.0.written.send_modify(|count| *count += 1);
         }
     }
 }
 
-/// A request whose key has been verified. The body is JSON.
+/// A request whose signature has been verified. The body is JSON.
 struct VerifiedRequest {
     operation: String,
     body: Bytes,
-    /// The longest wait for a record.
+    /// The longest time that this request waits for a stream record.
     wait: Duration,
 }
 
@@ -206,7 +211,8 @@ impl<B: Backend> Inner<B> {
         })
     }
 
-    /// Executes an operation. A reader of records waits until there is one.
+    /// Executes an operation. A long-polling request for records is repeated until it finds one or
+    /// its wait time is over.
     async fn respond(self: &Arc<Self>, request: &VerifiedRequest) -> JsonResponse {
         let mut written = self.written.subscribe();
         let until = tokio::time::sleep(request.wait);
@@ -224,10 +230,10 @@ impl<B: Backend> Inner<B> {
         }
     }
 
-    /// Executes an operation.
+    /// Executes an operation once, without waiting for records.
     async fn once(self: Arc<Self>, operation: &str, body: Bytes) -> JsonResponse {
         let operation = operation.to_owned();
-        // The semaphore is never closed.
+        // Acquiring cannot fail, because the semaphore is never closed.
         let _turn = self.turns.acquire().await;
         let this = Arc::clone(&self);
         let is_read = ["Get", "Describe", "List", "Query", "Scan", "Subscribe"];

@@ -26,7 +26,8 @@ use tracing::{error, warn};
 use crate::json::{Backend, JsonFrontend, JsonResponse, RequestFailure};
 use crate::{Options, StartError};
 
-/// The tables. The number of a record is its sequence number, and no two streams share one.
+/// The SQLite schema. A record's row id serves as its sequence number, and is unique across all
+/// streams.
 const SCHEMA: &str = "
 CREATE TABLE IF NOT EXISTS streams (
     id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT NOT NULL UNIQUE, document TEXT NOT NULL
@@ -38,11 +39,12 @@ CREATE TABLE IF NOT EXISTS records (
 CREATE INDEX IF NOT EXISTS records_by_shard ON records (stream, shard, id);
 CREATE INDEX IF NOT EXISTS records_by_age ON records (stream, arrived);
 ";
-/// The maximum number of records that one transaction deletes. Writers wait for that long.
+/// The maximum number of records that one transaction deletes. It is limited because writers are
+/// blocked during the transaction.
 const DELETED_MAX: usize = 1_000;
 const HOUR_MS: i64 = 3_600_000;
 
-/// The streams of one directory.
+/// The embedded Kinesis backend, which stores all its streams in one directory.
 pub(crate) struct Streams {
     database: Mutex<Connection>,
     clock: SharedClock,
@@ -50,7 +52,7 @@ pub(crate) struct Streams {
     account: String,
 }
 
-/// A stream. Its records are in a table of their own.
+/// The metadata of a Kinesis stream. Its records are in a separate SQLite table.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Stream {
     name: String,
@@ -59,7 +61,8 @@ struct Stream {
     is_on_demand: bool,
     retention_hours: i64,
     tags: BTreeMap<String, String>,
-    /// The key that clients see. The database is not encrypted.
+    /// The KMS key that is reported to clients. It has no effect, because the database is not
+    /// encrypted.
     encryption_key: Option<String>,
     metrics: BTreeSet<String>,
     shards: Vec<Shard>,
@@ -130,16 +133,19 @@ impl Request<'_> {
         })
     }
 
-    /// Returns the number and the stream that the request names, by its name or by an ARN.
+    /// Finds the stream that the request names by its name or by an ARN. Returns its row id and its
+    /// metadata.
     fn stream(&self) -> Result<(i64, Stream), KinesisError> {
         let arns = ["StreamARN", "ResourceARN", "ConsumerARN"];
         let arn = arns.iter().find_map(|member| self.text(member));
-        // After the name, the ARN of a consumer has more parts.
+        // The stream name is the second segment of the ARN. A consumer ARN has further segments
+        // after it.
         let of_arn = arn.and_then(|arn| arn.split('/').nth(1));
         let provided = self.text("StreamName");
         let name = provided.or(of_arn);
         let name = name.ok_or_else(|| invalid("Either StreamName or StreamARN is required."))?;
-        // Policies evaluate the whole ARN, so its other parts must match the stream, too.
+        // The lookup uses only the name, but policies were evaluated against the whole ARN. So the
+        // rest of the ARN must match the stream's too.
         let arn = arn.filter(|_| provided.is_none());
         let fits = |stream: &Stream| {
             let is_whole = |rest: &str| rest.is_empty() || rest.starts_with('/');
@@ -164,7 +170,7 @@ impl Request<'_> {
         Ok(Some((id, serde_json::from_str(&document)?)))
     }
 
-    /// Returns all streams with their numbers.
+    /// Returns all streams with their row ids.
     fn all(&self) -> Result<Vec<(i64, Stream)>, KinesisError> {
         let mut select = self.tx.prepare("SELECT id, document FROM streams")?;
         let found = select.query_map([], |row| Ok((row.get(0)?, row.get::<_, String>(1)?)))?;
@@ -297,7 +303,8 @@ impl Streams {
         input: Map<String, Value>,
         work: impl FnOnce(&Request<'_>) -> OperationResult,
     ) -> OperationResult {
-        // A transaction that was lost with its thread was rolled back.
+        // A poisoned lock is safe to reuse, because the transaction of the thread that panicked was
+        // rolled back.
         let mut database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
         let tx = database.transaction_with_behavior(TransactionBehavior::Immediate)?;
         let done = work(&Request {
@@ -539,7 +546,7 @@ mod tests {
         assert_eq!(server.read(&oldest).0, Vec::<String>::new());
     }
 
-    /// The expected error of each request: name, operation and input.
+    /// Invalid requests, one per line: the expected error, the operation and its input.
     const REJECTED: &str = r#"
 ResourceInUseException CreateStream {"StreamName": "s"}
 ValidationException CreateStream {"StreamName": "a/b"}

@@ -34,11 +34,11 @@ pub struct Options {
     /// The region and the account in ARNs.
     pub region: String,
     pub account: String,
-    /// The only key that the servers accept, and its secret.
+    /// The only access key that the servers accept. The next field is its secret.
     pub access_key_id: String,
     pub secret_access_key: Secret,
-    /// The keys that encrypt the secret of encrypted files. The first key encrypts, and every key
-    /// decrypts.
+    /// The keys that protect the secret from which file encryption keys are derived. The first key
+    /// encrypts that secret, and any of them can decrypt it.
     pub sealing_keys: Vec<Secret>,
 }
 

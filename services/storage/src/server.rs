@@ -58,7 +58,8 @@ where
                 continue;
             }
         };
-        // Responses are small or written in large chunks, so there is nothing to wait for.
+        // Disable Nagle's algorithm. Responses are small or written in large chunks, so delaying
+        // writes to combine them gains nothing.
         let _ = stream.set_nodelay(true);
         let connection = builder.serve_connection(TokioIo::new(stream), service.clone());
         let connection = connections.watch(connection);

@@ -1,5 +1,5 @@
-//! Credentials for federated users: sessions that a user creates for others. They may do what both
-//! the user and the policies of the session allow. Source:
+//! Credentials for federated users: sessions that a user creates for others. Such a session may do
+//! only what both the user's policies and the session policies allow. Source:
 //! <https://docs.aws.amazon.com/STS/latest/APIReference/API_GetFederationToken.html>
 
 use hearth_aws_protocol::ApiError;

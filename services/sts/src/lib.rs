@@ -13,8 +13,9 @@ pub use model::*;
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));
 
-/// Returns the service with its operations and their handlers. The node must have IAM's components.
-/// Handlers check permissions themselves: a role says who may assume it.
+/// Returns the service with its operations and their handlers. The node must also have IAM's
+/// components. The handlers authorize requests themselves, because a role's trust policy decides
+/// who may assume it.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
         .with_authorizer(|_, _, _| Box::pin(async { Ok(()) }))

@@ -21,10 +21,11 @@ const ASSUME: &str = "sts:AssumeRole";
 /// The maximum session duration with role chaining, in seconds. "The maximum for a session by role
 /// chaining is one hour".
 const CHAINED_MAX_S: u32 = 3_600;
-/// The code of invalid tags.
+/// The error code for invalid session tags.
 const INVALID_VALUE: ErrorCode = ErrorCode::new("InvalidParameterValue", 400);
-/// The maximum session duration for the account itself, in seconds. "Credentials that are created
-/// by using account credentials can range from 900 seconds up to a maximum of 3,600 seconds".
+/// The maximum session duration for the account's root user, in seconds. "Credentials that are
+/// created by using account credentials can range from 900 seconds up to a maximum of 3,600
+/// seconds".
 pub(super) const ROOT_MAX_S: u32 = 3_600;
 
 pub(super) async fn caller_identity(
@@ -39,13 +40,13 @@ pub(super) async fn caller_identity(
     })
 }
 
-/// Returns the error for an entity of the wrong kind.
+/// Returns the internal error for a stored IAM entity that is not of the expected kind.
 pub(super) fn unexpected() -> ApiError {
     ApiError::new(codes::SERVICE_FAILURE, "The role cannot be used.")
 }
 
-/// Converts a number of the model to an unsigned one. The model has already rejected negative
-/// numbers.
+/// Converts an integer member of a request to `u32`. Validation against the API model has already
+/// rejected negative values.
 pub(super) fn unsigned(value: i32) -> u32 {
     u32::try_from(value).unwrap_or_default()
 }
@@ -186,8 +187,8 @@ fn assumable_role(
     Ok((account, role))
 }
 
-/// Returns the actions that a session with these attributes needs. Attributes from the caller's own
-/// session count as well.
+/// Returns the IAM actions that the caller must be allowed in order to create a session with these
+/// attributes. Attributes that are inherited from the caller's own session count as well.
 fn actions(attributes: &SessionAttributes) -> impl Iterator<Item = &'static str> + use<> {
     let has_tags = !attributes.tags.is_empty();
     let has_source = attributes.source_identity.is_some();
@@ -282,7 +283,7 @@ pub(super) fn shown(issued: TemporaryCredentials) -> Credentials {
         access_key_id: Some(issued.access_key_id),
         secret_access_key: Some(issued.secret),
         session_token: Some(issued.token),
-        // STS's times are whole seconds.
+        // STS reports the expiration in whole seconds.
         expiration: Timestamp::from_unix_ms(issued.expires_ms / 1_000 * 1_000),
     }
 }

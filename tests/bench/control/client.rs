@@ -1,5 +1,5 @@
-//! The bench's own requests to the controllers, the same as a gateway's: operations, code, capacity
-//! and the catalog.
+//! The benchmark's client for the controllers. It sends the same requests as a gateway: it runs
+//! operations, uploads code, requests capacity and watches the catalog.
 
 use std::time::Duration;
 
@@ -21,8 +21,8 @@ use sha2::Digest as _;
 
 const CLUSTER_ID: &str = "bench-control";
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The number of attempts to get a decision. Like a gateway, the bench retries after a delay while
-/// no worker is known.
+/// The number of attempts to get a cold-start decision. Like a gateway, the benchmark retries after
+/// a delay while the leader knows no worker.
 const NEED_TRIES: u32 = 500;
 const NEED_PAUSE: Duration = Duration::from_millis(20);
 
@@ -52,7 +52,8 @@ impl Controllers {
         ControlClient::new(self.channels[turn % self.channels.len()].clone())
     }
 
-    /// Runs an operation on the controller selected by this turn.
+    /// Runs an operation on a controller. The counter `turn` selects the controller, so that
+    /// callers can spread their requests.
     pub(crate) async fn execute(
         &self,
         turn: usize,
@@ -123,8 +124,8 @@ impl Controllers {
         }
     }
 
-    /// Requests one cold-start decision: a worker that holds a permit of the function, committed
-    /// and taken.
+    /// Requests one cold-start decision, in which the leader picks a worker and commits a
+    /// concurrency permit of the function for it.
     pub(crate) async fn request_capacity(
         &self,
         turn: usize,
@@ -148,12 +149,13 @@ impl Controllers {
                     let reply = reply.into_inner();
                     match reply.outcome() {
                         Outcome::Granted => return Ok(()),
-                        // A new leader has no heartbeat from its workers yet.
+                        // A newly elected leader has not received heartbeats from the workers yet,
+                        // so wait and retry.
                         Outcome::NoWorker => tokio::time::sleep(NEED_PAUSE).await,
                         other => bail!("{name}: {other:?} {}", reply.reason),
                     }
                 }
-                // The status means "Ask again."
+                // `Unavailable` means that the request should be sent again.
                 Ok(Err(status)) if status.code() == tonic::Code::Unavailable => {}
                 Ok(Err(status)) => bail!("{name}: {status}"),
                 Err(_) => bail!("{name}: no response in {TIMEOUT:?}"),
@@ -162,7 +164,7 @@ impl Controllers {
         bail!("{name}: too many attempts")
     }
 
-    /// Watches the catalog as a gateway does, from the controller selected by this turn.
+    /// Watches the catalog as a gateway does. The counter `turn` selects the controller.
     pub(crate) async fn watch(
         &self,
         turn: usize,

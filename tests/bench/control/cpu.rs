@@ -18,7 +18,7 @@ pub(crate) fn micros(pid: u32) -> anyhow::Result<u64> {
             .and_then(|f| f.parse::<u64>().ok())
             .context("a field of stat is missing")
     };
-    // These are fields 14 and 15 of proc(5), counted after the command name. Linux reports 100
-    // ticks a second to user space.
+    // `utime` and `stime` are fields 14 and 15 in proc(5). The indexes here are lower because they
+    // count from after the command name. Linux reports 100 ticks a second to user space.
     Ok((ticks(11)? + ticks(12)?) * 10_000)
 }

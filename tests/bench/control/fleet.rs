@@ -15,12 +15,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
 /// The number of workers that start at a time.
 const START_STEP: usize = 50;
-/// The first id of workers, as in `hearth up`.
+/// The node id of the first worker, the same as in `hearth up`.
 const FIRST_ID: u64 = 101;
 /// The memory that each worker offers, in MB.
 const MEMORY_MIB: u64 = 16_384;
 
-/// The arguments of the process.
+/// The arguments of the process that runs the simulated workers.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct FleetArgs {
     pub(crate) dir: PathBuf,
@@ -65,10 +65,11 @@ fn options(fleet: &FleetArgs, id: u64, runtimes: &Path) -> Options {
         drain_timeout: HumanDuration::from_secs(1),
         ..Options::default()
     };
-    // The bench does not measure a thousand stores on one disk.
+    // Function logs are disabled, because a thousand log stores on one disk would distort the
+    // measurement.
     options.logs.enabled = false;
-    // So many nodes on two cores are slower than a network. A longer timeout keeps the pings out of
-    // the measurement.
+    // With this many nodes on two cores, responses are slower than on a real network. Longer
+    // timeouts keep failed keep-alive pings from affecting the measurement.
     options.channel.connect_timeout = HumanDuration::from_secs(10);
     options.channel.keep_alive_interval = HumanDuration::from_secs(10);
     options.channel.keep_alive_timeout = HumanDuration::from_secs(20);
@@ -77,7 +78,8 @@ fn options(fleet: &FleetArgs, id: u64, runtimes: &Path) -> Options {
     options
 }
 
-/// Creates a pack for `provided.al2023`. The driver simulates its program.
+/// Creates an empty runtime pack for `provided.al2023`. It needs no real program, because the fake
+/// sandbox driver simulates one.
 fn fake_pack(dir: &Path) -> std::io::Result<()> {
     let pack = dir.join("provided.al2023");
     std::fs::create_dir_all(pack.join("root/var/task"))?;

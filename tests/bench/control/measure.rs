@@ -1,4 +1,4 @@
-//! The run: its steps in their order, and the measurements.
+//! Runs the steps of the control plane benchmark in order, and takes their measurements.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -61,8 +61,8 @@ pub(crate) async fn run(scale: Scale, out: &Path) -> anyhow::Result<()> {
 }
 
 impl Bench {
-    /// Measures the control plane first, and saves its numbers. With many workers on few cores a
-    /// gateway may not get far.
+    /// Runs the measurements. The control plane's numbers are measured and saved first, because the
+    /// gateway phase may not finish with many workers on few cores.
     async fn measure(&mut self, dir: &Path, out: &Path) -> anyhow::Result<()> {
         let names = names(self.scale.functions)?;
         let (decided, invoked) = names.split_at(names.len() / 2);
@@ -75,8 +75,8 @@ impl Bench {
         report::write(&report, out)
     }
 
-    /// Measures everything except the gateway. The functions with a cold-start decision get a
-    /// permit.
+    /// Measures everything that does not involve the gateway. A cold-start decision is requested
+    /// for each function in `decided`, which gives it a concurrency permit.
     async fn control_plane(
         &mut self,
         dir: &Path,
@@ -107,7 +107,7 @@ impl Bench {
         let reserve = self.operations(names.iter().map(reserve).collect()).await?;
 
         log_progress("cold-start decisions");
-        // The leader may have changed by now.
+        // Look up the leader again, because it may have changed since the last lookup.
         let pid = self.leader().await?;
         let before = cpu::micros(pid)?;
         let decisions = self.decisions(decided).await?;
@@ -376,7 +376,8 @@ async fn watch(
     Ok(())
 }
 
-/// Returns an error with the status and AWS's reason, or with the message if there is no reason.
+/// Converts an error response to an error with its HTTP status and its `Reason` member, or its
+/// message if it has no `Reason`.
 fn rejection(response: &RawResponse) -> anyhow::Error {
     let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
     let text = ["Reason", "message", "Message"]

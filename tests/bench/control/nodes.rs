@@ -20,10 +20,11 @@ use super::fleet::FleetArgs;
 const CLUSTER_ID: &str = "bench-control";
 const GATEWAY_ID: u64 = 9_001;
 const ACCOUNT: &str = "000000000000";
-/// The file descriptors of the fleet. Each worker has two listeners and a handful of connections.
+/// The limit of open file descriptors that the process with the simulated workers needs. Each
+/// worker has two listeners and a handful of connections.
 const DESCRIPTORS: u64 = 200_000;
 
-/// The processes of the bench; see the module documentation.
+/// The child processes of the benchmark: the controllers, the gateway and the simulated workers.
 #[derive(Debug)]
 pub(crate) struct Nodes {
     children: Vec<Child>,
@@ -35,14 +36,14 @@ pub(crate) struct Nodes {
     /// The addresses of the gateway's API and of its metrics. They have no meaning before the
     /// gateway starts.
     gateway_addrs: [SocketAddr; 2],
-    /// The gateway, in the form that the HTTP client of the tests needs.
+    /// The gateway's endpoint and credentials, in the form that the tests' HTTP client needs.
     pub(crate) ready: ReadyFile,
 }
 
 impl Drop for Nodes {
     fn drop(&mut self) {
         for child in &mut self.children {
-            // The data of the process is not needed any more.
+            // No graceful shutdown is needed, because the process's data is discarded.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -83,11 +84,11 @@ impl Nodes {
         Ok(nodes)
     }
 
-    /// Starts the gateway. The gateway starts late because it gets a heartbeat of every worker ten
-    /// times a second, which must not be mixed with the leader's numbers.
+    /// Starts the gateway. It is started late, because it receives ten heartbeats a second from
+    /// every worker, and that load would distort the measurements of the leader.
     pub(crate) fn start_gateway(&mut self, dir: &Path) -> anyhow::Result<()> {
-        // The ports are chosen only now, as thousands of the workers' connections have ports of the
-        // same range.
+        // The ports are chosen just before the start, because the workers' thousands of connections
+        // take ports from the same range and could occupy ports chosen earlier.
         let ports = free_ports(2)?;
         self.gateway_addrs = [ports[0], ports[1]];
         self.ready = ready(ports[0]);
@@ -117,7 +118,8 @@ impl Nodes {
 
     /// Starts the simulated workers.
     pub(crate) fn start_fleet(&mut self, dir: &Path, workers: u64) -> anyhow::Result<()> {
-        // Real workers have a disk each. On one disk, their checks alone are 2,000 syncs a second.
+        // The workers' directories are in memory. Real workers have a disk each, but on one shared
+        // disk their disk checks alone would cause 2,000 syncs a second.
         let disks = tempfile::tempdir_in("/dev/shm").context("making a directory in memory")?;
         let fleet = FleetArgs {
             dir: self.fleet_disks.insert(disks).path().to_owned(),
@@ -222,8 +224,8 @@ fn controller(
     };
     let reserved = u32::try_from(scale.functions).unwrap_or(u32::MAX / 2);
     options.accounts.concurrency = reserved + 1_000;
-    // All nodes share two cores, so a ping response may be late. On dedicated machines, nodes
-    // respond immediately.
+    // The keep-alive settings are relaxed, because all nodes share two cores and a ping response
+    // may be late. On dedicated machines, nodes respond immediately.
     options.server.keep_alive_interval = HumanDuration::from_secs(10);
     options.server.keep_alive_timeout = HumanDuration::from_secs(20);
     options.workers.silent_after = HumanDuration::from_secs(10);

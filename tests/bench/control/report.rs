@@ -12,8 +12,8 @@ use serde::Serialize;
 pub(crate) struct Report {
     pub(crate) workers: u64,
     pub(crate) functions: usize,
-    /// The time from the start of the fleet's process until all its workers are in session, in
-    /// milliseconds.
+    /// The time from the start of the simulated workers' process until all workers have a session
+    /// with the leader, in milliseconds.
     pub(crate) fleet_ms: u64,
     pub(crate) create: Throughput,
     /// The time from the last creation's acknowledgement until every function was active, in
@@ -69,9 +69,9 @@ impl Throughput {
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct CatalogPropagation {
     pub(crate) changes: usize,
-    /// The time until the write was acknowledged, in microseconds.
+    /// The median time until the write was acknowledged, in microseconds.
     pub(crate) acknowledged_p50_us: u64,
-    /// The time until the last of the timed watchers had the change, in microseconds.
+    /// The median time until the last of the timed watchers had the change, in microseconds.
     pub(crate) everywhere_p50_us: u64,
     pub(crate) everywhere_max_us: u64,
 }
@@ -89,16 +89,16 @@ impl CatalogPropagation {
     }
 }
 
-/// The cost of the leader.
+/// The memory and CPU use of the leader.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct LeaderCost {
-    /// The number of terms that started during the run. If there are any, the numbers mix several
-    /// leaders.
+    /// The number of Raft terms that started during the run. If it is not 0, the measurements mix
+    /// several leaders.
     pub(crate) changes: u64,
     pub(crate) bytes_per_worker: u64,
     pub(crate) bytes_per_function: u64,
     pub(crate) resident_bytes: u64,
-    /// The leader's share of one core, with all workers in session and nothing to do.
+    /// The share of one core that the idle leader uses while all workers are connected.
     pub(crate) quiet_cpu_share: f64,
     pub(crate) us_per_decision: u64,
 }

@@ -16,10 +16,11 @@ use crate::now;
 const FUNCTIONS: usize = 50;
 const EACH: usize = 10;
 
-/// The number of bare runs before the burst, and again after it.
+/// The number of baseline runs, without a sandbox, before the burst and again after it.
 const BARE: usize = 21;
 
-/// The memory that the worker believes it has, in MB. All sandboxes must fit at the same time.
+/// The memory that the worker is told it has, in MB. It is large enough for all sandboxes of the
+/// burst at once.
 const MEMORY_MIB: &str = "80000";
 
 pub(crate) async fn measure() -> anyhow::Result<Row> {

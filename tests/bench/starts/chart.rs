@@ -1,14 +1,14 @@
-//! The table as a chart. It shows how far each number is from its goal, on a scale with the goal
-//! always at the same place.
+//! Draws the results as an SVG bar chart. Each bar is scaled by its own goal, so that the goals of
+//! all rows are at the same position.
 
 use super::Row;
 
 const WIDTH: f64 = 860.0;
 const LINE: f64 = 34.0;
 const LEFT: f64 = 330.0;
-/// The position of the goal.
+/// The length of a bar that exactly meets its goal, in pixels.
 const GOAL: f64 = 300.0;
-/// The length at which bars are clipped.
+/// The length at which bars are clipped, as a multiple of the goal.
 const LONGEST: f64 = 1.6;
 
 /// Returns an SVG of the rows.

@@ -1,5 +1,5 @@
-//! The time to first response of functions that were never invoked before, each next to a bare exec
-//! of the same program.
+//! Measures the time to the first response of functions that were never invoked before. The
+//! baseline for each is the same program started without a sandbox.
 
 use std::time::Duration;
 
@@ -15,15 +15,16 @@ use crate::now;
 
 const ROUNDS: usize = 15;
 
-/// The pause between starts. Starts are sporadic, so the prepared pool is full again before the
-/// next start.
+/// The pause between cold starts. It models sporadic starts, by letting the pool of prepared
+/// sandboxes refill.
 const PAUSE: Duration = Duration::from_millis(400);
 
 /// The environment variables of a function.
 type Environment = [(&'static str, &'static str)];
 
-/// Measures the rows of `make bench NAME=cold`: the rows in `only`, or all rows if `only` is empty. A
-/// function with a variable that the runtime reads at its start does not come from a stem.
+/// Measures the rows of `make bench NAME=cold`: the rows in `only`, or all rows if `only` is empty.
+/// Some rows set an environment variable that the runtime reads at startup, so that the function
+/// cannot use a pre-started runtime (a stem cell).
 pub(crate) async fn rows(cluster: &RunningCluster, only: &[String]) -> anyhow::Result<Vec<Row>> {
     let python_miss = [("AWS_LAMBDA_LOG_LEVEL", "INFO")];
     let node_miss = [("NODE_NO_WARNINGS", "0")];
@@ -95,7 +96,8 @@ pub(crate) async fn rows(cluster: &RunningCluster, only: &[String]) -> anyhow::R
     Ok(rows)
 }
 
-/// Measures the first responses of a number of functions and of as many bare programs, alternately.
+/// Measures the time to first response, alternating between new functions and the same program
+/// without a sandbox.
 async fn interleaved(
     cluster: &RunningCluster,
     kind: FunctionKind,
@@ -147,7 +149,7 @@ async fn first_invoke(cluster: &RunningCluster, name: &str) -> anyhow::Result<u6
     Ok(u64::try_from(took.as_micros()).unwrap_or(u64::MAX))
 }
 
-/// Returns the command of the same program as in the sandbox, without a sandbox.
+/// Returns the command that runs the function's program directly, without a sandbox.
 pub(crate) fn bare_command(kind: FunctionKind, task: &std::path::Path) -> Command {
     let packs = repository().join("target/runtimes");
     let mut command = match kind {

@@ -17,7 +17,7 @@ const EMPTY: usize = 256;
 
 const ROUNDS: usize = 5;
 
-/// The pause for counters of the kernel, which are updated late.
+/// The pause before the kernel's memory counters are read, because they are updated with a delay.
 const SETTLE: Duration = Duration::from_millis(1_500);
 
 pub(crate) async fn measure() -> anyhow::Result<Vec<Row>> {
@@ -39,8 +39,8 @@ pub(crate) async fn measure() -> anyhow::Result<Vec<Row>> {
         let during = available_mib()?;
         drop(waiting);
         tokio::time::sleep(SETTLE).await;
-        // Other programs on the host change the free memory too. The bench assumes that this change
-        // has the same rate before and after.
+        // Other programs on the host change the free memory too. Assuming that they do so at a
+        // constant rate, the baseline is the average of the values before and after.
         let around = f64::midpoint(before, available_mib()?);
         let one = (around - during) / EMPTY as f64;
         // The first round fills caches of the kernel, so it does not count.
@@ -63,8 +63,8 @@ pub(crate) async fn measure() -> anyhow::Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// Measures the private memory of the runtime client, loaded and waiting: in a sandbox with its
-/// init, and bare.
+/// Measures the private memory of an idle Python process that has loaded the runtime client: once
+/// in a sandbox, including the sandbox's init process, and once without a sandbox.
 async fn python(driver: &hearth_worker::sandbox::native::NativeDriver) -> anyhow::Result<Row> {
     const LOAD: &str = "import sys; sys.path[:0] = [PATH]; import awslambdaric.lambda_literals, awslambdaric.__main__, os\n";
     let inside = format!(

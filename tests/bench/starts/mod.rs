@@ -26,7 +26,8 @@ pub(crate) struct Row {
     pub(crate) value: f64,
     /// The median of the baseline, or 0 where the goal is an absolute value.
     pub(crate) reference_value: f64,
-    /// The limit for the ratio, or for `value` where there is no baseline.
+    /// The value that the row must not exceed. It limits the ratio of `value` to the baseline, or
+    /// `value` itself if there is no baseline.
     pub(crate) must: f64,
     pub(crate) aim: f64,
 }
@@ -73,7 +74,8 @@ pub(crate) async fn bench() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures some of the first responses alone, by their short names. Nothing is written.
+/// Measures only the first-response rows whose short names are in `only`. No result files are
+/// written.
 pub(crate) async fn first_responses(only: &[String]) -> anyhow::Result<()> {
     let dir = tempfile::tempdir().context("making a directory")?;
     let cluster = TestCluster::new(dir.path(), 1, 1, 1).start().await?;

@@ -16,7 +16,8 @@ use crate::now;
 
 const ROUNDS: usize = 41;
 
-/// The pause between rounds. Starts are sporadic, and find full pools and cold caches.
+/// The pause between rounds. It models sporadic starts, which find the pools refilled and the
+/// caches cold.
 const PAUSE: Duration = Duration::from_millis(30);
 
 /// Returns the root of a runtime pack.
@@ -125,8 +126,8 @@ pub(crate) async fn measure() -> anyhow::Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// Creates a bundle with the same root and program. It is what `runc spec` generates, except for
-/// the terminal.
+/// Creates an OCI bundle for `runc` with the same root and program as the sandbox. Its
+/// configuration is what `runc spec` generates, except for the terminal setting.
 async fn bundle(dir: &Path) -> anyhow::Result<PathBuf> {
     let bundle = dir.join("bundle");
     std::fs::create_dir_all(&bundle).context("making a bundle")?;
@@ -157,7 +158,8 @@ async fn bundle(dir: &Path) -> anyhow::Result<PathBuf> {
     Ok(bundle)
 }
 
-/// Measures an echo of a program inside, alternately with and without a freeze between two echoes.
+/// Measures the cost of freezing. It times round trips to an echo program in a sandbox, alternately
+/// with and without a freeze between them.
 async fn freezing(driver: &NativeDriver) -> anyhow::Result<Row> {
     const ECHOES: usize = 201;
     let script = "import socket; s = socket.create_connection(('127.0.0.1', 9001))\nwhile True: s.sendall(s.recv(1))";

@@ -18,7 +18,7 @@ use crate::{calculate, document, expression, foreach, functions, limits, math, p
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
-/// One model for each protocol: JSON, query, restJson, CBOR and EC2's query.
+/// One API model for each AWS protocol: JSON, query, restJson, CBOR and EC2's query.
 static MODELS: [LazyLock<Model>; 5] = [
     LazyLock::new(|| Model::read(include_str!("../../../services/ssm/model.json"))),
     LazyLock::new(|| Model::read(include_str!("../../../services/sns/model.json"))),
@@ -53,7 +53,8 @@ fn fields<const N: usize>(input: &[u8]) -> [String; N] {
     raw_fields(input).map(|field| String::from_utf8_lossy(field).into_owned())
 }
 
-/// Fields: the number of the model, method, URI, header lines, body.
+/// Fuzzes the request parsers of the AWS protocols. The input's fields are the index of the API
+/// model, the method, the URI, the header lines and the body.
 pub(crate) fn protocols(input: &[u8]) {
     let [model, method, uri, headers, body] = raw_fields(input);
     let model = &MODELS[usize::from(model.first().map_or(0, |digit| digit & 15)) % MODELS.len()];
@@ -93,7 +94,7 @@ pub(crate) fn yaml(input: &[u8]) {
     }
 }
 
-/// A stack in which every name has a value.
+/// A fake CloudFormation stack for evaluating templates, in which every name resolves to a value.
 #[derive(Default)]
 struct Stack {
     mappings: Map<String, Value>,
@@ -143,7 +144,7 @@ pub(crate) fn cloudformation(input: &[u8]) {
     }
 }
 
-/// Fields: template, payload.
+/// Fuzzes VTL mapping templates. The input's fields are a template and a payload.
 pub(crate) fn vtl(input: &[u8]) {
     let [template, body] = fields(input);
     let none = Map::new();
@@ -158,7 +159,8 @@ pub(crate) fn vtl(input: &[u8]) {
     drop(crate::vtl::Template::parse(&template).and_then(|parsed| parsed.render(&request)));
 }
 
-/// Fields: pattern, event. The index must find each pattern that matches.
+/// Fuzzes event patterns, and checks that the pattern index finds each pattern that matches. The
+/// input's fields are a pattern and an event.
 pub(crate) fn event_pattern(input: &[u8]) {
     let [text, event] = fields(input);
     let Ok(parsed) = pattern::Pattern::read(&text) else {
@@ -170,7 +172,7 @@ pub(crate) fn event_pattern(input: &[u8]) {
     assert!(parsed.matches(&event) != Ok(true) || candidates == [0]);
 }
 
-/// Fields: pattern, line.
+/// Fuzzes log filter patterns. The input's fields are a pattern and a log line.
 pub(crate) fn log_pattern(input: &[u8]) {
     let [text, line] = fields(input);
     if let Ok(parsed) = hearth_logs::pattern::Pattern::parse(&text) {
@@ -180,7 +182,8 @@ pub(crate) fn log_pattern(input: &[u8]) {
     }
 }
 
-/// Fields: policy, resource, user name, value of a condition key.
+/// Fuzzes IAM policy evaluation. The input's fields are a policy, a resource, a user name and the
+/// value of a condition key.
 pub(crate) fn policy(input: &[u8]) {
     let [text, resource, user, value] = fields(input);
     let request = Request {
@@ -200,14 +203,15 @@ pub(crate) fn policy(input: &[u8]) {
     }
 }
 
-/// Fields: pattern, text. A text matches itself, whatever wildcards it has.
+/// Fuzzes wildcard matching, and checks that a text matches itself whatever wildcards it has. The
+/// input's fields are a pattern and a text.
 pub(crate) fn wildcard(input: &[u8]) {
     let [pattern, text] = fields(input);
     hearth_core::policy::is_like(&pattern, &text);
     assert!(hearth_core::policy::is_like(&pattern, &pattern));
 }
 
-/// Fields: pattern, text.
+/// Fuzzes regular expressions. The input's fields are a pattern and a text.
 pub(crate) fn regex(input: &[u8]) {
     let [pattern, text] = fields(input);
     if let Ok(regex) = bounded::regex::Regex::new(&pattern) {
@@ -229,7 +233,7 @@ pub(crate) fn regex(input: &[u8]) {
     }
 }
 
-/// Fields: schema, value.
+/// Fuzzes schema validation. The input's fields are a schema and a value.
 pub(crate) fn schema(input: &[u8]) {
     let [root, value] =
         fields(input).map(|text| bounded::json::from_str(&text).unwrap_or_default());
@@ -242,7 +246,7 @@ pub(crate) fn schedule(input: &[u8]) {
     assert!(next.is_none_or(|next| next > NOW_MS));
 }
 
-/// Fields: query, two log messages.
+/// Fuzzes Logs Insights queries. The input's fields are a query and two log messages.
 pub(crate) fn insights(input: &[u8]) {
     let [text, messages @ ..] = fields::<3>(input);
     let Ok(query) = crate::insights::Query::parse(&text, true) else {
@@ -284,8 +288,9 @@ pub(crate) fn metric_math(input: &[u8]) {
     drop(calculate::EvaluationScope::new(&expressions, &metrics, &[], &span).series("e"));
 }
 
-/// Fields: an expression or a PartiQL statement, and the JSON of its request. The gateway reads the text
-/// for its permissions. The embedded server parses it if it is within the limits.
+/// Fuzzes DynamoDB expressions and PartiQL. The input's fields are an expression or a statement,
+/// and the JSON of its request. The text goes to both of its parsers: the gateway's, which derives
+/// the required permissions, and, if it is within the limits, the embedded server's.
 pub(crate) fn dynamodb(input: &[u8]) {
     let [text, request] = fields(input);
     let _ = limits::check_request(request.as_bytes());

@@ -1,5 +1,5 @@
-//! The command line. Each seed runs in its own process: dependencies keep counters and caches for
-//! the life of a process, and a panic aborts only one run.
+//! The command line of the simulation. Each seed runs in its own process, because dependencies keep
+//! process-wide counters and caches, and so that a panic aborts only one run.
 
 #[cfg(feature = "planted-bugs")]
 #[path = "mutants.rs"]
@@ -16,8 +16,8 @@ use rand::SeedableRng as _;
 use crate::tally::HistoryCounts;
 use crate::world;
 
-/// The processor time after which a run that does not finish is killed. Wall time is meaningless on
-/// a shared machine.
+/// The CPU time in seconds after which an unfinished run is killed. Wall time is not used, because
+/// it depends on the load of a shared machine.
 const CPU_SECONDS_A_RUN: &str = "180";
 
 /// Runs the command of the arguments.
@@ -66,8 +66,8 @@ fn usage() -> ExitCode {
 
 /// Runs a seed in this process.
 fn one(seed: u64, trace: bool) -> ExitCode {
-    // This comes before any draw: hash maps and the dependencies' generators take their seeds from
-    // the system.
+    // Seed the system's randomness before anything uses it, because hash maps and the dependencies'
+    // random generators take their seeds from it.
     mad_turmoil::rand::set_rng(rand::rngs::StdRng::seed_from_u64(seed));
     std::mem::forget(mad_turmoil::time::SimClocksGuard::init());
     if let Ok(filter) = std::env::var("HEARTH_SIM_LOG") {
@@ -110,7 +110,7 @@ fn one(seed: u64, trace: bool) -> ExitCode {
     }
 }
 
-/// Returns the directory for the files of a run: in memory if the machine has such a directory. The
+/// Returns the directory for the files of a run. An in-memory file system is preferred, because the
 /// files are synced often and never kept.
 fn scratch(seed: u64) -> PathBuf {
     let memory = PathBuf::from("/dev/shm");
@@ -165,8 +165,8 @@ fn run_apart(seed: u64, more: &[&str]) -> RunOutput {
     }
 }
 
-/// Runs seeds in parallel. `each` gets the output of each run, in the order in which the runs
-/// finish, until `each` has enough.
+/// Runs seeds in parallel, and passes the output of each run to `each` as it finishes. No further
+/// runs start after `each` returns false.
 fn run_parallel(
     seeds: &[u64],
     jobs: u64,

@@ -1,8 +1,9 @@
-//! Metadata calls for one function, and their sequential semantics. The search is in `linear`.
+//! The API calls that read and write one function's metadata, and their sequential specification.
+//! The search for a valid order is in `linearizability`.
 
 use crate::linearizability::{self, LinearizabilityResult, Model, TimedCall};
 
-/// A request.
+/// A request that reads or writes a function's metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetadataRequest {
     /// CreateFunction with this value in its environment.
@@ -11,7 +12,7 @@ pub enum MetadataRequest {
     Get,
     /// GetFunctionConcurrency.
     GetLimit,
-    /// UpdateFunctionConfiguration to this value.
+    /// UpdateFunctionConfiguration that sets this value in the function's environment.
     Update(u64),
     /// PutFunctionConcurrency.
     SetLimit(u64),
@@ -19,14 +20,14 @@ pub enum MetadataRequest {
     Delete,
 }
 
-/// A response.
+/// The response to a metadata request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetadataResponse {
     /// The call was applied.
     Done,
-    /// The value.
+    /// The value in the function's environment, as a read returned it.
     Value(u64),
-    /// The reserved limit.
+    /// The function's reserved concurrency, as a read returned it.
     Limit(Option<u64>),
     /// The function does not exist.
     Missing,
@@ -40,20 +41,19 @@ pub enum MetadataResponse {
 /// A call. `reply` is `None` when the outcome is unknown.
 #[derive(Clone, Copy, Debug)]
 pub struct MetadataCall {
-    /// The request.
     pub request: MetadataRequest,
-    /// The response.
     pub reply: Option<MetadataResponse>,
     /// The position of the request among all requests and responses
     /// ([`crate::ledger::Observations::moment`]). One millisecond may have many of them.
     pub began: u64,
-    /// The position of the response.
+    /// The position of the response in the same order as `began`.
     pub completed: u64,
     /// The time of the request in milliseconds, for the reader of a report.
     pub at_ms: u64,
 }
 
-/// A function: its value and its limit. `None`: the function does not exist.
+/// The state of a function: the value in its environment and its reserved concurrency. `None`: the
+/// function does not exist.
 type FunctionState = Option<(u64, Option<u64>)>;
 
 struct OneFunction;
@@ -85,8 +85,8 @@ impl Model for OneFunction {
     fn step(&self, state: &FunctionState, (request, response): &Self::Call) -> Vec<FunctionState> {
         let state = *state;
         let is_right = match (request, response) {
-            // The outcome is unknown. The order without this call stands for a call that was not
-            // applied.
+            // A call without a response is treated as applied. The search covers the other
+            // possibility by also trying orders that leave the call out.
             (_, None) => return vec![effect(state, *request)],
             (MetadataRequest::Create(_), Some(MetadataResponse::Done)) => state.is_none(),
             (MetadataRequest::Get, Some(MetadataResponse::Value(value))) => {
@@ -137,7 +137,7 @@ impl Model for OneFunction {
     }
 }
 
-/// The result of the check for calls that do not violate the invariant.
+/// The result of a linearizability check that found no violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HistoryCheck {
     /// The calls can be linearized.
@@ -146,8 +146,9 @@ pub enum HistoryCheck {
     Undecided,
 }
 
-/// Whether the call matters to the check. A call that did nothing, or a read without a response,
-/// fits everywhere. Such a call would double the work of the search.
+/// Whether the call can affect the linearizability check. A rejected call, or a read without a
+/// response, is valid at any position. Such calls are left out, because each would double the work
+/// of the search.
 fn matters(call: &MetadataCall) -> bool {
     match (call.request, call.reply) {
         (MetadataRequest::Get | MetadataRequest::GetLimit, None)
@@ -167,7 +168,7 @@ fn matters(call: &MetadataCall) -> bool {
 /// Checks that the calls to one function, which did not exist before, can be linearized.
 ///
 /// # Errors
-/// The calls that fit nowhere.
+/// No valid order exists. The message lists the calls that could not be placed.
 pub fn check_function(calls: &[MetadataCall]) -> Result<HistoryCheck, String> {
     let calls: Vec<MetadataCall> = calls.iter().copied().filter(matters).collect();
     let history: Vec<_> = calls

@@ -10,13 +10,14 @@ use crate::history::MetadataCall;
 /// A function of an account.
 pub type AccountFunction = (String, String);
 
-/// Returns the key of an alias, which has its own values.
+/// Returns the key under which the values that an alias serves are recorded, separately from those
+/// of its function.
 #[must_use]
 pub fn qualified(key: &AccountFunction, alias: &str) -> AccountFunction {
     (key.0.clone(), format!("{}:{alias}", key.1))
 }
 
-/// An event in a sandbox.
+/// An invocation that is currently running in a sandbox.
 #[derive(Clone, Debug)]
 pub struct RunningEvent {
     /// The worker's host.
@@ -34,7 +35,8 @@ pub struct RunningEvent {
 pub enum InvocationOutcome {
     /// Status 200 without a function error, and the value of the configuration that ran.
     Ran {
-        /// The value in the sandbox.
+        /// The `VALUE` environment variable of the sandbox that ran the invocation. It identifies
+        /// the configuration.
         value: u64,
     },
     /// Status 200 with a function error.
@@ -50,7 +52,6 @@ pub enum InvocationOutcome {
 pub struct Invocation {
     /// The gateway that got the request.
     pub gateway: String,
-    /// The function.
     pub function: AccountFunction,
     /// The target of the request: the function, or its alias ([`qualified`]).
     pub target: AccountFunction,
@@ -58,38 +59,38 @@ pub struct Invocation {
     pub began_ms: u64,
     /// The time of the response.
     pub completed_ms: Option<u64>,
-    /// The number of times that the event was in a sandbox.
+    /// The number of times that the invocation's event entered a sandbox.
     pub runs: u32,
     /// The outcome of the invocation.
     pub ending: Option<InvocationOutcome>,
 }
 
-/// An event invocation.
+/// An asynchronous (`Event`) invocation that a client sent.
 #[derive(Clone, Debug)]
 pub struct EventSent {
-    /// The function.
     pub function: AccountFunction,
     /// The time of the request.
     pub sent_ms: u64,
     /// The time at which the client got the response that accepted the event. `None`: the event was
     /// not accepted, or the client got no response.
     pub accepted_ms: Option<u64>,
-    /// The number of times that the event was in a sandbox.
+    /// The number of times that the event entered a sandbox.
     pub runs: u32,
-    /// The number of times that the function had done its work.
+    /// The number of times that the function processed the event to completion.
     pub done: u32,
 }
 
-/// A change of a function's value or limit by a client.
+/// A client's write of a function's `VALUE` environment variable or of its reserved concurrency.
 #[derive(Clone, Copy, Debug)]
 pub struct ValueWrite {
     /// The new value.
     pub value: u64,
-    /// The value of the other version, for an alias with weights.
+    /// For a weighted alias, the value of the second version that the alias routes to.
     pub also: Option<u64>,
     /// The time of the request.
     pub began_ms: u64,
-    /// The time at which the write was acknowledged. `None`: perhaps the write was not applied.
+    /// The time at which the write was acknowledged. `None` if there was no acknowledgement, so the
+    /// write may or may not have been applied.
     pub acked_ms: Option<u64>,
 }
 
@@ -105,9 +106,9 @@ pub struct ParameterUpdate {
 /// The position of a message in the order of its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MessagePosition {
-    /// The queue.
+    /// The name of the queue.
     pub queue: &'static str,
-    /// The group.
+    /// The message group id.
     pub group: &'static str,
     /// The number in the group. The first one is 1.
     pub number: u64,
@@ -118,8 +119,8 @@ pub struct MessagePosition {
 pub struct QueuedMessage {
     /// Whether its sender got the response that the queue accepted it.
     pub is_accepted: bool,
-    /// The times of the request and of the response, for each time that it was received. The keys
-    /// are the queue's ids: a sender without a response may have sent it twice.
+    /// The request time and response time of each receive of this message, by SQS message id. There
+    /// may be several ids, because a sender that got no response sends the message again.
     pub received: BTreeMap<String, Vec<(u64, u64)>>,
     /// Whether a consumer has requested its deletion.
     pub is_deleted: bool,
@@ -128,7 +129,7 @@ pub struct QueuedMessage {
 /// Everything that was observed in the run.
 #[derive(Debug, Default)]
 pub struct Observations {
-    /// Events in sandboxes now, by number.
+    /// The events that are currently running in sandboxes, by the number that `enter` returned.
     pub running: BTreeMap<u64, RunningEvent>,
     numbers: IdCounters,
     /// Invocations by nonce.
@@ -163,11 +164,11 @@ struct IdCounters {
 /// The invariant violations.
 #[derive(Debug, Default)]
 pub struct Violations {
-    /// One line for each.
+    /// One line of text for each violation.
     pub violations: Vec<String>,
     /// The names of the violations that were found. Each is reported once.
     reported: BTreeSet<String>,
-    /// The number of histories that the check could not decide.
+    /// The number of call histories on which the linearizability check gave up.
     pub undecided: usize,
 }
 
@@ -189,11 +190,12 @@ impl Default for Trace {
     }
 }
 
-/// The shared ledger.
+/// The shared record of everything that is observed during a run.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
     seen: Arc<Mutex<Observations>>,
-    /// The panics. They have their own lock, as the task that panics may hold the other one.
+    /// The messages of panics. They have their own lock, because the panicking task may hold the
+    /// lock of `seen`.
     panics: Arc<Mutex<Vec<String>>>,
 }
 
@@ -256,7 +258,8 @@ impl Observations {
         self.numbers.moments
     }
 
-    /// Reports an invariant violation. The same `promise` is reported once.
+    /// Reports an invariant violation. `promise` names the invariant, and only the first violation
+    /// of each invariant is reported.
     pub fn violate(&mut self, promise: &str, at_ms: u64, detail: &str) {
         if self.broken.reported.insert(promise.to_owned()) {
             self.broken

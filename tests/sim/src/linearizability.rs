@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-/// The effects of calls on a state.
+/// The sequential specification that a history is checked against: how each call changes the state.
 pub trait Model {
-    /// The state.
+    /// The state of the object that the calls operate on.
     type State: Clone + Ord;
     /// A call and its response.
     type Call;
@@ -15,8 +15,8 @@ pub trait Model {
     /// Returns the state before any call.
     fn initial(&self) -> Self::State;
 
-    /// Returns the possible states after the call, given its response. None: the response is wrong
-    /// in this state.
+    /// Returns the possible states after the call, given its response. The list is empty if the
+    /// response is impossible in this state.
     fn step(&self, state: &Self::State, call: &Self::Call) -> Vec<Self::State>;
 
     /// Whether the call, given its response, changes no state.
@@ -34,7 +34,7 @@ pub struct TimedCall<C> {
     pub call: C,
 }
 
-/// The number of configurations after which the check gives up.
+/// The number of search states (`Configuration`s) after which the check gives up.
 const LIMIT: usize = 400_000;
 
 /// The result of the check.
@@ -76,7 +76,8 @@ pub fn check<M: Model>(model: &M, history: &[TimedCall<M::Call>]) -> Linearizabi
             return LinearizabilityResult::Undecided;
         }
         let left = |i: &usize| !contains(&set, *i);
-        // A call that completed before another call was sent comes first.
+        // A call can be ordered next only if it was sent before the earliest response among the
+        // remaining calls. Otherwise that completed call must come first.
         let first_response = (0..history.len())
             .filter(left)
             .filter_map(|i| history[i].completed)
@@ -100,13 +101,14 @@ pub fn check<M: Model>(model: &M, history: &[TimedCall<M::Call>]) -> Linearizabi
             model.only_reads(call) && model.step(&state, call) == [state.clone()]
         };
         let free = candidates.iter().find(is_free).map(std::slice::from_ref);
-        // The stack is popped from its end. The earliest completed calls are the likeliest, so they
-        // come last.
+        // The candidates are pushed in reverse, so that the calls that completed earliest, which
+        // are the likeliest to come next, are popped first.
         for index in free.unwrap_or(&candidates).iter().rev() {
             let has_response = history[*index].completed.is_some();
             for next in model.step(&state, &history[*index].call) {
                 if !has_response && next == state {
-                    // This is equivalent to the call never being applied.
+                    // Skip a call without a response that changes nothing, because that is
+                    // equivalent to never applying it.
                     continue;
                 }
                 let mut with = set.clone();
@@ -230,7 +232,8 @@ mod tests {
         ));
     }
 
-    /// A write of the current value changes nothing at its position, but may be needed later.
+    /// A write of the value that the register already has must not be treated as a read. It changes
+    /// nothing at that position, but a valid order may need it later.
     #[test]
     fn a_write_of_what_is_there_is_no_read() {
         use Call::{Read, Write};

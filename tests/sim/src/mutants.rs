@@ -1,5 +1,5 @@
-//! The mutation check. For each rule, it runs seeds with that rule broken until an invariant is
-//! violated.
+//! Mutation testing of the simulation. For each planted bug, it runs seeds with that bug enabled
+//! until an invariant is violated.
 
 use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError};
@@ -8,8 +8,9 @@ use hearth_core::planted::PlantedBug;
 
 use super::run_parallel;
 
-/// The bugs that the simulation of permits finds (`crates/core/tests/permits_planted.rs`). That
-/// simulation is a hundred times as fast, so these bugs are searched for here only when named.
+/// The planted bugs that the separate simulation of concurrency permits finds
+/// (`crates/core/tests/permits_planted.rs`). That simulation is a hundred times as fast, so these
+/// bugs are searched for here only when they are requested by name.
 const OF_PERMITS: [PlantedBug; 9] = [
     PlantedBug::StaleGrantAccepted,
     PlantedBug::ShrinkBaseIgnored,

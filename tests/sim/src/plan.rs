@@ -2,7 +2,7 @@
 
 use crate::rng::SimRng;
 
-/// The two accounts of a run. The first is the gateways' own.
+/// The two accounts of a run. The first is the account that the gateways are configured with.
 pub const ACCOUNTS: [&str; 2] = ["111111111111", "222222222222"];
 
 /// The alias of functions that have one.
@@ -11,15 +11,13 @@ pub const ALIAS: &str = "live";
 /// A function that is invoked.
 #[derive(Clone, Debug)]
 pub struct FunctionPlan {
-    /// The function's account.
     pub account: &'static str,
-    /// The function's name.
     pub name: &'static str,
-    /// The function's reserved limit.
+    /// The function's reserved concurrency, if it has any.
     pub reserved: Option<u64>,
-    /// Whether clients change its limit.
+    /// Whether clients change the function's reserved concurrency during the run.
     pub limit_varies: bool,
-    /// Whether clients change its value.
+    /// Whether clients change the function's `VALUE` environment variable during the run.
     pub value_varies: bool,
     /// The function's timeout, in seconds.
     pub timeout_s: u64,
@@ -36,7 +34,7 @@ pub struct FunctionPlan {
 /// The kind of a fault.
 #[derive(Clone, Debug)]
 pub enum FaultKind {
-    /// A host loses power and comes back at the end.
+    /// A host loses power, and restarts when the fault ends.
     Crash(String),
     /// Several hosts lose power at the same moment.
     PowerCut(Vec<String>),
@@ -45,10 +43,11 @@ pub enum FaultKind {
     /// The leader and the other controllers are partitioned from each other. With `one_way`, only
     /// the messages from the leader are lost.
     CutLeader {
-        /// Whether only one direction is cut, so that responses still come back.
+        /// Whether only the messages from the leader are lost, while messages to it still arrive.
         one_way: bool,
-        /// Whether half of the workers are on the side of the other controllers. Then the new
-        /// leader can give these workers the permits that the other workers still use.
+        /// Whether half of the workers are on the side of the other controllers. The new leader can
+        /// then give these workers the concurrency permits that the workers on the old leader's
+        /// side still use.
         splits_workers: bool,
     },
     /// Two groups are partitioned from each other. With `one_way`, only the messages from the first
@@ -58,7 +57,8 @@ pub enum FaultKind {
         from: Vec<String>,
         /// The second group.
         to: Vec<String>,
-        /// Whether only one direction is cut, so that responses still come back.
+        /// Whether only the messages from `from` to `to` are lost, while those in the other
+        /// direction still arrive.
         one_way: bool,
     },
     /// The messages between two hosts are held back, and arrive late, at the end of the fault.
@@ -79,7 +79,6 @@ pub struct Fault {
     pub at_ms: u64,
     /// The duration of the fault.
     pub for_ms: u64,
-    /// The kind of the fault.
     pub kind: FaultKind,
 }
 
@@ -90,11 +89,11 @@ pub struct RunPlan {
     pub seed: u64,
     /// The numbers of hosts.
     pub size: ClusterSize,
-    /// The times of the network, the disks and the leases.
+    /// The latencies and timeouts of the network, the disks and the leases.
     pub timing: Timing,
-    /// The log of the controllers.
+    /// The snapshot settings of the controllers' Raft log.
     pub log: LogPlan,
-    /// The calls of the clients.
+    /// The load that the clients generate.
     pub load: LoadPlan,
     /// Whether the faults are a storm of controller crashes, rather than a mix of all kinds.
     pub is_storm: bool,
@@ -102,7 +101,7 @@ pub struct RunPlan {
     pub faulty_ms: u64,
     /// The time for which the load continues after the faults, in milliseconds.
     pub healed_ms: u64,
-    /// The faults.
+    /// The faults to inject.
     pub faults: Vec<Fault>,
     /// The clocks of the hosts, in the order of [`RunPlan::hosts`]: the drift of each clock (per
     /// mille) and the skew of the wall clock (ms).
@@ -120,31 +119,32 @@ pub struct ClusterSize {
     pub gateways: u64,
 }
 
-/// The times of the network, the disks and the leases, in milliseconds.
+/// The latencies and timeouts of the network, the disks and the leases, in milliseconds.
 #[derive(Clone, Debug)]
 pub struct Timing {
-    /// The step of the simulation.
+    /// The simulated time that passes in one step.
     pub tick_ms: u64,
     /// The maximum message latency.
     pub latency_ms: u64,
     /// The maximum duration of a sync of a controller's log.
     pub sync_ms: u64,
-    /// A worker's lease.
+    /// The duration of a worker's lease.
     pub lease_ms: u64,
-    /// The margin after a silent worker's lease, before its share is used again.
+    /// The safety margin after an unresponsive worker's lease expires, before its concurrency share
+    /// is given to other workers.
     pub margin_ms: u64,
 }
 
-/// The log of the controllers.
+/// The snapshot settings of the controllers' Raft log.
 #[derive(Clone, Debug)]
 pub struct LogPlan {
     /// The number of commands between two snapshots.
     pub snapshot_every: u64,
-    /// The number of commands that are kept behind a snapshot.
+    /// The number of log entries that are kept although a snapshot already covers them.
     pub keep_applied: u64,
 }
 
-/// The calls of the clients.
+/// The load that the clients generate.
 #[derive(Clone, Debug)]
 pub struct LoadPlan {
     /// The limit of concurrent executions of each account.
@@ -162,7 +162,7 @@ pub struct LoadPlan {
     pub metadata_pause_ms: u64,
     /// Whether clients send event invocations too.
     pub has_events: bool,
-    /// Whether there are queues. If so, the faults do not move clocks.
+    /// Whether the load includes SQS queues. If so, the faults do not move clocks.
     pub has_queues: bool,
 }
 
@@ -201,7 +201,8 @@ impl RunPlan {
                 keep_applied: *rng.pick(&[5, 20, 50]),
             },
             load: LoadPlan {
-                // The sum leaves room for limits that clients raise, and for the unreserved part.
+                // The account limit exceeds the reserved total, to leave room for unreserved
+                // concurrency and for clients that raise reserved limits.
                 account_limit: 100 + reserved + 10,
                 functions,
                 invoke_pause_ms: *rng.pick(&[30, 50, 80, 150]),
@@ -213,9 +214,9 @@ impl RunPlan {
             },
             is_storm: rng.percent(30),
             faulty_ms: rng.between(12_000, 22_000),
-            // One run in four continues until every node must have caught up, and for some time
-            // after that, which is checked. The result hardly depends on the faults before, and
-            // this part takes a third of the time.
+            // Only one run in four continues long enough after the faults to check that every node
+            // has caught up. That check takes a third of a run's time, and its result hardly
+            // depends on the preceding faults.
             healed_ms: if seed.is_multiple_of(4) { 8_000 } else { 2_000 },
             faults: Vec::new(),
             clocks: Vec::new(),
@@ -246,9 +247,9 @@ impl RunPlan {
         self.faulty_ms = self.faulty_ms * 2 / 3;
     }
 
-    /// Brings the wall clocks closer together. An event is due at a wall time of the log's leader,
-    /// so with clocks an hour apart events wait hours. The differences become a sixtieth: a second,
-    /// and up to a minute after a clock step.
+    /// Reduces the skew between wall clocks to a sixtieth: about a second, or up to a minute after
+    /// a clock step. An event falls due by the wall clock of the message log's leader, so with
+    /// clocks an hour apart, events would wait for hours.
     fn bring_clocks_together(&mut self) {
         for (_, ahead_ms) in &mut self.clocks {
             *ahead_ms /= 60;
@@ -283,7 +284,7 @@ impl RunPlan {
             return self.two_leaders(rng);
         }
         let hosts = self.hosts();
-        // Some runs are quiet, most are not.
+        // The mean time between faults. A few runs get rare faults, and most get frequent ones.
         let mean_ms = *rng.pick(&[800, 1_500, 1_500, 3_000, 8_000]);
         let mut faults = Vec::new();
         let mut at_ms = rng.pause_ms(mean_ms);
@@ -309,8 +310,9 @@ impl RunPlan {
         faults
     }
 
-    /// Partitions the leader with half of the workers until the end, without another fault. The new
-    /// leader gives the permits of these workers to the others, as soon as it may.
+    /// Generates a single fault that partitions the leader and half of the workers from the rest
+    /// until the end of the fault phase. The new leader gives the permits of these workers to the
+    /// other workers as soon as it may.
     fn two_leaders(&self, rng: &mut SimRng) -> Vec<Fault> {
         vec![Fault {
             at_ms: rng.between(200, 1_500),

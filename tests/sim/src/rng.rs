@@ -61,7 +61,7 @@ impl SimRng {
         pause.min(10 * mean_ms)
     }
 
-    /// Returns a separate generator for a part of the world.
+    /// Returns a new generator, seeded from this one, for one component of the simulation.
     pub fn fork(&mut self) -> Self {
         Self(self.draw())
     }

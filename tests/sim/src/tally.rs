@@ -4,7 +4,8 @@
 /// unnoticed.
 const UNDECIDED_PERCENT_MAX: u64 = 1;
 
-/// The number of histories in the runs, and the number of undecided ones.
+/// The number of call histories that were checked for linearizability, and the number on which the
+/// check gave up.
 #[derive(Debug, Default)]
 pub struct HistoryCounts {
     /// All histories.
@@ -14,7 +15,8 @@ pub struct HistoryCounts {
 }
 
 impl HistoryCounts {
-    /// Adds the output of a run: "... 2 of 14 histories undecided".
+    /// Adds the counts from the output of one run, which has a line such as "... 2 of 14 histories
+    /// undecided".
     pub fn add(&mut self, text: &str) {
         for line in text.lines() {
             let Some(before) = line.strip_suffix(" histories undecided") else {
@@ -28,7 +30,8 @@ impl HistoryCounts {
         }
     }
 
-    /// Whether too many histories are undecided. A small number of histories proves nothing.
+    /// Whether the check gave up on too large a share of the histories. A single undecided history
+    /// is always tolerated, because in a small sample it says nothing about the share.
     #[must_use]
     pub fn are_too_many_undecided(&self) -> bool {
         self.undecided > 1 && self.undecided * 100 > self.all * UNDECIDED_PERCENT_MAX

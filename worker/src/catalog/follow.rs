@@ -27,7 +27,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
 /// The largest accepted update in bytes, which has room for many function documents.
 const UPDATE_MAX_BYTES: usize = 64 << 20;
-/// The maximum number of functions in one request, which is a few hundred kilobytes.
+/// The maximum number of functions in one subscription request. It keeps a request to a few hundred
+/// kilobytes.
 const REQUEST_MAX: usize = 2_048;
 /// The minimum time that the worker follows a controller before it looks for one with newer data.
 const TRIED_MS: u64 = 5_000;
@@ -48,7 +49,8 @@ pub(crate) async fn run(
     let mut last = String::new();
     while !token.is_cancelled() {
         let mut all = controllers.in_random_order(&node_env);
-        // The last controller is tried last, because there was a reason to leave it.
+        // The previously followed controller is tried last, because it was just abandoned as silent
+        // or out of date.
         all.sort_by_key(|controller| *controller == last);
         for controller in all {
             let following = follow_one(&catalog, &controllers, &controller, node_id, &mut leaving);
@@ -85,7 +87,7 @@ async fn follow_one(
         node_id,
         ..pb::FollowRequest::default()
     };
-    // The channel is empty, so there is room.
+    // `try_send` cannot fail for lack of space, because the channel is still empty.
     requests.try_send(hello).map_err(|e| e.to_string())?;
     let mut client = CatalogClient::new(channel).max_decoding_message_size(UPDATE_MAX_BYTES);
     let opening = client.follow(ReceiverStream::new(outgoing));
@@ -113,7 +115,8 @@ async fn listen(
                 send_message(requests, catalog.subscription_change_requests()).await?;
                 continue;
             }
-            // Another controller may have the data that this one lacks.
+            // This controller has not sent a version that the worker needs, so switch to another
+            // one that may have it.
             () = catalog.behind.notified(), if is_tried => return Ok(()),
             () = &mut silence => Ok(None),
         };
@@ -152,7 +155,7 @@ async fn send_message(
 }
 
 impl Catalog {
-    /// Returns requests for all followed functions, for a controller that does not know them yet.
+    /// Returns requests that subscribe to all followed functions, for a newly connected controller.
     pub(super) fn full_subscription_requests(&self) -> Vec<pb::FollowRequest> {
         let mut state = self.write();
         state.to_follow.clear();
@@ -178,8 +181,8 @@ impl Catalog {
         let mut state = self.write();
         let mut leave = std::mem::take(&mut state.to_leave);
         let mut follow = std::mem::take(&mut state.to_follow);
-        // A function may have been added and removed in the meantime, or the other way round. The
-        // request has only its current state.
+        // A function may have been both added and removed since the last request, in either order.
+        // Only its current state is sent.
         leave.retain(|key| !state.functions.contains_key(key));
         follow.retain(|key| state.functions.contains_key(key));
         let leaving = leave.chunks(REQUEST_MAX).map(|chunk| pb::FollowRequest {

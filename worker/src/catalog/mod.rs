@@ -28,8 +28,8 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::Notify;
 use tracing::warn;
 
-/// The number of functions to keep, with documents of a few kilobytes each. Above it, functions
-/// without running sandboxes are dropped, least recently used first.
+/// The number of functions that the catalog keeps, each with a document of a few kilobytes. Above
+/// this number, functions without running sandboxes are dropped, least recently used first.
 const FUNCTIONS_MAX: usize = 8_192;
 /// The maximum number of followed functions. Above it no new function is followed until others are
 /// dropped.
@@ -40,7 +40,7 @@ const ABSENT_MS: u64 = 60_000;
 /// assumed not to have the document yet, and another one is queried.
 const BEHIND: Duration = Duration::from_millis(400);
 
-/// A version that can run here.
+/// A function version that this worker can run.
 #[derive(Debug)]
 pub(crate) struct RunnableVersion {
     pub(crate) version: Arc<FunctionVersion>,
@@ -53,8 +53,8 @@ pub(crate) struct RunnableVersion {
 }
 
 impl RunnableVersion {
-    /// Whether sandboxes with this key are allowed. If the function isolates tenants, the key must
-    /// name a tenant. Otherwise it must not. This holds for every request of a gateway.
+    /// Whether a sandbox with this key may run the version. The key must name a tenant if and only
+    /// if the function isolates tenants. Every valid request from a gateway meets this condition.
     pub(crate) fn may_serve(&self, key: &VersionKey) -> bool {
         self.isolates_tenants == key.tenant.is_some()
     }
@@ -67,11 +67,11 @@ type FunctionKey = (AccountId, FunctionName);
 pub(crate) struct Catalog {
     state: Arc<RwLock<State>>,
     clock: SharedClock,
-    /// The signal that new data arrived.
+    /// Notified when new data has arrived from a controller.
     learned: Arc<Notify>,
-    /// The signal that the followed functions changed.
+    /// Notified when the set of followed functions has changed.
     wanted: Arc<Notify>,
-    /// The signal that the followed controller lacks data.
+    /// Notified when the followed controller lacks data that this worker needs.
     behind: Arc<Notify>,
 }
 
@@ -79,27 +79,29 @@ pub(crate) struct Catalog {
 struct State {
     runnable: HashMap<VersionKey, Arc<RunnableVersion>>,
     functions: HashMap<FunctionKey, CatalogEntry>,
-    /// The changes that the followed controller does not know yet.
+    /// The functions to subscribe to that have not been sent to the controller yet. `to_leave` has
+    /// the pending unsubscriptions.
     to_follow: Vec<FunctionKey>,
     to_leave: Vec<FunctionKey>,
 }
 
-/// A function that is followed.
+/// The state of one function whose changes this worker follows.
 #[derive(Debug, Default)]
 struct CatalogEntry {
-    /// The keys of its current versions. `before` has the keys of the previous generation, which
-    /// gateways may still request.
+    /// The keys of the function's current versions. `before` has the keys of the previous
+    /// generation, which gateways may still request.
     now: Vec<VersionKey>,
     before: Vec<VersionKey>,
-    /// The SHA-256 of its document. Empty until a document has arrived.
+    /// The SHA-256 of the function's document. Empty until a document has arrived.
     digest: Vec<u8>,
-    /// The log index of its newest known change.
+    /// The Raft log index of the function's newest known change.
     last_change: u64,
-    /// The time of the last request for it.
+    /// The time at which the function was last requested.
     requested_at: MonotonicMs,
-    /// Whether a controller has sent its state, or has reported that it does not exist.
+    /// Whether a controller has sent the function's state, or has reported that the function does
+    /// not exist.
     has_response: bool,
-    /// The credentials of its roles, by their ARNs.
+    /// The credentials of the function's execution roles, by role ARN.
     roles: BTreeMap<String, Arc<RoleCredentials>>,
 }
 
@@ -123,14 +125,14 @@ impl Catalog {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the version. The key's tenant does not matter.
+    /// Returns the runnable version for a key, ignoring the key's tenant.
     pub(crate) fn find(&self, key: &VersionKey) -> Option<Arc<RunnableVersion>> {
         let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
         state.runnable.get(&*key.without_tenant()).cloned()
     }
 
-    /// Returns the version of a provisioned concurrency pool. An unknown function is followed from
-    /// now on, and arrives soon.
+    /// Returns the version that a provisioned concurrency pool is for. If the function is unknown,
+    /// the worker subscribes to it, so that a later call finds it.
     pub(crate) fn find_provisioned(
         &self,
         pool: &PoolKey,
@@ -192,7 +194,8 @@ impl Catalog {
         self.subscribe(function_of(key));
         let waiting = async {
             loop {
-                // The listener must exist before the lookup, so that no signal is missed.
+                // Register for the notification before the lookup, so that data which arrives in
+                // between is not missed.
                 let mut learned = std::pin::pin!(self.learned.notified());
                 learned.as_mut().enable();
                 if let Some(runnable) = self.find(key) {
@@ -283,8 +286,8 @@ impl Catalog {
 }
 
 impl State {
-    /// Applies a document as it was sent. A document has no effect if its function was dropped in
-    /// the meantime, or if newer data is known.
+    /// Stores a function document that a controller sent. It is ignored if the function is no
+    /// longer followed, or if a newer document is already known.
     fn apply_document(&mut self, function: &Function, bytes: &[u8]) {
         let name = (function.account.clone(), function.name.clone());
         let known = self.functions.get(&name);
@@ -299,8 +302,9 @@ impl State {
         }
     }
 
-    /// Records that a controller with the log up to `index` does not know the function. This has no
-    /// effect if the controller is behind.
+    /// Handles a controller's report that the function does not exist as of log index `index`. The
+    /// function is deleted, unless this worker knows of a later change, which means that the
+    /// controller is behind.
     fn apply_not_found(&mut self, name: &FunctionKey, index: u64) {
         let Some(known) = self.functions.get_mut(name) else {
             return;
@@ -342,7 +346,8 @@ impl State {
                 self.runnable.remove(key);
             }
         }
-        // The pools may have changed for the previous generation as well.
+        // Update the concurrency pools of the previous generation's versions too, because the
+        // change may affect them.
         for key in &known.before {
             if let Some(old) = self.runnable.get_mut(key) {
                 *old = Arc::new(RunnableVersion {
@@ -355,11 +360,11 @@ impl State {
         }
     }
 
-    /// Stores a version. A published version never changes under the same key, and rarely changes
-    /// its pools.
+    /// Stores a version. A published version never changes under the same key, although its
+    /// concurrency pools occasionally do.
     ///
-    /// A controller without the right key sends encrypted variables. In that case the known
-    /// variables stay.
+    /// A controller that lacks the decryption key sends the environment variables still encrypted.
+    /// In that case the plaintext variables that are already known are kept.
     fn put_version(
         &mut self,
         key: &VersionKey,

@@ -44,8 +44,8 @@ impl Catalog {
 }
 
 impl State {
-    /// Stores the credentials of a role. They are useless if the function was dropped in the
-    /// meantime.
+    /// Stores the credentials of a function's role. They are discarded if the function is no longer
+    /// followed.
     pub(super) fn store_role(&mut self, received: &pb::RoleCredentials) {
         let Some(known) = received
             .function

@@ -1,16 +1,18 @@
-//! The sandbox settings in a function's tags. AWS has no such settings, but every tool forwards
-//! tags unchanged.
+//! Hearth's sandbox settings, which are given as tags of a function. AWS's API has no fields for
+//! them, and tags are used because every tool passes them on unchanged.
 
 use std::collections::BTreeMap;
 
-/// The tag that names the sandbox driver: `native`, or one of the worker's `[oci]` table.
+/// The tag that selects the sandbox driver: `native`, or a driver from the `[oci]` table of the
+/// worker's configuration.
 const SANDBOX_TAG: &str = "hearth:sandbox";
 
 /// The tag that selects the network. `isolated` means loopback only, even if the worker gives other
 /// functions more access. `default` means the worker's network.
 const NETWORK_TAG: &str = "hearth:network";
 
-/// The settings for new sandboxes. Running sandboxes do not change.
+/// The sandbox settings that a function's tags request. They apply only to new sandboxes, not to
+/// running ones.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SandboxSettings {
     /// The name of the sandbox driver. `None` means the default driver.

@@ -36,13 +36,14 @@ const CLEAN_EVERY: u32 = 360;
 /// The name of the file within the data directory.
 const FILE: &str = "metrics.sqlite";
 
-/// The invocations of a version in one minute, by the qualifier of the requests.
+/// The counters for the invocations of one version that fall in the same minute and used the same
+/// qualifier.
 #[derive(Debug)]
 struct InvocationCounts {
     at_s: u64,
     qualifier: String,
     errors: f64,
-    /// The invocations in provisioned concurrency sandboxes.
+    /// The number of invocations that ran in provisioned concurrency sandboxes.
     provisioned: f64,
     /// The durations in milliseconds.
     durations: Stats,
@@ -56,7 +57,7 @@ pub(crate) struct InvocationSample {
     pub(crate) duration_us: u64,
 }
 
-/// The invocations of a version that are not written yet.
+/// The invocation counters of one version that have not been written to the store yet.
 type VersionCounts = Arc<Mutex<Vec<InvocationCounts>>>;
 
 /// The metrics of this worker.
@@ -73,8 +74,8 @@ pub(crate) struct MetricsRecorder {
     pub(crate) usage: Option<Arc<UsageStore>>,
 }
 
-/// The counters of a sandbox. It shares them only with other sandboxes of its version, so that
-/// invocations of different functions do not wait for each other.
+/// A sandbox's handle for recording metrics. Its counters are shared only with other sandboxes of
+/// the same version, so that invocations of different functions do not contend for a lock.
 #[derive(Debug)]
 pub(crate) struct SandboxCounters {
     all: Arc<MetricsRecorder>,
@@ -86,9 +87,11 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl MetricsRecorder {
-    /// Counts the metrics of a log line, if it has any.
+    /// Records the metrics in a log line that uses CloudWatch's embedded metric format. Other lines
+    /// are ignored.
     pub(crate) fn add_embedded(&self, account: &AccountId, line: &[u8]) {
-        // Most lines of a quiet function are platform lines.
+        // Skip lines that cannot be JSON without parsing them. Most lines of a function that logs
+        // little are plain platform lines, such as START and REPORT.
         if !line.contains(&b'{') {
             return;
         }
@@ -153,7 +156,8 @@ impl MetricsRecorder {
     fn take(&self, busy: &BTreeMap<(AccountId, String), u32>) -> Vec<(AccountId, Vec<Point>)> {
         let mut functions = Vec::new();
         locked(&self.functions).retain(|version, invocations| {
-            // Without a sandbox, nothing is counted after this.
+            // If only this map references the counters, the version has no sandbox left that could
+            // add to them, so the entry can be removed.
             let is_used = Arc::strong_count(invocations) > 1;
             let all = std::mem::take(&mut *locked(invocations));
             if !all.is_empty() {
@@ -184,7 +188,8 @@ impl MetricsRecorder {
         for (account, count) in sums {
             concurrent(&mut table, account, at_s, &[], count);
         }
-        // Log lines have a table of their own, so that they cannot fill this one.
+        // Embedded metrics from log lines have a separate buffer, so that they cannot crowd out the
+        // invocation metrics.
         let mut printed = std::mem::take(&mut *locked(&self.printed));
         table.take().into_iter().chain(printed.take()).collect()
     }
@@ -252,7 +257,8 @@ impl SandboxCounters {
         }
     }
 
-    /// Counts the metrics of a log line, if it has any.
+    /// Records the metrics in a log line that uses CloudWatch's embedded metric format. Other lines
+    /// are ignored.
     pub(crate) fn record_log_line(&self, account: &AccountId, line: &[u8]) {
         self.all.add_embedded(account, line);
     }
@@ -299,7 +305,7 @@ fn add(table: &mut MetricBuffer, version: &VersionKey, counts: &InvocationCounts
     let name = ("FunctionName", function);
     let named = [name, ("Resource", resource.as_str())];
     let executed = [named[0], named[1], ("ExecutedVersion", number.as_str())];
-    // Only an alias runs versions that the request does not name.
+    // The request used an alias if its qualifier differs from the number of the version that ran.
     let is_alias = !counts.qualifier.is_empty()
         && version.version != Version::Latest
         && counts.qualifier != number;
@@ -333,7 +339,7 @@ impl Engine {
         &self.logs.measured
     }
 
-    /// Writes what was counted so far.
+    /// Writes the metrics counted so far to the store.
     async fn write_metrics(&self) {
         let mut busy: BTreeMap<(AccountId, String), u32> = BTreeMap::new();
         for pool in self.all_pools() {
@@ -346,8 +352,8 @@ impl Engine {
         self.measured().write(&busy).await;
     }
 
-    /// Writes what was counted so far for a reader. However many readers there are, they cause one
-    /// write a second.
+    /// Writes the metrics counted so far to the store, so that a read sees them. This happens at
+    /// most once a second, however many readers there are.
     pub(crate) async fn write_for_reader(&self) {
         let now_ms = self.node_env.clock.monotonic_ms();
         let last = &self.measured().read_ms;
@@ -411,7 +417,7 @@ mod tests {
         let line = br#"{"_aws":{"Timestamp":1700000000000,"CloudWatchMetrics":[{"Namespace":"n","Metrics":[{"Name":"m"}]}]},"m":5}"#;
         counters.record_log_line(&key.account, line);
         counters.record_log_line(&key.account, b"{}");
-        // The last invocation of a sandbox counts, too.
+        // Counts must still be written when the sandbox is dropped before the write.
         drop(counters);
         measured.write(&BTreeMap::new()).await;
         let metric = |namespace: &str, name: &str, function: Option<&str>| RequestedMetric {

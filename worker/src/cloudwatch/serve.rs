@@ -22,8 +22,8 @@ use super::store::MetricDatabase;
 use super::usage::ROWS_MAX;
 use crate::pool::Engine;
 
-/// The maximum number of values or metrics in a part. A metric has up to 40 kB of dimensions, and a
-/// part must fit in a message.
+/// The maximum number of values or metrics in one part of a streamed response. A metric has up to
+/// 40 kB of dimensions, and a part must fit in a gRPC message.
 const PART: usize = 100;
 
 type PartStream = Pin<Box<dyn Stream<Item = Result<pb::MetricsPart, Status>> + Send>>;
@@ -67,7 +67,7 @@ fn parse<T: DeserializeOwned>(content: &Bytes) -> Result<T, Status> {
     parsed.map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-/// Returns a list in parts.
+/// Streams a list as a response, split into parts.
 fn parts<T: Serialize>(all: &[T]) -> Response<PartStream> {
     let parts: Vec<_> = all
         .chunks(PART)
@@ -137,7 +137,8 @@ impl MetricStore for MetricService {
         if added.map_err(|error| Status::internal(error.to_string()))? {
             Ok(Response::new(pb::AddUsageReply {}))
         } else {
-            // The gateway retains the usage, and another worker may accept it.
+            // On this error the gateway keeps the usage records, and may send them to another
+            // worker.
             Err(Status::unavailable("usage cannot be written"))
         }
     }

@@ -18,8 +18,8 @@ use tracing::warn;
 
 use crate::options::MetricsOptions;
 
-/// The tables. `last` is the latest time of a value, accurate to a few minutes. A step of 0 is the
-/// raw value.
+/// The SQLite schema. The column `last` is the time of a metric's latest value, accurate to a few
+/// minutes. A row with a step of 0 is a raw value, and other steps are aggregation periods.
 const SCHEMA: &str = "
 PRAGMA journal_mode = WAL;
 PRAGMA synchronous = NORMAL;
@@ -38,10 +38,10 @@ CREATE TABLE IF NOT EXISTS points (
 const DAY_S: u64 = 86_400;
 /// The aggregation periods in seconds, longest first.
 const STEPS_S: [u64; 2] = [3_600, 300];
-/// The time by which `last` may lag, in seconds.
+/// The time by which the column `last` may lag behind a metric's latest value, in seconds.
 const LAST_S: u64 = 600;
-/// The maximum number of metrics per worker, counting each unit separately, and per account. The
-/// limits are Hearth-specific.
+/// The maximum number of metrics per worker, and in the next constant per account. A metric counts
+/// once for each unit that it uses. The limits are Hearth-specific.
 const METRICS_MAX: usize = 200_000;
 const METRICS_OF_ACCOUNT_MAX: usize = 100_000;
 
@@ -58,11 +58,12 @@ struct Inner {
     connection: Connection,
     /// The number of metrics of each account.
     metrics: HashMap<String, usize>,
-    /// Whether today's values alone fill the space.
+    /// Whether today's values alone reach the size limit, so that deleting older days cannot make
+    /// room.
     is_full: bool,
 }
 
-/// Converts a number to SQLite's type.
+/// Converts an unsigned number to SQLite's signed 64-bit integer.
 pub(super) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
@@ -71,8 +72,9 @@ pub(super) fn unsigned(number: i64) -> u64 {
     u64::try_from(number).unwrap_or_default()
 }
 
-/// Reads the columns `count, sum, min, max, bins`, which start at the given index. The last one
-/// takes the most time, and many readers need no distribution.
+/// Reads the columns `count, sum, min, max, bins`, which start at index `from`. `bins` is parsed
+/// only if `has_distribution` is set, because it is the slowest column and many readers do not need
+/// it.
 fn stats(row: &rusqlite::Row<'_>, from: usize, has_distribution: bool) -> Result<Stats> {
     let (min, max) = (row.get(from + 2)?, row.get(from + 3)?);
     let stats = Stats::from_statistic_set(row.get(from)?, row.get(from + 1)?, min, max);
@@ -117,7 +119,7 @@ pub(super) fn open_or_replace<T>(file: &Path, open: impl Fn() -> Result<T>) -> R
             part.push(ending);
             part
         };
-        // If the file cannot be renamed, the next attempt finds it corrupt too.
+        // A failed rename is ignored. The `open` below then fails on the same corrupt file.
         drop(std::fs::rename(part(""), part(".broken")));
     }
     open()
@@ -165,7 +167,8 @@ impl MetricDatabase {
         let capacity =
             (METRICS_MAX.saturating_sub(known)).min(METRICS_OF_ACCOUNT_MAX.saturating_sub(own));
         let tx = connection.transaction()?;
-        // Values with later timestamps would never expire.
+        // Drop values that are older than the retention period, or more than a day in the future.
+        // Values far in the future would never expire.
         let kept = now_s.saturating_sub(self.keep_s)..=now_s + DAY_S;
         for point in points.iter().filter(|point| kept.contains(&point.at_s)) {
             let has_capacity = new < capacity;
@@ -192,7 +195,8 @@ impl MetricDatabase {
     /// Returns the values that match a query.
     pub(super) fn read(&self, account: &AccountId, query: &Query) -> Result<Vec<MetricRow>> {
         let inner = self.inner();
-        // Without a transaction, each of several thousand statements would lock the file.
+        // Read in one transaction. Otherwise each of several thousand statements would lock the
+        // database file separately.
         let connection = &inner.connection.unchecked_transaction()?;
         let mut find = connection
             .prepare_cached("SELECT id, unit FROM metrics WHERE account = ?1 AND key = ?2")?;
@@ -341,8 +345,8 @@ fn write(tx: &Transaction<'_>, id: i64, step_s: u64, at_s: u64, new: &Stats) -> 
     Ok(())
 }
 
-/// Divides a span of seconds into pieces, each with the longest step that fits. Only the two ends
-/// of a span need short steps.
+/// Splits a time range into pieces, each with the longest aggregation step that fits it. Only the
+/// two ends of the range need shorter steps.
 fn split_span(span: Range<u64>, steps_s: &[u64]) -> Vec<(u64, Range<u64>)> {
     if span.is_empty() {
         return Vec::new();
@@ -370,7 +374,8 @@ fn periods(
     days: &RangeInclusive<u64>,
 ) -> Result<BTreeMap<u64, Stats>> {
     let period_s = requested.period_s;
-    // A sum must lie within one period.
+    // An aggregation step can be used only if each of its sums lies entirely within one of the
+    // query's periods.
     let fits =
         |step_s: &u64| period_s.is_multiple_of(*step_s) && query.origin_s.is_multiple_of(*step_s);
     let steps_s: Vec<u64> = STEPS_S.into_iter().filter(fits).collect();
@@ -495,7 +500,8 @@ mod tests {
         let account: AccountId = "123456789012".parse().unwrap();
         let points = [point("a", NOW_S, 1.0)];
         let rejected = [(); 2].map(|()| store.add(&account, &points, NOW_S).unwrap());
-        // Today's values are kept, and there is no room for others.
+        // The store is full after the first value. Today's values are not evicted, so the second
+        // value is dropped.
         assert_eq!(rejected, [0, 1]);
     }
 

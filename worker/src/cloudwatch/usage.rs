@@ -60,12 +60,13 @@ pub(crate) struct UsageMeter {
     resource: String,
     is_arm: bool,
     memory_mib: u32,
-    /// The billable ephemeral storage.
+    /// The sandbox's billable ephemeral storage, in MiB.
     storage_mib: u32,
     requests: AtomicU64,
-    /// The billed milliseconds of on-demand and of provisioned concurrency.
+    /// The billed milliseconds: index 0 for on-demand invocations, and index 1 for provisioned
+    /// concurrency.
     billed_ms: [AtomicU64; 2],
-    /// Whether the meter is in the list of those with usage that is not written.
+    /// Whether this meter is already in the store's list of meters with unwritten usage.
     is_waiting: AtomicBool,
 }
 
@@ -79,18 +80,19 @@ pub(crate) struct UsageStore {
     /// The connection for readers, so that the writer does not wait for them.
     reader: Mutex<Connection>,
     clock: SharedClock,
-    /// The time until which provisioned concurrency is counted.
+    /// The time up to which the usage of provisioned concurrency has been counted.
     provisioned_ms: AtomicU64,
 }
 
 #[derive(Debug)]
 struct UsageWriter {
     connection: Connection,
-    /// The amounts not yet written to disk. The keys carry no amount.
+    /// The amounts not yet written to disk. The amount is the map's value, and the amount field in
+    /// each key is unused.
     unwritten: BTreeMap<UsageRecord, u64>,
     is_synced: bool,
     synced_ms: u64,
-    /// The hour in which old usage was deleted.
+    /// The hour in which expired usage was last deleted, in seconds since 1970.
     cleaned_s: u64,
     has_failed: bool,
 }
@@ -104,15 +106,18 @@ fn is_arm(config: &FunctionConfig) -> bool {
 }
 
 impl UsageMeter {
-    /// Counts a completed invocation. Its response waits for this, so no lock is taken.
+    /// Counts a completed invocation. It takes no lock, because the invocation's response waits for
+    /// this call.
     pub(crate) fn record_invocation(&self, billed_ms: u64, is_provisioned: bool) {
         let sum = &self.billed_ms[usize::from(is_provisioned)];
         sum.fetch_add(billed_ms, Ordering::Relaxed);
-        // A writer that sees the request also sees its duration.
+        // The release ordering ensures that a writer which sees this request count also sees the
+        // duration added above.
         self.requests.fetch_add(1, Ordering::Release);
     }
 
-    /// Queues the counters for writing. The log store gets the REPORT lines after this call.
+    /// Queues this meter's counters for writing. It is called before the REPORT lines go to the log
+    /// store, so that their usage is written first.
     pub(crate) fn submit(self: &Arc<Self>) {
         let has_usage = self.requests.load(Ordering::Acquire) > 0;
         if has_usage && !self.is_waiting.swap(true, Ordering::AcqRel) {
@@ -122,7 +127,8 @@ impl UsageMeter {
 
     /// Takes the usage out of the counters.
     fn take(&self, at_s: u64) -> impl Iterator<Item = UsageRecord> {
-        // An invocation that completes now puts the meter into the list again.
+        // Clear the flag before taking the counters, so that an invocation which completes in the
+        // meantime queues the meter again.
         self.is_waiting.swap(false, Ordering::AcqRel);
         let requests = self.requests.swap(0, Ordering::Acquire);
         let [ms, provisioned_ms] = [0, 1].map(|of| self.billed_ms[of].swap(0, Ordering::Relaxed));
@@ -145,8 +151,8 @@ impl UsageMeter {
 }
 
 impl UsageWriter {
-    /// Writes the amounts not yet on disk, and the amounts of a gateway. Either all of them are
-    /// written, or none.
+    /// Writes the amounts not yet on disk, together with the records in `more`, which a gateway
+    /// sent. Either all of them are written, or none.
     fn write(&mut self, more: &[UsageRecord], hour_s: u64) -> Result<()> {
         if self.unwritten.is_empty() && more.is_empty() {
             return Ok(());
@@ -177,7 +183,8 @@ impl UsageWriter {
         Ok(())
     }
 
-    /// Makes the written amounts survive a power loss, but not more than once a second.
+    /// Syncs the written amounts to disk so that they survive a power loss. It syncs at most once a
+    /// second.
     fn sync(&mut self, now_ms: u64) -> Result<()> {
         if !self.is_synced && now_ms.saturating_sub(self.synced_ms) >= SYNC_MS {
             let sync = "PRAGMA wal_checkpoint(PASSIVE)";
@@ -241,19 +248,21 @@ impl UsageStore {
         now_s - now_s % HOUR_S
     }
 
-    /// Writes all usage of this worker that was counted so far, plus the given amounts. If the disk
-    /// fails, it stays in memory until the next write.
+    /// Writes all usage that this worker has counted so far, plus the records in `own`. If the
+    /// write fails, the usage stays in memory until the next write.
     pub(crate) fn write(&self, own: Vec<UsageRecord>) {
         self.write_all(own, &[]);
     }
 
-    /// Writes the usage of a gateway. Returns false if the disk fails. Then the gateway retains it.
+    /// Writes usage records that a gateway sent. Returns false if the write fails, in which case
+    /// the gateway keeps the records.
     pub(crate) fn add(&self, more: &[UsageRecord]) -> bool {
         self.write_all(Vec::new(), more)
     }
 
     fn write_all(&self, own: Vec<UsageRecord>, more: &[UsageRecord]) -> bool {
-        // The lock comes first. A second caller then returns after the first one has written.
+        // Take the writer's lock before draining the meters. Otherwise a concurrent caller could
+        // find them empty and return before their usage is on disk.
         let mut writer = locked(&self.writer);
         let waiting = std::mem::take(&mut *locked(&self.waiting));
         let hour_s = self.hour_s();

@@ -5,8 +5,9 @@ use std::{fs, io};
 
 use tracing::warn;
 
-/// Removes trees. Each is first moved to its second path, so that a restart after a crash cannot
-/// mistake a partly removed tree for a complete one.
+/// Removes directory trees. Each pair is a tree's path and a temporary path. The tree is first
+/// renamed to the temporary path, so that a restart after a crash cannot mistake a partly removed
+/// tree for a complete one.
 pub(super) fn remove_all(trees: &[(PathBuf, PathBuf)]) {
     for (tree, grave) in trees {
         let removed = fs::rename(tree, grave).and_then(|()| fs::remove_dir_all(grave));
@@ -22,8 +23,8 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Creates the staging directory, or empties it with `remove`. Files that cannot be removed stay,
-/// for example on a damaged disk. The returned number and all larger ones are not used in any name
-/// there.
+/// for example on a damaged disk. Returns the first number from which new file names cannot collide
+/// with those leftovers.
 pub(super) fn clear(building: &Path, remove: fn(&Path) -> io::Result<()>) -> io::Result<u64> {
     fs::create_dir_all(building)?;
     let mut next = 0;

@@ -16,7 +16,6 @@ pub enum CodeError {
     /// No controller sent the code.
     #[error("code {digest} could not be fetched: {reason}")]
     Fetch {
-        /// The digest of the code.
         digest: Digest,
         /// The error of each controller.
         reason: String,
@@ -24,9 +23,7 @@ pub enum CodeError {
     /// The code was fetched and cannot be used.
     #[error("code {digest} is unusable")]
     Unpack {
-        /// The digest of the code.
         digest: Digest,
-        /// The cause.
         #[source]
         source: UnpackError,
     },
@@ -38,11 +35,10 @@ pub enum CodeError {
     Image {
         /// The digest of the manifest, or that of a layer's plain tar.
         digest: Digest,
-        /// The cause.
         #[source]
         source: LayerError,
     },
-    /// A part of the image is missing.
+    /// A layer of the image could not be fetched or unpacked. This wraps the layer's error.
     #[error(transparent)]
     Part(Arc<Self>),
     /// The worker's disk failed.
@@ -50,7 +46,6 @@ pub enum CodeError {
     Disk {
         /// The path that cannot be written.
         path: PathBuf,
-        /// The cause.
         #[source]
         source: io::Error,
     },
@@ -86,14 +81,15 @@ impl CodeError {
     /// Returns the message for the function's developer: the problem and the remedy.
     pub(crate) fn user_message(&self) -> String {
         match self {
-            // This error's message names the remedy. Its causes are for the operator.
+            // A registry error's own message tells the developer what to do. Its causes are left
+            // out, because they are meant for the operator.
             Self::Registry(error) if !matches!(error, RegistryError::Disk { .. }) => {
                 error.to_string()
             }
             Self::Image { source, .. } if source.is_caused_by_image() => source.to_string(),
             Self::Part(part) => part.user_message(),
-            // For an archive, the second of two errors names the problem. For a disk error, the
-            // paths are for the operator and the last cause is for the user.
+            // Use the innermost cause. For an archive error it names the actual problem, and for a
+            // disk error it omits the host paths, which are meant only for the operator.
             error => causes(error)
                 .last()
                 .map_or_else(String::new, ToString::to_string),

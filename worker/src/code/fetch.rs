@@ -51,8 +51,8 @@ impl PackageSource for RemotePackageSource {
                 tokio::time::sleep(PAUSE * round).await;
             }
             reasons.clear();
-            // A controller has only its own copies, and not every controller has every package. So
-            // all are tried in turn, starting at a random one.
+            // Not every controller has every package, and a controller serves only its own copies.
+            // So all are tried in turn, starting at a random one.
             for controller in self.controllers.in_random_order(&self.node_env) {
                 match self.fetch_from(&controller, code, file).await {
                     Ok(()) => return Ok(()),

@@ -53,7 +53,8 @@ pub(crate) struct CodeDir {
     bytes: AtomicU64,
     /// The number of bytes in its files, when it was created.
     content_bytes: u64,
-    /// The trees with which it shares files. They stay as long as this tree does.
+    /// The trees with which this tree shares files by hard links. Holding them here prevents their
+    /// eviction while this tree exists.
     _parts: Vec<Arc<Self>>,
 }
 
@@ -105,7 +106,8 @@ struct State {
     /// The builds in progress, by task key.
     building: HashMap<Digest, SharedBuild>,
     bytes: u64,
-    /// The number of uses so far. The entry with the smallest value is the least recently used.
+    /// A counter that increases with each use of a tree. An entry records the counter's value when
+    /// it is used, so the entry with the smallest value is the least recently used.
     uses: u64,
 }
 
@@ -155,7 +157,8 @@ impl CodeStore {
                         let code = Arc::new(CodeDir::new(path, size));
                         useless.extend(state.insert(digest, code));
                     }
-                    // The code is fetched again under another name.
+                    // The damaged directory is left alone. If the code is needed, it is fetched
+                    // again into a directory with another name.
                     Err(error) => warn!(?path, %error, "a damaged code directory is ignored"),
                 }
             } else if let Some(key) = image::key_from_dir_name(key) {
@@ -212,11 +215,11 @@ impl CodeStore {
         self.ensure_with(digest, digest, merge).await.map(Some)
     }
 
-    /// Returns the tree with this name. Builds it now if necessary.
+    /// Returns the tree with the cache key `digest`, and runs `build` if it is not cached.
     ///
-    /// Any number of callers share one run of the same `work`, which continues if they are
-    /// cancelled. If `build` can fail because of a caller's own input, `work` must depend on that
-    /// input.
+    /// Concurrent callers with the same task key `work` share one build, which continues if they
+    /// are cancelled. If `build` can fail because of one caller's own input, `work` must depend on
+    /// that input, so that other callers do not get that failure.
     async fn ensure_with(
         self: &Arc<Self>,
         digest: Digest,
@@ -269,8 +272,8 @@ impl CodeStore {
         mut dir: CodeDir,
     ) -> Result<Arc<CodeDir>, CodeError> {
         if rename_to_free(tree, &dir.path).is_err() {
-            // Either the previous tree with this key is not removed yet, or another run finished
-            // first.
+            // The name is taken, so a numeric suffix is added. Either an evicted tree with this key
+            // has not been removed yet, or another build finished first.
             let number = self.next.fetch_add(1, Ordering::Relaxed);
             dir.path = dir.path.with_added_extension(number.to_string());
             fs::rename(tree, &dir.path).map_err(disk(&dir.path))?;
@@ -286,8 +289,8 @@ impl CodeStore {
         Ok(dir)
     }
 
-    /// Gives each unused tree a unique path in the staging directory, where it is removed. The same
-    /// key may be there more than once.
+    /// Pairs each unused tree with a new path in the staging directory, to which it is moved for
+    /// removal. The paths are unique, because several trees with the same key may await removal.
     fn with_removal_paths(&self, trees: Vec<PathBuf>) -> Vec<(PathBuf, PathBuf)> {
         let with_grave = |tree| (tree, self.new_file());
         trees.into_iter().map(with_grave).collect()
@@ -324,7 +327,8 @@ impl CodeStore {
         run_in_slot(&self.unpacking_archives, digest, merge).await
     }
 
-    /// Records that a tree has grown. The caller uses the tree, so it is not evicted.
+    /// Records that a tree has grown by `bytes`. That tree cannot be evicted as a result, because
+    /// the caller holds a reference to it.
     pub(crate) fn on_grown(&self, code: &CodeDir, bytes: u64) {
         let mut state = self.state();
         code.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -333,7 +337,8 @@ impl CodeStore {
         self.shrink(0);
     }
 
-    /// Evicts the least recently used trees without users, until the rest and `extra` fit.
+    /// Evicts unreferenced trees, least recently used first, until the remaining trees plus `extra`
+    /// bytes fit in the cache.
     fn shrink(&self, extra: u64) {
         let mut evicted = Vec::new();
         let mut state = self.state();
@@ -350,7 +355,7 @@ impl CodeStore {
         drop(state);
         if !evicted.is_empty() {
             let evicted = self.with_removal_paths(evicted);
-            // Removing large trees is slow.
+            // Removing large trees is slow, so it runs in the background on a blocking thread.
             tokio::spawn(hearth_node::blocking::run(move || remove_all(&evicted)));
         }
     }
@@ -414,8 +419,8 @@ impl State {
         Some(Arc::clone(&entry.code))
     }
 
-    /// Adds a tree. Returns the path of the old tree with this key. An earlier process may have
-    /// left an evicted tree.
+    /// Adds a tree to the cache. If another tree has the same key, returns that tree's path for
+    /// removal. This happens when an earlier process exited before it removed an evicted tree.
     fn insert(&mut self, digest: Digest, code: Arc<CodeDir>) -> Option<PathBuf> {
         self.uses += 1;
         self.bytes += code.bytes.load(Ordering::Relaxed);
@@ -475,7 +480,7 @@ impl StagingArea {
         self.finish(store, digest)
     }
 
-    /// Finishes a tree that has its digest as its name.
+    /// Moves the finished tree into the cache, in a directory named after `digest`.
     fn finish(&self, store: &CodeStore, digest: Digest) -> Result<Arc<CodeDir>, CodeError> {
         let size = TreeSize::measure(&self.tree).map_err(disk(&self.tree))?;
         let path = store.dir.join(digest.to_string());
@@ -495,21 +500,22 @@ impl StagingArea {
 
 impl Drop for StagingArea {
     fn drop(&mut self) {
-        // Either may be absent, because it was not created yet or was renamed.
+        // Errors are ignored, because the archive or the tree may not have been created yet or may
+        // have been renamed.
         let _ = fs::remove_file(&self.archive);
         let _ = fs::remove_dir_all(&self.tree);
     }
 }
 
-/// Moves a tree to an unused name. A plain rename would replace an empty directory, which may be
-/// another tree.
+/// Renames a tree, and fails if the new name exists. A plain rename would replace an empty
+/// directory, which may be another cached tree.
 fn rename_to_free(tree: &Path, name: &Path) -> nix::Result<()> {
     let flags = RenameFlags::RENAME_NOREPLACE;
     renameat2(AT_FDCWD, tree, AT_FDCWD, name, flags)
 }
 
-/// Returns the key and the number in a tree's name. Most names have no number, and early releases
-/// support only those.
+/// Splits a tree's directory name into its cache key and its numeric suffix, which is 0 if absent.
+/// Most names have no suffix, and early Hearth releases recognize only those.
 fn key_and_number(name: &str) -> Option<(&str, u64)> {
     let (key, number) = name.split_once('.').unwrap_or((name, "0"));
     Some((key, number.parse().ok()?))
@@ -603,7 +609,8 @@ mod tests {
         assert_eq!(fs::read(new.path.join("app.py")).unwrap(), [1; 1_000]);
     }
 
-    /// Early releases support no other names, and an operator may downgrade to one.
+    /// A tree's name gets a numeric suffix only when necessary, because an operator may downgrade
+    /// to an early release that does not recognize such names.
     #[tokio::test]
     async fn a_tree_is_named_by_its_key_alone_unless_that_name_is_taken() {
         let fixture = Fixture::new(&[package(1)]);
@@ -620,7 +627,7 @@ mod tests {
             let evicted = store.state().remove_oldest_unused().unwrap();
             remove_all(&store.with_removal_paths(vec![evicted]));
         }
-        // An empty tree is a tree too.
+        // An empty directory may be a valid cached tree, so a rename must not replace it.
         let new = store.new_file();
         fs::create_dir(&plain).unwrap();
         fs::create_dir(&new).unwrap();
@@ -685,7 +692,7 @@ mod tests {
         let fixture = Fixture::new(&[package(1)]);
         let code = code_of(&package(1));
         drop(fixture.open(1 << 20));
-        // This is not a directory, and so not a tree.
+        // Simulate a damaged cache entry: a regular file where the tree's directory should be.
         let name = code.digest.to_string();
         let damaged = fixture.dir.path().join("code").join(name);
         fs::write(&damaged, "").unwrap();

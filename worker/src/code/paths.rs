@@ -7,8 +7,9 @@ use std::path::Path;
 use hearth_core::ids::Digest;
 use sha2::{Digest as _, Sha256};
 
-/// A set of clean paths, which have no `.`, `..` or doubled slashes. It stores whole digests,
-/// because a collision between two paths could lead out of the tree.
+/// A set of normalized paths, which have no `.`, `..` or doubled slashes. It stores the full digest
+/// of each path rather than a short hash, because a collision could let an entry escape from the
+/// tree.
 #[derive(Debug, Default)]
 pub(crate) struct PathSet(HashSet<Digest>);
 

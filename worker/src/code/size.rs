@@ -35,8 +35,8 @@ struct SizeWalker {
     size: TreeSize,
     /// The number of hard links found so far for each inode with several hard links.
     found: HashMap<u64, u64>,
-    /// Whether to count a file now, given the number of its hard links found so far and their
-    /// total.
+    /// Decides whether a file is counted at the current hard link. The arguments are the number of
+    /// its links found so far and its total number of links.
     counts: fn(u64, u64) -> bool,
 }
 

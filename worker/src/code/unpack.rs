@@ -43,8 +43,8 @@ const DEPTH_MAX: usize = 128;
 pub(crate) struct UnpackLimits {
     /// The total size of all files in bytes.
     pub(crate) bytes: u64,
-    /// The number of entries of all kinds. The same number of directories can be created in
-    /// addition for the entries' paths.
+    /// The maximum number of entries of all kinds. In addition, up to the same number of parent
+    /// directories may be created implicitly.
     pub(crate) entries: usize,
 }
 
@@ -82,7 +82,6 @@ pub enum UnpackError {
     Disk {
         /// The path that was written.
         path: PathBuf,
-        /// The cause.
         #[source]
         source: io::Error,
     },
@@ -141,7 +140,8 @@ pub(crate) fn unpack<R: Read + Seek>(
         } else {
             let executable = entry.unix_mode().is_some_and(|mode| mode & 0o111 != 0);
             let file = unpacker.file(&name, &path, executable, &mut entry)?;
-            // Python discards compiled code when the source's modification time has changed.
+            // Preserve the modification time, because Python discards compiled byte code when its
+            // source's time has changed.
             if let Some(modified) = entry.extra_data_fields().find_map(modified) {
                 // A timestamp that the file system cannot store is no reason to reject the package.
                 let _ = file.set_modified(modified);
@@ -155,8 +155,8 @@ fn archive_error(error: ZipError) -> UnpackError {
     UnpackError::Archive(error.to_string())
 }
 
-/// Returns a file's modification time, to the second. The standard time field of every entry has an
-/// unknown time zone and only even seconds.
+/// Returns a file's modification time from the zip's extended timestamp field. The standard time
+/// field is not used, because it has no time zone and a resolution of two seconds.
 fn modified(field: &ExtraField) -> Option<SystemTime> {
     let ExtraField::ExtendedTimestamp(times) = field else {
         return None;
@@ -309,7 +309,8 @@ impl Unpacker<'_> {
 
     fn create_links(&mut self) -> Result<(), UnpackError> {
         for (path, target) in std::mem::take(&mut self.links) {
-            // `directory` rejects a parent that is a link created a moment ago.
+            // This fails if a parent is one of the symbolic links just created, so that no link is
+            // created through another.
             self.parent_of(&path)?;
             symlink(&target, self.root.join(&path)).map_err(|e| match e.kind() {
                 io::ErrorKind::AlreadyExists => UnpackError::Entry {
@@ -404,13 +405,13 @@ mod tests {
             &[ZipEntry::File("../evil", 0o644, b"x")][..],
             &[ZipEntry::File("a/../../evil", 0o644, b"x")],
             &[ZipEntry::File("/evil", 0o644, b"x")],
-            // This is a link, then a file through the link. The link is created last and finds a
-            // directory there.
+            // A symbolic link, followed by a file whose path goes through it. Links are created
+            // last, so the link fails because a directory already has its name.
             &[
                 ZipEntry::Link("d", "elsewhere"),
                 ZipEntry::File("d/evil", 0o644, b"x"),
             ],
-            // This is a link through a link.
+            // A symbolic link whose path goes through another symbolic link.
             &[
                 ZipEntry::Link("p/q/a", "../../.."),
                 ZipEntry::Link("p/q/a/evil", "x"),
@@ -424,7 +425,8 @@ mod tests {
         }
     }
 
-    /// Python imports the modules of a layer through such a link.
+    /// Links to paths outside the package must be kept unchanged, because Python imports the
+    /// modules of a layer through such a link.
     #[test]
     fn links_lead_where_they_do_inside_the_sandbox() {
         let links = [
@@ -449,7 +451,8 @@ mod tests {
         assert_eq!(mode & 0o777, 0o755);
     }
 
-    /// Byte code that came with its source contains the source's modification time.
+    /// Modification times must be preserved, because Python byte code in a package is valid only
+    /// for the source time that it records.
     #[test]
     fn files_keep_their_times() {
         let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
@@ -514,8 +517,8 @@ mod tests {
 
     #[test]
     fn a_path_too_long_or_too_deep_is_an_error_of_the_archive() {
-        // A stack of a spawn_blocking thread holds 2 MiB. The deepest name that a zip can have has
-        // 32767 directories.
+        // The deepest name in a zip can have 32767 directories. Walking such a tree recursively
+        // would overflow the 2 MiB stack of a `spawn_blocking` thread.
         let deepest = "d/".repeat(32_000);
         let long_name = "n".repeat(256);
         let deep = format!("{}f", "d/".repeat(DEPTH_MAX));

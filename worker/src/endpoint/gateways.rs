@@ -72,9 +72,9 @@ impl Gateways {
 /// address that the gateway advertises, `peer` the source address of its stream, and `own` the
 /// address of this worker.
 ///
-/// A loopback address refers to the gateway only on the gateway's own host. On another host it may
-/// be any service. A gateway on this host connects from loopback, or from the address to which it
-/// connects.
+/// An advertised loopback address is accepted only if the gateway runs on this host, because
+/// otherwise it could lead to any local service. The gateway runs on this host if `peer` is a
+/// loopback address or equals `own`.
 pub(super) fn reachable_address(
     advertised: &str,
     peer: Option<IpAddr>,

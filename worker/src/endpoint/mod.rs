@@ -43,7 +43,8 @@ const PLACE_PAUSE: Duration = Duration::from_millis(50);
 /// The time limit for one attempt to connect to a gateway.
 const CONNECT_LIMIT: Duration = Duration::from_secs(1);
 
-/// How long a connection waits for a gateway. A killed gateway restarts in less.
+/// How long a function's connection waits for a gateway to become reachable. This is longer than a
+/// killed gateway needs to restart.
 const GATEWAY_WAIT: Duration = Duration::from_secs(5);
 
 /// The timeout for the first bytes of a connection. It equals the gateway's timeout for a request
@@ -128,10 +129,11 @@ impl Endpoint {
     /// the connections.
     pub(crate) async fn serve(self: Arc<Self>, mut listener: Box<dyn RuntimeApiListener>) {
         if self.url != EndpointUrl::Auto {
-            // The listener is dropped, so connections are refused.
+            // Returning drops the listener, so that the sandbox's connections are refused.
             return;
         }
-        // Most sandboxes never connect. They cost no more than this wait.
+        // The relay's state is allocated only after the first connection, because most sandboxes
+        // never connect.
         if let Ok(first) = listener.accept().await {
             Box::pin(self.relay_all(listener, first)).await;
         }
@@ -196,7 +198,7 @@ impl Endpoint {
         }
     }
 
-    /// Connects to a gateway. Each connection starts with a different one.
+    /// Connects to a gateway. Successive calls try the gateways in round-robin order.
     async fn connect(&self) -> Option<NetStream> {
         let connecting = async {
             loop {
@@ -215,14 +217,15 @@ impl Endpoint {
     }
 }
 
-/// Returns the worker's connection limit for this open file limit. Each connection needs two file
-/// descriptors, and all connections together use at most a quarter of them.
+/// Returns the maximum number of relayed connections, given that the process may open `files` file
+/// descriptors. Each connection needs two descriptors, and all connections together may use at most
+/// a quarter of `files`.
 pub(crate) fn connections_max(files: u64) -> u64 {
     (files / 8).clamp(1, WORKER_MAX)
 }
 
-/// Whether a sandbox with `own` connections may open another. No sandbox holds more than it leaves
-/// free for the others.
+/// Whether a sandbox with `own` open connections may open another, while the worker has `free`
+/// connection slots left. For fairness, a sandbox must hold fewer connections than are free.
 fn may_connect(own: usize, free: usize) -> bool {
     own < SANDBOX_MAX.min(free)
 }
@@ -252,7 +255,8 @@ mod tests {
         (endpoint, inside)
     }
 
-    /// A port that responds to each connection with its first four bytes.
+    /// Starts a fake gateway that echoes the first four bytes of each connection, and returns its
+    /// address.
     async fn gateway() -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
@@ -279,12 +283,13 @@ mod tests {
     async fn functions_reach_the_gateways_that_are_there() {
         let (endpoint, inside) = start_endpoint(EndpointUrl::Auto);
         let peer = Some(SocketAddr::from(([127, 0, 0, 1], 1)));
-        // This gateway has just exited, and its stream is not yet detected as dead.
+        // Simulates a gateway that has just exited but is still registered, because its stream is
+        // not yet detected as dead.
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let ended = listener.local_addr().unwrap().to_string();
         drop(listener);
         let _ended = endpoint.register_gateway(&ended, peer).unwrap();
-        // This one comes back while the function waits.
+        // A working gateway registers while the function's connection is waiting.
         let waiting = call(&inside);
         let returning = async {
             tokio::time::sleep(GATEWAY_PAUSE * 3).await;

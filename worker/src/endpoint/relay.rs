@@ -12,17 +12,18 @@ use tokio::sync::Notify;
 /// The bytes buffered in the worker for each direction. The kernel's buffers hold more.
 const BUFFER_BYTES: usize = 8 << 10;
 
-/// The time after which a silent connection is closed. A gateway closes idle connections much
-/// sooner, so this is for gateways that vanished. A gateway is silent while a function that it
-/// invokes runs, which takes up to 30 minutes plus the wait for a sandbox.
+/// The time after which a connection without traffic is closed. It matters only if a gateway has
+/// vanished, because a live gateway closes idle connections much sooner. The limit must be long,
+/// because a gateway sends nothing while it runs an invocation: up to 30 minutes, plus the wait for
+/// a sandbox.
 const IDLE_LIMIT: Duration = Duration::from_secs(TIMEOUT_MAX_S as u64 + 100);
 
-/// How long a side may accept no bytes. It equals the gateway's timeout for its clients. A frozen
-/// sandbox accepts none.
+/// The timeout for a write to the sandbox or the gateway that makes no progress, for example
+/// because the sandbox is frozen. It equals the gateway's timeout for its clients.
 const STALL_LIMIT: Duration = Duration::from_secs(120);
 
-/// The time after which a silent connection is closed if one side has closed its direction. A
-/// frozen sandbox never closes the other direction.
+/// The idle timeout of a half-closed connection. It is needed because a frozen sandbox never closes
+/// its own direction.
 const HALF_CLOSED_LIMIT: Duration = Duration::from_secs(10);
 
 /// The progress of both directions together.

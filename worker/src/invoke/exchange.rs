@@ -35,12 +35,12 @@ use crate::pool::{Engine, give_back};
 /// function's document.
 const LEARNING_MAX: usize = 1_024;
 
-/// The time that a start waits for the document. The gateway treats the start as lost after a
-/// second, and retries.
+/// How long a request to start sandboxes waits for the function's catalog document. The limit is
+/// below one second, because the gateway then treats the request as lost and retries.
 const DOCUMENT_LIMIT: Duration = Duration::from_millis(900);
 
-/// An admitted invocation with an event that is still arriving. It has a permit and a sandbox, so
-/// their number limits these invocations.
+/// An admitted invocation whose event is still arriving in chunks. Each holds a permit and a
+/// sandbox, so the available permits and sandboxes bound the number of such invocations.
 #[derive(Debug)]
 struct PartialInvocation {
     invoke: pb::Invoke,
@@ -52,7 +52,7 @@ struct PartialInvocation {
     received: RequestCounter,
 }
 
-/// The reader of one stream.
+/// Reads and handles the frames of one gateway's stream.
 struct FrameReader {
     engine: Arc<Engine>,
     outbox: Arc<Outbox>,
@@ -128,7 +128,8 @@ impl FrameReader {
                 self.listed = endpoint.register_gateway(&hello.client_address, self.peer);
             }
             Some(Frame::HeartbeatAnswer(response)) => self.terms.on_response(&response),
-            // This frame is from a newer gateway.
+            // A frame type that this worker does not know comes from a newer gateway, and is
+            // ignored.
             None => {}
         }
     }
@@ -234,7 +235,8 @@ impl FrameReader {
         }
         let window = (invoke.stream_window > 0)
             .then(|| self.outbox.open_window(invoke.id, invoke.stream_window));
-        // This comes first, because the event and the permit are moved below.
+        // The invocation is marked as started first, because building the `Invocation` below moves
+        // the event and the permit.
         self.outbox.mark_started(invoke.id, permit.pool());
         let invocation = Invocation {
             span,
@@ -270,8 +272,8 @@ impl FrameReader {
     fn on_cancel(&mut self, id: u64) {
         self.abandon(id);
         if !self.outbox.cancel(id) {
-            // The cancellation arrived after the response was sent. The gateway gets a new load
-            // report.
+            // The cancellation arrived after the response was sent. The gateway ignores the sandbox
+            // state in that response, so trigger a new load report.
             self.engine.shared.changes.next();
         }
     }

@@ -6,14 +6,14 @@ use std::collections::HashMap;
 use hearth_core::ids::PoolKey;
 use hearth_proto::internal::v1 as pb;
 
-/// The state that the gateway knows.
+/// The state of this worker and its permit pools, as one gateway knows it.
 ///
-/// It is reset for a complete report, so that everything counts as new. It is also reset after a
-/// rejection, and when the gateway requests sandboxes. The gateway then changes its tables in ways
-/// that this module does not track.
+/// The view is reset before a complete load report, so that everything counts as changed. It is
+/// also reset when an invocation is rejected and when the gateway requests sandboxes, because the
+/// gateway then updates its own records in ways that this module does not track.
 #[derive(Debug, Default)]
 pub(super) struct GatewayView {
-    /// The last report, without its versions and pools.
+    /// The last load report sent to the gateway, without its lists of versions and pools.
     head: Option<pb::Load>,
     pools: HashMap<PoolKey, PoolView>,
 }
@@ -27,11 +27,11 @@ struct PoolView {
     reported: Option<IdlePoolState>,
 }
 
-/// A pool that has permits, none of them in use.
+/// The state of a permit pool that has permits, none of which is in use.
 ///
-/// A gateway that received this state returns to it by itself when its own invocations have
-/// completed. This is not true for any other state, because such a report does not include the
-/// invocations that were in transit.
+/// This state need not be reported twice, because a gateway that received it returns to it by
+/// itself once its own invocations have completed. Any other state must be reported again, because
+/// its report did not include the invocations that were in transit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct IdlePoolState {
     ceiling: u32,
@@ -72,7 +72,8 @@ impl GatewayView {
         let pool = self.pools.entry(key.clone()).or_default();
         let at_rest = IdlePoolState {
             ceiling: report.ceiling,
-            // A pool that was recreated counts from zero.
+            // The subtraction wraps, because a recreated pool counts its admitted invocations from
+            // zero again.
             others: report.admitted.wrapping_sub(pool.own),
         };
         let now = (report.in_flight == 0 && report.ceiling > 0).then_some(at_rest);

@@ -17,14 +17,14 @@ use crate::pool::changes::ChangeSet;
 use crate::pool::version::VersionPool;
 use crate::rules::pool::PoolCounts;
 
-/// The window in which changes are coalesced into one report. The value is Hearth-specific. It is
-/// long compared with a warm invocation, which needs no report. A newly started sandbox is reported
-/// immediately, because an invocation is waiting for it.
+/// The window in which load changes are coalesced into one report. The value is Hearth-specific. It
+/// is much longer than a warm invocation, which needs no report of its own. A newly started sandbox
+/// is reported without this delay, because an invocation is waiting for it.
 const COALESCE: Duration = Duration::from_millis(20);
 
-/// The interval between complete reports, plus extra time for each version and pool, up to a
-/// maximum. A complete report repairs everything that the gateway missed. The extra time keeps the
-/// cost very low for any number of versions and pools.
+/// The base interval between complete load reports, which repair any update that the gateway
+/// missed. Extra time is added for each version and pool, up to a maximum, so that reporting stays
+/// cheap however many there are.
 const COMPLETE_EVERY: Duration = Duration::from_secs(2);
 const COMPLETE_EACH: Duration = Duration::from_millis(4);
 const COMPLETE_MAX: Duration = Duration::from_secs(10);
@@ -36,7 +36,8 @@ const COMPLETE_IN_DOUBT: Duration = Duration::from_millis(200);
 pub(super) async fn report(engine: Arc<Engine>, outbox: Arc<Outbox>) {
     let mut changes = engine.shared.changes.reader();
     loop {
-        // If the gateway does not read, a report must not make the queue longer.
+        // Wait for room in the outbox, so that load reports do not pile up for a gateway that has
+        // stopped reading.
         outbox.wait_for_capacity().await;
         let mut is_in_doubt = false;
         outbox.take_missed_updates();
@@ -73,7 +74,8 @@ pub(super) async fn report_failed_starts(engine: &Engine, outbox: &Outbox) {
                 outbox.wait_for_capacity().await;
                 outbox.send_frame(Frame::StartRefused(rejected));
             }
-            // The gateway retries after a while, and gets the rejection then.
+            // Missed start rejections are ignored, because the gateway retries the start after a
+            // while and gets the rejection then.
             Err(RecvError::Lagged(_)) => {}
             Err(RecvError::Closed) => return,
         }

@@ -28,7 +28,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::pool::Engine;
 
-/// The gRPC service.
+/// The gRPC service through which gateways send invocations to this worker.
 #[derive(Debug)]
 pub(crate) struct InvocationService {
     engine: Arc<Engine>,

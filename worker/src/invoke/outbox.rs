@@ -1,5 +1,6 @@
-//! The queue of frames for one gateway's stream, in a fair order. A response of megabytes travels
-//! in chunks between the small frames. Other modules decide the content.
+//! The queue of outgoing frames for one gateway's stream. For fairness, a response of several
+//! megabytes is sent in chunks that are interleaved with the small frames. Other modules decide the
+//! content of the frames.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::pin::Pin;
@@ -38,7 +39,7 @@ const BYTES_MAX: usize = 128 << 20;
 /// The result of an invocation.
 #[derive(Debug, Default)]
 pub(crate) struct InvocationOutcome {
-    /// `Unhandled`, or empty.
+    /// The function error type: `Unhandled` if the invocation failed, otherwise empty.
     pub(crate) function_error: &'static str,
     /// The response or the error document.
     pub(crate) payload: Bytes,
@@ -50,45 +51,49 @@ pub(crate) struct InvocationOutcome {
     pub(crate) free: IdleReport,
 }
 
-/// The queue, with the waker of its reader.
+/// The queue of frames waiting to be sent to one gateway, with the waker of the task that sends
+/// them.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     state: Mutex<State>,
     reader: AtomicWaker,
     capacity_freed: Notify,
-    /// The signal that an invocation was started while no check for long invocations is scheduled.
+    /// Wakes the task that acknowledges long invocations. It is signalled when an invocation starts
+    /// while that task has no check scheduled.
     started: Notify,
     received: Mutex<RequestCounters>,
-    /// Whether the gateway may have missed state carried by a response.
+    /// Whether the gateway may have missed the sandbox state that was attached to a response.
     is_in_doubt: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct State {
     small: VecDeque<pb::WorkerFrame>,
-    /// The responses larger than a frame: the first frame, if it is not sent yet, and the rest.
+    /// The queued responses that are larger than one frame. Each entry is the invocation id, the
+    /// first frame (until it is sent) and the rest of the payload.
     big: VecDeque<(u64, Option<pb::WorkerFrame>, Bytes)>,
-    /// The parts of streamed responses; each stream's end frame follows its parts. Many streams
-    /// fill their windows faster than the network sends them. If queued ahead of heartbeats and
-    /// small responses, they would stall the worker.
+    /// The parts of streamed responses; each stream's end frame follows its parts. They have a
+    /// queue of their own, because many streams can fill their flow-control windows faster than the
+    /// network sends. In a shared queue they would delay heartbeats and small responses, and so
+    /// stall the worker.
     parts: VecDeque<pb::WorkerFrame>,
     bytes: usize,
     /// The invocations for which the gateway still expects a response.
     wanted: HashSet<u64>,
     /// The flow-control windows of the invocations with a streamed response.
     windows: HashMap<u64, Arc<SendWindow>>,
-    /// The invocations that were started and not acknowledged.
+    /// The started invocations that the worker has not yet acknowledged to the gateway.
     open: UnackedInvocations,
     /// The state that the gateway knows from sent and queued frames.
     known: GatewayView,
-    /// The number of the queue that was served last, so that every queue gets its turn.
+    /// The index of the frame queue that was served last. The queues are served round-robin.
     turn: u8,
     closed: bool,
 }
 
 /// A response that the gateway no longer expects.
 struct RemovedResponse {
-    /// Whether parts of it were sent.
+    /// Whether parts of the response were already streamed to the gateway.
     is_streamed: bool,
 }
 
@@ -184,7 +189,7 @@ impl Outbox {
         window
     }
 
-    /// Allows more bytes of a streamed response.
+    /// Adds `bytes` of credit to the flow-control window of a streamed response.
     pub(crate) fn credit(&self, id: u64, bytes: u32) {
         if let Some(window) = self.state().windows.get(&id) {
             window.add(bytes);
@@ -208,8 +213,8 @@ impl Outbox {
         self.reader.wake();
     }
 
-    /// Cancels an invocation, because its caller has disconnected. Returns whether the response was
-    /// not sent yet. If it was sent, the gateway ignores the state it carries.
+    /// Cancels an invocation whose caller has disconnected. Returns false if the response was
+    /// already sent. In that case the gateway ignores the sandbox state attached to the response.
     pub(crate) fn cancel(&self, id: u64) -> bool {
         let was_wanted = self.state().remove_expected(id).is_some();
         if !was_wanted {
@@ -223,8 +228,9 @@ impl Outbox {
         self.is_in_doubt.swap(false, Ordering::AcqRel)
     }
 
-    /// Counts an invocation request of a version. `is_known` says which versions can still be
-    /// invoked. The counts of other versions are dropped.
+    /// Counts one invocation request for a function version, and returns that version's counter. If
+    /// there are too many counters, drops those of the versions that can no longer be invoked
+    /// according to `is_known`.
     pub(crate) fn on_received(
         &self,
         key: &VersionKey,
@@ -260,10 +266,11 @@ impl Outbox {
         let (mut rest, free) = (outcome.payload, outcome.free);
         let mut received = free.received;
         if unwanted.is_streamed {
-            // The end frame must not overtake the parts, so it is a single frame. A longer error is
-            // truncated.
+            // The end of a streamed response must fit in a single frame, so that it cannot overtake
+            // the parts. An error payload that is longer than a frame is truncated.
             rest.truncate(FRAME_BYTES);
-            // Reports may overtake this frame. The oldest count, zero, undoes none of them.
+            // Newer load reports may overtake this frame. A request count of zero marks the frame's
+            // sandbox state as the oldest, so that it overwrites none of them.
             received = 0;
         }
         let payload = rest.split_to(rest.len().min(FRAME_BYTES));
@@ -285,8 +292,9 @@ impl Outbox {
             state.small.push_back(head);
         } else {
             free.mark_sent_late();
-            // The closing frame may overtake this response. It says that invocations without an
-            // acknowledgement were not started.
+            // Acknowledge the invocation now, because the stream's closing frame may overtake this
+            // response. After that frame, the gateway treats unacknowledged invocations as never
+            // started.
             if state.open.take(id) {
                 state.send_acks(vec![id]);
             }
@@ -313,14 +321,15 @@ impl Outbox {
             received: free.received,
         };
         free.mark_sent();
-        // After a rejection the gateway may treat the pool as full, until it gets a new report.
+        // After a rejection the gateway may treat the pool as full until it gets a new report.
+        // Reset the known state, so that the next report is not skipped as unchanged.
         state.known = GatewayView::default();
         state.small.push_back(frame(Frame::Refused(rejected)));
         drop(state);
         self.reader.wake();
     }
 
-    /// Sends a frame that is not a response. Callers limit its frequency.
+    /// Sends a frame that is not a response. The caller must limit how often it sends such frames.
     pub(crate) fn send_frame(&self, what: Frame) {
         let mut state = self.state();
         if !state.closed {
@@ -330,8 +339,8 @@ impl Outbox {
         self.reader.wake();
     }
 
-    /// Resets the known state, because the gateway has requested sandboxes. The gateway assumes
-    /// less capacity until it gets a new report.
+    /// Resets the record of what the gateway knows, because a gateway that has requested sandboxes
+    /// assumes less capacity until it gets a new load report.
     pub(super) fn on_start_requested(&self) {
         self.state().known = GatewayView::default();
     }
@@ -399,7 +408,8 @@ impl Outbox {
         }
     }
 
-    /// Acknowledges long invocations, for as long as the stream lives.
+    /// Periodically tells the gateway which long-running invocations have started. Runs for as long
+    /// as the stream lives.
     pub(super) async fn ack_long_invocations(&self) {
         loop {
             self.started.notified().await;
@@ -428,8 +438,8 @@ impl Outbox {
         is_watched
     }
 
-    /// Sends the closing frame. The worker reads nothing after it. The gateway reassigns all
-    /// invocations that were not acknowledged before it to other workers.
+    /// Sends the stream's closing frame, after which the worker reads no more frames. When the
+    /// gateway receives it, the gateway reassigns all unacknowledged invocations to other workers.
     pub(super) fn send_closing(&self) {
         let mut state = self.state();
         if !state.closed {
@@ -443,7 +453,9 @@ impl Outbox {
         self.close();
     }
 
-    /// Whether the gateway reads the small frames. Parts and large responses do not block them.
+    /// Whether the gateway keeps up with reading, which means that the queue of small frames is not
+    /// full. Streamed parts and large responses do not count, because they do not block small
+    /// frames.
     pub(crate) fn is_read(&self) -> bool {
         self.state().small.len() < FRAMES_MAX
     }
@@ -483,7 +495,7 @@ impl Outbox {
         );
         state.bytes = 0;
         drop(state);
-        // This may be megabytes, so it is not dropped under the lock.
+        // The unsent frames may total megabytes, so they are freed outside the lock.
         drop(unread);
     }
 
@@ -627,8 +639,8 @@ mod tests {
         assert_eq!(drain(&mut stream), []);
     }
 
-    /// Without a heartbeat in time, the gateway's lease expires, and the worker starts nothing
-    /// more.
+    /// Streamed parts must not delay heartbeats. Otherwise the gateway's lease would expire, and
+    /// the worker would start no more invocations.
     #[test]
     fn waiting_parts_of_streams_do_not_delay_other_frames() {
         let outbox = Arc::new(Outbox::default());

@@ -9,8 +9,9 @@ use tokio::sync::Notify;
 
 use super::outbox::Outbox;
 
-/// The maximum number of in-flight bytes of one response, even if the gateway requests more. The
-/// limit is Hearth-specific: the bytes are in the worker's memory.
+/// The maximum number of in-flight bytes of one streamed response, even if the gateway requests a
+/// larger window. The limit is Hearth-specific, and exists because these bytes occupy the worker's
+/// memory.
 const WINDOW_MAX_BYTES: usize = 4 << 20;
 
 /// The flow-control window of one response: the bytes that may be sent.

@@ -1,5 +1,5 @@
-//! The state of a version's sandboxes that one gateway knows: the last report, with the changes
-//! that the gateway makes by itself. Known state is not sent again.
+//! Tracks what one gateway believes about a version's sandboxes: the last report, plus the updates
+//! that the gateway applies by itself. State that the gateway already knows is not sent again.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,8 @@ use hearth_core::ids::VersionKey;
 
 use crate::rules::pool::PoolCounts;
 
-/// The number of versions counted on one stream before the counts of unknown versions are dropped.
+/// The number of per-version request counters on one stream above which the counters of versions
+/// that can no longer be invoked are dropped.
 pub(super) const COUNTED_MAX: usize = 4_096;
 
 /// The free sandboxes of a version, as reported to one gateway.
@@ -20,7 +21,7 @@ pub(crate) struct IdleReport {
     /// The number of this gateway's invocation requests for the version, read before the free
     /// sandboxes were counted.
     pub(crate) received: u64,
-    /// The counter in which to record the value once it is sent.
+    /// The version's request counter, which remembers this report once it has been sent.
     pub(super) of: Option<RequestCounter>,
 }
 
@@ -35,7 +36,7 @@ struct RequestCounterInner {
     reported: Mutex<Option<ReportedState>>,
 }
 
-/// The state that the gateway assumes.
+/// The state of a version's sandboxes, as the gateway believes it to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ReportedState {
     /// The counts of sandboxes. `idle` includes those with a failed init phase.
@@ -61,10 +62,11 @@ impl RequestCounter {
         self.0.received.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Counts the free sandboxes. The request count is read first.
+    /// Counts the free sandboxes, after first reading the request count.
     ///
-    /// A request that arrives in between is counted twice, as in transit and as running. The next
-    /// report corrects this. The other order would promise its sandbox twice.
+    /// A request that arrives between the two reads is counted twice, as in transit and as running,
+    /// until the next report corrects this. With the opposite order, the gateway could assign that
+    /// request's sandbox a second time.
     pub(crate) fn count_idle(&self, idle: impl FnOnce() -> u32) -> IdleReport {
         let received = self.count();
         IdleReport {
@@ -89,7 +91,8 @@ impl RequestCounter {
             return false;
         }
         let mut known = report;
-        // The gateway has already applied newer state.
+        // If a response already gave the gateway a newer idle count, the gateway keeps that count,
+        // so keep it here too.
         if let Some(newer) = reported.filter(|reported| reported.received > report.received) {
             (known.received, known.counts.idle) = (newer.received, newer.counts.idle);
         }
@@ -105,7 +108,8 @@ impl RequestCounter {
 }
 
 impl IdleReport {
-    /// Records that this state is being sent in one frame, with a response or a rejection.
+    /// Records that the gateway will know this idle count, because it is sent in a single frame
+    /// with a response or a rejection.
     pub(super) fn mark_sent(&self) {
         let Some(received) = &self.of else {
             return;
@@ -118,8 +122,8 @@ impl IdleReport {
         }
     }
 
-    /// Records that this state is sent in several frames, or after a stream. It is not known when
-    /// the gateway reads the last frame.
+    /// Forgets what the gateway knows, because this idle count travels in a multi-frame response or
+    /// after a streamed one. The worker cannot tell when the gateway reads the last frame.
     pub(super) fn mark_sent_late(&self) {
         if let Some(received) = &self.of {
             received.forget();
@@ -131,11 +135,11 @@ impl IdleReport {
 #[derive(Debug, Default)]
 pub(super) struct RequestCounters {
     by_version: HashMap<VersionKey, RequestCounter>,
-    /// The highest value of all dropped counters. New counters start here, because the values for a
-    /// gateway never decrease.
+    /// The highest value of all dropped counters. New counters start at this value, because a
+    /// request count sent to a gateway must never decrease.
     floor: u64,
-    /// The number of counters after the last removal. The next removal comes when there are twice
-    /// as many.
+    /// The number of counters that remained after the last cleanup. The next cleanup runs when
+    /// there are twice as many.
     left: usize,
 }
 

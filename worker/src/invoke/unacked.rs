@@ -2,19 +2,20 @@
 //! gateway that its invocation was started. So only long invocations are acknowledged with a frame
 //! of their own.
 
-/// The invocations in start order. Some may have completed since. The caller says which of them are
-/// still running.
+/// The started invocations that are not yet acknowledged to the gateway, in start order. Some may
+/// have completed since, so callers pass a predicate that says which are still running.
 #[derive(Debug, Default)]
 pub(super) struct UnackedInvocations {
-    /// The invocations started before the last check.
+    /// The invocations started before the last check for long-running invocations.
     old: Vec<u64>,
-    /// The invocations started since.
+    /// The invocations started since the last check for long-running invocations.
     young: Vec<u64>,
     is_watched: bool,
 }
 
 impl UnackedInvocations {
-    /// Adds an invocation. Returns whether the checks must start, because none are scheduled.
+    /// Adds a started invocation. Returns true if the caller must start the periodic check for
+    /// long-running invocations, because none is scheduled.
     pub(super) fn add(&mut self, id: u64) -> bool {
         self.young.push(id);
         !std::mem::replace(&mut self.is_watched, true)
@@ -46,7 +47,7 @@ impl UnackedInvocations {
         all
     }
 
-    /// Whether another check is necessary.
+    /// Whether another check for long-running invocations is necessary.
     pub(super) fn needs_check(&self) -> bool {
         self.is_watched
     }

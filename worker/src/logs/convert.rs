@@ -34,7 +34,7 @@ pub(super) fn new_event(event: &pb::NewLogEvent) -> NewEvent<'_> {
     }
 }
 
-/// Returns the groups of a tail.
+/// Parses and validates the log group names of a tail request.
 pub(super) fn groups(names: &[String]) -> Result<Vec<GroupName>, Status> {
     if names.is_empty() || names.len() > TAIL_GROUPS_MAX {
         let why = format!("there must be 1 to {TAIL_GROUPS_MAX}");
@@ -68,7 +68,8 @@ pub(super) fn streams(sent: Option<&pb::LogStreams>) -> Result<StreamSelection, 
     }
 }
 
-/// Returns a position, or `none` if the field is empty.
+/// Parses the position of a log event from a protobuf field. Returns the argument `none` if the
+/// field is empty.
 fn position(
     field: &'static str,
     bytes: &[u8],
@@ -89,7 +90,8 @@ fn bounds(request: &pb::ReadLogEventsRequest) -> Result<Range<EventPosition>, St
     Ok(from..to.max(from))
 }
 
-/// Returns the query for a read. Without an event limit it covers all events.
+/// Converts a request to read log events into a query for the log store. If the request has no
+/// event limit, the query covers all events.
 pub(super) fn query(request: &pb::ReadLogEventsRequest) -> Result<ReadQuery, Status> {
     let max = usize::try_from(request.max_events).unwrap_or(usize::MAX);
     Ok(ReadQuery {
@@ -135,15 +137,16 @@ pub(super) fn group_key((account, group): &(AccountId, GroupName)) -> pb::LogGro
     }
 }
 
-/// Returns the controllers' rule for a group, or `None` if it cannot be parsed.
+/// Parses the controllers' retention and deletion rule for a log group. Returns `None` if it is
+/// malformed.
 pub(super) fn rule(sent: &pb::LogGroupRule) -> Option<(AccountId, LogGroupRule)> {
     let key = sent.key.as_ref()?;
     let rule = LogGroupRule {
         name: key.name.parse().ok()?,
         retention: match sent.retention_days {
             0 => None,
-            // An invalid number of days would delete events too early or too late. The events are
-            // retained, as if there were no rule.
+            // An invalid retention period is ignored and the events are kept, because applying it
+            // would delete them too early or too late.
             days => RetentionDays::try_from(days).ok(),
         },
         deleted: (sent.deleted_ms > 0).then_some(UnixMs(sent.deleted_ms)),

@@ -13,7 +13,8 @@ use super::lines::{LINE_MAX_BYTES, split_position};
 
 const BEGIN: [u8; 3] = [0xa5, 0x5a, 0];
 const HEADER_BYTES: usize = 16;
-/// The valid values of a type's last byte, which encodes the format and the level.
+/// The valid values of the last byte of a log record's type field. This byte encodes the log format
+/// and the level.
 const KINDS: std::ops::Range<u8> = 1..0x20;
 
 /// A decoded piece of output.
@@ -27,13 +28,14 @@ pub(crate) enum OutputChunk<'a> {
     Piece(&'a [u8]),
 }
 
-/// The state of incomplete records in an output stream.
+/// Separates length-prefixed log records from printed text in one output stream. It buffers a
+/// record until it is complete.
 #[derive(Debug, Default)]
 pub(crate) struct FrameDecoder {
-    /// The bytes that may be a header.
+    /// The buffered bytes that may turn out to be a record header.
     header: Vec<u8>,
     message: Vec<u8>,
-    /// The number of bytes that the message still lacks.
+    /// The number of bytes of the current record's message that have not arrived yet.
     missing: usize,
     /// Whether the message was too long. Its remaining bytes are then emitted as fragments.
     is_cut: bool,
@@ -51,7 +53,7 @@ impl FrameDecoder {
                 if !printed.is_empty() {
                     found(OutputChunk::Printed(printed));
                 }
-                // The first byte may be the start of a header.
+                // The first remaining byte may be the start of a record header, so it is buffered.
                 self.header.extend(rest.first());
                 bytes = rest.get(1..).unwrap_or_default();
             } else {
@@ -117,7 +119,8 @@ impl FrameDecoder {
         if self.header[..started] != BEGIN[..started] || !is_kind {
             let printed = std::mem::take(&mut self.header);
             found(OutputChunk::Printed(&printed[..1]));
-            // Another header may begin within these bytes.
+            // The buffered bytes were not a header. All but the first are scanned again, because a
+            // real header may begin among them.
             self.push(&printed[1..], found);
         } else if self.header.len() == HEADER_BYTES {
             let length = [4, 5, 6, 7].map(|at| self.header[at]);

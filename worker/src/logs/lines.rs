@@ -56,7 +56,7 @@ pub(super) fn split_position(line: &[u8]) -> usize {
         .rev()
         .find(begins);
     match last {
-        // The last character is complete.
+        // The last UTF-8 character is complete, so the line can be split at its end.
         Some(at) if std::str::from_utf8(&line[at..]).is_ok() => line.len(),
         Some(at) if at > 0 => at,
         Some(_) | None => line.len(),
@@ -113,7 +113,7 @@ mod tests {
         let mut are_cut = Vec::new();
         let mut note = |_: &[u8], is_cut: bool| are_cut.push(is_cut);
         lines.push(b"a\n", &mut note);
-        // The line terminator arrives alone.
+        // The terminator of the long line arrives in a later chunk than the line's text.
         lines.push(long.as_bytes(), &mut note);
         lines.push(b"\nb\n", &mut note);
         lines.push(format!("{long}rest").as_bytes(), &mut note);

@@ -40,12 +40,13 @@ use crate::telemetry::TelemetryHub;
 /// The size of one read of a function's output in bytes, which is a pipe's capacity.
 const READ_BYTES: usize = 64 * 1024;
 
-/// The maximum number of pending drain requests. One invocation runs at a time.
+/// The maximum number of pending requests to drain the output pipe. A small number is enough,
+/// because a sandbox runs one invocation at a time.
 const DRAINS: usize = 4;
 
-/// The maximum number of bytes that a drain reads. This is the most that a pipe holds for an
-/// unprivileged process (`/proc/sys/fs/pipe-max-size`). So all output from before the drain gets
-/// into the log.
+/// The maximum number of bytes that one drain of the output pipe reads. This is the largest pipe
+/// capacity of an unprivileged process (`/proc/sys/fs/pipe-max-size`), so all output written before
+/// the drain gets into the log.
 const DRAIN_BYTES: usize = 1 << 20;
 
 /// The output of all sandboxes of one version, written to the worker's own log if that is enabled.
@@ -68,23 +69,24 @@ impl VersionLog {
     }
 }
 
-/// The next observation of the output reader.
+/// The reason why the task that reads a sandbox's output woke up.
 #[derive(Debug)]
 enum ReaderEvent {
     Output,
-    /// There is nothing to read, and a drain request waits for that.
+    /// The output pipe is empty, so the pending drain request can complete.
     Drained,
-    /// There is nothing to read, and the store does not have all output yet.
+    /// The output pipe is empty, and some output still has to be sent to the log store.
     Quiet,
     End,
 }
 
-/// A request that waits until there is nothing to read.
+/// A request that completes once the sandbox's output pipe has been read until it is empty.
 #[derive(Debug)]
 enum DrainRequest {
-    /// A caller to notify.
+    /// A caller waits for the drain, and is notified through this channel.
     Notify(oneshot::Sender<()>),
-    /// The last lines of an invocation, in the sink.
+    /// No caller waits, but the log sink holds back an invocation's last lines until the drain
+    /// completes.
     Lines,
 }
 
@@ -119,7 +121,8 @@ pub(crate) struct SandboxLog {
     tail: Mutex<LogTail>,
     drains: mpsc::Sender<DrainRequest>,
     requests: Mutex<Option<mpsc::Receiver<DrainRequest>>>,
-    /// The telemetry of the sandbox's extensions, if it has any.
+    /// The hub that passes telemetry to the sandbox's extensions. It is unset if there are no
+    /// extensions.
     hub: OnceLock<TelemetryHub>,
 }
 
@@ -207,8 +210,8 @@ impl SandboxLog {
         if let Some(hub) = self.hub() {
             hub.emit_record(EventCategory::Function, &line);
         }
-        // CloudWatch Logs shows a record as it was written, and errors have no line feed at the
-        // end.
+        // The record is stored without adding a line feed, because CloudWatch Logs shows records as
+        // written. Error records, for example, have no line feed at the end.
         if self.sink.push_record(message, is_cut) {
             self.sink.flush();
         }
@@ -237,8 +240,8 @@ impl SandboxLog {
         self.version.push(bytes);
     }
 
-    /// Writes a platform message. In a JSON log this is the record, if its level is enabled. In a
-    /// text log it is the line, if there is one.
+    /// Writes a platform message. A JSON log gets `record`, if the record's level is enabled. A
+    /// text log gets the result of `line`, if there is one.
     pub(crate) fn write_platform(
         &self,
         when: LinePosition,
@@ -267,8 +270,8 @@ impl SandboxLog {
         }
     }
 
-    /// Writes the start of an init phase. In a text log this line is not in the tail, because the
-    /// tail has only the lines of an invocation.
+    /// Logs the start of an init phase. With the text log format, the line is left out of the log
+    /// tail, because the tail contains only the lines of an invocation.
     pub(crate) fn write_init_start(&self, record: &Record<'_>, runtime: Option<&RuntimeVersion>) {
         match (self.logging.format, runtime) {
             (LogFormat::Text, Some(runtime)) => {
@@ -282,7 +285,7 @@ impl SandboxLog {
         }
     }
 
-    /// Writes the start of an invocation.
+    /// Logs the start of an invocation.
     pub(crate) fn write_start(&self, request_id: &str, version: &str, trace_id: &str) {
         let record = Record::Start {
             request_id,
@@ -294,8 +297,8 @@ impl SandboxLog {
         });
     }
 
-    /// Records that an invocation has completed. Its last lines come before the call to
-    /// [`Self::finish_end_lines`].
+    /// Records that an invocation has completed. The caller must then write its last log lines, and
+    /// call [`Self::finish_end_lines`].
     pub(crate) fn begin_end_lines(&self) {
         self.sink.begin_end_lines();
     }
@@ -334,7 +337,7 @@ impl SandboxLog {
         };
     }
 
-    /// Returns the tail so far. A new one begins.
+    /// Returns the log tail collected so far, and starts a new one.
     pub(crate) fn take_tail(&self) -> Vec<u8> {
         std::mem::take(&mut *self.tail()).into_bytes()
     }
@@ -362,10 +365,11 @@ impl SandboxLog {
         let reading = ReadGuard(&self.sink);
         let mut frames = FrameDecoder::default();
         let mut buffer = vec![0; READ_BYTES];
-        // The waiting drain, and the number of bytes that may still be read before it completes. A
-        // function that never stops printing must not delay the completion of its own invocation.
+        // The pending drain request, and the number of bytes that may still be read before it
+        // completes. The byte limit exists so that a function that never stops printing cannot
+        // delay the completion of its own invocation.
         let mut draining: Option<(DrainRequest, usize)> = None;
-        // Whether the store lacks some of the output or of the platform's lines.
+        // Whether some function output or platform lines have not been sent to the log store yet.
         let mut is_behind = true;
         loop {
             let mut read = ReadBuf::new(&mut buffer);
@@ -529,7 +533,8 @@ mod tests {
         [&[0xa5, 0x5a, 0, 0x0f], &length[..], &[7; 8], message].concat()
     }
 
-    /// A traceback has no line feed at its end. The tail of an invocation is line-based text.
+    /// A traceback record has no line feed at its end, and is stored without one. Only the
+    /// invocation's log tail gets a line feed, because the tail is line-based text.
     #[tokio::test]
     async fn a_record_is_an_event_as_it_was_written() {
         let mut f = fixture();
@@ -588,12 +593,12 @@ mod tests {
         let (mut function, output) = tokio::io::duplex(READ_BYTES);
         let log = &f.log;
         let invoked = async {
-            // The reader has started.
+            // After this drain, the output reader is known to be running.
             log.drain().await;
             log.write_platform_line(LinePosition::Now, "START 1\n");
             function.write_all(b"one\ntw").await.unwrap();
             log.begin_end_lines();
-            // The next invocation starts before the last lines of this one.
+            // Invocation 2 starts before the last lines of invocation 1 are written.
             log.write_platform_line(LinePosition::Now, "START 2\n");
             log.write_platform_line(LinePosition::AtEnd, "END 1\n");
             log.finish_end_lines();
@@ -662,7 +667,8 @@ mod tests {
         drop(function);
         reading.await.unwrap();
         assert_eq!(f.texts(), ["one\n", "last words"]);
-        // No task reads the output any more, so no line waits for that.
+        // The output reader has exited, so the last lines of an invocation are stored without
+        // waiting for it.
         end(&log, "1");
         assert_eq!(f.texts()[2..], ["END 1\n", "REPORT 1\n"]);
     }
@@ -674,7 +680,7 @@ mod tests {
         assert_eq!(f.texts(), ["a\n", "b"]);
     }
 
-    /// AWS has no event for blank lines.
+    /// CloudWatch Logs stores no event for a blank line.
     #[tokio::test]
     async fn blank_lines_are_no_events() {
         let mut f = fixture();
@@ -696,8 +702,8 @@ mod tests {
         );
     }
 
-    /// The machine starts with a clock that is hours ahead, and its sandboxes live on after the
-    /// correction.
+    /// The host boots with a clock that is hours ahead, and its sandboxes keep running after the
+    /// clock is corrected.
     #[test]
     fn a_stream_does_not_wait_for_a_clock_that_was_far_ahead() {
         const AHEAD_MS: u64 = 7_200_000;
@@ -801,7 +807,8 @@ mod tests {
         assert_eq!(f.texts(), wanted);
     }
 
-    /// No fragment of a split line is valid JSON, so no fragment shows that the line is an error.
+    /// The fragments of a split JSON line are not valid JSON, so the level filter cannot tell that
+    /// they belong to an error. It must keep them anyway.
     #[tokio::test]
     async fn a_log_with_a_level_has_errors_that_are_too_long_for_a_line() {
         let logging = LoggingConfig {

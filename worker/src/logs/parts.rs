@@ -1,9 +1,9 @@
-//! The events of a group, read in steps and sent in parts. The next part is read once the client
-//! has consumed the previous one.
+//! Reads the events of a log group in steps, and sends them to the client in parts. The next part
+//! is read once the client has consumed the previous one.
 //!
-//! For a page, a gateway reads from all workers at the same time, and reads each only as far as the
-//! others. So a reader takes a permit for one step only, and not for the whole page. Otherwise two
-//! pages could block each other, each with a permit that the other needs.
+//! To build one page of results, a gateway reads from all workers at the same time and at the same
+//! pace. A reader therefore holds a read permit for one step only, not for the whole page.
+//! Otherwise two page requests could deadlock, each holding a permit that the other needs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +17,11 @@ use tonic::Status;
 
 use super::convert;
 
-/// The number of permits for lists and for steps of readers.
+/// The maximum number of concurrent reads of the log store. A list request and a single step of an
+/// event reader each take one permit.
 pub(super) const READS_MAX: usize = 8;
-/// The maximum wait for a permit. A caller's own deadline may be sooner. All readers can do a step
-/// of [`PART_MS`] within this time.
+/// The maximum wait for a read permit. It is long enough for every reader to run one step of
+/// [`PART_MS`]. A caller's own deadline may expire sooner.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time after which a client that reads no part counts as disconnected.
 const TAKEN_WITHIN: Duration = Duration::from_secs(10);
@@ -29,11 +30,12 @@ const TAKEN_WITHIN: Duration = Duration::from_secs(10);
 /// message can be larger. Both are far below the 4 MB of a gRPC message.
 const PART_EVENTS: usize = 256;
 const PART_BYTES: usize = 256 * 1024;
-/// The size of the first part in bytes. Each part is twice as large as the previous one. A gateway
-/// holds a part from each worker, and needs little from most.
+/// The size of the first part in bytes. Each further part is twice as large as the previous one.
+/// Parts start small, because a gateway buffers one part from each worker and needs only a few
+/// events from most workers.
 const FIRST_PART_BYTES: usize = 16 * 1024;
-/// The time after which a part ends with the events found so far, even if there are none. A gateway
-/// then waits for each part, and not for the whole search.
+/// The time after which a part is sent with the events found so far, even if there are none. This
+/// way a gateway only has to wait for the next part, never for the whole search.
 const PART_MS: u64 = 500;
 
 pub(super) type PartSender<T> = mpsc::Sender<Result<T, Status>>;
@@ -115,7 +117,8 @@ pub(super) async fn read(
         };
         let clock = Arc::clone(&clock);
         let step = blocking::run(move || {
-            // The permit is released with this step, even if no client waits for it any more.
+            // The step owns the permit, so that the permit is held until the step ends, even if the
+            // client has stopped waiting.
             let _permit = permit;
             let due_ms = clock.monotonic_ms().saturating_add(PART_MS);
             let is_due = || clock.monotonic_ms() >= due_ms;
@@ -181,8 +184,8 @@ mod tests {
         (dir, events)
     }
 
-    /// There is one permit, and there are three readers. Some of them always have parts that wait
-    /// for their client.
+    /// Three readers share one permit. They all make progress only if a reader holds no permit
+    /// while its parts wait for its client.
     #[tokio::test]
     async fn a_reader_has_no_turn_while_its_parts_wait_to_be_taken() {
         let (_dir, events) = store_with_events(&[b'x'; 1_000], 1_000);
@@ -220,7 +223,8 @@ mod tests {
             let (part, has_more) = next_part(&mut events, PART_BYTES, || is_due);
             (part.events.len(), has_more)
         };
-        // First the segment is read, and then one event in each step.
+        // With the time limit already reached, the first step only reads the segment, and each
+        // later step returns one event.
         assert_eq!(next(true), (0, true));
         assert_eq!(next(true), (1, true));
         assert_eq!(next(false), (1, false));

@@ -1,6 +1,6 @@
 //! The controllers' rules for the log groups on this worker: retention, and which events are
-//! deleted. The worker queries any controller once a minute, and soon after a new group is created.
-//! The last rules apply until the next response.
+//! deleted. The worker fetches the rules from any controller once a minute, and soon after a new
+//! group is created. The last fetched rules apply until the next response arrives.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two requests for the rules of all groups.
 const REQUEST_INTERVAL_MS: u64 = 60_000;
 
-/// The backoff after the first failure. It doubles.
+/// The backoff after the first failed request. It doubles with each further failure.
 const RETRY_MS: u64 = 1_000;
 
 /// The maximum number of groups in one request, which is the controllers' limit.
@@ -33,7 +33,7 @@ const PART: usize = 1_000;
 /// The response timeout.
 const DEADLINE: Duration = Duration::from_secs(2);
 
-/// The time of the next request. The type is pure.
+/// Decides when to fetch the log group rules again. The type is pure.
 #[derive(Debug, Default)]
 struct RefreshSchedule {
     /// The number of groups that had been created at the last request.
@@ -96,7 +96,7 @@ fn on_result(
     let now_ms = clock.monotonic_ms();
     match request {
         Ok(()) => schedule.on_response(groups_started, now_ms),
-        // This controller has an older release that knows no rules.
+        // The controller runs an older release that has no log group rules.
         Err(status) if status.code() == Code::Unimplemented => {
             debug!("the controllers have no log groups");
             schedule.on_response(groups_started, now_ms);

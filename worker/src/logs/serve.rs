@@ -25,12 +25,12 @@ use super::parts::{PartSender, READS_MAX, permit, read, send_part, too_many_read
 use super::{convert, tail};
 use crate::pool::Engine;
 
-/// The maximum number of concurrent readers, enough for four gateways that read at their own limit.
-/// Each reader has one or two megabytes of events in memory between its steps, and 16 where clocks
-/// were set back. A reader above the limit is rejected and does not wait, because readers wait for
-/// each other.
+/// The maximum number of concurrent log readers, enough for four gateways that each read at their
+/// own limit. Between its steps a reader holds one or two megabytes of events in memory, or 16 if
+/// clocks were set back. A reader above the limit is rejected instead of queued, because readers
+/// wait for each other and could deadlock.
 const READERS: usize = 64;
-/// The maximum number of concurrent tails.
+/// The maximum number of concurrent requests that tail log groups.
 const TAILS: usize = 64;
 /// The maximum wait for output that sandboxes have not sent to the store yet.
 const SETTLED_WITHIN: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ const PART_NAMES: usize = 500;
 
 type PartStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// The gRPC service.
+/// The gRPC service through which gateways read the logs stored on this worker.
 #[derive(Debug)]
 pub(crate) struct LogService {
     engine: Arc<Engine>,
@@ -124,7 +124,8 @@ impl LogService {
         })
     }
 
-    /// Waits until all output of a group so far can be read, for one second at most.
+    /// Waits until all output that a log group's sandboxes have printed so far is readable in the
+    /// store, for one second at most.
     async fn settle(&self, store: &LogStore, account: &AccountId, group: &GroupName) {
         let pools = self.engine.all_pools();
         let of_account = pools.iter().filter(|pool| pool.key.account == *account);
@@ -137,8 +138,8 @@ impl LogService {
     }
 }
 
-/// Returns the streams with this name prefix, the newest first. A gateway uses only a limited
-/// number of them.
+/// Returns the log streams with this name prefix. They are sorted newest first, because a gateway
+/// uses only a limited number of them.
 fn newest_first(mut streams: Vec<StreamSummary>, prefix: &str) -> Vec<StreamSummary> {
     streams.retain(|stream| stream.name.as_str().starts_with(prefix));
     streams.sort_unstable_by_key(|stream| Reverse(stream.last_event_ms));
@@ -285,7 +286,8 @@ impl FunctionLogs for LogService {
             let _permit = permit;
             match received {
                 Some(received) => tail(received, sender).await,
-                // No events will come, but the stream does not end.
+                // No log events will ever arrive for this tail, but the stream stays open until the
+                // client closes it.
                 None => {
                     send_part(&sender, pb::LogTailPart::default()).await;
                     sender.closed().await;
@@ -332,7 +334,8 @@ impl FunctionLogs for LogService {
         };
         let events: Vec<_> = request.events.iter().map(convert::new_event).collect();
         let accepted = store.append(&account, &group, &stream, &events).accepted;
-        // Clients may write metrics to their log, as functions do.
+        // Extract embedded metrics from the accepted events, because API clients may write metrics
+        // to their logs just as functions do.
         let kept = request.events.iter().take(accepted);
         let measured = self.engine.measured();
         kept.for_each(|event| measured.add_embedded(&account, &event.message));
@@ -350,7 +353,8 @@ impl FunctionLogs for LogService {
         let account = convert::account(&request.account)?;
         let group = convert::group("name", &request.name)?;
         if let Some(store) = self.engine.logs.store() {
-            // This writes all output so far, so that it gets a time from this worker's clock.
+            // Flush all pending output first, so that it has a timestamp from this worker's clock
+            // before the deletion time is chosen.
             self.settle(store, &account, &group).await;
             let now_ms = self.engine.node_env.clock.unix_ms();
             store.delete_written(&account, &group, request.deleted_ms.max(now_ms));

@@ -1,11 +1,12 @@
-//! The queue between one sandbox and the log store. It has the sandbox's output and the platform's
-//! lines, in order. The store gets them only from [`LogSink::flush`], which does not delay a
-//! response. Until then only the sandbox uses the lock. A quiet invocation sends its three lines
-//! together, when it has completed.
+//! The queue between one sandbox and the log store. It holds the sandbox's output and the
+//! platform's lines, in order. They reach the store only through [`LogSink::flush`], which does not
+//! delay a response. Until then no other sandbox contends for the lock. An invocation that prints
+//! nothing sends its three platform lines together, when it has completed.
 //!
-//! The last lines of an invocation come after its output. Another task reads the output, and no
-//! caller waits for that. So the lines wait in the sink until the pipe was read. If a function
-//! prints for its next invocation within that time, this output comes before the lines.
+//! The last platform lines of an invocation must come after its output. A separate task reads the
+//! output pipe, and no caller waits for it, so the sink holds these lines back until the pipe has
+//! been read. If the function already prints for its next invocation during that time, that output
+//! comes before the held lines.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -19,32 +20,34 @@ use crate::cloudwatch::SandboxCounters;
 use crate::cloudwatch::usage::UsageMeter;
 use crate::rules::telemetry::subscription::EventCategory;
 
-/// The number of bytes at which to flush. A sink holds this many, one read, and an unfinished line
-/// of each output.
+/// The number of buffered bytes at which the sink is flushed to the log store. A sink holds at most
+/// this many bytes, plus one pipe read and one unfinished line for each output.
 const FLUSH_BYTES: usize = 64 * 1024;
 
-/// The buffer capacity for the lines of an invocation that prints nothing. They then need one
-/// allocation.
+/// The initial buffer capacity. It is enough for the platform lines of an invocation that prints
+/// nothing, so that they need only one allocation.
 const QUIET_BYTES: usize = 512;
 
 /// The maximum number of deferred platform lines. Further lines are not deferred. An invocation has
 /// at most four.
 const LATER_MAX: usize = 32;
 
-/// The largest backward clock jump that is corrected. A clock that was set back by more was wrong
-/// before. All waiting lines would otherwise get that wrong time.
+/// The largest backward clock jump during which a log stream keeps its last timestamp, so that
+/// events stay in order. After a larger jump the earlier time is assumed to have been wrong.
+/// Keeping it would give all waiting lines that wrong time.
 const SET_BACK_MS: u64 = 300_000;
 
 /// The position of a platform line in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LinePosition {
-    /// After the lines written so far and the output read so far.
+    /// The line goes after the platform lines written so far and the output read so far.
     Now,
-    /// After all output printed so far, too. This is for the last lines of an invocation.
+    /// The line goes after all output printed so far, including output that is still in the pipe.
+    /// This is for the last lines of an invocation.
     AtEnd,
 }
 
-/// The destination of the events.
+/// The account, log group and log stream to which a sandbox's events are written.
 #[derive(Clone, Debug)]
 pub(crate) struct LogDestination {
     pub(crate) account: AccountId,
@@ -59,8 +62,8 @@ struct PendingEvents {
     events: Vec<(u64, usize)>,
     function: LineSplitter,
     extension: LineSplitter,
-    /// The last lines of invocations, and all lines after them. They wait until the earlier output
-    /// was read.
+    /// The deferred platform lines: the last lines of invocations, and all platform lines after
+    /// them. They are held back until the earlier output has been read from the pipe.
     later: Vec<Vec<u8>>,
     /// The position in `later` for the next closing line of a completed invocation. `None` once all
     /// its closing lines are written.
@@ -105,9 +108,10 @@ impl PendingEvents {
         lines.end(add);
     }
 
-    /// Returns the lines of an output, and the function that accepts a complete line or a fragment
-    /// of a split one. A fragment does not show the line's level, so all fragments are kept.
-    /// Otherwise the longest errors would be missing.
+    /// Returns the line splitter for a category of output, and a callback that stores a complete
+    /// line or a fragment of a split one. The callback filters lines by log level. It keeps all
+    /// fragments, because a fragment does not show its level and the longest errors would otherwise
+    /// be lost.
     fn splitter_and_handler(
         &mut self,
         category: EventCategory,
@@ -218,7 +222,7 @@ impl LogSink {
     /// true if it is time to flush.
     pub(crate) fn push_record(&self, message: &[u8], is_cut: bool) -> bool {
         self.lock_pending().is_some_and(|mut pending| {
-            // The unfinished line before the record ends here.
+            // A record ends any unfinished printed line that precedes it.
             pending.end_line(EventCategory::Function);
             pending.splitter_and_handler(EventCategory::Function).1(message, is_cut);
             pending.text.len() >= FLUSH_BYTES
@@ -255,8 +259,8 @@ impl LogSink {
         }
     }
 
-    /// Records that the last lines of the invocation were written. Returns true if a reader must be
-    /// notified, because the lines wait for it.
+    /// Records that the last lines of the invocation were written. Returns true if the output
+    /// reader must be notified, because these lines are held back until it has drained the pipe.
     pub(crate) fn finish_end_lines(&self) -> bool {
         self.lock_pending().is_some_and(|mut pending| {
             pending.end_at = None;
@@ -288,7 +292,7 @@ impl LogSink {
         }
     }
 
-    /// Whether lines wait for the reader.
+    /// Whether any platform lines are held back until the output reader has drained the pipe.
     pub(crate) fn has_deferred_lines(&self) -> bool {
         self.lock_pending().is_some_and(|pending| pending.waits())
     }
@@ -310,7 +314,8 @@ impl LogSink {
                 std::mem::take(&mut pending.events),
             )
         };
-        // The usage behind a REPORT line is submitted before the line.
+        // Billable usage is submitted first, so that no REPORT line is stored before the usage that
+        // it reports.
         if let Some(meter) = &self.meter {
             meter.submit();
         }

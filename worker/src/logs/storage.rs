@@ -52,7 +52,8 @@ impl Logs {
         let options = options.store(node_id);
         let (store, writer) = LogStore::open(&dir, options, Arc::clone(&clock), random)?;
         if let Some(usage) = measured.usage.clone() {
-            // The usage behind a REPORT line is written to disk before the line.
+            // Billable usage is written to disk first, so that no REPORT line is on disk before the
+            // usage that it reports.
             store.before_writes(move || usage.write(Vec::new()));
         }
         let logs = Self {
@@ -117,8 +118,8 @@ impl Logs {
     }
 }
 
-/// Returns the destination of a sandbox's events. An invalid group is treated like a missing one,
-/// so that the function still runs.
+/// Returns the log group and stream for a sandbox's events. An invalid log group name is treated as
+/// if none were configured, so that the function still runs.
 fn destination(
     key: &VersionKey,
     logging: &LoggingConfig,

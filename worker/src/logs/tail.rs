@@ -15,7 +15,7 @@ use super::parts::{PartSender, permit, send_part};
 
 /// The maximum number of bytes of events in a part. A single message can be larger.
 const PART_BYTES: usize = 256 * 1024;
-/// The estimated size of an event in addition to its message, in bytes.
+/// The estimated per-event overhead in bytes, which is added to the length of the event's message.
 const EVENT_OVERHEAD_BYTES: usize = 128;
 
 /// Returns the last part of a response.
@@ -70,7 +70,8 @@ pub(super) async fn send(
             }
         };
         let step = blocking::run(move || {
-            // The permit is released with this step, even if no client waits for it any more.
+            // The step owns the permit, so that the permit is held until the step ends, even if the
+            // client has stopped waiting.
             let _permit = permit;
             let next = new_events.next();
             (new_events, next)

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::OptionsError;
 
-/// The minimum memory for the index. With less memory, a few thousand sandboxes that print
-/// concurrently would cause the deletion of each other's logs.
+/// The minimum memory for the log store's index. With less, a few thousand sandboxes that print
+/// concurrently would fill the index and so cause each other's logs to be deleted.
 const INDEX_LEAST: HumanSize = HumanSize::from_mib(8);
 
 /// The options for the logs of functions. The sample file describes them.
@@ -38,8 +38,8 @@ impl LogsOptions {
     /// Returns the options to open the store with.
     pub(crate) fn store(&self, node_id: u64) -> StoreOptions {
         StoreOptions {
-            // Node ids are small. If two nodes had larger ids, only their events from the same
-            // instant would look alike.
+            // Node ids normally fit in 32 bits. If two nodes had larger ids, the only effect would
+            // be that their events from the same instant could not be told apart.
             source: u32::try_from(node_id).unwrap_or(u32::MAX),
             max_bytes: self.max_size.0,
             index_bytes: self.max_index.0,

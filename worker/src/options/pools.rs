@@ -2,10 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The default share of the offered memory, in percent.
+/// The default memory for prepared sandboxes, as a percentage of the memory that the worker offers.
 const SHARE_PERCENT: u64 = 2;
 
-/// The cap on the default, in MB. The options may set more.
+/// The upper limit of the default memory for prepared sandboxes, in MB. An explicit option may
+/// exceed it.
 const MEMORY_MAX_MIB: u64 = 512;
 
 /// The options for the prepared pools. The sample file describes them.

@@ -20,8 +20,8 @@ pub(crate) struct ChangeTracker {
     count: AtomicU64,
     pub(super) versions: RecentChanges<VersionPool>,
     pub(super) gates: RecentChanges<PermitGate>,
-    /// Whether a reader waits for the notification. Under load no reader waits, and each change of
-    /// an invocation costs only a counter.
+    /// Whether a reader waits for the notification. Under load no reader waits, so a change costs
+    /// only a counter increment.
     armed: AtomicBool,
     signal: watch::Sender<()>,
     urgent: watch::Sender<()>,
@@ -43,8 +43,8 @@ impl Default for ChangeTracker {
 impl ChangeTracker {
     /// Counts a change that was just made and recorded, and notifies the readers that wait.
     pub(crate) fn next(&self) {
-        // This is sequentially consistent, as in `ChangeReader::changed`. Either this call sees
-        // that the reader waits, or the reader sees the new count.
+        // Sequentially consistent ordering, as in `ChangeReader::changed`, prevents a lost wakeup:
+        // either this call sees that the reader waits, or the reader sees the new count.
         self.count.fetch_add(1, Ordering::SeqCst);
         if self.armed.load(Ordering::SeqCst) && self.armed.swap(false, Ordering::SeqCst) {
             self.signal.send_replace(());
@@ -70,7 +70,8 @@ impl ChangeTracker {
     }
 }
 
-/// A reader that sends changes to a gateway.
+/// One gateway stream's cursor over the load changes, with which it finds those that it has not
+/// sent yet.
 #[derive(Debug)]
 pub(crate) struct ChangeReader {
     changes: Arc<ChangeTracker>,

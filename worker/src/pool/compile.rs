@@ -1,13 +1,14 @@
 //! Precompiles a function's sources before the function runs. The byte code is stored beside the
-//! sources, so that no cold start compiles.
+//! sources, so that no cold start has to compile.
 //!
-//! The compiler reads the tenants' sources, so it runs in its own sandbox: no network, read-only
-//! code, limits and a deadline. Its output is treated as hostile too. It may contain only files of
-//! a known form, beside existing sources and within the limits.
+//! The compiler reads untrusted sources, so it runs in its own sandbox: no network, read-only code,
+//! resource limits and a deadline. Its output is untrusted too. It may contain only files of a
+//! known form, beside existing sources and within the limits.
 //!
-//! One run sees one tree, and writes only to that tree. Other functions may share their trees with
-//! other accounts. A source can control its compiler's output, so this output must reach only
-//! functions that run that source. If any step fails, the function runs without byte code.
+//! One compiler run sees one directory tree (unpacked code or layers), and writes only to that
+//! tree. The reason is that trees may be shared between accounts, and a malicious source can
+//! control the compiler's output. That output must therefore reach only functions that run the same
+//! source. If any step fails, the function runs without byte code.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -28,13 +29,14 @@ use crate::runtimes::environment::pack_environment;
 use crate::sandbox::driver::{OutputStream, SandboxSpec};
 use crate::sandbox::private::SandboxNetwork;
 
-/// The time limit for a run. The largest packages have a few hundred megabytes.
+/// The time limit for one compiler run. It allows for the largest packages, which have a few
+/// hundred megabytes.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// The maximum total size of one run's files, in bytes.
+/// The maximum total size of the byte code files from one compiler run, in bytes.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// The maximum number of files in one run.
+/// The maximum number of byte code files from one compiler run.
 const FILES_MAX: usize = 20_000;
 
 /// The maximum length of a file's header line. The line has the file's length and path.
@@ -45,12 +47,12 @@ const CPU_MILLIS: u32 = 500;
 const PIDS_MAX: u32 = 8;
 const TMP_MIB: u32 = 512;
 
-/// The maximum number of queued trees. A tree that does not fit in the queue runs without byte
-/// code.
+/// The maximum number of code directories queued for compilation. A directory that does not fit in
+/// the queue runs without byte code.
 const WAITING_MAX: usize = 256;
 
-/// The maximum number of trees remembered as done. When the list is full, it is cleared as a whole,
-/// because a repeated run is cheap.
+/// The maximum number of code directories remembered as compiled. When the list is full, it is
+/// cleared as a whole, because a repeated compiler run is cheap.
 const DONE_MAX: usize = 8_192;
 
 /// The directory of byte code, and the extension of its files.
@@ -58,17 +60,18 @@ const CACHE_DIR: &str = "__pycache__";
 const CACHE_EXTENSION: &str = "pyc";
 const SOURCE_EXTENSION: &str = "py";
 
-/// The role of a tree in a function, which determines its path in the sandbox.
+/// Whether a directory tree holds a function's code or its layers. This determines its path in the
+/// sandbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum TreeRole {
     Code,
     Layers,
 }
 
-/// The key of a tree: a runtime, the tree's path and its role.
+/// Identifies a directory tree to compile, by runtime, path on the host and role.
 type TreeKey = (String, PathBuf, TreeRole);
 
-/// The trees to be compiled when there is no other work.
+/// The unpacked code and layer directories to compile when the worker has no other work.
 #[derive(Debug, Default)]
 pub(crate) struct CompileQueue {
     inner: Mutex<Inner>,
@@ -78,13 +81,14 @@ pub(crate) struct CompileQueue {
 struct Inner {
     /// The queued trees. The references are weak, because an evicted tree needs no byte code.
     waiting: BTreeMap<TreeKey, Weak<CodeDir>>,
-    /// The trees that are done. An entry is valid as long as its tree lives, because a tree that is
-    /// recreated has no byte code.
+    /// The directory trees that are already compiled. An entry is valid only as long as its tree
+    /// exists, because a tree that is unpacked again has no byte code.
     done: BTreeMap<TreeKey, Weak<CodeDir>>,
 }
 
 impl CompileQueue {
-    /// Queues a package that, as far as is known, just arrived on this worker.
+    /// Queues a package's code and layers for compilation, unless they are known to be compiled
+    /// already.
     pub(crate) fn enqueue(&self, config: &FunctionConfig, package: &Package) {
         let (Some(runtime), Package::Archive { code, layers }) = (&config.runtime, package) else {
             return;
@@ -122,8 +126,8 @@ impl CompileQueue {
         Some((key, tree))
     }
 
-    /// Handles a failure. Errors of the kind `Other` may be temporary, so the tree is compiled when
-    /// it is queued again.
+    /// Handles a failed compiler run. Errors of the kind `Other` may be temporary, so the tree is
+    /// no longer marked as done, and is compiled when it is next queued.
     fn on_failed(&self, key: &TreeKey, error: &io::Error) {
         if error.kind() == io::ErrorKind::Other {
             let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
@@ -189,7 +193,8 @@ impl Engine {
             .await
             .map_err(io::Error::other)?;
         started.control.set_cpu(CPU_MILLIS, CPU_MILLIS)?;
-        // The output of a run that was cut short is still useful.
+        // The files are collected outside the timed future, because the output of a run that timed
+        // out is still useful.
         let mut files = Vec::new();
         let read = tokio::time::timeout(DEADLINE, read(started.output, &mut files)).await;
         started.control.kill();
@@ -203,7 +208,8 @@ impl Engine {
         match read {
             Ok(Ok(())) => Ok(written.files),
             Ok(Err(error)) => Err(error),
-            // The next run skips the existing files, so each run gets further.
+            // A timeout after some files were written is reported as temporary, because the next
+            // run skips existing files and so gets further.
             Err(late) if written.files > 0 => Err(io::Error::other(late)),
             Err(_) => Err(io::ErrorKind::TimedOut.into()),
         }
@@ -291,8 +297,8 @@ fn write_synced(
             ready.push((file, place, bytes.len() as u64));
         }
     }
-    // The files are synced before any is renamed into place. Python fails on byte code that a power
-    // loss has truncated.
+    // The files are synced before any is renamed into place, because Python fails on byte code that
+    // a power loss has truncated.
     sync_tree(making)?;
     let mut written = WriteStats::default();
     for (file, place, bytes) in ready {
@@ -404,7 +410,8 @@ mod tests {
         let archive = zip_of(&[("app.py", b"x = 1")]);
         let (_, version) = version("f", 1);
         let compiling = CompileQueue::default();
-        // The trees of the first store are dropped with it.
+        // Each iteration opens a new code store. Dropping the first store also drops its unpacked
+        // trees.
         for _ in 0..2 {
             let source = Arc::new(FakePackageSource::of(std::slice::from_ref(&archive)));
             let metrics = WorkerMetrics::new(&Metrics::new("worker"));
@@ -481,7 +488,7 @@ mod tests {
             "out/__pycache__/secret.cpython-311.pyc",
             "/__pycache__/app.cpython-311.pyc",
             "",
-            // These files belong to another tree than the compiled one.
+            // These paths are outside the tree that is being compiled.
             "/opt/__pycache__/app.cpython-312.pyc",
             "/etc/__pycache__/app.cpython-312.pyc",
         ] {

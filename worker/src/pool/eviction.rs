@@ -16,12 +16,12 @@ use crate::rules::pool::{EvictionCandidate, plan_eviction};
 /// The idle sandboxes that can be evicted for a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EvictionScope {
-    /// The sandboxes of other versions. The version's own would have served the waiting invocation.
-    /// Without this rule, a version that uses all memory would stop its sandboxes between two
-    /// invocations.
+    /// Only sandboxes of other versions are evicted, because an idle sandbox of the same version
+    /// could serve the waiting invocation itself. Without this rule, a version that uses all memory
+    /// would stop its own sandboxes between two invocations.
     OtherVersions,
-    /// The sandboxes of all versions. This is for a provisioned concurrency sandbox, for which the
-    /// version's other sandboxes do not count.
+    /// Sandboxes of all versions can be evicted. This is used to make room for a provisioned
+    /// concurrency sandbox, because the version's ordinary sandboxes cannot replace it.
     AllVersions,
 }
 
@@ -42,7 +42,8 @@ impl Engine {
             );
             self.shared.memory.reserve(needed)
         })?;
-        // Prepared sandboxes can use only the memory that is left over.
+        // Shrink the prepared pool, because prepared sandboxes may use only memory that no other
+        // sandbox has reserved.
         let now = MonotonicMs(self.node_env.clock.monotonic_ms());
         self.prepared_pool
             .shrink_to(self.shared.memory.free_mib(), now);
@@ -57,7 +58,8 @@ impl Engine {
         } else {
             EvictionScope::OtherVersions
         };
-        // Each sandbox has at least one megabyte, so this evicts one.
+        // Requesting one megabyte evicts exactly one sandbox, because each has at least that much
+        // memory.
         self.evict(&rejected.pool, giving_way, 0, 1);
     }
 

@@ -66,7 +66,8 @@ fn list(layers: &Path) -> io::Result<Vec<String>> {
         if let Ok(name) = entry.file_name().into_string() {
             names.push(name);
         }
-        // One name above the limit is enough to detect that it is exceeded.
+        // Stop at one name above the limit, which is enough to detect that there are too many
+        // extensions.
         if names.len() > EXTENSIONS_MAX {
             break;
         }
@@ -75,7 +76,7 @@ fn list(layers: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Returns the specification of the extensions for the driver.
+/// Returns the specification from which the sandbox driver starts the extensions.
 pub(super) fn extensions_spec(
     names: &[String],
     env: &[(String, String)],

@@ -38,7 +38,7 @@ struct EndLinesInput<'a> {
     status: EndStatus,
     /// The time in which the invocation waited only for its extensions.
     overhead_us: Option<u64>,
-    /// Whether the caller wants the lines.
+    /// Whether the caller requested the log tail, which includes these lines.
     is_wanted: bool,
 }
 
@@ -88,7 +88,7 @@ impl Sandbox {
     /// Rejects an invocation that was not started here. The gateway can send it to another sandbox.
     pub(super) fn reject(&self, invocation: Invocation, reason: Reason) {
         if reason == Reason::Fenced {
-            // The sandbox is still free.
+            // A fenced invocation never used its sandbox, so the sandbox is free again.
             self.pool.on_released(self.id);
         }
         self.metrics.in_flight.dec();
@@ -103,8 +103,9 @@ impl Sandbox {
         self.respond(current.invocation, resolved, duration_us, Vec::new());
     }
 
-    /// Finishes an invocation after its response. Its extensions are done, or never will be.
-    /// `status` is set if the final outcome differs from the runtime's response.
+    /// Completes an invocation whose runtime has already responded, once its extensions are done or
+    /// can no longer finish. `status` is set if the final outcome differs from the runtime's
+    /// response.
     pub(super) fn finish_post(&self, mut post: PostRuntimePhase, status: Option<EndStatus>) {
         let now = self.clock.monotonic_us();
         let overhead_us = now.saturating_sub(post.runtime_done_us.unwrap_or(now));

@@ -1,8 +1,9 @@
-//! The list of a worker's idle sandboxes that are to be frozen soon, with one timer.
+//! The list of a worker's idle sandboxes that are to be frozen soon. One timer serves the whole
+//! list.
 //!
-//! Each sandbox is frozen a fixed delay after it became idle, so the list is always in order. A
-//! sandbox that serves invocation after invocation stays on the list, and costs nothing between two
-//! checks. The freeze itself is in [`super::sandbox`].
+//! Each sandbox is frozen a fixed delay after it became idle, so the list is always sorted by time.
+//! A sandbox that serves invocation after invocation stays on the list, and costs nothing between
+//! two checks. The freeze itself is in [`super::sandbox`].
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -33,7 +34,7 @@ impl Freezer {
         self.list.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a sandbox that is to be checked at this time.
+    /// Schedules a check at `at_us` of whether the sandbox is still idle and must be frozen.
     pub(super) fn push(&self, at_us: u64, sandbox: WeakSandbox) {
         let mut list = self.list();
         list.push_back((at_us, sandbox));

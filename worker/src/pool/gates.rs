@@ -1,6 +1,6 @@
-//! The worker's share of every permit pool. Each pool has a gate with its own lock, and all gates
-//! depend on one session. The rules are in `hearth_core::permits`, and [`crate::session`] carries
-//! the messages.
+//! The worker's share of every permit pool. Each pool has a gate that hands out its permits under
+//! its own lock. All gates depend on the worker's one session with the leader. The rules are in
+//! `hearth_core::permits`, and [`crate::session`] carries the messages.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use crate::pool::changes::ChangeTracker;
 use crate::pool::recent::ChangePosition;
 
-/// All gates of this worker.
+/// The permit gates of this worker, one for each permit pool.
 #[derive(Debug)]
 pub(crate) struct PermitGates {
     worker: NodeId,
@@ -28,14 +28,15 @@ pub(crate) struct PermitGates {
     /// lock.
     view: RwLock<SessionView>,
     gates: RwLock<HashMap<PoolKey, Arc<PermitGate>>>,
-    /// The floor for [`PoolGate::new`].
+    /// The highest sequence number of all removed gates. It is passed as the floor to
+    /// [`PoolGate::new`].
     floor: AtomicU64,
     /// Notifies of each grant of provisioned concurrency.
     pub(crate) provisioned_granted: Notify,
     changes: Arc<ChangeTracker>,
 }
 
-/// The gate of one pool.
+/// Hands out this worker's share of one permit pool.
 #[derive(Debug)]
 pub(crate) struct PermitGate {
     pool: PoolKey,
@@ -52,7 +53,8 @@ impl PermitGate {
         self.rules.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records a change, under the lock that the change was made under.
+    /// Records that this gate changed, for the next load report. The unused parameter ensures that
+    /// the caller still holds the gate's lock.
     fn touch(&self, _rules: &PoolGate) {
         self.changes.gates.record(&self.named, &self.this);
         self.changes.next();
@@ -89,7 +91,8 @@ impl HeldPermit {
         &self.gate.pool
     }
 
-    /// Counts the invocation for the request rate, because it has a sandbox too.
+    /// Counts the invocation as admitted, for the request rate. Call this once the invocation has a
+    /// sandbox as well as this permit.
     pub(crate) fn on_admitted(&self) {
         self.gate.admitted.fetch_add(1, Ordering::Relaxed);
     }
@@ -108,7 +111,7 @@ impl Drop for HeldPermit {
 /// The reason why there is no permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AcquireError {
-    /// The share is fully in use.
+    /// All permits of this worker's share of the pool are in use.
     Full,
     /// The lease does not allow a permit, see [`AcquireResult::Fenced`].
     Fenced,
@@ -178,7 +181,8 @@ impl PermitGates {
 
     /// Acquires one permit of the pool. Never waits.
     pub(crate) fn try_acquire(&self, pool: &PoolKey) -> Result<HeldPermit, AcquireError> {
-        // The order is the view, then the clock, then the gate (see `hearth_core::permits`).
+        // The order matters: first read the session view, then the clock, then the gate (see
+        // `hearth_core::permits`).
         let view = *self.view.read().unwrap_or_else(PoisonError::into_inner);
         let now = self.now();
         let Some(gate) = self.find(pool) else {
@@ -222,7 +226,8 @@ impl PermitGates {
             .map(|permit| (permit, false))
     }
 
-    /// Returns the shares of provisioned concurrency, see [`PoolGate::last_ceiling`].
+    /// Returns the number of permits that this worker was granted in each provisioned concurrency
+    /// pool, see [`PoolGate::last_ceiling`].
     pub(crate) fn provisioned(&self) -> Vec<(PoolKey, u32)> {
         let view = self.current();
         let now = self.now();
@@ -274,7 +279,7 @@ impl PermitGates {
         responses.collect()
     }
 
-    /// Returns the renewal to send now.
+    /// Returns the lease renewal to send to the leader now.
     pub(crate) fn renewal(&self) -> Renewal {
         let view = self.current();
         let now = self.now();
@@ -290,7 +295,8 @@ impl PermitGates {
         let view = *self.view.read().unwrap_or_else(PoisonError::into_inner);
         let now = self.now();
         gates.retain(|_, gate| {
-            // The map is locked, so no other code can reach a gate that is only in the map.
+            // A gate with only one reference can be removed safely, because that reference is in
+            // the locked map, where no other code can reach it.
             let rules = gate.rules();
             let closed = rules.is_idle_and_closed(view, now) && Arc::strong_count(gate) == 1;
             if closed {
@@ -306,8 +312,8 @@ impl PermitGates {
         gates.values().cloned().collect()
     }
 
-    /// Returns the reports of the changed pools for gateways, or of all pools. Each has the number
-    /// of its admitted invocations.
+    /// Returns a report for gateways on each pool in `changed`, or on all pools if it is `None`.
+    /// Each report comes with the pool's number of admitted invocations.
     pub(crate) fn reports(
         &self,
         changed: Option<Vec<Arc<PermitGate>>>,
@@ -318,7 +324,8 @@ impl PermitGates {
         gates.iter().map(|gate| gate.report(view, now)).collect()
     }
 
-    /// Whether any pool admits invocations. Then the worker is useful without a leader.
+    /// Whether any permit pool still admits invocations. If so, the worker can do useful work even
+    /// without a leader.
     pub(crate) fn holds_grants(&self) -> bool {
         self.reports(None).iter().any(|(_, r, _)| r.ceiling > 0)
     }

@@ -11,16 +11,17 @@ use crate::rules::scaling::{
 /// The assumed duration of a cold start before one was measured, in microseconds.
 const COLD_START_US: u64 = 200_000;
 
-/// The time without an invocation after which the history of a version is useless. It is long
-/// enough to span a night. The value is Hearth-specific.
+/// The time without an invocation after which a version's invocation history is considered stale.
+/// It is long enough to span a night. The value is Hearth-specific.
 const KNOWN_MS: u64 = 24 * 3_600_000;
 
-/// The history of one version. It takes about 2 KB.
+/// The invocation history of one function version, from which scaling decisions are made. It takes
+/// about 2 KB.
 #[derive(Debug)]
 pub(super) struct InvocationHistory {
     arrivals: ArrivalHistogram,
     concurrency: ConcurrencyWindows,
-    /// The number of wanted sandboxes at the last check.
+    /// The desired number of sandboxes, as last computed from the recent concurrency.
     desired: u32,
     cold_start_us: u64,
     /// The duration of the last init phase.
@@ -83,8 +84,8 @@ impl InvocationHistory {
         let have = counts.busy.saturating_add(counts.idle);
         self.desired = self.concurrency.desired(have);
         let mut keep_alive = self.arrivals.keep_alive(idle_limit_ms);
-        // A prewarmed sandbox has not been used. It waits for as long as the invocation may still
-        // come.
+        // The idle time that applies after a use is not applied to a prewarmed sandbox. That
+        // sandbox is still unused, and is kept for as long as the expected invocation may arrive.
         if !self.is_warmed {
             keep_alive.idle_ms = self.arrivals.after_use_ms(keep_alive);
         }
@@ -102,7 +103,7 @@ impl InvocationHistory {
         is_due
     }
 
-    /// Returns the number of wanted idle sandboxes.
+    /// Returns how many idle sandboxes should be kept while `busy` sandboxes are in use.
     pub(super) fn desired_idle(&self, busy: u32) -> usize {
         usize::try_from(self.desired.saturating_sub(busy)).unwrap_or(usize::MAX)
     }
@@ -113,7 +114,8 @@ impl InvocationHistory {
         self.arrivals.reuse_per_mille(quiet_ms, HORIZON_MS)
     }
 
-    /// Returns the value of an idle sandbox.
+    /// Returns a score for how much an idle sandbox is worth keeping. Sandboxes with lower scores
+    /// are evicted first.
     pub(super) fn worth(&self, reuse: u32, is_beyond: bool, idle_ms: u64, memory_mib: u32) -> u64 {
         worth(self.cold_start_us, reuse, is_beyond, idle_ms, memory_mib)
     }

@@ -17,17 +17,17 @@ use super::package::Program;
 use crate::catalog::RoleCredentials;
 use crate::sandbox::driver::Mount;
 
-/// The variable that names the file. SDKs check it after the credentials in the environment, and
-/// only if `AWS_ROLE_ARN` is set. So `AWS_ROLE_ARN` is not set: the .NET SDK would otherwise
-/// request other credentials.
+/// The environment variable with the path of the token file. SDKs use it only if the environment
+/// has no credentials and `AWS_ROLE_ARN` is set. Hearth leaves `AWS_ROLE_ARN` unset, because the
+/// .NET SDK would otherwise request other credentials.
 const VARIABLE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
 /// The token's path in the sandbox.
 const TOKEN: &str = "/run/hearth/identity-token";
-/// The directory below `/run`. The roots of packs have no such directory. Images can have it, and
-/// get it from `code/image/root.rs`.
+/// The name of the token's directory below `/run`. Runtime packs have no directory of this name.
+/// Container images can have one, which `code/image/root.rs` adds.
 const DIRECTORY: &str = "hearth";
 
-/// The directory in which this worker keeps the files.
+/// The directory in which this worker keeps the identity token files.
 #[derive(Debug)]
 pub(crate) struct TokenFiles {
     base: PathBuf,
@@ -39,14 +39,15 @@ pub(crate) struct TokenFile(PathBuf);
 
 impl Drop for TokenFile {
     fn drop(&mut self) {
-        // The next start of the worker removes any leftover.
+        // A failure is ignored, because the next start of the worker removes any leftover files.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
 impl TokenFiles {
-    /// Removes the old contents of `base` and uses this directory. It must be on an in-memory file
-    /// system, and exclusive to this worker. Files from an earlier process are useless.
+    /// Uses `base` as the directory for token files, and removes the stale files that an earlier
+    /// process left there. The directory must be on an in-memory file system, and exclusive to this
+    /// worker.
     pub(crate) fn new(base: PathBuf) -> Self {
         let _ = fs::remove_dir_all(&base);
         Self { base }
@@ -75,7 +76,7 @@ impl TokenFiles {
         let (base, credentials) = (self.base.clone(), Arc::clone(credentials));
         let writing = hearth_node::blocking::run(move || {
             fs::create_dir_all(&base)?;
-            // This keeps out programs of other users of this host.
+            // Mode 0700 keeps other users of this host from reading the tokens.
             fs::set_permissions(&base, Permissions::from_mode(0o700))?;
             let file = TokenFile(base.join(&credentials.access_key_id));
             let directory = file.0.join(DIRECTORY);
@@ -97,7 +98,8 @@ fn name() -> &'static str {
 }
 
 impl Program {
-    /// Mounts the directory. Sets the variable unless the user has set it.
+    /// Mounts the token's directory. Also sets `AWS_WEB_IDENTITY_TOKEN_FILE`, unless the user has
+    /// set it.
     fn mount_token_dir(&mut self, run: &Path) {
         let is_image = self.base.is_none();
         let (source, target) = if is_image {

@@ -17,19 +17,19 @@ use crate::pool::gates::HeldPermit;
 /// permit for longer.
 #[derive(Debug)]
 pub(crate) struct Invocation {
-    /// The span of the invocation. It lasts as long as this value, and no code enters it.
+    /// The tracing span of the invocation. It is never entered, and only measures how long this
+    /// value lives.
     pub(crate) span: Span,
-    /// `x-amzn-RequestId`.
+    /// The request id, as sent in the `x-amzn-RequestId` header.
     pub(crate) request_id: String,
     /// The invoked version.
     pub(crate) version: VersionKey,
-    /// The ARN as invoked.
+    /// The function ARN that the caller used to invoke the function.
     pub(crate) invoked_arn: String,
     /// The X-Amzn-Trace-Id. It may be empty.
     pub(crate) trace_id: String,
     /// The client context in Base64, as the caller sent it. It may be empty.
     pub(crate) client_context: String,
-    /// The event.
     pub(crate) payload: Bytes,
     /// Whether the caller wants the tail of the log.
     pub(crate) log_tail: bool,
@@ -56,7 +56,7 @@ pub(crate) struct RuntimeEvent {
 pub(crate) struct Responder {
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) id: u64,
-    /// The counter for this invocation and others like it.
+    /// The counter of the gateway's invocation requests for this function version.
     pub(crate) received: RequestCounter,
     /// The flow-control window of a caller that accepts a streamed response.
     pub(crate) window: Option<Arc<SendWindow>>,

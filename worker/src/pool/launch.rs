@@ -43,9 +43,9 @@ pub(super) const STOP_LIMIT: Duration = Duration::from_secs(10);
 /// for the kernel.
 pub(super) const END_LIMIT: Duration = Duration::from_micros(shutdown::LONGEST_US + 500_000);
 
-/// The time after which an init phase no longer blocks the start of other sandboxes. The value is
-/// Hearth-specific. It is longer than most CPU-bound init phases. It is far shorter than one that
-/// waits, which may take the function's timeout.
+/// The time after which an initialising sandbox releases its start slot, so that other sandboxes
+/// can start. The value is Hearth-specific. It is longer than most CPU-bound init phases, but far
+/// shorter than an init phase that waits for something, which may last for the function's timeout.
 const START_SLOT_LIMIT: Duration = Duration::from_secs(1);
 
 /// The time that a sandbox waits for its image. It equals the default time that an invocation waits
@@ -53,16 +53,17 @@ const START_SLOT_LIMIT: Duration = Duration::from_secs(1);
 /// after another pull the image.
 const IMAGE_WAIT: Duration = Duration::from_secs(30);
 
-/// The time that a sandbox waits for an image that came too late for an earlier sandbox. A registry
-/// that denies the image has responded by then.
+/// The shorter wait for an image that applies once an earlier sandbox has timed out waiting for the
+/// same image. It is still long enough to receive a registry's denial.
 const LATE_IMAGE_LIMIT: Duration = Duration::from_secs(1);
 
 /// The time for which the Runtime API and the output stay open after the last process exits. The
 /// pipes may still have data.
 const LAST_WORDS: Duration = Duration::from_millis(500);
 
-/// A slot for a starting sandbox. A provisioned concurrency sandbox also holds a slot from the half
-/// available to its kind.
+/// The semaphore permits that a starting sandbox holds. Every sandbox holds a start slot. A
+/// provisioned concurrency sandbox also holds a second permit, which limits such sandboxes to half
+/// of the slots.
 pub(super) type StartSlot = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 /// The resources that are held until no process runs in a sandbox.
@@ -86,7 +87,8 @@ pub(super) async fn launch(engine: Arc<Engine>, sandbox: Arc<Sandbox>, tracepare
             kept.instrument(span).await;
         }
         Err(LaunchError::Fault(fault)) => {
-            // The sandbox is treated as if it had started and failed immediately.
+            // Report the function's failure as an init error, as if the sandbox had started and
+            // failed immediately.
             if let Ok(slot) = Arc::clone(&engine.starts.slots).acquire_owned().await {
                 sandbox.on_spawned((slot, None), 0, 0);
             }
@@ -147,8 +149,8 @@ async fn create(
     }
     let prepared = engine.prepared_for(&spec, base.as_ref());
     if prepared.is_some() {
-        // The start takes a moment. In this time the gateways can already send the waiting
-        // invocation.
+        // A prepared sandbox starts quickly. Report it as free now, so that a gateway can send the
+        // waiting invocation while it starts.
         report_soon_idle(engine, sandbox);
     }
     let starting = engine.start_sandbox(spec, prepared);
@@ -173,8 +175,9 @@ async fn create(
     Ok((started, (package, credentials, lease)))
 }
 
-/// Gets the code first, and then a start slot. If the code takes long, this delays only the
-/// functions that need it. The code store limits how much is unpacked at a time.
+/// Gets the function's code first, and only then a start slot, so that slow code fetching delays
+/// only the functions that need this code. The code store itself limits how much is unpacked at a
+/// time.
 async fn code_and_slot(
     engine: &Engine,
     sandbox: &Sandbox,
@@ -220,7 +223,8 @@ async fn fetch_image(engine: &Engine, sandbox: &Sandbox) -> Result<Package, Laun
 
 fn image_wait(is_provisioned: bool, is_late: bool) -> Duration {
     if is_provisioned {
-        // The memory is reserved for this version in any case.
+        // A provisioned concurrency sandbox can wait much longer, because its memory is reserved
+        // for this version in any case.
         IMAGE_LIMIT
     } else if is_late {
         LATE_IMAGE_LIMIT
@@ -286,7 +290,8 @@ fn accept(
 ) -> Result<StartedSandbox, LaunchError> {
     let timeout_us = sandbox.init_timeout_us(engine.settings.init_timeout_us);
     if sandbox.on_spawned(slot, timeout_us, engine.settings.freeze_after_us) {
-        // With extensions, the sandbox needs longer to get ready.
+        // A sandbox with extensions is not reported as free early, because it needs longer to get
+        // ready.
         if started.extensions.is_none() {
             report_soon_idle(engine, sandbox);
         }
@@ -297,8 +302,8 @@ fn accept(
     }
 }
 
-/// Reports that the sandbox will soon be idle, because its program runs or is about to. No
-/// invocation waits for a provisioned concurrency sandbox.
+/// Reports that the sandbox will soon be idle, because its program runs or is about to. Provisioned
+/// concurrency sandboxes are not reported, because no invocation waits for them.
 fn report_soon_idle(engine: &Engine, sandbox: &Sandbox) {
     if !sandbox.is_provisioned {
         let starting = engine.starts.slots_total - engine.starts.slots.available_permits();
@@ -315,22 +320,24 @@ async fn specify(
     credentials: Option<&Arc<RoleCredentials>>,
 ) -> Result<(SandboxSpec, Option<SandboxBase>), LaunchError> {
     let key = &sandbox.pool.key;
-    // If the catalog has dropped the version in the meantime, the version has no more requirements.
+    // If the catalog has dropped the version in the meantime, the sandbox starts without checking
+    // the version's requirements on the worker.
     let found = engine.sources.catalog.find(key);
-    // The variables of the pool's version may still be encrypted. The controllers may have lacked
-    // the key when the version was created.
+    // Prefer the catalog's copy of the version. The pool's copy may still have encrypted
+    // environment variables, if the controllers lacked the key when it was created.
     let known = found.as_ref().map(|found| &found.version);
     let version = known.unwrap_or(&sandbox.pool.version);
     let config = &version.config;
     let place = found
         .as_ref()
         .and_then(|f| f.version.config.place.as_deref());
-    // Gateways send requests only to workers of the version's capacity provider. But a gateway may
-    // not know of a change yet.
+    // Check that this worker belongs to the version's capacity provider. Gateways check this too,
+    // but a gateway may not know of a recent change yet.
     let misplaced = place.filter(|place| !place.selector.selects(&engine.settings.labels));
     let requested = found.as_ref().map(|found| found.requested.clone());
     let requested = requested.unwrap_or_default();
-    // Without its variables the function would behave differently.
+    // The function must not start while its environment variables cannot be decrypted, because it
+    // would behave differently without them.
     let is_encrypted = config.sealed_environment.is_some();
     let encrypted = is_encrypted.then(|| ENVIRONMENT_IS_ENCRYPTED.to_owned());
     let lacking = misplaced.map(WorkerPlacement::no_workers_message);
@@ -444,7 +451,7 @@ async fn keep(
             }
         }
     };
-    // The last output is still in the pipes.
+    // The processes have exited, but their last output may still be in the pipes, so keep reading.
     let of_function = async {
         if !log_ended {
             log.await;

@@ -46,7 +46,8 @@ pub(super) fn classify_driver_error(error: &DriverError) -> LaunchError {
         DriverError::TooManySandboxes { .. } => platform(Reason::NoMemory),
         DriverError::InvalidSpec(_) | DriverError::Unsupported(_) => platform(Reason::NotRunnable),
         DriverError::Setup { source, .. } => {
-            // The step names the worker's files, so only the log has it.
+            // The full error names paths on the worker, so it is only logged. The function's
+            // callers get just its cause.
             warn!(reason = %error, cause = %source, "a sandbox could not be created");
             LaunchError::Platform(StartRejection {
                 reason: Reason::NotRunnable,

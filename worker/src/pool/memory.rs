@@ -9,16 +9,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(crate) struct MemoryBudget {
     total_mib: u64,
     reserved_mib: AtomicU64,
-    /// The memory of idle sandboxes, which can be evicted. The value is from the last check of each
-    /// version.
+    /// The memory of idle sandboxes, which can be evicted. Each version's part is as recent as the
+    /// last count of that version's idle sandboxes.
     idle_mib: AtomicU64,
     /// The time of the last read of a sandbox's memory use from the kernel, in microseconds.
     peak_read_us: AtomicU64,
 }
 
-/// The minimum interval between two reads of a sandbox's memory use on the whole worker, where no
-/// caller waits for the value. The kernel adds up the value from all CPUs. With many functions that
-/// would cost more than any other part of an invocation.
+/// The worker-wide minimum interval between two reads of a sandbox's memory use, unless a caller
+/// waits for the value. Reads are rate-limited because the kernel must sum the value over all CPUs.
+/// With many functions, that would cost more than any other part of an invocation.
 const PEAK_EVERY_US: u64 = 10_000;
 
 /// The memory of one sandbox. Dropping this value releases it.
@@ -54,7 +54,8 @@ impl MemoryBudget {
         self.idle_mib.fetch_sub(before, Ordering::AcqRel);
     }
 
-    /// Whether a sandbox may read its memory use now. This is true once in each period.
+    /// Whether a sandbox may read its memory use from the kernel now. Returns true at most once per
+    /// `PEAK_EVERY_US` on the whole worker.
     pub(super) fn may_read_peak(&self, now_us: u64) -> bool {
         let last = self.peak_read_us.load(Ordering::Relaxed);
         now_us.saturating_sub(last) >= PEAK_EVERY_US

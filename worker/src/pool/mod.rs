@@ -192,8 +192,8 @@ impl Engine {
         }
     }
 
-    /// Whether the version can still be invoked. The number of tenants is unlimited, so tenants
-    /// without a sandbox here are forgotten.
+    /// Whether the version can still be invoked. For a tenant's key this also requires a sandbox
+    /// pool on this worker, so that state is not kept for an unlimited number of tenants.
     pub(crate) fn may_be_invoked(&self, key: &VersionKey) -> bool {
         self.sources.catalog.contains(key)
             && (key.tenant.is_none() || self.find_pool(key).is_some())
@@ -326,9 +326,9 @@ impl Engine {
             if is_expected && is_kept {
                 self.prewarm(&pool);
             }
-            // The pool of a tenant that is no longer served can be removed, like that of a deleted
-            // version. The number of tenants is unlimited. So is the number of published versions
-            // that were replaced.
+            // Empty pools are removed for deleted versions, and also for tenants and long-unused
+            // versions. Otherwise they would accumulate, because the number of tenants and of
+            // published versions is unlimited.
             let is_over = !is_wanted || pool.key.tenant.is_some() || pool.is_stale();
             if is_over && pool.is_empty() {
                 unused.push(pool.key.clone());
@@ -340,8 +340,8 @@ impl Engine {
             .write()
             .unwrap_or_else(PoisonError::into_inner);
         for key in unused {
-            // A start may have happened in between. It holds the pool, and its sandbox is about to
-            // be added.
+            // Check again under the write lock, because a cold start may have begun since. It would
+            // hold a reference to the pool, and be about to add its sandbox.
             let is_unused =
                 |pool: &Arc<VersionPool>| pool.is_empty() && Arc::strong_count(pool) == 1;
             if pools.get(&key).is_some_and(is_unused) {
@@ -396,8 +396,8 @@ impl Engine {
         }
         self.work.stopping.cancel();
         self.prepared_pool.clear();
-        // Sandboxes with extensions have a shutdown phase. After it, the driver kills the remaining
-        // processes.
+        // Wait for the shutdown phase of sandboxes with extensions. After that, the driver kills
+        // the remaining processes.
         self.work.kept_alive.close();
         let _ = tokio::time::timeout(launch::END_LIMIT, self.work.kept_alive.wait()).await;
         self.sources.driver.shutdown().await;
@@ -422,8 +422,8 @@ impl Admission {
 pub(crate) fn give_back(pool: &VersionPool, taken: AcquiredSandbox) {
     match taken {
         AcquiredSandbox::Warm(sandbox) => pool.on_released(sandbox.id),
-        // This sandbox does not return to the pool, because the invocation that it was kept for did
-        // not arrive.
+        // A sandbox with a failed init phase is kept for one invocation only, so it is stopped
+        // instead of being returned to the pool.
         AcquiredSandbox::InitError(sandbox) => sandbox.stop(),
         AcquiredSandbox::Nothing => {}
     }
@@ -457,7 +457,8 @@ mod tests {
     use crate::test_support::{self, fake_runtimes};
     use crate::worker::tests::{OffsetClock, lone_worker, lone_worker_at};
 
-    /// Returns a sandbox that is being created, for `pending` if there is one.
+    /// Returns a new sandbox in its launch phase. If `pending` is given, the sandbox is assigned to
+    /// that invocation.
     pub(super) fn new_sandbox(
         engine: &Engine,
         key: &VersionKey,
@@ -641,7 +642,8 @@ mod tests {
         );
     }
 
-    /// Without this, a client that calls repeatedly would start another sandbox each time.
+    /// If the free sandbox were reported later, a client that invokes repeatedly would cause
+    /// another cold start each time.
     #[tokio::test]
     async fn a_free_sandbox_with_extensions_is_reported_at_once() {
         let (worker, key, _dir) = lone_worker().await;
@@ -738,7 +740,7 @@ mod tests {
         assert_eq!(rejected.reason(), Reason::Fenced);
     }
 
-    /// First the controllers lack the key for the variables, and later they have it.
+    /// The controllers first lack the key to decrypt the environment variables, and later get it.
     #[tokio::test]
     async fn a_version_runs_once_its_variables_can_be_opened() {
         let (worker, known, _dir) = lone_worker().await;
@@ -797,7 +799,7 @@ mod tests {
         std::fs::rename(packs.join("fake"), dir.path().join("old")).unwrap();
         fake_runtimes(&packs);
         engine.sources.runtimes.rescan();
-        // The first sandbox of a worker terminates a second after that.
+        // A worker's first sandbox is retired one second after its runtime pack was replaced.
         clock.advance_ms(2_000);
         let ended = async {
             engine.sweep();

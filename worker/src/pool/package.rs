@@ -20,14 +20,15 @@ use crate::sandbox::driver::Mount;
 /// The path of the layers in the sandbox.
 pub(super) const LAYERS_TARGET: &str = "/opt";
 
-/// The maximum wait for an image where no other work is delayed. It is enough for 10 GB at 6 MB a
-/// second.
+/// The maximum wait for a container image when the wait delays no other work. It is enough to pull
+/// 10 GB at 6 MB a second.
 pub(crate) const IMAGE_LIMIT: Duration = Duration::from_secs(30 * 60);
 
 /// The variable that names the program that starts the runtime.
 const EXEC_WRAPPER: &str = "AWS_LAMBDA_EXEC_WRAPPER";
 
-/// The package of a version. It is held until no process runs.
+/// The code of a function version, unpacked on this worker. A sandbox holds it until its last
+/// process has exited.
 #[derive(Debug)]
 pub(crate) enum Package {
     /// A deployment package with its layers.
@@ -39,7 +40,7 @@ pub(crate) enum Package {
     Image(ImageDir),
 }
 
-/// A program in its sandbox.
+/// The program to run in a sandbox, with its root file system, mounts, arguments and environment.
 #[derive(Debug)]
 pub(super) struct Program {
     pub(super) root: PathBuf,
@@ -47,11 +48,12 @@ pub(super) struct Program {
     pub(super) argv: Vec<String>,
     pub(super) env: Vec<(String, String)>,
     pub(super) cwd: PathBuf,
-    /// The base from which its sandbox can be created. `None` for an image.
+    /// The runtime and pack by which a matching prepared sandbox is found. `None` for a container
+    /// image.
     pub(super) base: Option<SandboxBase>,
 }
 
-/// The reason why there is no program.
+/// The reason why the program to run in a sandbox cannot be determined.
 #[derive(Debug)]
 pub(super) enum ProgramError {
     /// A failure caused by the function.
@@ -98,7 +100,8 @@ impl Package {
     pub(super) async fn extensions(&self) -> Vec<String> {
         let directory = match self {
             Self::Archive { layers, .. } => layers.as_ref().map(|layers| layers.path.clone()),
-            // The target of a link is valid inside the sandbox only.
+            // `/opt` is ignored if it is a symbolic link, because the link's target is valid only
+            // inside the sandbox.
             Self::Image(image) => {
                 Some(image.root().join("opt")).filter(|opt| !opt.is_symlink() && opt.is_dir())
             }
@@ -160,11 +163,13 @@ fn archive(
             EntryError::Missing(text) => {
                 ProgramError::Fault(FunctionFailure::InvalidEntrypoint(text))
             }
-            // The code is for another kind of machine, which another worker may be.
+            // The code is built for another CPU architecture. This counts as a platform failure,
+            // because another worker may be able to run it.
             EntryError::Foreign(text) => ProgramError::Platform(text),
         })?;
     let env = environment(facts, SandboxOrigin::Pack(&pack.manifest));
-    // AWS's base images run the wrapper themselves.
+    // The wrapper is not added for packs built from AWS's base images, because those run the
+    // wrapper themselves.
     let wrapper = wrapper(runtime, &env).filter(|_| pack.manifest.image.is_none());
     Ok(Program {
         root: pack.root.clone(),

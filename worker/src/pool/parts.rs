@@ -26,8 +26,8 @@ use crate::runtimes::RuntimePacks;
 use crate::sandbox::driver::Driver;
 use crate::vpc::VpcInterfaces;
 
-/// The maximum number of start rejections queued for a gateway. Further ones are dropped, and recur
-/// later.
+/// The maximum number of start rejections queued for a gateway. Further ones are dropped, which is
+/// harmless because the gateway's retry is rejected again.
 const REJECTIONS: usize = 64;
 
 /// The settings that do not change while the worker runs.
@@ -69,12 +69,11 @@ pub(crate) struct SharedPoolState {
 pub(crate) struct ColdStartState {
     pub(crate) slots: Arc<Semaphore>,
     pub(crate) slots_total: usize,
-    /// Half of the start slots, for provisioned concurrency sandboxes. No invocation waits for
-    /// these sandboxes, and after a restart the worker may have to create hundreds of them.
-    /// Gateways request no start on a worker without free slots, so the other half stays free for
-    /// them.
+    /// Limits provisioned concurrency sandboxes to half of the start slots. No invocation waits for
+    /// these sandboxes, and after a restart the worker may have to create hundreds of them. The
+    /// other half must stay free, because gateways request no start on a worker without free slots.
     pub(crate) kept_slots: Arc<Semaphore>,
-    /// The failed starts, for all gateways.
+    /// Broadcasts failed sandbox starts to all connected gateways.
     pub(crate) rejections: broadcast::Sender<pb::StartRefused>,
     pub(crate) next_id: AtomicU64,
 }

@@ -35,41 +35,46 @@ const EMPTY_MIB: u64 = 1;
 /// sandbox.
 const TMP_MIB: u32 = 512;
 
-/// The memory limit of a stem cell. Its owner's limit later replaces this one. An empty sandbox has
-/// [`FIRST_MEMORY_MIB`].
+/// The memory limit of a stem cell (a pre-started runtime process), until a function takes it and
+/// sets its own limit. An empty sandbox has [`FIRST_MEMORY_MIB`].
 const STEM_LIMIT_MIB: u32 = 512;
 
-/// The assumed memory of a function before the first one has started. It is AWS's default. The
-/// value matters for programs that are started with it. It is also the limit of most owners, which
-/// then need not be set again.
+/// The function memory size that is assumed until the first function has started. It is AWS's
+/// default. The size matters for runtimes whose start arguments include it. Most functions have
+/// this size, so their prepared sandbox needs no new memory limit.
 const FIRST_MEMORY_MIB: u32 = 128;
 
-/// The time between two checks while nothing changes.
+/// The time between two checks of the prepared pool while nothing changes.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// The time between two checks while sandboxes are starting. Starts have priority.
+/// The pause between two attempts to refill the prepared pool while other sandboxes are starting.
+/// Those starts have priority over refilling.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The backoff after a failure. It doubles up to 64 times this value.
 const PAUSE_MS: u64 = 1_000;
 
-/// The maximum number of tracked kinds. A new kind replaces the least requested one.
+/// The maximum number of kinds of prepared sandboxes that are tracked. A new kind replaces the
+/// least requested one.
 const KINDS_MAX: usize = 64;
 
-/// The name of a kind: a runtime, and the program that waits. An empty sandbox has no program.
+/// Identifies a kind of prepared sandbox by its runtime and its pre-started program. An empty
+/// sandbox has no program.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct PreparedKindId {
     runtime: String,
     argv: Vec<String>,
-    /// The memory address of the interface that the sandboxes are linked to. The group's weak
-    /// reference prevents other interfaces from reusing that address.
+    /// Identifies the private network interface that the sandboxes are linked to, by its address in
+    /// memory. The address stays unique, because the group of prepared sandboxes holds a weak
+    /// reference to the interface.
     interface: Option<usize>,
 }
 
 /// An interface in a private network, if it still exists.
 type WeakInterface = Weak<dyn PrivateInterface>;
 
-/// The base from which a function's sandbox can be created.
+/// The runtime and runtime pack from which a function's sandbox is created. They determine which
+/// prepared sandboxes it can use.
 #[derive(Debug, Clone)]
 pub(crate) struct SandboxBase {
     pub(crate) runtime: String,
@@ -209,7 +214,7 @@ impl PreparedGroup {
         }
     }
 
-    /// Whether the sandboxes' interface no longer exists.
+    /// Whether the private network interface that these sandboxes are linked to no longer exists.
     fn is_interface_gone(&self) -> bool {
         let interface = self.interface.as_ref();
         interface.is_some_and(|interface| interface.strong_count() == 0)
@@ -219,7 +224,8 @@ impl PreparedGroup {
         self.memory_mib * u64::try_from(self.ready.len()).unwrap_or(u64::MAX)
     }
 
-    /// Drops the sandboxes of a replaced pack, which are useless.
+    /// Drops the prepared sandboxes if they were created from an older runtime pack than `pack`,
+    /// because no start would use them.
     fn retain_pack(&mut self, pack: &Arc<Pack>) {
         if !Arc::ptr_eq(&self.pack, pack) {
             self.pack = Arc::clone(pack);
@@ -294,7 +300,8 @@ impl Engine {
             SandboxNetwork::Private(interface, _) => Some(Arc::downgrade(interface)),
             SandboxNetwork::Default | SandboxNetwork::Isolated => None,
         };
-        // A sandbox that is already linked to the interface starts 2 ms sooner.
+        // Prefer a sandbox that is already linked to the function's private network interface,
+        // because it starts 2 ms sooner.
         let take = |argv: &[String], memory_mib: u64| {
             let take = |interface| {
                 self.prepared_pool
@@ -304,7 +311,8 @@ impl Engine {
             linked.or_else(|| take(None))
         };
         let manifest = &base.pack.manifest;
-        // A wrapper starts the runtime itself, but a stem cell has already started it.
+        // A function with an exec wrapper cannot use a stem cell, because the wrapper must start
+        // the runtime itself and the stem cell has already started it.
         let is_wrapped = wrapper(&base.runtime, &spec.env).is_some();
         let stem = manifest
             .stem
@@ -316,7 +324,8 @@ impl Engine {
         taken.or_else(|| Some((StartKind::Empty, take(&[], EMPTY_MIB)?)))
     }
 
-    /// Fills the pool, and compiles the waiting sources, for as long as the worker lives.
+    /// Refills the prepared pool, and compiles queued function sources to byte code, for as long as
+    /// the worker lives.
     pub(crate) async fn fill_prepared_pool(self: Arc<Self>, token: CancellationToken) {
         if !self.sources.driver.can_prepare() {
             return;
@@ -349,7 +358,8 @@ impl Engine {
         self.starts.slots.available_permits() < self.starts.slots_total
     }
 
-    /// Returns the next kind to create. Terminates the sandboxes that are no longer wanted.
+    /// Returns the kind of prepared sandbox to create next. Also terminates the prepared sandboxes
+    /// that are no longer wanted.
     fn next_to_create(&self) -> Option<(PreparedKindId, Arc<Pack>, Option<WeakInterface>)> {
         let now = MonotonicMs(self.node_env.clock.monotonic_ms());
         let packs = self.sources.runtimes.readable();
@@ -420,7 +430,8 @@ impl Engine {
         };
         let making = async {
             let mut prepared = self.sources.driver.prepare(spec).await?;
-            // If the interface is gone, no start requests this kind any more.
+            // If the private network interface no longer exists, no start will request this kind of
+            // sandbox again.
             if let Some(interface) = interface.as_ref().and_then(Weak::upgrade) {
                 prepared.link(&*interface).await?;
             }

@@ -1,6 +1,6 @@
-//! Provisioned concurrency. The worker's share of a version's pool is the number of sandboxes that
-//! it keeps initialised. These are created before any invocation needs them, and recreated when
-//! they exit. They are never evicted for memory or age.
+//! Provisioned concurrency. The worker keeps one initialised sandbox for each permit that it was
+//! granted in a version's provisioned concurrency pool. These sandboxes are created before any
+//! invocation needs them, and recreated when they exit. They are never evicted for memory or age.
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
@@ -14,18 +14,18 @@ use super::eviction::EvictionScope;
 use super::version::VersionPool;
 use crate::rules::pool::ProvisionedCounts;
 
-/// AWS's reason when the function's init phase fails.
+/// The status reason that AWS reports when the init phase of a provisioned sandbox fails.
 pub(super) const INIT_FAILURE: &str = "FUNCTION_ERROR_INIT_FAILURE";
-/// The reason when the worker could not create a sandbox.
+/// The status reason of provisioned concurrency when the worker could not create a sandbox.
 pub(super) const NOT_STARTED: &str = "An execution environment could not be started.";
-/// The reason when other sandboxes hold all the memory.
+/// The status reason of provisioned concurrency when other sandboxes hold all the memory.
 const NO_MEMORY: &str = "No memory is free for another execution environment.";
 
 /// The backoff before a sandbox is recreated after a failed attempt. It doubles up to the maximum.
 const PAUSE_MIN_MS: u64 = 1_000;
 const PAUSE_MAX_MS: u64 = 60_000;
-/// The maximum number of sandboxes that one check starts for each version. The next check
-/// continues.
+/// The maximum number of provisioned sandboxes that one reconciliation pass starts for each
+/// version. The next pass starts more.
 const STARTING_MAX: u32 = 64;
 
 /// The state of the provisioned sandboxes of one version.
@@ -33,13 +33,14 @@ const STARTING_MAX: u32 = 64;
 pub(super) struct ProvisioningState {
     /// The number of failed attempts since a sandbox became ready.
     failures: u32,
-    /// Whether the last attempt is counted as failed.
+    /// Whether the last start attempt has already been counted in `failures`. Sandboxes that were
+    /// started together count as one attempt.
     is_counted: bool,
     failure: Option<String>,
     not_before: MonotonicMs,
-    /// The time until which no memory is requested.
+    /// The time until which no sandbox is started, because the last attempt found no free memory.
     no_memory_until: MonotonicMs,
-    /// The number of ready sandboxes at the last check.
+    /// The number of ready sandboxes at the last reconciliation pass.
     ready: u32,
 }
 
@@ -65,7 +66,8 @@ impl ProvisioningState {
     /// Returns the number of sandboxes to start now.
     fn count_to_start(&mut self, kept: ProvisionedCounts, wanted: u32, now: MonotonicMs) -> u32 {
         if kept.ready >= wanted || kept.ready > self.ready {
-            // The starts succeed again.
+            // All wanted sandboxes are ready, or another has become ready, so reset the failure
+            // count and the backoff.
             *self = Self::default();
         }
         self.ready = kept.ready;
@@ -109,7 +111,8 @@ impl Engine {
             if seen.contains(pool) {
                 return true;
             }
-            // The share or the version no longer exists.
+            // The provisioned concurrency grant or the version no longer exists, so release all its
+            // provisioned sandboxes.
             version_pool.keep_fewer(u32::MAX);
             false
         });
@@ -126,7 +129,8 @@ impl Engine {
             .unwrap_or_else(PoisonError::into_inner);
         let before = kept.insert(pool.clone(), Arc::clone(&version_pool));
         drop(kept);
-        // A function of the same name was deleted and created again.
+        // A different pool under the same key means that the function was deleted and created
+        // again. Release the provisioned sandboxes of the old one.
         if let Some(before) = before.filter(|before| !Arc::ptr_eq(before, &version_pool)) {
             before.keep_fewer(u32::MAX);
         }

@@ -1,4 +1,5 @@
-//! The lists of recent changes. With them, readers check only the changed objects.
+//! Lists of recently changed objects, so that a reader checks only those instead of scanning all
+//! objects.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -46,7 +47,8 @@ impl<T> Default for RecentChanges<T> {
 }
 
 impl<T> RecentChanges<T> {
-    /// Records that the object changed. This is cheap, except for the first change after a read.
+    /// Records that the object changed. Only its first change after a read adds a list entry, so
+    /// further changes are cheap.
     pub(crate) fn record(&self, named: &ChangePosition, thing: &Weak<T>) {
         if named.0.load(Ordering::Relaxed) > self.checked.load(Ordering::SeqCst) {
             return;
@@ -57,7 +59,7 @@ impl<T> RecentChanges<T> {
         }
         list.things.push_back(Weak::clone(thing));
         list.end += 1;
-        // The stored position is the next one, so that zero means no position.
+        // The position is stored one-based, so that zero can mean "never recorded".
         named.0.store(list.end, Ordering::Relaxed);
     }
 

@@ -46,8 +46,9 @@ const FINISH_GRACE_US: u64 = 2_000_000;
 /// The maximum time in which a new sandbox may use more than its CPU share. The time starts when
 /// the sandbox gets ready, and ends early with its first response.
 ///
-/// The value is Hearth-specific, and equals one period of the quota. So the quota does not slow the
-/// end of a start, and the kernel's work to set the quota delays no request.
+/// The value is Hearth-specific, and equals one period of the CPU quota. The delay keeps the quota
+/// from throttling the end of a cold start, and keeps the kernel's work of setting the quota from
+/// delaying a request.
 const BOOST_US: u64 = 100_000;
 
 /// The time that a runtime has to exit by itself after it posted an init error.
@@ -65,7 +66,7 @@ pub(crate) struct Sandbox {
     pub(crate) log: SandboxLog,
     pub(crate) clock: SharedClock,
     pub(crate) metrics: WorkerMetrics,
-    /// The signal to the sandbox's task: an earlier deadline, or the end of the launch.
+    /// Wakes the sandbox's task when its deadline has moved earlier, or when its launch has ended.
     pub(crate) wake: Notify,
     this: WeakSandbox,
     life: Mutex<SandboxInner>,
@@ -79,11 +80,13 @@ pub(crate) struct LaunchResources {
     /// The runtime pack of the sandbox's root. Images have none.
     pack: OnceLock<Arc<Pack>>,
     pub(crate) control: OnceLock<Box<dyn SandboxControl>>,
-    /// The processes of a sandbox with external extensions.
+    /// The control handle for the individual processes of a sandbox. It is set only if the sandbox
+    /// has external extensions.
     pub(crate) processes: OnceLock<Box<dyn ProcessControl>>,
 }
 
-/// The actions to perform once the lock is released. No slow or foreign code runs under the lock.
+/// The actions to perform once the sandbox's lock is released. They are deferred so that no slow
+/// code, and no code of other modules, runs under the lock.
 #[derive(Debug, Default)]
 #[must_use]
 struct DeferredActions {
@@ -97,7 +100,8 @@ struct DeferredActions {
     ended: Option<(CurrentInvocation, CompletionCause)>,
     /// An invocation whose response is sent now, and which completes when its extensions are done.
     responded: Option<(CurrentInvocation, CompletionCause)>,
-    /// An invocation that completed after its response, and its status if that differs.
+    /// An invocation whose response was sent earlier and which has now completed, with its final
+    /// status if that differs from the response.
     over: Option<(Box<PostRuntimePhase>, Option<EndStatus>)>,
     /// The permit to release.
     permit: Option<HeldPermit>,
@@ -219,8 +223,9 @@ impl Sandbox {
         life.times.deadline_us = None;
         if before == State::Starting {
             let init_us = now.saturating_sub(life.times.started_us);
-            // The invocation that waited for the init phase reports "Init Duration". In these cases
-            // no invocation waited.
+            // "Init Duration" is reported only by an invocation that waited for a separate init
+            // phase. That is not the case for provisioned concurrency, or if the phase ran within
+            // an invocation.
             life.times.init_us = (!self.is_provisioned && !is_within).then_some(init_us);
             life.start_slot = None;
             life.init_span = Span::none();
@@ -294,7 +299,8 @@ impl Sandbox {
         let left_ms = deadline.saturating_sub(now) / 1_000;
         let is_thawed = self.thaw(life);
         let delivery = invocation.delivery(self.clock.unix_ms() + left_ms);
-        // The log tail of the first invocation has the output of the init phase.
+        // Start a new log tail, except for a sandbox's first invocation, whose tail must include
+        // the output of the init phase.
         if life.times.init_us.is_none() && taken_us == now {
             self.log.begin_tail(invocation.log_tail);
         }
@@ -311,7 +317,8 @@ impl Sandbox {
             .take()
             .is_some_and(|w| is_thawed && w.send(delivery).is_ok());
         if !sent {
-            // The waiting connection was closed, and the runtime's thread has exited with it.
+            // The event could not be delivered: the connection of the waiting `GET /next` was
+            // closed, and the runtime's thread has exited with it.
             life.state = step(life.state, Event::Kill);
             todo.kill = Some(EndReason::Failure);
             todo.lost = Some(invocation);
@@ -384,17 +391,19 @@ impl Sandbox {
     }
 
     fn perform(&self, mut todo: DeferredActions) {
-        // The response did not report the sandbox as free, because the runtime or extensions were
-        // still working.
+        // Whether the sandbox becomes free only after its response was sent, because the runtime or
+        // extensions were still working. In that case the response did not report it as free.
         let is_late = todo.permit.is_some() || todo.over.is_some();
         // The permit is released first, so that it is free when the sandbox is free.
         drop(todo.permit);
-        // This comes before the next invocation of the sandbox, so that the log lines are in order.
+        // Finish the previous invocation before the sandbox takes the next one, so that their log
+        // lines are in order.
         if let Some((post, status)) = todo.over {
             self.finish_post(*post, status);
         }
         if let Some(reason) = todo.kill {
-            // Extensions learn of the invocation's end before the sandbox's end.
+            // Finish the invocation before terminating the sandbox, so that extensions learn of the
+            // two events in that order.
             if let Some((current, ending)) = todo.ended.take() {
                 self.finish(current, ending);
             }
@@ -438,8 +447,8 @@ impl Sandbox {
         if let Some((current, ending)) = todo.responded {
             self.respond_early(current, ending);
         }
-        // This comes last, because no request waits for it. A terminating sandbox has been given a
-        // different CPU share.
+        // The CPU quota is set last, because no request waits for it. It is not set for a
+        // terminating sandbox, which has been given a different quota.
         if todo.quota
             && todo.kill.is_none()
             && let Some(control) = self.launched.control.get()
@@ -456,7 +465,8 @@ impl Drop for Sandbox {
     }
 }
 
-/// Returns the state after an event that the table allows here.
+/// Returns the state after an event. The event must be one that the state transition table allows
+/// in `state`.
 fn step(state: State, event: Event) -> State {
     match state.on(event) {
         Ok(transition) => transition.next,

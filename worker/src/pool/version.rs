@@ -22,7 +22,8 @@ use crate::rules::pool::{
 use crate::rules::sandbox::SandboxId;
 use crate::rules::telemetry::runtime::RuntimeVersion;
 
-/// The idle time below which a sandbox counts as between two invocations.
+/// A sandbox that has been idle for less than this time is assumed to be between two invocations,
+/// and is not evicted.
 const BETWEEN_MS: u64 = 250;
 
 /// The pool of one function version.
@@ -41,7 +42,8 @@ pub(crate) struct VersionPool {
     counted_mib: AtomicU64,
     /// The number of sandboxes started so far, for load reports.
     starts_total: AtomicU64,
-    /// Whether the image came too late for an earlier sandbox, and has not arrived since.
+    /// Whether an earlier sandbox timed out waiting for the container image, and the image has not
+    /// arrived since.
     pub(crate) is_image_late: AtomicBool,
     inner: Mutex<Inner>,
 }
@@ -57,7 +59,7 @@ struct Inner {
 /// The sandbox that the pool assigns to an invocation.
 #[derive(Debug)]
 pub(crate) enum AcquiredSandbox {
-    /// A sandbox to bind to.
+    /// A warm sandbox, to which the invocation can be bound.
     Warm(Arc<Sandbox>),
     /// A sandbox with a failed init phase. It has left the pool.
     InitError(Arc<Sandbox>),
@@ -92,7 +94,8 @@ impl VersionPool {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records a change, under the lock that the change was made under.
+    /// Records that this pool changed, for the next load report. The unused parameter ensures that
+    /// the caller still holds the pool's lock.
     fn touch(&self, _inner: &Inner) {
         self.shared.changes.versions.record(&self.named, &self.this);
         self.shared.changes.next();
@@ -153,7 +156,8 @@ impl VersionPool {
         let starting = inner.warm.counts().starting;
         inner.warm.on_soon_idle(id);
         if inner.warm.counts().starting == starting {
-            // The sandbox was reported before, or was created for a specific invocation.
+            // Nothing changed: the sandbox was already reported as free, or was created for a
+            // specific invocation.
             return;
         }
         self.touch(&inner);
@@ -228,8 +232,8 @@ impl VersionPool {
         let now = self.now();
         let mut inner = self.inner();
         if inner.warm.is_kept(id) {
-            // No invocation waits for this sandbox. It is not kept for one, but recreated after a
-            // while.
+            // No invocation waits for a provisioned concurrency sandbox, so the failed sandbox is
+            // not kept for one. It is removed, and recreated after a backoff.
             inner.warm.remove(id);
             let failed = inner.sandboxes.remove(&id);
             inner.keeping.on_failed(INIT_FAILURE, now);
@@ -259,7 +263,8 @@ impl VersionPool {
         let removed = inner.sandboxes.remove(&id);
         self.touch(&inner);
         drop(inner);
-        // The drop may run other code, so it must not happen under the lock.
+        // Dropping a sandbox may run arbitrary other code, so it must not happen under the pool's
+        // lock.
         drop(removed);
     }
 
@@ -303,8 +308,8 @@ impl VersionPool {
         self.inner().sandboxes.is_empty()
     }
 
-    /// Whether the last invocation was so long ago that the pool has nothing worth keeping except
-    /// its sandboxes.
+    /// Whether the last invocation was so long ago that the invocation history is useless. The pool
+    /// can then be removed once it has no sandboxes.
     pub(super) fn is_stale(&self) -> bool {
         self.inner().history.is_stale(self.created_at, self.now())
     }
@@ -363,7 +368,8 @@ impl VersionPool {
         f(kept, &mut inner.keeping, now)
     }
 
-    /// Keeps `count` fewer sandboxes. Stops those that are idle.
+    /// Reduces the number of provisioned concurrency sandboxes by `count`. Those of them that are
+    /// idle are stopped.
     pub(super) fn keep_fewer(&self, count: u32) {
         let mut inner = self.inner();
         let ids = inner

@@ -14,8 +14,8 @@ use crate::rules::scaling::RetentionPolicy;
 pub(crate) enum SandboxChoice {
     /// A warm sandbox, now busy.
     Warm(SandboxId),
-    /// A sandbox with a failed init phase. The invocation runs that phase again in another sandbox.
-    /// The failed one is out of the pool, and its owner stops it.
+    /// A sandbox whose init phase failed. The invocation runs that phase again in another sandbox.
+    /// The failed sandbox has been removed from the pool, and the caller must stop it.
     InitError(SandboxId),
     /// There is no sandbox. The invocation has to start one or wait for one.
     Nothing,
@@ -28,7 +28,7 @@ pub(crate) struct PoolCounts {
     pub(crate) idle: u32,
     /// Sandboxes that are being created or in their init phase.
     pub(crate) starting: u32,
-    /// Sandboxes with an event.
+    /// Sandboxes that are running an invocation.
     pub(crate) busy: u32,
 }
 
@@ -45,14 +45,17 @@ pub(crate) struct ProvisionedCounts {
 /// Credentials and other resources that a sandbox gets at startup must stay valid for that
 /// invocation.
 const LAST_MS: u64 = 35 * 60_000;
-/// The period over which the replacement of sandboxes with the same expiry is spread, in
-/// milliseconds.
+/// The period over which sandboxes whose credentials expire at the same time are retired, so that
+/// they are not all replaced at once. In milliseconds.
 const RETIRING_MS: u64 = 100 * 60_000;
 
 /// Returns the time after which a sandbox starts no more invocations. `left_ms` is the remaining
-/// lifetime of the resources that it got at startup; `random` is a random number. If little time is
-/// left, the controllers have been unavailable for a long time and cannot provide newer ones. The
-/// sandbox then continues past their expiry, as a replacement would have even less time.
+/// lifetime of the credentials and other resources that it got at startup; `random` is a random
+/// number.
+///
+/// If little lifetime is left, the controllers have been unavailable for a long time and cannot
+/// provide newer credentials. The sandbox then keeps running past the expiry, because a replacement
+/// sandbox would get even less time.
 pub(crate) fn retirement_time(now: MonotonicMs, left_ms: u64, random: u64) -> MonotonicMs {
     if left_ms < 2 * LAST_MS {
         return now.plus(left_ms.saturating_add(LAST_MS));
@@ -62,14 +65,15 @@ pub(crate) fn retirement_time(now: MonotonicMs, left_ms: u64, random: u64) -> Mo
     now.plus(latest - random.checked_rem(spread).unwrap_or(0))
 }
 
-/// The longest init phase that counts as short, in microseconds. The value is Hearth-specific: it
-/// is longer than the init phase of most compiled programs and of stem cells.
+/// The longest init phase, in microseconds, for which a sandbox is reported as free while it is
+/// still starting. The value is Hearth-specific: it is longer than the init phase of most compiled
+/// programs and of stem cells (pre-started runtimes).
 const SOON_US: u64 = 50_000;
 
-/// Whether a sandbox is reported as free while its program is still starting. An invocation then
-/// arrives while the program gets ready, and not after. `last_us` is the duration of the version's
-/// last init phase. `others` is the number of other sandboxes that are starting, which make the
-/// phase longer.
+/// Whether a sandbox is reported as free while its program is still starting, so that the
+/// invocation travels to the worker during the start instead of after it. `last_us` is the duration
+/// of the version's last init phase. `others` is the number of other sandboxes that are starting,
+/// which make the init phase longer.
 pub(crate) fn is_soon_idle(last_us: Option<u64>, others: usize) -> bool {
     others == 0 && last_us.is_none_or(|last_us| last_us < SOON_US)
 }
@@ -85,7 +89,8 @@ pub(crate) struct WarmPool {
     /// Sandboxes in an init phase that is about to complete.
     soon: BTreeSet<SandboxId>,
     busy: BTreeSet<SandboxId>,
-    /// The sandboxes of these sets that are never evicted: provisioned concurrency.
+    /// The provisioned concurrency sandboxes, which are never evicted. Each is also in one of the
+    /// five sets.
     kept: BTreeSet<SandboxId>,
 }
 
@@ -96,8 +101,8 @@ impl WarmPool {
         self.starting.insert(id);
     }
 
-    /// Records that a sandbox is being created for one invocation. The invocation has it from the
-    /// start, so it is never free.
+    /// Records that a sandbox is being created for one specific invocation. It counts as busy from
+    /// the start, so that no other invocation gets it.
     pub(crate) fn on_starting_taken(&mut self, id: SandboxId) {
         self.take_out(id);
         self.busy.insert(id);
@@ -116,7 +121,7 @@ impl WarmPool {
         self.idle.push_back((now, id));
     }
 
-    /// Whether an invocation has the sandbox.
+    /// Whether the sandbox is assigned to an invocation.
     pub(crate) fn is_busy(&self, id: SandboxId) -> bool {
         self.busy.contains(&id)
     }
@@ -127,7 +132,7 @@ impl WarmPool {
         self.failed.push_back((now, id));
     }
 
-    /// Marks a sandbox of the pool as one that is never evicted.
+    /// Marks a sandbox as kept for provisioned concurrency, so that it is never evicted.
     pub(crate) fn keep(&mut self, id: SandboxId) {
         self.kept.insert(id);
     }
@@ -147,8 +152,9 @@ impl WarmPool {
         }
     }
 
-    /// Releases `count` sandboxes from being kept: starting ones first, busy ones last. Returns the
-    /// sandboxes to stop, which are out of the pool. The others can be evicted like any other.
+    /// Reduces the number of provisioned concurrency sandboxes by `count`: starting ones first,
+    /// busy ones last. Returns the sandboxes that the caller must stop, which have been removed
+    /// from the pool. The other released sandboxes stay as ordinary, evictable ones.
     pub(crate) fn keep_fewer(&mut self, count: usize) -> Vec<SandboxId> {
         let rank = |id: &SandboxId| (self.busy.contains(id), !self.starting.contains(id), *id);
         let mut kept: Vec<SandboxId> = self.kept.iter().copied().collect();
@@ -170,7 +176,8 @@ impl WarmPool {
     }
 
     fn take_out(&mut self, id: SandboxId) -> bool {
-        // This is the common case, and the one on the invoke path.
+        // Check the sets before searching the queues, because this is the common case and the one
+        // on the invoke path.
         if self.busy.remove(&id) || self.starting.remove(&id) || self.soon.remove(&id) {
             return true;
         }
@@ -189,14 +196,15 @@ impl WarmPool {
         self.idle.iter().map(|(_, id)| *id)
     }
 
-    /// Chooses a sandbox for an invocation. The most recently used one comes first: its pages and
-    /// caches are warm, and the others become old enough to be evicted. Without a warm sandbox, the
-    /// oldest init error comes next, and then a sandbox that will soon be ready. An invocation with
-    /// a provisioned concurrency permit gets a kept sandbox if possible. Any other invocation
-    /// avoids kept sandboxes if possible.
+    /// Chooses a sandbox for an invocation. The most recently used one comes first, because its
+    /// pages and caches are warm, and so that the others stay idle long enough to be evicted. If
+    /// there is no warm sandbox, the oldest one with a failed init phase comes next, and then one
+    /// that will soon be ready. An invocation with a provisioned concurrency permit gets a
+    /// provisioned sandbox if possible, and any other invocation avoids those if possible.
     pub(crate) fn take(&mut self, provisioned: bool) -> SandboxChoice {
         let preferred = self.idle.iter().rposition(|(_, id)| {
-            // Without kept sandboxes no search is needed.
+            // If there are no provisioned sandboxes, the most recently used sandbox matches at
+            // once.
             self.kept.is_empty() || self.kept.contains(id) == provisioned
         });
         let warm = match preferred {
@@ -216,8 +224,9 @@ impl WarmPool {
         }
     }
 
-    /// Removes the sandboxes that are not worth keeping any more, the oldest first. Sandboxes with
-    /// an init error are never wanted as idle ones.
+    /// Removes and returns the sandboxes that have been idle for too long, the oldest first.
+    /// Sandboxes with a failed init phase do not count towards the desired number of idle
+    /// sandboxes.
     pub(crate) fn expire(&mut self, now: MonotonicMs, keep: RetentionPolicy) -> Vec<SandboxId> {
         let mut expired = Vec::new();
         let kept = &self.kept;
@@ -240,8 +249,8 @@ impl WarmPool {
         expired
     }
 
-    /// Returns the number of free sandboxes. It includes init errors that wait for an invocation,
-    /// and sandboxes that will soon be ready.
+    /// Returns the number of free sandboxes. It includes sandboxes with a failed init phase that
+    /// wait for an invocation, and sandboxes that will soon be ready.
     pub(crate) fn free(&self) -> usize {
         self.idle.len() + self.failed.len() + self.soon.len()
     }
@@ -266,13 +275,13 @@ impl WarmPool {
 /// An idle sandbox of any version, as a candidate for eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EvictionCandidate {
-    /// The sandbox.
     pub(crate) id: SandboxId,
     /// The time when the sandbox became idle.
     pub(crate) idle_since: MonotonicMs,
     /// Memory reserved for the sandbox, MB.
     pub(crate) memory_mib: u32,
-    /// The saving per MB: see [`crate::rules::scaling::worth`].
+    /// The expected cold start time that keeping this sandbox saves, per MB: see
+    /// [`crate::rules::scaling::worth`].
     pub(crate) worth: u64,
 }
 

@@ -6,16 +6,16 @@ use std::collections::BTreeMap;
 
 use hearth_core::ids::MonotonicMs;
 
-/// The half-life of a start's weight, in milliseconds.
+/// The half-life with which a past sandbox start counts towards the demand, in milliseconds.
 const HALF_LIFE_MS: u64 = 60_000;
 
-/// A start, in the unit that [`Demand`] counts in.
+/// The weight of one sandbox start. [`Demand`] counts in thousandths of a start.
 const ONE: u64 = 1_000;
 
-/// The recent number of starts of one kind.
+/// The recent demand for one kind of prepared sandbox: a count of starts that decays over time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Demand {
-    /// The weight of the starts as of `at`, in thousandths of a start.
+    /// The decayed count of starts as of `at`, in thousandths of a start.
     amount: u64,
     at: MonotonicMs,
 }
@@ -27,8 +27,8 @@ impl Demand {
         self.at = now;
     }
 
-    /// Returns the weight of the starts, in thousandths. Older starts count less: half for each
-    /// minute of age, linearly in between.
+    /// Returns the decayed count of starts, in thousandths of a start. A start counts half as much
+    /// for each minute of its age, with linear interpolation in between.
     pub(crate) fn recent(&self, now: MonotonicMs) -> u64 {
         let age = now.since(self.at);
         let halvings = age / HALF_LIFE_MS;
@@ -43,7 +43,7 @@ impl Demand {
 /// The state of one kind of sandbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KindState {
-    /// See [`Demand::recent`].
+    /// The recent demand for this kind, in thousandths of a start. See [`Demand::recent`].
     pub(crate) recent: u64,
     /// Whether one sandbox is kept even without recent requests.
     pub(crate) is_always_retained: bool,
@@ -53,7 +53,7 @@ pub(crate) struct KindState {
     pub(crate) held: u32,
 }
 
-/// The limits of all kinds together.
+/// The limits of the whole prepared pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PreparedLimits {
     /// The maximum number of sandboxes of one kind.
@@ -62,18 +62,18 @@ pub(crate) struct PreparedLimits {
     pub(crate) memory_mib: u64,
 }
 
-/// The next steps.
+/// The prepared sandboxes to create and to terminate next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PreparedPoolPlan<Id> {
     /// The kind to create one sandbox of.
     pub(crate) create: Option<Id>,
-    /// The kinds that each lose one sandbox.
+    /// The kinds of which one sandbox each must be terminated.
     pub(crate) end: Vec<Id>,
 }
 
-/// Returns the sandboxes to create or terminate. Each kind gets one in the order of demand, then
-/// each gets a second one, and so on, while the memory lasts. No sandbox is terminated only to make
-/// room for another of its own kind.
+/// Returns the prepared sandboxes to create or terminate. Memory is handed out in rounds: each kind
+/// gets one sandbox in order of demand, then each gets a second one, and so on while the memory
+/// lasts. No sandbox is terminated only to make room for another of its own kind.
 pub(crate) fn plan<Id: Clone + Ord>(
     kinds: &BTreeMap<Id, KindState>,
     bounds: PreparedLimits,
@@ -93,7 +93,7 @@ pub(crate) fn plan<Id: Clone + Ord>(
     }
     let of = |id: &Id| desired.get(id).copied().unwrap_or(0);
     let lacking = order.iter().filter(|(id, kind)| kind.held < of(id));
-    // The kind with the smallest fraction of its wanted number comes first.
+    // Create a sandbox of the kind that is furthest below its target count, in relative terms.
     let create = lacking.min_by_key(|(id, kind)| kind.held * 1_000 / of(id));
     let surplus = order.iter().filter(|(id, kind)| kind.held > of(id));
     PreparedPoolPlan {
@@ -135,9 +135,9 @@ pub(crate) fn plan_shrink<Id: Clone + Ord>(
     (freed >= needed_mib).then_some(ended)
 }
 
-/// Whether a program with the environment `stem` may become one with the environment `desired`.
-/// Programs read some variables as they start, and these must be the same in both. `early` names
-/// them (`NAME`, or `PREFIX*`).
+/// Whether a pre-started runtime (stem cell) with the environment `stem` can serve a function with
+/// the environment `desired`. The runtime has already read some variables at startup, so these must
+/// be the same in both. `early` names them (`NAME`, or `PREFIX*`).
 pub(crate) fn may_become(
     early: &[String],
     stem: &[(String, String)],

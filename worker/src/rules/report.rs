@@ -59,7 +59,7 @@ impl EndStatus {
 pub(crate) struct Report<'a> {
     /// The request's id.
     pub(crate) request_id: &'a str,
-    /// The time for which the function had the event, microseconds.
+    /// The time for which the function processed the event, in microseconds.
     pub(crate) duration_us: u64,
     /// Configured memory, MB.
     pub(crate) memory_mib: u32,
@@ -79,8 +79,8 @@ impl Report<'_> {
         self.duration_us.saturating_add(self.init_us.unwrap_or(0))
     }
 
-    /// Returns the line. It ends in a tab and a newline, as AWS's line does. A status takes the
-    /// place of the last tab.
+    /// Returns the REPORT line. It ends in a tab and a newline, as AWS's line does. If a status is
+    /// printed, it replaces the last tab.
     pub(crate) fn line(&self) -> String {
         let mut line = format!(
             "REPORT RequestId: {}\tDuration: {} ms\tBilled Duration: {} ms\tMemory Size: {} MB\tMax Memory Used: {} MB",
@@ -119,7 +119,7 @@ pub(crate) fn init_report_line(init_us: u64, phase: InitPhase, status: &EndStatu
     line
 }
 
-/// When an init phase ran.
+/// Whether an init phase ran on its own or within an invocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InitPhase {
     /// The phase ran before the first invocation.

@@ -32,19 +32,21 @@ pub(crate) enum State {
     Starting,
     /// The runtime waits in `GET /next`.
     Idle,
-    /// An invocation has the sandbox, but the event is not sent yet.
+    /// The sandbox is assigned to an invocation, but the event has not been sent to the runtime
+    /// yet.
     Bound,
-    /// The runtime has the event.
+    /// The runtime is processing an event.
     Busy,
     /// The response has arrived; the runtime has not requested the next event yet.
     Finishing,
-    /// The init phase failed. One invocation runs it again, in another sandbox.
+    /// The init phase failed. The next invocation that is assigned to this sandbox runs the phase
+    /// again in a new one.
     InitFailed,
     /// The init phase or an invocation took too long. The processes are being killed for a reset.
     TimedOut,
     /// No process runs in the sandbox, and the runtime is to be started again.
     Reset,
-    /// The processes are being killed permanently.
+    /// The processes are being killed, and the sandbox will be removed rather than reset.
     Stopping,
     /// The sandbox no longer exists.
     Removed,
@@ -76,7 +78,7 @@ pub(crate) enum Event {
     Kill,
 }
 
-/// The action that the owner must take after a transition.
+/// The action that the caller must perform after a state transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum TransitionAction {
     /// Do nothing.
@@ -91,8 +93,9 @@ pub(crate) enum TransitionAction {
     RespondError,
     /// Remove the sandbox. It could not be started, which is a platform failure.
     StartFailed,
-    /// Respond with the init error if the phase ran within an invocation, else offer the sandbox to
-    /// the pool. The error is `Runtime.ExitError` if the runtime exited.
+    /// The init phase failed. If it ran within an invocation, respond with the init error;
+    /// otherwise offer the sandbox to the pool, so that the next invocation retries the phase. The
+    /// error is `Runtime.ExitError` if the runtime exited.
     KeepInitError,
     /// The init phase took too long: kill the processes and wait for `Exited`.
     InitTimedOut,
@@ -114,8 +117,8 @@ pub(crate) enum TransitionAction {
     /// Kill the processes, and report `Exited` when none is left. The event was never sent, so the
     /// invocation may go elsewhere.
     KillBeforeTaken,
-    /// Respond that the event was lost, since the function had it. Kill the processes, and report
-    /// `Exited`.
+    /// Respond that the invocation was lost, because the function already had the event and it
+    /// cannot be sent elsewhere. Kill the processes, and report `Exited`.
     KillAfterTaken,
     /// Kill the processes, and report `Exited` when none is left.
     Kill,
@@ -134,13 +137,13 @@ pub(crate) struct Transition {
 
 /// The error for an event that cannot happen in this state. If the event came from the runtime, it
 /// is the runtime's mistake, and the Runtime API responds with `InvalidStateTransition`. If it came
-/// from the owner, it is a bug in Hearth. The state is unchanged.
+/// from the worker's own code, it is a bug in Hearth. The state is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{event:?} cannot happen to a sandbox that is {state:?}")]
 pub(crate) struct IllegalTransition {
-    /// The state, unchanged.
+    /// The state in which the event occurred.
     pub(crate) state: State,
-    /// The event.
+    /// The event that is not allowed in that state.
     pub(crate) event: Event,
 }
 
@@ -201,7 +204,7 @@ fn on_idle(event: Event) -> TableEntry {
         // The runtime polls again on another connection; the response on the first one may have
         // been cut off.
         Event::NextCalled => Some((State::Idle, TransitionAction::Nothing)),
-        // The timer fired as the response came in.
+        // Ignore the invocation's timer, which fired just as the response arrived.
         Event::Deadline => Some((State::Idle, TransitionAction::Nothing)),
         Event::Spawned | Event::InitError | Event::Taken | Event::Response | Event::Error => None,
     }
@@ -294,8 +297,8 @@ fn on_reset(event: Event) -> TableEntry {
 fn on_stopping(event: Event) -> TableEntry {
     match event {
         Event::Exited => Some((State::Removed, TransitionAction::Remove)),
-        // Any work may have been in progress when the stop was ordered. A launch that completes now
-        // is killed like the rest.
+        // A launch may still have been in progress when the stop was ordered. If it completes now,
+        // the new process is killed too.
         Event::Spawned => Some((State::Stopping, TransitionAction::Kill)),
         Event::NextCalled
         | Event::InitError
@@ -310,8 +313,8 @@ fn on_stopping(event: Event) -> TableEntry {
 
 #[cfg(test)]
 mod tests {
-    //! Tests of the whole transition table of `sandbox`, and of the invariants that hold for any
-    //! walk through it.
+    //! Tests of the sandbox state transition table, and of the invariants that hold for any
+    //! sequence of events.
 
     use proptest::prelude::*;
 
@@ -356,8 +359,8 @@ mod tests {
         text
     }
 
-    /// The file has every legal transition; any other is rejected. To change the table, change
-    /// `sandbox_table.txt` by hand.
+    /// `sandbox_table.txt` lists every legal transition, and any other must be rejected. When the
+    /// transition table changes, edit that file by hand.
     #[test]
     fn whole_table_is_as_written() {
         let expected = include_str!("sandbox_table.txt");
@@ -420,8 +423,8 @@ mod tests {
     }
 
     proptest! {
-        /// On any walk, each bound invocation gets exactly one response, and a sandbox that is
-        /// ordered to stop terminates.
+        /// For any sequence of events, each bound invocation gets exactly one response, and a
+        /// sandbox that is ordered to stop terminates.
         #[test]
         fn every_invocation_is_answered_exactly_once(
             events in prop::collection::vec(prop::sample::select(EVENTS.to_vec()), 0..200),

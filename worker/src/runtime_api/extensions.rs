@@ -194,7 +194,8 @@ async fn next(head: &Parts, sandbox: &WeakSandbox, random: &SharedRandom) -> Htt
         Ok(receiver) => receiver,
         Err(rejection) => return rejection_response(&rejection),
     };
-    // The sandbox is not held during the wait, as an idle sandbox may be dropped.
+    // No strong reference to the sandbox is held while waiting, so that an idle sandbox can be
+    // dropped.
     match receiver.await {
         Ok(event) => {
             let mut response = json(StatusCode::OK, event.0.into());
@@ -206,7 +207,8 @@ async fn next(head: &Parts, sandbox: &WeakSandbox, random: &SharedRandom) -> Htt
 }
 
 async fn error(head: &Parts, body: Incoming, sandbox: &WeakSandbox, is_init: bool) -> HttpResponse {
-    // The extension chooses the content of the document. Its type is in the header.
+    // The body is read and discarded, because the extension chooses its content freely. The error
+    // type comes from a header.
     if let Err(response) = whole(body).await {
         return response;
     }

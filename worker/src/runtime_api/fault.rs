@@ -38,7 +38,6 @@ pub(crate) enum FunctionFailure {
     Stopped,
     /// An extension failed.
     Extension {
-        /// The kind of the failure.
         failure: ExtensionFailure,
         /// The known details of the failure.
         text: String,
@@ -73,8 +72,8 @@ impl FunctionFailure {
     pub(crate) fn end_status(&self) -> EndStatus {
         match self {
             Self::InitTimedOut => EndStatus::Timeout,
-            // The function ran to completion, and for this failure AWS writes the REPORT line of a
-            // success.
+            // AWS writes the REPORT line of a success for an oversized response, because the
+            // function ran to completion.
             Self::ResponseTooLarge(_) => EndStatus::Success,
             _ => EndStatus::Error(self.error_type().to_owned()),
         }
@@ -117,9 +116,9 @@ fn exit_text(status: ExitStatus) -> String {
     }
 }
 
-/// Returns the platform's type for an init error. The runtime sends the type in a header. Only
-/// types of the forms `Runtime.Name` and `Function.Name` are accepted. The caller gets the document
-/// as it is.
+/// Returns the error type that the platform records for an init error. The runtime sends the type
+/// in a header, and only the forms `Runtime.Name` and `Function.Name` are accepted. The error
+/// document itself reaches the function's caller unchanged.
 pub(super) fn init_error_type(output: &str) -> &str {
     let is_name = |name: &str| {
         name.len() > 1

@@ -172,7 +172,8 @@ mod tests {
         }
     }
 
-    /// The header has the longest cause that AWS's clients send.
+    /// AWS's runtime clients send an X-Ray error cause of up to 1 MiB in a header. The test uses
+    /// the longest one.
     #[tokio::test]
     async fn an_error_may_have_its_cause_in_a_header_of_a_mebibyte() {
         const CAUSE: &str = "lambda-runtime-function-xray-error-cause";
@@ -249,7 +250,8 @@ mod tests {
         slow
     }
 
-    /// A function may open many connections, and the worker buffers the data that arrives on them.
+    /// A function may open many connections. The worker buffers only one response at a time,
+    /// because each would use the worker's memory.
     #[tokio::test]
     async fn one_response_is_kept_at_a_time() {
         let script = |inside: FakeSandbox| async move {
@@ -271,7 +273,8 @@ mod tests {
         assert_eq!(run_function(script, b"{}").await, b"slow");
     }
 
-    /// The error may be read before the connection with the response closes.
+    /// A runtime may abandon a response and post an error on another connection. The worker may
+    /// read that error before it sees the first connection close.
     #[tokio::test]
     async fn an_error_takes_the_place_of_a_response_that_was_given_up() {
         const ERROR: &str = "POST /2018-06-01/runtime/invocation/r1/error HTTP/1.1\r\n\
@@ -302,7 +305,7 @@ mod tests {
             client.next().await;
             ExitStatus::Exited(0)
         };
-        // The caller receives the response buffered or streamed.
+        // Test both ways for the caller to receive the response: buffered (window 0) and streamed.
         for window in [0, 1 << 20] {
             let payload = run_streamed(script, b"{}", window).await;
             let text = String::from_utf8_lossy(&payload);

@@ -37,9 +37,9 @@ const HEAD_MAX_BYTES: usize = (1 << 20) + (64 << 10);
 /// The maximum size of a document posted to `/init/error`, in bytes.
 const INIT_ERROR_MAX_BYTES: usize = 256 * 1024;
 
-/// How long a response waits for another one to finish. The limit is Hearth-specific. A runtime
-/// that abandons a response may post the next on a new connection before the old connection is seen
-/// to close.
+/// How long a response waits while another response body of the same sandbox is being read. The
+/// limit is Hearth-specific. The wait is needed because a runtime that abandons a response may post
+/// the next on a new connection before the worker sees the old connection close.
 const BODY_WAIT: Duration = Duration::from_millis(200);
 
 /// The time after a broken streamed response in which the runtime can report the reason, by posting
@@ -86,7 +86,8 @@ async fn respond(
 ) -> HttpResponse {
     let (head, body) = request.into_parts();
     let Some(path) = head.uri.path().strip_prefix(PREFIX) else {
-        // The future is boxed, as its state would make the future of every runtime call larger.
+        // The future is boxed, because its size would otherwise be added to the future of every
+        // Runtime API call.
         return Box::pin(extensions::handle(&head, body, sandbox, random)).await;
     };
     let mut parts = path.split('/');
@@ -127,7 +128,8 @@ async fn next(sandbox: &WeakSandbox) -> HttpResponse {
         Some((Err(rejection), None | Some(_))) => return rejection_response(rejection),
         None => return gone(),
     };
-    // The sandbox is not held during the wait, as an idle sandbox may be dropped.
+    // No strong reference to the sandbox is held while waiting, so that an idle sandbox can be
+    // dropped.
     match receiver.await {
         Ok(delivery) => event(delivery),
         Err(_) => gone(),
@@ -138,7 +140,8 @@ fn event(delivery: RuntimeEvent) -> HttpResponse {
     let mut response = Response::new(Full::new(delivery.payload));
     let headers = response.headers_mut();
     headers.reserve(8);
-    // awslambdaric 4.2.2 exits without an error message if this header is missing.
+    // AWS's Python runtime client (awslambdaric 4.2.2) exits without an error message if this
+    // header is missing.
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(DEADLINE_MS, delivery.deadline_unix_ms.into());
     let mut put = |name: HeaderName, text: String| {
@@ -163,8 +166,8 @@ fn event(delivery: RuntimeEvent) -> HttpResponse {
     response
 }
 
-/// Returns JSON that is valid in a header. JSON strings contain no line breaks, and between tokens
-/// a line break is equivalent to a space.
+/// Replaces the line breaks in JSON with spaces, so that it is a valid header value. This keeps the
+/// meaning, because JSON has literal line breaks only between tokens.
 fn on_one_line(mut json: Vec<u8>) -> Vec<u8> {
     for byte in &mut json {
         if matches!(byte, b'\r' | b'\n') {
@@ -226,8 +229,8 @@ pub(super) async fn read(mut body: Incoming, limit: usize) -> BodyReadResult {
     BodyReadResult::Whole(whole, trailers)
 }
 
-/// Returns the permit to buffer a response body. `None`: the sandbox no longer exists. The sandbox
-/// is not held during the wait.
+/// Waits for the permit to buffer a response body, without keeping the sandbox alive meanwhile.
+/// Returns `None` if the sandbox no longer exists.
 async fn hold_body(
     sandbox: &WeakSandbox,
     id: &str,
@@ -239,13 +242,14 @@ async fn hold_body(
     if let Ok(hold) = Arc::clone(&place).try_acquire_owned() {
         return Some(Ok(hold));
     }
-    // The future is boxed: few responses wait, and its state would make the future of all responses
-    // larger.
+    // The future is boxed, because few responses wait and its size would otherwise be added to the
+    // future of every response.
     let waited = Box::pin(tokio::time::timeout(BODY_WAIT, place.acquire_owned())).await;
     let Ok(Ok(hold)) = waited else {
         return Some(Err(RuntimeApiRejection::InvalidState));
     };
-    // The other body may have been the response, so the invocation is checked again.
+    // Check again that the invocation is current, because the body that held the permit may have
+    // completed it.
     let checked = sandbox.upgrade()?.check_current(id);
     Some(checked.map(|_| hold))
 }
@@ -285,8 +289,8 @@ async fn response(
             Ok(started) => started,
             Err(rejection) => return rejection_response(rejection),
         };
-        // The future is boxed: few responses are streamed, and its state would make the future of
-        // all responses larger.
+        // The future is boxed, because few responses are streamed and its size would otherwise be
+        // added to the future of every response.
         let response = match parts {
             Some(parts) => Box::pin(read_streamed(sandbox, id, headers, body, parts)).await,
             None => Box::pin(read_buffered(sandbox, id, headers, body)).await,
@@ -297,19 +301,20 @@ async fn response(
         };
     }
     let response = read_buffered(sandbox, id, headers, body).await;
-    // The runtime may send the response again.
+    // An interrupted buffered response does not complete the invocation, because the runtime may
+    // send it again.
     response.unwrap_or_else(truncated)
 }
 
-/// Completes an invocation after its streamed response was interrupted, as the streamed part is not
-/// sent again. Until then, a runtime's request for its next event waits. That request cannot be
-/// relied on as a signal: AWS's Node.js client sends it only when the function has nothing open any
-/// more.
+/// Completes an invocation with an error after its streamed response was interrupted, because the
+/// runtime will not send the streamed part again. A request for the next event waits until then.
+/// That request cannot serve as the signal to complete the invocation, because AWS's Node.js client
+/// sends it only when the function has nothing open any more.
 async fn on_stream_interrupted(sandbox: &WeakSandbox, id: &str) -> HttpResponse {
     tokio::time::sleep(BROKEN_WAIT).await;
     let text = "The response stream broke off".to_owned();
     let error = fault::document("Runtime.TruncatedResponse", text);
-    // This error is rejected if the invocation has already completed.
+    // If the invocation has completed in the meantime, this error is rejected, which is harmless.
     post(sandbox, id, PostedResult::Error(error)).await;
     truncated()
 }
@@ -340,8 +345,9 @@ async fn read_buffered(
 }
 
 /// Handles a response in streaming mode. "Streaming is enabled by setting the
-/// Lambda-Runtime-Function-Response-Mode HTTP header to streaming". An error that comes after a
-/// part of the response is in the trailers. `None`: the response was interrupted.
+/// Lambda-Runtime-Function-Response-Mode HTTP header to streaming". If the function fails after it
+/// has sent part of the response, the error is in the HTTP trailers. Returns `None` if the response
+/// was interrupted.
 async fn read_streamed(
     sandbox: &WeakSandbox,
     id: &str,
@@ -378,7 +384,8 @@ async fn read_streamed(
     Some(post(sandbox, id, posted).await)
 }
 
-/// Returns the error document after a streamed response: "base64-encoded" in the trailers.
+/// Returns the error document from the HTTP trailers of a streamed response, where it is
+/// "base64-encoded".
 fn trailing_error(trailers: &HeaderMap) -> Bytes {
     let body = STANDARD.decode(header(trailers, &ERROR_BODY));
     match body {
@@ -409,7 +416,8 @@ async fn post(sandbox: &WeakSandbox, id: &str, posted: PostedResult) -> HttpResp
         return gone();
     };
     match sandbox.check_current(id) {
-        // Telemetry gets the printed lines before it gets the end of the invocation.
+        // Read all printed output first, so that the log tail and telemetry get it before the end
+        // of the invocation.
         Ok(is_wanted) if is_wanted || sandbox.log.hub().is_some() => sandbox.log.drain().await,
         Ok(_) => {}
         Err(rejection) => return rejection_response(rejection),

@@ -1,4 +1,5 @@
-//! A runtime pack as one file, for machines that reach no package registry.
+//! Exports and imports a runtime pack as a single archive file, for machines that cannot reach a
+//! package registry.
 
 use std::fs;
 use std::path::Path;

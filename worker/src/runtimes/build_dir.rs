@@ -29,22 +29,23 @@ impl BuildDir {
         self.dir.join("pack")
     }
 
-    /// Returns the tree that becomes the pack's root.
+    /// Returns the directory that becomes the pack's root file system.
     pub(super) fn root(&self) -> PathBuf {
         self.dir.join("pack/root")
     }
 
-    /// Returns the tree of the tools.
+    /// Returns the root file system with the build tools, which is not part of the pack.
     pub(super) fn tools(&self) -> PathBuf {
         self.dir.join("tools")
     }
 
-    /// Returns the directory of downloads and of the parts that are built from them.
+    /// Returns the working directory, which holds the downloads and the artifacts built from them.
     pub(super) fn work(&self) -> PathBuf {
         self.dir.join("work")
     }
 
-    /// Adds the pack's manifest and architecture, and puts the pack in place.
+    /// Writes the pack's manifest and architecture file, and moves the finished pack to its final
+    /// path.
     pub(super) fn put_in_place(
         &self,
         runtimes_dir: &Path,

@@ -1,6 +1,7 @@
-//! Runs programs inside a tree. Each has its own mount namespace with `/proc`, the host's `/dev`
-//! and an empty `/tmp`. The working directory is `/tmp/work`. For tools, the root that becomes the
-//! pack is `/tmp/root`. All processes terminate with the program, and with the installer.
+//! Runs programs in a chroot while a runtime pack is built. Each has its own mount namespace with
+//! `/proc`, the host's `/dev` and an empty `/tmp`. The working directory is `/tmp/work`. In the
+//! chroot with the build tools, the future root of the pack is `/tmp/root`. All processes terminate
+//! when the program or the installer exits.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -15,11 +16,11 @@ use super::recipe::{BuildStep, BuildTree};
 pub(super) const ADVICE: &str =
     "parts of this runtime are built by its own programs, which needs root and util-linux";
 
-/// The script that enters a tree. The shell stays process 1, as the kernel would not let SIGTERM
-/// terminate a program that is process 1.
+/// The shell script that enters a chroot. The shell stays process 1, because the kernel would not
+/// let SIGTERM terminate the program if that were process 1.
 ///
-/// The arguments are the tree, the working directory, the pack's root or nothing, the function's
-/// code or nothing, and then the command.
+/// The arguments are the chroot directory, the working directory, the pack's root or nothing, the
+/// function's code or nothing, and then the command.
 const ENTER: &str = r#"
 set -e
 tree=$1 work=$2 root=$3 task=$4
@@ -36,8 +37,8 @@ chroot "$tree" "$@" || exit $?
 exit 0
 "#;
 
-/// Returns the command of a program in a tree. The caller adds the arguments. `task` becomes
-/// `/var/task`.
+/// Returns a command that runs a program in the chroot `tree`. The caller adds the arguments.
+/// `task` becomes `/var/task`.
 pub(super) fn command(work: &BuildDir, tree: BuildTree, task: Option<&Path>) -> Command {
     let (tree, root) = match tree {
         BuildTree::Root => (work.root(), None),

@@ -9,7 +9,7 @@ use super::install::InstallError;
 /// The maximum number of lines of a failed program's output in a report.
 const LINES_MAX: usize = 12;
 
-/// The maximum length of such a line, in bytes.
+/// The maximum length of one line of a failed program's output in a report, in bytes.
 const LINE_MAX: usize = 400;
 
 /// The phrases with which package managers report that they reached no server. The first line with
@@ -76,7 +76,8 @@ async fn execute(command: &mut Command, advice: &'static str) -> Result<Output, 
         .get_program()
         .to_string_lossy()
         .into_owned();
-    // `output` is not used here, as it would replace the standard output that the caller chose.
+    // `Command::output` is not used here, because it would replace the standard output that the
+    // caller chose.
     let child = command
         .stdin(Stdio::null())
         .stderr(Stdio::piped())

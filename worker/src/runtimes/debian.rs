@@ -18,17 +18,19 @@ const ADVICE: &str = "runtime packs are built from Debian packages; run this on 
 
 const REGISTRY: &str = "Debian's package archive";
 
-/// The apt of one release. Its state is separate from the host's, as if nothing were installed.
+/// Runs apt for one Debian release. It uses a state separate from the host's, in which no package
+/// is installed.
 pub(super) struct Apt {
     dir: PathBuf,
-    /// The list of sources, if the host's own list is for another release.
+    /// A separate apt sources list, which is used if the host's own list is for another Debian
+    /// release.
     sources: Option<PathBuf>,
 }
 
 /// A downloaded package.
 pub(super) struct DebArchive {
     pub(super) path: PathBuf,
-    /// `name version`.
+    /// The package's name and version, separated by a space.
     pub(super) title: String,
 }
 
@@ -86,8 +88,8 @@ impl Apt {
         let found = match self.resolve(packages).await {
             Ok(found) => found,
             Err(_) => {
-                // The lists may be missing or old. The second attempt has new lists, and its error
-                // is the one reported.
+                // The first attempt may have failed because the package lists were missing or
+                // outdated. Update them and retry, and report only the second attempt's error.
                 self.update().await?;
                 self.resolve(packages).await?
             }
@@ -143,11 +145,12 @@ impl Apt {
             options.push("Acquire::Languages=none".into());
             options.push("Acquire::IndexTargets::deb::DEP-11::DefaultEnabled=false".into());
         }
-        // Caches of the package lists hold the status as well. The host's own caches are not
-        // touched.
+        // Disable apt's binary caches, so that the host's stay untouched. They also contain the
+        // package status, which differs from the host's here.
         options.extend(["Dir::Cache::pkgcache=", "Dir::Cache::srcpkgcache="].map(String::from));
-        // The user `_apt` may not enter the directory. The lists' lock belongs to the host and must
-        // not be held for long.
+        // Download as root, because the user `_apt` may not be allowed into the directory. Disable
+        // locking, because the lock on the package lists belongs to the host and must not be held
+        // for long.
         options.extend(["APT::Sandbox::User=root", "Debug::NoLocking=1"].map(String::from));
         options.push("Acquire::Retries=3".into());
         let mut command = Command::new("apt-get");
@@ -167,10 +170,11 @@ impl Apt {
 fn archive(line: &str, archives: &Path) -> Option<DebArchive> {
     let rest = line.strip_prefix("Inst ")?;
     let (name, rest) = rest.split_once(" (")?;
-    // For a package that is to be replaced, the old version comes first, in brackets.
+    // If apt would replace a package, its old version follows the name in brackets. Strip it.
     let name = name.split(' ').next().unwrap_or(name);
     let version = rest.split(' ').next()?;
-    // Other text in brackets comes after the parenthesis.
+    // The architecture is in the brackets inside the parentheses. Any brackets after the
+    // parentheses are ignored.
     let arch = rest.split_once(')')?.0.rsplit_once('[')?.1;
     let arch = arch.strip_suffix(']')?;
     let file = format!("{name}_{}_{arch}.deb", version.replace(':', "%3a"));

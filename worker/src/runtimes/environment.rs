@@ -30,7 +30,8 @@ pub(crate) struct EnvironmentInputs<'a> {
     pub(crate) certificate: Option<&'static str>,
 }
 
-/// The origin of a sandbox, which contributes variables of its own.
+/// The source of a sandbox's root file system. Each source contributes its own environment
+/// variables.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum SandboxOrigin<'a> {
     /// A runtime pack.
@@ -45,17 +46,19 @@ impl SandboxOrigin<'_> {
         let mut env = BTreeMap::new();
         let mut put = |name: &str, value: &str| drop(env.insert(name.to_owned(), value.to_owned()));
         put("TZ", ":UTC");
-        // Programs with AWS's X-Ray SDK would fail where there is no segment.
+        // Without this setting, programs that use AWS's X-Ray SDK would fail when there is no trace
+        // segment.
         put("AWS_XRAY_CONTEXT_MISSING", "LOG_ERROR");
-        // No daemon listens at this address, and the SDK does not wait for one.
+        // No X-Ray daemon listens at this address. That is harmless, because the X-Ray SDK does not
+        // wait for one.
         put("AWS_XRAY_DAEMON_ADDRESS", "127.0.0.1:2000");
         put("_AWS_XRAY_DAEMON_ADDRESS", "127.0.0.1");
         put("_AWS_XRAY_DAEMON_PORT", "2000");
         match self {
             Self::Pack(manifest) => {
-                // Node.js does not use the system's trust store, so this variable names the
-                // certificate. Node.js 20 starts 60 ms later with it, because it reads all CA
-                // certificates then.
+                // Node.js does not use the system's trust store, so it needs the endpoint's
+                // certificate in `NODE_EXTRA_CA_CERTS`. Node.js 20 is left out, because with this
+                // variable it reads all CA certificates and starts 60 ms later.
                 let is_quick = manifest.name.starts_with("nodejs") && manifest.name != "nodejs20.x";
                 if let Some(file) = certificate.filter(|_| is_quick) {
                     put("NODE_EXTRA_CA_CERTS", file);
@@ -74,7 +77,8 @@ impl SandboxOrigin<'_> {
                 }
             }
             Self::Image(own) => {
-                // This is the default in containers.
+                // Start with the default `PATH` of containers. The image's own `ENV` can override
+                // it.
                 put("PATH", IMAGE_PATH);
                 for (name, value) in own.iter().filter_map(|one| one.split_once('=')) {
                     if !name.is_empty() && !name.contains('\0') && !value.contains('\0') {
@@ -116,7 +120,8 @@ pub(crate) fn environment(
     for (name, value) in config.environment.iter().flatten() {
         put(name, value);
     }
-    // An image has its own handler.
+    // A function with a container image has no handler in its configuration, because the image
+    // defines it.
     if let Some(handler) = &config.handler {
         put("_HANDLER", handler);
     }
@@ -147,13 +152,14 @@ pub(crate) fn environment(
     let (group, stream) = facts.log_names;
     put("AWS_LAMBDA_LOG_GROUP_NAME", group.as_str());
     put("AWS_LAMBDA_LOG_STREAM_NAME", stream.as_str());
-    // Clients default to text. A stem cell has read this variable as unset, so it fits functions
-    // that log text.
+    // The variable is left unset for the text format, which is the runtime clients' default. A
+    // pre-started runtime (stem cell) has already read it as unset, and so can serve functions that
+    // log text.
     if facts.logging.format == LogFormat::Json {
         put("AWS_LAMBDA_LOG_FORMAT", facts.logging.format.as_str());
     }
     if let Some(level) = facts.logging.application_level {
-        // AWS's clients omit the records below this level.
+        // AWS's runtime clients omit the log records below this level.
         put("AWS_LAMBDA_LOG_LEVEL", level.as_str());
     }
     put("AWS_LAMBDA_RUNTIME_API", RUNTIME_API_ADDRESS);
@@ -173,7 +179,8 @@ pub(crate) fn environment(
             }
         }
     }
-    // The user's URL wins. SDKs prefer a service-specific variable, such as `AWS_ENDPOINT_URL_S3`.
+    // A URL that the user has set takes precedence. So does a service-specific variable such as
+    // `AWS_ENDPOINT_URL_S3`, because SDKs prefer it.
     if let Some(url) = &facts.endpoint_url {
         env.entry("AWS_ENDPOINT_URL".to_owned())
             .or_insert_with(|| url.clone());
@@ -271,15 +278,16 @@ mod tests {
         }
     }
 
-    /// The names that all runtimes have on AWS, as they were recorded there.
+    /// The names of the environment variables that all runtimes have, as recorded on AWS.
     const COMMON: &str = "AWS_DEFAULT_REGION AWS_LAMBDA_FUNCTION_MEMORY_SIZE AWS_LAMBDA_FUNCTION_NAME \
         AWS_LAMBDA_FUNCTION_VERSION AWS_LAMBDA_INITIALIZATION_TYPE AWS_LAMBDA_LOG_GROUP_NAME AWS_LAMBDA_LOG_STREAM_NAME \
         AWS_LAMBDA_RUNTIME_API AWS_REGION AWS_XRAY_CONTEXT_MISSING AWS_XRAY_DAEMON_ADDRESS LAMBDA_RUNTIME_DIR \
         LAMBDA_TASK_ROOT LANG LD_LIBRARY_PATH PATH TZ _AWS_XRAY_DAEMON_ADDRESS _AWS_XRAY_DAEMON_PORT";
 
-    /// Further names, by the beginning of the runtime's name. Python's client removes the telemetry
-    /// descriptor. Of the names that begin with `DOTNET_`, AWS has only the root. It
-    /// has no `LC_CTYPE` before Python 3.12.
+    /// The additional environment variables of each runtime on AWS, keyed by a prefix of the
+    /// runtime's name. Python's runtime client removes the variable with the telemetry descriptor.
+    /// Of the `DOTNET_` variables, AWS sets only `DOTNET_ROOT`. It sets no `LC_CTYPE` before Python
+    /// 3.12.
     const FURTHER: [(&str, &str); 7] = [
         (
             "dotnet8",

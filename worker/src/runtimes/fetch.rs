@@ -1,6 +1,6 @@
-//! Packages from npm and Maven's repositories, fetched with the host's own clients. So the clients'
-//! mirrors, proxies and credentials are used here too. The downloads are checked against the
-//! digests of the recipe.
+//! Fetches packages from npm and Maven repositories. It runs the host's own clients, so that their
+//! configured mirrors, proxies and credentials apply. The downloads are checked against the digests
+//! in the recipe.
 
 use std::collections::BTreeMap;
 use std::fs;

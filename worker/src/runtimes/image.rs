@@ -28,7 +28,7 @@ const LAYERS: &str = "layers";
 const ENTRYPOINT: &str = "lambda-entrypoint.sh";
 /// The program that starts a managed runtime, below the root.
 const BOOTSTRAP: &str = "var/runtime/bootstrap";
-/// The first module of AWS's client for Python, below the root.
+/// The path of the entry module of AWS's Python runtime client, relative to the image's root.
 const PYTHON_CLIENT: &str = "var/runtime/bootstrap.py";
 /// The locations of a function's own program, as in the recipe `provided.al2023`.
 const OWN_BOOTSTRAPS: [&str; 2] = ["/var/task/bootstrap", "/opt/bootstrap"];
@@ -148,8 +148,8 @@ fn manifest(
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect();
     if has(PYTHON_CLIENT) {
-        // The client writes whole records with their length. They go to the output itself
-        // (`logs/frames.rs`).
+        // With this variable, AWS's Python client writes length-prefixed log records. Descriptor 1
+        // sends them to standard output, where `logs/frames.rs` decodes them.
         env.insert("_LAMBDA_TELEMETRY_LOG_FD".to_owned(), "1".to_owned());
     }
     Ok(Manifest {

@@ -32,7 +32,7 @@ use super::recipe::{self, BuildStep, BuildTree, Recipe, RecipeError};
 use super::{chroot, fetch, is_current, old_packs, pypi, read_manifest, root, smoke_test};
 use crate::code::image::LayerError;
 
-/// The directory of downloads and built parts, which are kept between installations.
+/// The cache directory for downloads and build artifacts, which are kept between installations.
 pub(super) const CACHE: &str = ".cache";
 
 /// The time between two attempts to acquire the lock held by another installer.
@@ -49,7 +49,6 @@ pub enum InstallError {
     NoProgram {
         /// The name of the program.
         program: String,
-        /// The advice for the operator.
         advice: &'static str,
         /// The system error.
         #[source]
@@ -68,15 +67,15 @@ pub enum InstallError {
     Registry {
         /// The name of the registry.
         registry: &'static str,
-        /// The names of the packages.
+        /// The names of the packages that could not be fetched.
         what: String,
         /// The client's error message.
         reason: String,
     },
-    /// The content differs from the digest of the recipe.
+    /// A downloaded package does not match the digest in the recipe.
     #[error("{what} is not what the recipe pins: its digest is {found}, not {expected}")]
     Digest {
-        /// The package.
+        /// The name of the downloaded package.
         what: String,
         /// The digest of the recipe.
         expected: String,
@@ -91,7 +90,7 @@ pub enum InstallError {
         /// The last lines of the program's output.
         output: String,
     },
-    /// The disk failed.
+    /// A file system operation failed.
     #[error("cannot write {path}")]
     Disk {
         /// The file or directory.
@@ -107,9 +106,10 @@ pub enum InstallError {
 pub enum InstallOutcome {
     /// The pack was built.
     Built,
-    /// A pack of the same recipe existed already.
+    /// A pack built from the same recipe was already installed.
     Present,
-    /// A pack of another recipe existed and is kept, as the new pack could not be built.
+    /// The new pack could not be built, so the existing pack, which was built from another recipe,
+    /// is kept.
     Kept,
 }
 
@@ -125,7 +125,7 @@ pub(super) fn write(path: &Path, content: &[u8]) -> Result<(), InstallError> {
     fs::write(path, content).map_err(disk(path))
 }
 
-/// The exclusive installer of a directory of packs.
+/// Installs runtime packs into a directory, on which it holds an exclusive lock.
 #[derive(Debug)]
 pub struct Installer {
     pub(super) dir: PathBuf,
@@ -134,8 +134,8 @@ pub struct Installer {
 }
 
 impl Installer {
-    /// Waits for another installer of the same directory. Then removes the files of interrupted
-    /// installers, and packs that were replaced long ago.
+    /// Locks the directory, waiting for any other installer to finish. Then removes the files of
+    /// interrupted installers, and packs that were replaced long ago.
     ///
     /// # Errors
     /// When the directory cannot be written.
@@ -187,7 +187,7 @@ impl Installer {
         progress: impl Fn(&str) + Send + Sync,
     ) -> Result<InstallOutcome, InstallError> {
         let recipe = recipe::find(name)?;
-        // A damaged pack is built again.
+        // A damaged pack does not count as current, so it is built again.
         if is_current(&self.dir, &recipe) {
             progress(&format!("{} is installed already", recipe.name));
             return Ok(InstallOutcome::Present);
@@ -272,7 +272,7 @@ impl Installer {
     }
 }
 
-/// The directory of built parts in the cache.
+/// The subdirectory of the cache that holds build artifacts.
 const CACHE_DIR: &str = "kept";
 
 /// The installation of one recipe.
@@ -349,7 +349,8 @@ impl PackBuild<'_> {
         Ok(archives)
     }
 
-    /// Fetches everything that is not from Debian, except for the parts that only tools can fetch.
+    /// Fetches the recipe's non-Debian packages, except those that can only be fetched with the
+    /// build tools.
     async fn fetch(&self) -> Result<(), InstallError> {
         let (recipe, work) = (self.recipe, self.work);
         if !recipe.npm.is_empty() {
@@ -380,7 +381,7 @@ impl PackBuild<'_> {
         pypi::install(self.work, apt, from).await
     }
 
-    /// Builds the parts that only programs can build, unless all of them were cached.
+    /// Runs the recipe's build steps, unless all their results are cached.
     async fn run_build_steps(&self, apt: &Apt) -> Result<(), InstallError> {
         let (recipe, work) = (self.recipe, self.work);
         let from_pypi = recipe
@@ -406,7 +407,8 @@ impl PackBuild<'_> {
             (self.progress)(&step.step);
             chroot::script(work, BuildTree::Tools, step).await?;
             if let Some((path, dir)) = self.cache_path(step) {
-                // A rename makes the whole part appear at once, or not at all.
+                // The artifact is renamed into the cache, so that it appears completely or not at
+                // all.
                 let built = work.work().join(dir);
                 let copied = work.dir.join("kept");
                 copy(&built, &copied).await?;
@@ -417,8 +419,8 @@ impl PackBuild<'_> {
         Ok(())
     }
 
-    /// Returns the path at which the result of a program is cached, and its name in the working
-    /// directory. The path has the digest of everything that the result is built from.
+    /// Returns the cache path of a build step's result, and the result's name in the working
+    /// directory. The path contains a digest of all inputs of the step.
     fn cache_path(&self, step: &BuildStep) -> Option<(PathBuf, String)> {
         let recipe = self.recipe;
         let keep = step.keep.as_ref()?;
@@ -513,7 +515,8 @@ mod tests {
     #[tokio::test]
     async fn a_pack_of_another_recipe_is_kept_where_it_cannot_be_built_anew() {
         let dir = tempfile::tempdir().unwrap();
-        // No downloads can be stored here, so every build fails.
+        // A file in place of the cache directory makes every build fail, because no downloads can
+        // be stored.
         write(&dir.path().join(CACHE), b"").unwrap();
         let installer = Installer::open(dir.path(), quiet).await.unwrap();
         let name = "provided.al2";
@@ -534,7 +537,8 @@ mod tests {
     #[tokio::test]
     async fn a_pack_of_the_same_recipe_is_built_again_when_asked_for() {
         let dir = tempfile::tempdir().unwrap();
-        // No downloads can be stored here, so every build fails.
+        // A file in place of the cache directory makes every build fail, because no downloads can
+        // be stored.
         write(&dir.path().join(CACHE), b"").unwrap();
         let name = "provided.al2";
         let manifest = recipe::find(name).unwrap().manifest();

@@ -1,5 +1,6 @@
-//! The architecture of a program or a pack, as named by `uname -m`. The architecture that a
-//! function declares does not count: it may be wrong, and it has a default.
+//! Detects the CPU architecture of a program or a runtime pack, as named by `uname -m`. The
+//! architecture in a function's configuration is ignored, because it may be wrong or just the
+//! default.
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -11,7 +12,7 @@ pub(super) const NATIVE: &str = std::env::consts::ARCH;
 /// The name of the file in a pack that has the pack's architecture.
 pub(super) const PACK_FILE: &str = "architecture";
 
-/// The number of bytes up to the end of `e_machine`.
+/// The length of an ELF header up to and including its `e_machine` field, in bytes.
 const HEAD_BYTES: usize = 20;
 
 /// Returns the architecture of a pack. `None`: the pack is from an early release, which did not
@@ -24,7 +25,8 @@ pub(super) fn pack_architecture(pack: &Path) -> Option<String> {
 /// Returns the architecture of a program's file. `None`: the file does not show it, as for scripts
 /// and links.
 pub(super) fn file_architecture(path: &Path) -> Option<&'static str> {
-    // The target of a function's link is in its sandbox.
+    // Symbolic links are not followed, because the target of a function's link is valid only inside
+    // its sandbox.
     if !fs::symlink_metadata(path).is_ok_and(|meta| meta.is_file()) {
         return None;
     }
@@ -40,7 +42,8 @@ fn of_head(head: &[u8; HEAD_BYTES]) -> Option<&'static str> {
     match u16::from_le_bytes([head[18], head[19]]) {
         62 => Some("x86_64"),
         183 => Some("aarch64"),
-        // The kernel checks all other files.
+        // Any other architecture is left to the kernel, which checks it when the program is
+        // executed.
         _ => None,
     }
 }

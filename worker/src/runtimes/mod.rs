@@ -41,9 +41,9 @@ pub(crate) const MANIFEST: &str = "runtime.toml";
 /// so that they do not all restart at once. The value is Hearth-specific.
 const RENEWING_S: u64 = 300;
 
-/// The manifest of a pack, `runtime.toml`, which says how the runtime is started. Keys of later
-/// releases are ignored. Early releases reject a pack with any unknown key, so data that no worker
-/// needs is in separate files.
+/// The manifest of a pack, `runtime.toml`, which says how the runtime is started. Unknown keys,
+/// which later releases may add, are ignored. Early releases reject a pack with any unknown key, so
+/// data that no worker needs is kept in separate files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     /// The runtime's name in the Lambda API.
@@ -54,8 +54,8 @@ pub struct Manifest {
     /// The program and its arguments. `{handler}`, `{entry}` and `{memory:NN}` (that many percent
     /// of the function's memory, MiB) are filled in.
     pub argv: Vec<String>,
-    /// The possible programs of the function. The first that exists is `{entry}`. Empty: the
-    /// runtime has its own program.
+    /// The candidate paths of a program that the function provides itself. The first one that
+    /// exists replaces `{entry}` in `argv`. The list is empty if the runtime has its own program.
     #[serde(default)]
     pub entry: Vec<String>,
     /// The root tree, relative to the pack. Default `root`.
@@ -64,7 +64,7 @@ pub struct Manifest {
     /// The directory of the function's code. Default `/var/task`.
     #[serde(default = "default_code_target")]
     pub code_target: PathBuf,
-    /// The variables that are added to the environment of all runtimes.
+    /// The environment variables that this runtime adds to those that all runtimes have.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
     /// The pre-started program that waits to become a function's program, if the runtime has one.
@@ -80,19 +80,21 @@ pub struct Manifest {
     pub image: Option<String>,
 }
 
-/// A stem cell: a pre-started program that loads the common parts of all functions of the runtime
-/// and waits to become one of them. The stem writes a byte to descriptor 3 when it is ready, and
-/// reads there which function it becomes (`worker/src/sandbox/native/standby.rs` has the format). Then
-/// the stem continues as the program of [`Manifest::argv`] would.
+/// A stem cell: a pre-started runtime process that has loaded everything that the runtime's
+/// functions have in common, and waits to be assigned a function. It writes a byte to file
+/// descriptor 3 when it is ready, and then reads its assignment from there
+/// (`worker/src/sandbox/native/standby.rs` has the format). After that it continues as the program
+/// of [`Manifest::argv`] would.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StemCell {
-    /// The program and its arguments. `{memory:NN}` is filled in, and stems are kept for each size
-    /// that functions request.
+    /// The program and its arguments. If they contain `{memory:NN}`, it is filled in, and separate
+    /// stem cells are kept for each memory size that functions request.
     pub argv: Vec<String>,
     /// The memory of a waiting stem in MiB, rounded up.
     pub memory_mib: u64,
-    /// The variables that are read before the stem waits, as `NAME` or `PREFIX*`. A function that
-    /// sets one of them to a value other than the pack's gets no stem.
+    /// The environment variables that the stem cell reads before it is assigned a function, as
+    /// `NAME` or `PREFIX*`. A function that sets one of them to a value other than the pack's
+    /// cannot use a stem cell.
     pub early: Vec<String>,
 }
 
@@ -118,13 +120,15 @@ pub(crate) struct Pack {
     pub(crate) manifest: Manifest,
     /// The absolute path of the root tree.
     pub(crate) root: PathBuf,
-    /// The stamp of the manifest's file. A new pack in the same place has another stamp.
+    /// The identity (inode and time) of the manifest file. It changes when a new pack is installed
+    /// at the same path.
     stamp: FileStamp,
     /// The time at which another pack replaced this one.
     replaced_at: OnceLock<MonotonicMs>,
 }
 
-/// The identity of a file: its inode and time. The next file of the same name has another identity.
+/// The identity of a file: its inode and timestamp. It changes when the file is replaced by another
+/// of the same name.
 type FileStamp = (u64, i64, i64);
 
 fn stamp(dir: &Path) -> Option<FileStamp> {
@@ -149,7 +153,7 @@ pub(crate) enum PackError {
     Damaged {
         /// The path of the manifest.
         path: PathBuf,
-        /// The reason.
+        /// A description of the damage, for the error message.
         reason: String,
     },
 }
@@ -178,7 +182,8 @@ pub fn installed(runtimes_dir: &Path) -> Vec<String> {
     names
 }
 
-/// Whether a pack may have this name, which becomes a path.
+/// Whether a pack may have this name. The name is restricted because it becomes part of a file
+/// path.
 fn is_valid_name(name: &str) -> bool {
     let is_plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_');
     !name.is_empty() && !name.starts_with('.') && name.bytes().all(is_plain)
@@ -212,7 +217,8 @@ impl Manifest {
     pub(crate) fn fill(&self, handler: &str, entry: &str, memory_mib: u32) -> Vec<String> {
         let fill = |arg: &String| {
             let arg = fill_memory(arg, memory_mib);
-            // The handler is the user's text, so it is filled in last.
+            // The handler is substituted last, because it is user input and placeholders in it must
+            // not be expanded.
             arg.replace("{entry}", entry).replace("{handler}", handler)
         };
         self.argv.iter().map(fill).collect()
@@ -238,7 +244,8 @@ impl Pack {
     /// Whether a sandbox of this pack must accept no new events, as a newer pack exists. The old
     /// tree is removed some time later ([`replaced`]).
     pub(crate) fn should_retire(&self, sandbox: SandboxId, now: MonotonicMs) -> bool {
-        // Sandboxes are numbered in start order, so about one retires each second.
+        // Stagger the retirement by sandbox id. Ids are consecutive, so about one sandbox retires
+        // each second.
         let after_ms = (sandbox.0 % RENEWING_S) * 1_000;
         let replaced_at = self.replaced_at.get();
         replaced_at.is_some_and(|at| now.since(*at) >= after_ms)

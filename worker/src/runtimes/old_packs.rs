@@ -1,6 +1,7 @@
-//! The packs that were replaced. Sandboxes have a pack's own tree as their root, here and on every
-//! machine that shares the directory. So the tree stays intact for longer than any of these
-//! sandboxes lives. Workers retire the sandboxes of a replaced pack (`Pack::should_retire`).
+//! Retention of replaced runtime packs. Sandboxes use a pack's directory directly as their root, on
+//! every machine that shares the runtimes directory. So a replaced pack is kept intact for longer
+//! than any of these sandboxes lives. Workers retire the sandboxes of a replaced pack
+//! (`Pack::should_retire`).
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +13,8 @@ use super::install::{InstallError, disk};
 const DIR: &str = ".replaced";
 
 /// The time for which a replaced pack is kept, in milliseconds. The limit is Hearth-specific. The
-/// last sandbox of the pack exits within half an hour, and the clocks of machines differ.
+/// last sandbox of the pack exits within half an hour, and the rest is a margin for clock
+/// differences between machines.
 const RETENTION_MS: u64 = 24 * 3_600_000;
 
 /// Moves a pack to the directory of replaced packs.
@@ -51,7 +53,8 @@ mod tests {
             ("5-python3.11", 5, false),
             ("5-python3.11", RETENTION_MS + 4, false),
             ("5-python3.11", RETENTION_MS + 5, true),
-            // A machine with a fast clock replaced this pack.
+            // The replacement time is in the future, as if a machine whose clock is ahead had
+            // replaced the pack.
             ("5-python3.11", 0, false),
             ("python3.11", u64::MAX, false),
             ("5", u64::MAX, false),

@@ -22,9 +22,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct RuntimePacks {
     dir: PathBuf,
     clock: SharedClock,
-    /// All packs that were requested.
+    /// The cache of all packs that have been requested so far, by name.
     packs: Mutex<BTreeMap<String, Arc<Pack>>>,
-    /// The packs of the last check. `None`: the pack cannot be read.
+    /// The packs found by the last scan of the directory. The value is `None` for a pack that
+    /// cannot be read.
     seen: Mutex<BTreeMap<String, Option<Arc<Pack>>>>,
     /// The lock that is held while a pack is read, so that the pack that is read last is the
     /// newest.
@@ -38,8 +39,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl RuntimePacks {
-    /// Creates the list and checks the disk for the first time, as the leader gets the list
-    /// immediately. Blocks.
+    /// Creates the list of packs and scans the directory right away, because the worker sends the
+    /// list to the leader as soon as it starts. Blocks.
     pub(crate) fn new(dir: PathBuf, clock: SharedClock) -> Self {
         let runtimes = Self {
             dir,
@@ -52,12 +53,12 @@ impl RuntimePacks {
         runtimes
     }
 
-    /// Returns the names of the packs that existed at the last check.
+    /// Returns the names of the packs that existed at the last scan of the directory.
     pub(crate) fn installed(&self) -> Vec<String> {
         lock(&self.seen).keys().cloned().collect()
     }
 
-    /// Returns the packs of the last check that can be read.
+    /// Returns the readable packs that the last scan of the directory found.
     pub(crate) fn readable(&self) -> BTreeMap<String, Arc<Pack>> {
         let seen = lock(&self.seen).clone();
         let readable = seen.into_iter();
@@ -84,8 +85,8 @@ impl RuntimePacks {
         }
     }
 
-    /// Returns a pack. The pack is read once, and again after it was replaced. A pack that is
-    /// installed later is found then.
+    /// Returns the pack with this name. It is read from disk on first use, and again after it was
+    /// replaced. A pack that is installed after the worker has started is found too.
     pub(crate) fn pack(&self, name: &str) -> Result<Arc<Pack>, PackError> {
         let not_installed = || PackError::NotInstalled {
             name: name.to_owned(),
@@ -117,7 +118,7 @@ impl RuntimePacks {
         let old = lock(&self.packs).insert(name.to_owned(), Arc::clone(&pack));
         if let Some(old) = old {
             info!(runtime = name, "a runtime pack was replaced");
-            // The old pack cannot be found any more, so this happens once.
+            // `replaced_at` cannot be set yet, because the old pack leaves the cache only once.
             let _ = old.replaced_at.set(MonotonicMs(self.clock.monotonic_ms()));
         }
         Ok(pack)
@@ -161,7 +162,8 @@ mod tests {
         fs::write(dir.join(MANIFEST), manifest).unwrap();
     }
 
-    /// Heartbeats and the prepared pool query this often, and must not wait for a disk.
+    /// Heartbeats and the prepared pool often ask which packs exist, and must not wait for the
+    /// disk.
     #[test]
     fn which_packs_there_are_is_known_from_the_last_look() {
         let dir = tempfile::tempdir().unwrap();
@@ -185,7 +187,8 @@ mod tests {
         let runtimes = Arc::new(RuntimePacks::new(dir.path().into(), SystemClock::shared()));
         let slow = dir.path().join("slow");
         fs::create_dir(&slow).unwrap();
-        // A reader of a pipe waits for a writer.
+        // A named pipe as the manifest simulates a slow disk, because reading it blocks until there
+        // is a writer.
         let pipe = slow.join(MANIFEST);
         nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
         let request = |name: &'static str| {

@@ -121,8 +121,8 @@ pub(super) fn names(requirements: &[String]) -> String {
     requirements.iter().map(name).collect::<Vec<_>>().join(", ")
 }
 
-/// Compiles the modules. Without compiled files, a cold start spends 10 ms on compiling modules.
-/// Files that are checked by hash would be read twice.
+/// Compiles the Python modules to byte code, which saves 10 ms of each cold start. The byte code is
+/// marked as unchecked, because checking its hash would also read each source file.
 pub(super) async fn compile(work: &BuildDir, pypi: &Pypi) -> Result<(), InstallError> {
     let mut command = chroot::command(work, BuildTree::Root, None);
     command
@@ -136,7 +136,8 @@ pub(super) async fn compile(work: &BuildDir, pypi: &Pypi) -> Result<(), InstallE
             "--invalidation-mode",
             "unchecked-hash",
         ])
-        // The library's tests have files that are not meant to compile.
+        // Skip the tests of Python's standard library, which contain files that are not meant to
+        // compile.
         .args(["-x", r"/(test|lib2to3/tests)/"])
         .args(pypi.targets().map(|(target, _)| format!("/{target}")))
         .arg("/usr/lib");

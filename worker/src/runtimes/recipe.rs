@@ -13,7 +13,7 @@ use toml::{Table, Value};
 
 use super::{Manifest, StemCell};
 
-/// The recipes of this build.
+/// The recipes that are compiled into this binary.
 const RECIPES: [&str; 19] = [
     include_str!("../../recipes/dotnet8.toml"),
     include_str!("../../recipes/java17.toml"),
@@ -36,11 +36,12 @@ const RECIPES: [&str; 19] = [
     include_str!("../../recipes/ruby3.4.toml"),
 ];
 
-/// The parts that several recipes extend. They are not runtimes by themselves.
+/// The recipe fragments that several recipes extend. They are not runtimes by themselves.
 const PARTS: [&str; 1] = [include_str!("../../recipes/parts/aws-sdk-js.toml")];
 
-/// The Debian packages of every root, besides the packages of the recipe. AWS's images of every
-/// runtime have these programs, and wrapper scripts and extensions call them.
+/// The Debian packages that every runtime pack has, in addition to those of its recipe. They are
+/// needed because all of AWS's runtime images have these programs, so wrapper scripts and
+/// extensions call them.
 const EVERYWHERE: [&str; 11] = [
     "bash",
     "ca-certificates",
@@ -55,11 +56,11 @@ const EVERYWHERE: [&str; 11] = [
     "tzdata",
 ];
 
-/// The version of the builder. It changes when the same recipe is executed differently. Packs of an
-/// earlier version are then built again.
+/// The version of the pack builder. Increase it when a code change makes the same recipe produce a
+/// different pack, so that existing packs are rebuilt.
 const BUILDER: &[u8] = b"5";
 
-/// The longest chain of `extends`.
+/// The maximum depth to which recipes may inherit from each other through `extends`.
 const EXTENDS_MAX: usize = 4;
 
 /// The recipe of a pack.
@@ -68,7 +69,7 @@ const EXTENDS_MAX: usize = 4;
 pub struct Recipe {
     /// The runtime's name.
     pub name: String,
-    /// A one-line description: the runtime and the origin of its client.
+    /// A one-line description that names the runtime and says where its runtime client comes from.
     pub about: String,
     /// The digest of all other fields, set when a recipe is read.
     #[serde(skip)]
@@ -78,10 +79,10 @@ pub struct Recipe {
     /// The possible programs of the function, as in [`Manifest::entry`].
     #[serde(default)]
     pub entry: Vec<String>,
-    /// The variables, as in [`Manifest::env`].
+    /// The runtime's environment variables, as in [`Manifest::env`].
     #[serde(default)]
     pub env: BTreeMap<String, String>,
-    /// The stem, as in [`Manifest::stem`].
+    /// The pre-started runtime process (stem cell), as in [`Manifest::stem`].
     #[serde(default)]
     pub stem: Option<StemCell>,
     /// The program that compiles byte code, as in [`Manifest::compile`].
@@ -93,11 +94,11 @@ pub struct Recipe {
     /// `experimental`.
     #[serde(default)]
     pub more_suites: Vec<String>,
-    /// The Debian packages of the root, besides the few that every root has. Their dependencies are
-    /// installed too.
+    /// The Debian packages to install in the pack's root file system, besides the few that every
+    /// pack has. Their dependencies are installed too.
     pub packages: Vec<String>,
-    /// The Debian packages of the tools' tree, in which parts of the pack are built. No file of the
-    /// tree gets into the pack by itself.
+    /// The Debian packages of the build tools. They are installed in a separate chroot, in which
+    /// parts of the pack are built. Their files are not copied into the pack automatically.
     #[serde(default)]
     pub tools: Vec<String>,
     /// The packages from PyPI.
@@ -110,25 +111,27 @@ pub struct Recipe {
     /// `maven/ARTIFACT-VERSION.jar` in the working directory.
     #[serde(default)]
     pub maven: BTreeMap<String, MavenArtifact>,
-    /// The text files of the working directory.
+    /// The text files to write into the build's working directory, by path.
     #[serde(default)]
     pub work: BTreeMap<String, String>,
     /// The programs that build parts of the pack, in this order.
     #[serde(default)]
     pub make: Vec<BuildStep>,
-    /// The copies from the working directory into the root: target, then source.
+    /// The files to copy from the build's working directory into the pack's root file system. Each
+    /// key is a target path, and its value the source path.
     #[serde(default)]
     pub copy: BTreeMap<String, String>,
-    /// The text files of the root.
+    /// The text files to write into the pack's root file system, by path.
     #[serde(default)]
     pub file: BTreeMap<String, String>,
-    /// The symbolic links of the root: the path of the link, then its target.
+    /// The symbolic links to create in the pack's root file system. Each key is the path of a link,
+    /// and its value the link's target.
     #[serde(default)]
     pub link: BTreeMap<String, String>,
-    /// The scripts that are run in the finished root.
+    /// The scripts that are run in the pack's root file system once it is assembled.
     #[serde(default)]
     pub finish: Vec<BuildStep>,
-    /// The rehearsal, which starts the runtime once as a sandbox would.
+    /// The smoke test, which starts the runtime once as a sandbox would.
     #[serde(default)]
     pub rehearsal: Option<Rehearsal>,
 }
@@ -137,19 +140,21 @@ pub struct Recipe {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Pypi {
-    /// The tree of the interpreter. The packages are installed for this interpreter.
+    /// The chroot that contains the Python interpreter: the pack's root or the build tools. The
+    /// packages are installed for this interpreter.
     pub tree: BuildTree,
     /// The path of the interpreter in the tree, without a leading `/`.
     pub python: String,
     /// The Debian package that has pip as a wheel. It is used only during the build.
     pub pip_package: String,
-    /// The requirements, each pinned with `==` and the digests of its wheels. Dependencies are
-    /// listed like all others.
+    /// The pip requirements, each pinned with `==` and the digests of its wheels. Their
+    /// dependencies must be listed explicitly too.
     pub requirements: Vec<String>,
-    /// The target directory in the root (for the tools: in the working directory), without a
-    /// leading `/`.
+    /// The directory into which the packages are installed, without a leading `/`. It is in the
+    /// pack's root, or in the working directory if the interpreter is one of the build tools.
     pub target: String,
-    /// More requirements by their target directories. Functions do not find them by themselves.
+    /// Additional requirements, keyed by the directory into which they are installed. These
+    /// directories are not on a function's import path.
     #[serde(default)]
     pub apart: BTreeMap<String, Vec<String>>,
 }
@@ -161,13 +166,13 @@ impl Pypi {
     }
 }
 
-/// The tree in which a step runs.
+/// The chroot in which a build step runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BuildTree {
-    /// The root that becomes the pack.
+    /// The root file system that becomes the pack.
     Root,
-    /// The tree of the tools.
+    /// The root file system with the build tools.
     Tools,
 }
 
@@ -175,26 +180,27 @@ pub enum BuildTree {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NpmPackage {
-    /// The version.
+    /// The exact version of the npm package.
     pub version: String,
     /// The digest in the registry's form: `sha512-` and base64.
     pub integrity: String,
 }
 
-/// A jar.
+/// A jar file from a Maven repository.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MavenArtifact {
-    /// The version.
+    /// The exact version of the Maven artifact.
     pub version: String,
-    /// The part of the name after the version, for a jar that fits one architecture.
+    /// The Maven classifier, which follows the version in the file name. It is set for a jar that
+    /// is specific to one CPU architecture.
     #[serde(default)]
     pub classifier: Option<String>,
     /// The digest in hexadecimal digits.
     pub sha256: String,
 }
 
-/// A bash script. It runs as root in a tree, in the working directory.
+/// A build step of a recipe: a bash script that runs as root in a chroot, in the working directory.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BuildStep {
@@ -202,25 +208,26 @@ pub struct BuildStep {
     pub step: String,
     /// The script; it stops at the first error.
     pub script: String,
-    /// The part that is cached between installations.
+    /// The result of this step that is cached between installations.
     #[serde(default)]
     pub keep: Option<CachedArtifact>,
 }
 
-/// A built part that is cached. Recipes with the same description build the part once.
+/// The cached result of a build step. Recipes that describe the same step share it, so that it is
+/// built only once.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CachedArtifact {
-    /// The directory of the part in the working directory.
+    /// The directory with the result, relative to the working directory.
     pub dir: String,
-    /// The packages from npm that the part is built from. Besides them, only the script and the
-    /// tools determine the part.
+    /// The npm packages that the result is built from. The result depends only on these, the script
+    /// and the build tools.
     pub of: Vec<String>,
 }
 
-/// A rehearsal (smoke test): the runtime is started once with a Runtime API that serves `events`
-/// and then terminates the runtime. So a broken pack is detected before a user's function fails.
-/// The files that a start and an invocation load can also be kept.
+/// A rehearsal (smoke test) of a new pack: the runtime is started once with a Runtime API that
+/// serves `events`, and is then terminated. This detects a broken pack before a user's function
+/// fails. The run can also produce a cache of the files that a start and an invocation load.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rehearsal {
@@ -230,7 +237,8 @@ pub struct Rehearsal {
     pub handler: String,
     /// The events, as JSON. The runtime must respond to each.
     pub events: Vec<String>,
-    /// The arguments that are replaced for the rehearsal.
+    /// The runtime's arguments that are replaced for the rehearsal. Each key is an argument, and
+    /// its value the replacement.
     #[serde(default)]
     pub replace: BTreeMap<String, String>,
     /// A file of the root that must exist after the rehearsal.
@@ -244,15 +252,15 @@ pub enum RecipeError {
     /// There is no recipe of that name.
     #[error("there is no recipe for runtime {name}; {}", install_hint(name))]
     Unknown {
-        /// The name or file.
+        /// The runtime name or recipe file that was requested.
         name: String,
     },
     /// The file is not a valid recipe.
     #[error("{path} is not a recipe: {reason}")]
     Invalid {
-        /// The name or file.
+        /// The runtime name or the path of the recipe file.
         path: PathBuf,
-        /// The reason.
+        /// The reason why the recipe is invalid.
         reason: String,
     },
 }
@@ -324,7 +332,8 @@ pub fn find(name: &str) -> Result<Recipe, RecipeError> {
     parse(table).map_err(invalid)
 }
 
-/// Reads a recipe and follows `extends`: tables are merged, and everything else is replaced.
+/// Parses a recipe and applies the recipes that it `extends`. TOML tables are merged, and all other
+/// values are replaced.
 fn parse(mut table: Table) -> Result<Recipe, String> {
     for _ in 0..EXTENDS_MAX {
         let Some(base) = table.remove("extends") else {

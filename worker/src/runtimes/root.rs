@@ -1,5 +1,5 @@
-//! The parts of every root that no package provides: directories, users, names, the certificate
-//! bundle and a shell.
+//! The parts of a runtime pack's root file system that no Debian package provides: directories,
+//! users, host names, the certificate bundle and a shell.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -28,8 +28,8 @@ const DIRECTORIES: [&str; 14] = [
     "var/runtime",
 ];
 
-/// The links of the merged `/usr`. Debian has them since version 12, and its installer creates
-/// them, not a package.
+/// The top-level directories that are symbolic links into `/usr` (the merged `/usr` layout, since
+/// Debian 12). No package contains these links, because Debian's installer creates them.
 pub(super) const MERGED: [&str; 4] = ["bin", "lib", "lib64", "sbin"];
 
 /// The directories that a root does not need: manuals, and notes for later updates.
@@ -49,13 +49,14 @@ const BUNDLE_NAMES: [&str; 3] = [
     "etc/pki/tls/certs/ca-bundle.crt",
 ];
 
-/// The content of `/etc/os-release`. Some programs have a build for each kind of system and choose
-/// by this file, as Prisma does. Packages for AWS have only the build for Amazon Linux, which runs
-/// here.
+/// The content of `/etc/os-release`, which declares the system to be like Amazon Linux. Some
+/// programs, such as Prisma, use this file to choose among builds for different systems. Deployment
+/// packages for AWS contain only the Amazon Linux build, which also runs here.
 const OS_RELEASE: &str = "NAME=Hearth\nID=hearth\nID_LIKE=\"amzn rhel fedora\"\n";
 
-/// The users of a sandbox. Files have the user id 65534 where the file system cannot show them as
-/// root's. That user is called `root` too, as programs ask for the name of the owner.
+/// The content of a sandbox's `/etc/passwd`. Root's files appear with the user id 65534 on file
+/// systems that cannot map owners. That id is therefore named `root` too, because programs look up
+/// the name of a file's owner.
 const PASSWD: &str = "root:x:0:0:root:/root:/bin/bash
 sbx_user1051:x:993:990::/home/sbx_user1051:/sbin/nologin
 root:x:65534:65534:root:/:/sbin/nologin
@@ -63,8 +64,8 @@ nobody:x:65534:65534:nobody:/:/sbin/nologin
 ";
 const GROUP: &str = "root:x:0:\nsbx_group:x:990:\nroot:x:65534:\nnobody:x:65534:\n";
 
-/// The entry point of AWS's managed runtimes, which are built from container images and still have
-/// it.
+/// The name of the entry point script of AWS's base images. AWS's managed runtimes have this file
+/// too, because they are built from those images.
 const ENTRYPOINT: &str = "lambda-entrypoint.sh";
 
 /// Creates an empty root for packages to be unpacked into.
@@ -82,7 +83,8 @@ pub(super) fn create_skeleton(root: &Path) -> Result<(), InstallError> {
     Ok(())
 }
 
-/// Writes the files that the packages' scripts would write. These scripts are not run.
+/// Writes the files that the Debian packages' post-installation scripts would write, because these
+/// scripts are not run.
 pub(super) fn write_postinst_files(root: &Path) -> Result<(), InstallError> {
     for (path, content) in [
         ("etc/passwd", PASSWD),
@@ -98,22 +100,25 @@ pub(super) fn write_postinst_files(root: &Path) -> Result<(), InstallError> {
     let entrypoint = root.join(ENTRYPOINT);
     let executable = fs::Permissions::from_mode(0o755);
     fs::set_permissions(&entrypoint, executable).map_err(disk(&entrypoint))?;
-    // The host's own file is mounted here, and a mount needs an existing file.
+    // An empty placeholder is needed, because the real `resolv.conf` is mounted here and a mount
+    // needs an existing file.
     write(&root.join("etc/resolv.conf"), b"")?;
-    // Amazon Linux has the same link. `os.system` of any language runs this shell.
+    // Make `sh` a link to bash, as on Amazon Linux. `os.system` and its equivalents in other
+    // languages run this shell.
     link_if_free(root, "usr/bin/sh", "bash")?;
     link_if_free(root, "usr/bin/awk", "gawk")?;
-    // `LANG` has the same value as on AWS, and `libc-bin` provides only this locale. Without the
-    // link, Java and Ruby treat all text as ASCII.
+    // `LANG` is `en_US.UTF-8` as on AWS, but `libc-bin` provides only the locale `C.utf8`. Without
+    // this link, Java and Ruby treat all text as ASCII.
     link_if_free(root, "usr/lib/locale/en_US.utf8", "C.utf8")?;
     bundle_certificates(root)
 }
 
-/// Writes the users of a sandbox over the users of an image.
+/// Replaces an image's `/etc/passwd` and `/etc/group` with those of a sandbox.
 pub(super) fn write_users(root: &Path) -> Result<(), InstallError> {
     for (path, content) in [("etc/passwd", PASSWD), ("etc/group", GROUP)] {
         let path = root.join(path);
-        // The image's own file may be a link.
+        // Remove the image's file first, because it may be a symbolic link, which the write would
+        // follow.
         let _ = fs::remove_file(&path);
         write(&path, content.as_bytes())?;
     }
@@ -132,7 +137,7 @@ fn link_if_free(root: &Path, path: &str, target: &str) -> Result<(), InstallErro
     symlink(target, &link).map_err(disk(&link))
 }
 
-/// Removes the files that only people read.
+/// Removes documentation, such as manuals, from a pack's root.
 pub(super) fn remove_docs(root: &Path) -> Result<(), InstallError> {
     for useless in USELESS {
         let path = root.join(useless);
@@ -143,8 +148,9 @@ pub(super) fn remove_docs(root: &Path) -> Result<(), InstallError> {
     Ok(())
 }
 
-/// Adds the endpoint's certificate to the system trust store. OpenSSL finds it by the hash of its
-/// subject in the name. A pack on a read-only disk stays as it is.
+/// Adds the certificate of the functions' AWS endpoint to the pack's system trust store. OpenSSL
+/// finds it by its file name, which is the hash of its subject. A pack on a read-only disk is left
+/// unchanged.
 pub(super) fn trust_endpoint(root: &Path) {
     let _ = symlink(CERTIFICATE, root.join("etc/ssl/certs/69fd7bff.0"));
 }

@@ -29,8 +29,8 @@ use super::recipe::{BuildTree, Recipe, Rehearsal};
 /// takes seconds even on a slow machine.
 const RESPONSES_LIMIT: Duration = Duration::from_secs(120);
 
-/// The maximum time until the runtime has exited, which includes the writing of files that it
-/// keeps.
+/// The time limit for the runtime to exit after the smoke test. It includes the time for writing
+/// files that are kept in the pack.
 const END_LIMIT: Duration = Duration::from_secs(120);
 
 /// The memory size in the environment of the rehearsed function, in MiB.
@@ -65,7 +65,8 @@ pub(super) async fn run(
         }
     }
     command.args(manifest.fill(&plan.handler, "", MEMORY_MIB));
-    // `LC_ALL` is for the programs that build packs. In real use `LANG` counts.
+    // `LC_ALL` is set only for the programs that build packs. Remove it, so that `LANG` applies as
+    // in a real sandbox.
     command.env_remove("LC_ALL");
     command.envs(environment(recipe, plan, &address.to_string()));
     command
@@ -255,7 +256,7 @@ async fn serve(listener: TcpListener, api: Arc<RehearsalApi>) {
                 let api = Arc::clone(&api);
                 async move { Ok::<_, Infallible>(api.respond(request).await) }
             });
-            // The runtime sees a broken connection itself.
+            // A connection error is ignored here, because the runtime notices it too.
             let _ = hyper::server::conn::http1::Builder::new()
                 .serve_connection(TokioIo::new(stream), service)
                 .await;

@@ -1,5 +1,5 @@
-//! The sources of the packages of a Debian release. The host's own mirror and settings are used,
-//! for any release of the host.
+//! Generates the apt sources for a Debian release. They use the host's own mirror and settings,
+//! whichever release the host runs.
 
 use std::collections::BTreeSet;
 

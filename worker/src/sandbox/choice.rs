@@ -80,7 +80,8 @@ impl Driver for DriverSet {
     fn cpu_idle_us(&self) -> Option<u64> {
         let uptime = std::fs::read_to_string("/proc/uptime").ok()?;
         let idle = uptime.split_whitespace().nth(1)?;
-        // Seconds with two decimals.
+        // `/proc/uptime` gives the idle time in seconds with two decimals, so removing the dot
+        // gives hundredths.
         let hundredths: u64 = idle.replace('.', "").parse().ok()?;
         hundredths.checked_mul(10_000)
     }
@@ -98,8 +99,8 @@ impl Driver for DriverSet {
     }
 
     async fn shutdown(&self) {
-        // The other drivers need no shutdown. Their sandboxes terminate with their control handles,
-        // which the worker has dropped by now.
+        // Only the native driver needs a shutdown. The other drivers' sandboxes terminate when
+        // their control handles are dropped, which the worker has done by now.
         self.native.shutdown().await;
     }
 }

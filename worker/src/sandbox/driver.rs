@@ -26,15 +26,16 @@ pub const RUNTIME_API_ADDRESS: &str = "127.0.0.1:9001";
 
 /// The address inside every sandbox at which functions reach AWS's APIs.
 ///
-/// The worker relays the connections to a gateway. It is a gateway's default address on a single
-/// machine, so the URLs that clients got there are valid in functions too.
+/// The worker relays the connections to a gateway. The address equals a gateway's default address
+/// on a single machine, so that URLs returned to clients on that machine are valid in functions
+/// too.
 pub const ENDPOINT_ADDRESS: &str = "127.0.0.1:9100";
 
-/// The second address of the same endpoint. CDK custom resources send their responses to port 443
-/// of the host in the URL, whatever its scheme and port are.
+/// A second address of the functions' AWS endpoint. It is needed because CDK custom resources send
+/// their responses to port 443 of the URL's host, whatever the URL's scheme and port are.
 pub const HTTPS_ADDRESS: &str = "127.0.0.1:443";
 
-/// The certificate of the endpoint inside every sandbox.
+/// The path inside every sandbox of the TLS certificate of the functions' AWS endpoint.
 pub const CERTIFICATE: &str = "/dev/hearth-endpoint.pem";
 
 /// The user id that the function's processes see as their own. AWS's `sbx_user1051` is 993 too.
@@ -55,7 +56,7 @@ pub trait Driver: Send + Sync + Debug {
     /// A [`DriverError`]. Its variants say which party caused the failure.
     async fn start(&self, spec: SandboxSpec) -> Result<StartedSandbox, DriverError>;
 
-    /// Builds a sandbox up to the point where it gets its owner (see [`PreparedSandbox`]).
+    /// Builds a sandbox that is not yet assigned to a function (see [`PreparedSandbox`]).
     /// `spec.argv` is the program that waits in the sandbox, if there is one. `spec.env` is the
     /// environment of that program. The memory limit is set later.
     ///
@@ -81,8 +82,9 @@ pub trait Driver: Send + Sync + Debug {
         None
     }
 
-    /// Returns the key and the certificate of the endpoint. Sandboxes have the certificate as
-    /// [`CERTIFICATE`]. `None` if they have none.
+    /// Returns the TLS key and certificate of the functions' AWS endpoint. Sandboxes find the
+    /// certificate at [`CERTIFICATE`]. Returns `None` if this driver's sandboxes have no
+    /// certificate.
     fn endpoint_tls(&self) -> Option<LoopbackTls> {
         None
     }
@@ -100,10 +102,12 @@ pub trait Driver: Send + Sync + Debug {
     async fn shutdown(&self);
 }
 
-/// A sandbox without an owner. Everything but the code is in place.
+/// A sandbox that is not yet assigned to a function. Everything but the function's code is in
+/// place.
 ///
-/// The sandbox has either no program or a *stem cell*. A stem cell has loaded the parts that all
-/// functions of a runtime need, and waits. Dropping this value terminates the sandbox.
+/// The sandbox has either no program or a *stem cell*. A stem cell is a pre-started runtime that
+/// has loaded the parts that all its functions need, and waits. Dropping this value terminates the
+/// sandbox.
 #[async_trait]
 pub trait PreparedSandbox: Send + Sync + Debug {
     /// Whether the sandbox can still be used. It cannot if its program exited by itself.
@@ -116,9 +120,10 @@ pub trait PreparedSandbox: Send + Sync + Debug {
     /// The kernel's error. The sandbox must be dropped then.
     async fn link(&mut self, interface: &dyn PrivateInterface) -> Result<(), DriverError>;
 
-    /// Permanently assigns this sandbox to `spec`. The root, the size of `/tmp` and the host name
-    /// in `spec` must be those that the sandbox was prepared with. A private network replaces the
-    /// sandbox's own. The sandbox has no extensions.
+    /// Permanently assigns this sandbox to the function that `spec` describes. The root, the size
+    /// of `/tmp` and the host name in `spec` must be those that the sandbox was prepared with. If
+    /// `spec` has a private network, it replaces the sandbox's current network. Extensions are not
+    /// supported.
     ///
     /// # Errors
     /// The errors of [`Driver::start`]. Nothing is left behind.
@@ -131,11 +136,13 @@ pub struct SandboxSpec {
     /// The sandbox's id, unique within this worker's incarnation. It has ASCII letters, digits, `-`
     /// and `_`, at most 64.
     pub id: String,
-    /// The root directory tree of the runtime pack. It is always mounted read-only. It must hold
-    /// the directories `proc`, `dev`, `tmp` and every mount's target, because a read-only root
-    /// cannot get new ones. If it holds `sys` too, programs see their limits.
+    /// The root directory tree of the runtime pack. It is always mounted read-only. It must contain
+    /// the directories `proc`, `dev`, `tmp` and every mount's target, because they cannot be
+    /// created in a read-only root. If it also contains `sys`, programs can read their cgroup
+    /// limits there.
     pub root: PathBuf,
-    /// Further trees, mounted in this order: the code at `/var/task`, the layers at `/opt`.
+    /// The host directories that are mounted on top of the root, in this order: the code at
+    /// `/var/task`, the layers at `/opt`.
     pub mounts: Vec<Mount>,
     /// The program and its arguments. `argv[0]` is an absolute path inside the sandbox.
     pub argv: Vec<String>,
@@ -143,7 +150,7 @@ pub struct SandboxSpec {
     pub env: Vec<(String, String)>,
     /// The working directory, an absolute path inside the sandbox.
     pub cwd: PathBuf,
-    /// The memory limit. There is no swap. The CPU share follows from this limit too.
+    /// The memory limit in MiB. There is no swap. The CPU share is derived from this limit too.
     pub memory_mib: u32,
     /// The limit for processes and threads together.
     pub pids_max: u32,
@@ -156,12 +163,12 @@ pub struct SandboxSpec {
     /// The name of the driver that creates the sandbox, on a worker that has several. `None` means
     /// the default driver.
     pub driver: Option<String>,
-    /// The programs that start before `argv`. With them, `argv` waits for
+    /// The Lambda extensions, which start before `argv`. If there are any, `argv` starts only on
     /// [`ProcessControl::start_runtime`]. Usually there are none.
     pub extensions: ExtensionsSpec,
 }
 
-/// The programs that run beside the runtime.
+/// The external Lambda extensions of a sandbox, which run as processes beside the runtime.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ExtensionsSpec {
     /// The programs, as absolute paths inside the sandbox.
@@ -170,7 +177,8 @@ pub struct ExtensionsSpec {
     pub env: Vec<(String, String)>,
 }
 
-/// A host directory that a sandbox sees, without set-uid programs and device files.
+/// A host directory that is mounted into a sandbox. Set-uid bits and device files in it have no
+/// effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mount {
     /// The directory (or file) of the host.
@@ -223,7 +231,7 @@ pub enum SandboxProcess {
 pub enum ProcessEvent {
     /// The process's program could not be executed, with the error number.
     ExecFailed(SandboxProcess, i32),
-    /// The process exited. The sandbox keeps running until its owner terminates it with
+    /// The process exited. The sandbox keeps running until the worker terminates it with
     /// [`SandboxControl::kill`].
     Ended(SandboxProcess, ExitStatus),
 }
@@ -320,11 +328,13 @@ pub trait SandboxControl: Send + Sync + Debug {
         false
     }
 
-    /// Returns the time in which the sandbox's processes waited for a CPU and none of them had one,
-    /// in microseconds. The time in which the sandbox's own quota throttled them is subtracted.
+    /// Returns the time for which the sandbox was starved of CPU, in microseconds: its processes
+    /// waited for a CPU and none of them had one. The time in which the sandbox's own quota
+    /// throttled them is subtracted.
     ///
-    /// The kernel counts that time for each CPU, so the result can be negative. Only the difference
-    /// of two results is meaningful. The result is 0 where the kernel does not report the time.
+    /// The kernel counts throttled time for each CPU, so the result can be negative. Only the
+    /// difference of two results is meaningful. The result is 0 where the kernel does not report
+    /// the time.
     fn starved_us(&self) -> i64 {
         0
     }
@@ -380,7 +390,7 @@ pub enum DriverError {
     /// format. The function caused this failure (AWS: `Runtime.InvalidEntrypoint`).
     #[error("cannot execute {program}")]
     Exec {
-        /// `argv[0]`.
+        /// The path of the program that could not be executed (`argv[0]`).
         program: String,
         /// The error of `execve`.
         #[source]
@@ -389,7 +399,7 @@ pub enum DriverError {
     /// A step of creating the sandbox failed. The host caused this failure.
     #[error("sandbox setup failed at {step}")]
     Setup {
-        /// The failed step, with its subject.
+        /// A description of the failed step, including the object that it worked on.
         step: String,
         /// The kernel's error.
         #[source]
@@ -398,7 +408,7 @@ pub enum DriverError {
     /// The worker holds as many sandboxes as its limit allows.
     #[error("all {limit} sandbox slots of this worker are in use")]
     TooManySandboxes {
-        /// The limit.
+        /// The maximum number of concurrent sandboxes.
         limit: usize,
     },
     /// This host cannot run sandboxes. The text is a [`Diagnosis`].

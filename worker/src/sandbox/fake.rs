@@ -30,7 +30,7 @@ pub type ScriptFuture = Pin<Box<dyn Future<Output = ExitStatus> + Send>>;
 
 type Script = dyn Fn(FakeSandbox) -> ScriptFuture + Send + Sync;
 
-/// The inside of a fake sandbox, for its script.
+/// The view from inside a fake sandbox, which is passed to the script that simulates its runtime.
 #[derive(Debug)]
 pub struct FakeSandbox {
     /// The specification, as given to `start`.
@@ -68,7 +68,7 @@ struct ProcessCommands {
 impl FakeProcesses {
     /// Reports that a process exited or could not be executed.
     pub async fn report(&self, event: ProcessEvent) {
-        // A worker that has exited needs no report.
+        // A send error is ignored, because it only means that the worker has exited.
         let _ = self.events.send(event).await;
     }
 
@@ -83,7 +83,8 @@ impl FakeProcesses {
     }
 }
 
-/// An address of the worker, as seen from inside a fake sandbox.
+/// A fake sandbox's connector to one of the worker's listeners: the Runtime API or the AWS
+/// endpoint.
 #[derive(Debug, Clone)]
 pub struct FakeRuntimeApi {
     connections: mpsc::Sender<DuplexStream>,
@@ -246,7 +247,8 @@ struct FakeListener {
     incoming: mpsc::Receiver<DuplexStream>,
 }
 
-/// Returns the two ends of an address.
+/// Creates an in-memory listener for the worker, and the connector with which a fake sandbox
+/// reaches it.
 pub(crate) fn listener() -> (FakeRuntimeApi, Box<dyn RuntimeApiListener>) {
     let (connections, incoming) = mpsc::channel(BACKLOG);
     let listener = Box::new(FakeListener { incoming });
@@ -280,8 +282,8 @@ impl SandboxControl for FakeControl {
             .await
             .ok()
             .and_then(|report| *report);
-        // The task that holds the sender exits without a report only when its async runtime shuts
-        // down.
+        // Without an exit report, the sandbox counts as killed. That happens only when the async
+        // runtime shuts down the sandbox's task.
         report.unwrap_or(ExitReport {
             status: ExitStatus::Signaled(9),
             memory_peak_bytes: None,

@@ -3,8 +3,8 @@
 /// The host name inside every sandbox.
 pub(crate) const HOST_NAME: &str = "lambda";
 
-/// The names of the loopback address. Programs look up their own host name. Extensions listen for
-/// telemetry at the last three.
+/// The host names that resolve to the loopback address in a sandbox. They include the sandbox's own
+/// name, because programs look it up. Extensions use the last three for their telemetry listeners.
 const NAMES: [&str; 5] = [
     "localhost",
     HOST_NAME,
@@ -13,7 +13,8 @@ const NAMES: [&str; 5] = [
     "sandbox.local",
 ];
 
-/// Returns the lines that `hosts` lacks, to be added at its end.
+/// Returns the lines that must be appended to `hosts`, the text of an `/etc/hosts` file, so that it
+/// resolves all of the sandbox's names.
 pub(crate) fn missing_lines(hosts: &str) -> String {
     let entries = hosts.lines().filter_map(|line| line.split('#').next());
     let known: Vec<&str> = entries

@@ -41,8 +41,8 @@ pub trait PrivateInterface: Send + Sync + Debug {
     /// The kernel's error. The earlier firewall then stays in effect.
     async fn set_firewall(&self, firewall: &Firewall) -> io::Result<()>;
 
-    /// Makes this interface the only way out of a sandbox's network namespace. This is the slow
-    /// step, and it needs no address yet.
+    /// Links a sandbox's network namespace to this interface, and makes that its only way out. This
+    /// slow step is separate from assigning an address, so that it can be done in advance.
     ///
     /// # Errors
     /// The kernel's error. The sandbox must not run then.

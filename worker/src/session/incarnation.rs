@@ -9,8 +9,8 @@ use hearth_node::data_dir::write_atomic;
 
 const FILE: &str = "incarnation";
 
-/// Returns the next number. This is the wall clock in milliseconds, or the last number plus one if
-/// the clock was set back. The number is durable when this returns.
+/// Returns the next incarnation number. This is the wall clock in milliseconds, or the last number
+/// plus one if the clock was set back. The number is on disk when this returns.
 pub(crate) fn next(data_dir: &Path, unix_ms: u64) -> io::Result<Incarnation> {
     let path = data_dir.join(FILE);
     let last: u64 = match fs::read_to_string(&path) {

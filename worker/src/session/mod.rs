@@ -33,18 +33,18 @@ use crate::pool::Engine;
 /// The time between heartbeats.
 const HEARTBEAT: Duration = Duration::from_millis(500);
 
-/// The time after which a silent leader counts as lost. It is longer than an election, in which no
-/// leader can confirm a renewal. It is short enough that the next leader hears from this worker
-/// before it treats the worker as lost.
+/// The time after which a silent leader counts as lost. It is longer than an election, during which
+/// no leader can confirm a lease renewal. It is short enough that the worker reaches the next
+/// leader before that leader declares it lost.
 const SILENCE: Duration = Duration::from_millis(1_500);
 
 /// The maximum number of reports in flight to the leader, which is enough for the responses to a
 /// few grants and a heartbeat.
 const REPORTS: usize = 256;
 
-/// The pauses between rounds over the controllers. An election takes a second or more. A new leader
-/// tells gateways to stop using a worker that was silent for two seconds. So the pauses must stay
-/// well below that.
+/// The backoff between rounds of asking all controllers for the leader. An election takes a second
+/// or more. The pauses must stay well below two seconds, because a new leader tells gateways to
+/// stop using a worker that has been silent for that long.
 const SEARCH: Backoff = Backoff {
     first: Duration::from_millis(50),
     limit: Duration::from_millis(500),
@@ -64,18 +64,22 @@ pub(crate) struct WorkerInfo {
 /// The reason why a session ended.
 #[derive(Debug, PartialEq, Eq)]
 enum SessionEnd {
-    /// The controller is not the leader. It may have named the leader.
+    /// The controller is not the leader. The value is the leader's address, if the controller named
+    /// it.
     NotLeader(Option<String>),
-    /// The connection or the controller failed. True if the worker had been registered.
+    /// The connection or the controller failed. The value says whether the worker had been
+    /// registered in this session.
     Lost(bool),
-    /// This incarnation of the worker was superseded. True if another process has its id.
+    /// This incarnation of the worker was superseded. The value says whether another process now
+    /// has its node id.
     Superseded(bool),
     /// The worker is stopping.
     Left,
 }
 
-/// Maintains a session with the current leader until the token is cancelled. No function may run by
-/// then, and the leader gets the permits back.
+/// Maintains a session with the current leader until the token is cancelled, and then returns the
+/// permits to the leader. The caller must ensure that no function runs any more when it cancels the
+/// token.
 pub(crate) async fn run(
     engine: Arc<Engine>,
     controllers: Controllers,
@@ -93,7 +97,7 @@ pub(crate) async fn run(
     search.report_health(false);
     let (mut hint, mut failed) = (None::<String>, 0_u32);
     while !token.is_cancelled() {
-        // The hint comes first, then all controllers.
+        // Try the leader that a controller last named first, and then all known controllers.
         let mut addrs: Vec<String> = hint.take().into_iter().collect();
         addrs.extend(search.controllers.in_random_order(&node_env));
         for addr in addrs {
@@ -149,8 +153,9 @@ impl LeaderSearch {
             let reason =
                 "another process has this worker's node_id and took its place; stop one of them";
             error!(node = self.facts.node_id, "{reason}");
-            // This is not reported as a failure. A failed worker is restarted and would supersede
-            // the other process, which would then do the same, forever.
+            // The worker only becomes unready, and does not report a failure. A failed worker is
+            // restarted and would supersede the other process, which would then do the same,
+            // forever.
             self.health.set_ready("session", false, reason);
         } else {
             let reason = "the cluster has given this worker up; it has to be restarted";
@@ -176,7 +181,8 @@ impl LeaderSearch {
         }))
     }
 
-    /// Returns a heartbeat report. `known_runtimes` has the runtimes that the leader knows.
+    /// Returns a heartbeat report. `known_runtimes` is the list of runtimes last sent to the
+    /// leader. The heartbeat includes the list only if it has changed.
     fn heartbeat(&self, known_runtimes: &mut Vec<String>) -> pb::WorkerReport {
         // A draining worker keeps its closed gates, because their permits must still be returned
         // (see `give_back`).
@@ -204,7 +210,7 @@ impl LeaderSearch {
     async fn session(&mut self, addr: &str, token: &CancellationToken) -> SessionEnd {
         let (reports, outgoing) = mpsc::channel(REPORTS);
         let runtimes = self.engine.sources.runtimes.installed();
-        // The channel is empty, so there is room.
+        // The channel is new and empty, so this send cannot fail for lack of room.
         if reports.try_send(self.register(runtimes.clone())).is_err() {
             return SessionEnd::Lost(false);
         }
@@ -248,8 +254,9 @@ impl LeaderSearch {
         let mut is_ending = false;
         loop {
             let order = tokio::select! {
-                // Orders come first. A leader with unread messages here is not silent. And all its
-                // grants must have arrived before the permits are returned.
+                // Poll the leader's orders first, for two reasons: a leader whose messages are
+                // waiting here must not count as silent, and all its grants must be applied before
+                // the permits are returned.
                 biased;
                 order = orders.next() => order,
                 () = token.cancelled() => {
@@ -259,8 +266,8 @@ impl LeaderSearch {
                     }
                     return SessionEnd::Left;
                 }
-                // The leader must learn of the stop while this worker still exists. Grants to a
-                // worker that has left would be lost for a long time.
+                // Tell the leader about the stop right away. Otherwise it might grant permits to a
+                // worker that has left, and those would be lost for a long time.
                 () = self.engine.work.stopping.cancelled(), if !is_ending => {
                     is_ending = true;
                     beat.reset_immediately();
@@ -269,7 +276,8 @@ impl LeaderSearch {
                 _ = beat.tick() => {
                     let now = self.engine.node_env.clock.monotonic_ms();
                     let silence = Duration::from_millis(now.saturating_sub(silent_since));
-                    // A leader that reads no reports counts as lost.
+                    // If the report channel is full, the leader has stopped reading and counts as
+                    // lost.
                     let full = registered && reports.try_send(self.heartbeat(&mut known_runtimes)).is_err();
                     if full || silence > SILENCE {
                         info!(controller = addr, "the leader does not respond");
@@ -293,7 +301,8 @@ impl LeaderSearch {
                         "the worker is registered with the leader"
                     );
                     self.on_registered(&response);
-                    // The leader gives no permits to a worker before its first heartbeat.
+                    // Send a heartbeat right away, because the leader grants no permits to a worker
+                    // before its first heartbeat.
                     beat.reset_immediately();
                 }
                 Some(Order::Renewal(renewal)) if renewal.superseded => {
@@ -305,8 +314,9 @@ impl LeaderSearch {
         }
     }
 
-    /// Returns the permits and closes the session. Without this the leader would keep the permits
-    /// for as long as an invocation might last. For some functions that is a quarter of an hour.
+    /// Returns the permits and closes the session. Otherwise the leader could not grant these
+    /// permits to other workers for as long as an invocation might last, which is a quarter of an
+    /// hour for some functions.
     async fn leave(
         &self,
         mut orders: impl Stream<Item = Result<pb::WorkerOrder, Status>> + Unpin,
@@ -328,7 +338,8 @@ impl LeaderSearch {
         reports: mpsc::Sender<pb::WorkerReport>,
         known_runtimes: &mut Vec<String>,
     ) {
-        // The first report says that the worker is draining, so that it gets no new permits.
+        // First send a heartbeat that marks the worker as draining, so that the leader grants it no
+        // new permits.
         let mut last = vec![self.heartbeat(known_runtimes)];
         let responses = self.engine.gates.close_all();
         last.extend(responses.iter().map(|a| report(shrink_response(a))));
@@ -380,7 +391,7 @@ impl LeaderSearch {
         if let Some(response) = answered
             && reports.try_send(report(response)).is_err()
         {
-            // The leader repeats its request.
+            // Dropping the report is safe, because the leader repeats its request.
             debug!("a report to the leader was dropped");
         }
     }
@@ -468,9 +479,9 @@ mod tests {
         Order::Registered(pb::Registered { lease_ms: 30_000 })
     }
 
-    /// Without this, a leader would give no permits to a new worker for half a second. A new leader
-    /// would give none to any worker. It would also keep giving permits to a worker that is about
-    /// to leave.
+    /// Without an immediate heartbeat, a newly registered worker would get no permits for half a
+    /// second, and after a leader change that would affect all workers. The leader would also keep
+    /// granting permits to a worker that is about to leave.
     #[tokio::test]
     async fn a_leader_hears_a_worker_at_once_when_it_begins_and_when_it_ends() {
         let (worker, _, _dir) = lone_worker().await;
@@ -494,7 +505,8 @@ mod tests {
         }
     }
 
-    /// No other worker could have these permits for as long as an invocation may last.
+    /// If these permits were not returned, no other worker could get them for as long as an
+    /// invocation may last.
     #[tokio::test]
     async fn permits_that_arrive_just_before_the_end_are_returned_too() {
         let (worker, _, _dir) = lone_worker().await;

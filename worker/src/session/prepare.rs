@@ -18,21 +18,23 @@ use crate::code::{CodeError, causes};
 use crate::pool::Engine;
 use crate::pool::package::{self, IMAGE_LIMIT, Package};
 
-/// The number of archives prepared concurrently. The same number of images is prepared in addition.
-/// The limit exists because fetching and unpacking need the disk.
+/// The maximum number of code archives prepared concurrently. Container images have a separate
+/// limit of the same size. The limits exist because fetching and unpacking need the disk.
 const AT_A_TIME: usize = 4;
 
-/// The time for which an image can delay the preparation of others. Most images have arrived by
-/// then. An image from a slow registry continues alongside the others.
+/// The maximum time for which a container image occupies a preparation slot. Most images have
+/// arrived by then. The pull of a slower image continues without a slot, so that it does not delay
+/// others.
 const IMAGE_PLACE_LIMIT: Duration = Duration::from_secs(60);
 
-/// The maximum number of queued requests. The leader repeats dropped ones.
+/// The maximum number of queued preparation requests. Further requests are dropped, and the leader
+/// repeats them.
 const WAITING_MAX: usize = 1_000;
 
-/// The maximum wait for the function's document, which arrives on another stream.
+/// The maximum wait for the function's document, which arrives separately on the catalog stream.
 const DOCUMENT_LIMIT: Duration = Duration::from_secs(10);
 
-/// The preparations of one session.
+/// The tasks that prepare functions' code during one session with the leader.
 #[derive(Debug, Clone)]
 pub(super) struct PrepareTasks {
     engine: Arc<Engine>,

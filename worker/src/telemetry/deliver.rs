@@ -27,14 +27,14 @@ use crate::sandbox::driver::RuntimeApiStream;
 /// lost. Only time in which the sandbox runs is counted.
 const SEND_TICKS: u32 = 20;
 
-/// The step of [`SEND_TICKS`].
+/// The unit of time in which [`SEND_TICKS`] is counted.
 const TICK: Duration = Duration::from_millis(250);
 
 /// The maximum number of bytes read from a listener's response.
 const RESPONSE_MAX_BYTES: usize = 64 * 1024;
 
-/// Delivers the events of one subscriber. Exits with the subscription, or with the sandbox. The
-/// sandbox's task owns this one.
+/// Delivers the events of one subscriber, until its subscription is replaced or the sandbox exits.
+/// The sandbox's task owns this task.
 pub(super) async fn deliver(subscriber: Arc<Subscriber>, sandbox: WeakSandbox) {
     tokio::select! {
         () = subscriber.replaced.cancelled() => {}
@@ -64,8 +64,8 @@ impl Subscriber {
         self.is_frozen.load(Ordering::Acquire)
     }
 
-    /// Waits for the next batch. Returns none while the sandbox is frozen, because its listener
-    /// could not respond.
+    /// Waits for the next batch. No batch is returned while the sandbox is frozen, because the
+    /// subscriber's listener could not respond.
     async fn next_batch(&self) -> Vec<RenderedEvent> {
         loop {
             let now = self.clock.monotonic_ms();
@@ -181,7 +181,8 @@ async fn post(
     let code = loop {
         tokio::select! {
             answered = &mut exchange => break answered,
-            // The exchange returns the connection's error.
+            // The connection's result is ignored, because the request's future returns any
+            // connection error too.
             _ = &mut connection, if is_open => is_open = false,
         }
     };

@@ -23,8 +23,8 @@ use crate::rules::telemetry::batch::{Batcher, DroppedEvents, RenderedEvent};
 use crate::rules::telemetry::event::{InitInfo, Record, ReportInfo, Span};
 use crate::rules::telemetry::subscription::{Audience, EventCategory, Subscription};
 
-/// The maximum number of event bytes buffered for later subscribers. The value is Hearth-specific.
-/// If an init phase prints more, the rest is lost for them.
+/// The maximum number of event bytes buffered for extensions that have not subscribed yet. The
+/// value is Hearth-specific. If an init phase prints more, these extensions never get the rest.
 const BACKLOG_BYTES: usize = 256 * 1024;
 
 /// The length in bytes at which a line is split, which is the size of a CloudWatch log event.
@@ -52,7 +52,7 @@ pub(crate) struct Subscriber {
     subscription: Subscription,
     batcher: Mutex<Batcher>,
     wake: Notify,
-    /// The token that is cancelled when the extension has subscribed again.
+    /// The token that is cancelled when the extension replaces this subscription with a new one.
     replaced: CancellationToken,
     /// Whether the sandbox is frozen. All subscribers of a sandbox share this value.
     is_frozen: Arc<AtomicBool>,
@@ -71,7 +71,8 @@ impl Subscriber {
         }
     }
 
-    /// Returns the count of lost events, if the subscriber wants platform events.
+    /// Returns and resets the count of dropped events. Returns `None` unless the subscriber wants
+    /// platform events, in which that count is reported.
     fn take_dropped(&self) -> Option<DroppedEvents> {
         let is_wanted = self
             .subscription
@@ -98,7 +99,8 @@ struct Inner {
     new: Vec<Arc<Subscriber>>,
     /// The events so far, for later subscribers. `None` once no extension can subscribe any more.
     backlog: Option<Backlog>,
-    /// The unterminated lines.
+    /// The function's buffered output since its last line terminator. `extension` holds the same
+    /// for the extensions.
     function: Vec<u8>,
     extension: Vec<u8>,
 }
@@ -312,7 +314,7 @@ impl TelemetryHub {
         let now = self.clock.unix_ms();
         let mut inner = self.inner();
         if inner.backlog.is_some() || !inner.subscribers.is_empty() {
-            // The unfinished line before the record ends here.
+            // A record ends any unfinished printed line that precedes it.
             let before = std::mem::take(&mut inner.function);
             inner.push_text(category, &before, now);
             inner.push_text(category, message, now);
@@ -360,7 +362,7 @@ impl TelemetryHub {
 
     /// Starts the delivery to all subscribers that were added since the last call.
     pub(crate) fn deliver_to_new(&self, deliveries: &mut JoinSet<()>, sandbox: &WeakSandbox) {
-        // These are the deliveries of replaced subscriptions.
+        // Reap the finished delivery tasks, which belong to replaced subscriptions.
         while deliveries.try_join_next().is_some() {}
         for subscriber in std::mem::take(&mut self.inner().new) {
             deliveries.spawn(deliver::deliver(subscriber, sandbox.clone()));
@@ -434,8 +436,8 @@ pub(crate) mod tests {
         assert!(!hub.subscribe("late", subscription(r#"["platform"]"#)));
     }
 
-    /// The clients of the Logs API may accept no other events. Those in Rust lose a batch if it has
-    /// an unknown event.
+    /// Clients of the Logs API may not accept the event types that only the Telemetry API has. The
+    /// Rust clients lose a whole batch if it contains an unknown event.
     #[test]
     fn a_subscriber_of_the_logs_api_gets_only_the_events_it_has() {
         let hub = TelemetryHub::new(SystemClock::shared(), None);
@@ -495,7 +497,7 @@ pub(crate) mod tests {
         hub.emit_output(EventCategory::Function, b"begun");
         hub.emit_output(EventCategory::Function, &vec![b'x'; LINE_MAX_BYTES]);
         hub.emit_output(EventCategory::Function, b"\n");
-        // Each event is a batch.
+        // Each of the two events is large enough to fill a batch of its own.
         let lengths = [taken(&hub), taken(&hub)].map(|events| {
             let record = events[0]["record"].as_str();
             record.unwrap().len()

@@ -15,7 +15,8 @@ use crate::{catalog, disk, session};
 /// The time between two checks for idle sandboxes and deleted functions.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
-/// The time between two checks of the sandboxes for provisioned concurrency, if there is any.
+/// The time between two reconciliations of the provisioned concurrency sandboxes, while the worker
+/// has any provisioned concurrency.
 const PROVISION_EVERY: Duration = Duration::from_millis(100);
 
 impl Worker {

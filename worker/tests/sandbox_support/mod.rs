@@ -29,8 +29,8 @@ pub(crate) fn is_root() -> bool {
     root
 }
 
-/// Whether files at `path` have their owners in sandboxes. They do on ext4; on other file systems
-/// it depends on the kernel.
+/// Whether the file system at `path` supports idmapped mounts, so that its files have their proper
+/// owners in sandboxes. ext4 does; for other file systems it depends on the kernel.
 pub(crate) fn has_owners(path: &Path) -> bool {
     let kind = nix::sys::statfs::statfs(path).map(|found| found.filesystem_type());
     let is_ext4 = kind == Ok(nix::sys::statfs::EXT4_SUPER_MAGIC);
@@ -58,7 +58,7 @@ pub(crate) fn config(worker_id: &str) -> NativeConfig {
         worker_id,
     );
     config.state_dir = std::env::temp_dir().join(worker_id);
-    // Images have a test of their own.
+    // Use a tmpfs for `/tmp`, because disk images are covered by a separate test.
     config.scratch_dir = None;
     config
 }
@@ -131,8 +131,8 @@ pub(crate) fn create_root(root: &Path) {
     for name in ["bin", "sbin", "lib", "lib64"] {
         symlink(format!("usr/{name}"), root.join(name)).expect("make a link");
     }
-    // The temporary directory belongs only to root, but the sandbox's user must be able to enter
-    // it.
+    // The temporary directory is accessible only to root by default, but the sandbox's user must be
+    // able to enter it.
     let open = std::fs::Permissions::from_mode(0o755);
     std::fs::set_permissions(root, open).expect("open the root");
 }

@@ -1,5 +1,6 @@
-//! The database of one node's log: its identity, and the data that is read at startup.
-//! [`super::writer`] writes the log. The engine is behind the storage interface.
+//! Opens the database of one node's Raft log, checks which node owns it, and reads the data needed
+//! at startup. [`super::writer`] writes the log. The database engine is behind the storage
+//! interface.
 
 use std::io;
 use std::iter::{self, Peekable};
@@ -20,7 +21,7 @@ use crate::raft::types::{Entry, LogId, Vote};
 const FORMAT_VERSION: u32 = 1;
 /// Number of keys that are deleted in one batch while opening.
 const DELETE_STEP: usize = 512;
-/// Number of flushes that are timed while opening.
+/// Number of test flushes whose duration is measured at startup, to choose the election timeouts.
 const FLUSHES_TIMED: usize = 8;
 
 pub(super) const KEY_VOTE: &[u8] = b"vote";
@@ -29,8 +30,8 @@ pub(super) const KEY_COMMITTED: &[u8] = b"committed";
 const KEY_FORMAT: &[u8] = b"format";
 const KEY_NODE: &[u8] = b"node_id";
 const KEY_CLUSTER: &[u8] = b"cluster_id";
-/// The key of the disk's id, which no other disk has. The id is random, and is written only when
-/// the log is created.
+/// The marker key for the disk's unique id. The id is random, and is written only when the log is
+/// created.
 pub(super) const KEY_DISK: &[u8] = b"disk";
 
 const REJOIN: &str =
@@ -51,7 +52,7 @@ pub enum OpenError {
     /// The directory belongs to another node or cluster.
     #[error("the data directory is that of {found}, not of {expected}")]
     Foreign {
-        /// The owner of the directory.
+        /// The node and cluster that the directory belongs to.
         found: String,
         /// The node that wants to open it.
         expected: String,
@@ -85,7 +86,7 @@ impl From<CodecError> for OpenError {
     }
 }
 
-/// The open database.
+/// The open database of one node's Raft log.
 #[derive(Clone)]
 pub(super) struct LogDatabase {
     pub(super) engine: Arc<dyn LogEngine>,
@@ -97,7 +98,7 @@ pub(super) struct RecoveredLog {
     pub(super) vote: Option<Vote>,
     pub(super) purged: Option<LogId>,
     pub(super) committed: Option<LogId>,
-    /// The last entry, or the last purged one.
+    /// The id of the last log entry, or of the last purged entry if the log is empty.
     pub(super) last: Option<LogId>,
     pub(super) cache: EntryCache,
 }
@@ -105,9 +106,7 @@ pub(super) struct RecoveredLog {
 /// The owner of a log.
 #[derive(Debug, Clone)]
 pub(in crate::raft) struct LogOwner {
-    /// The node.
     pub(in crate::raft) node_id: u64,
-    /// The cluster of the node.
     pub(in crate::raft) cluster_id: String,
     /// A new id for the disk, in case it has none yet.
     pub(in crate::raft) new_disk: String,
@@ -129,7 +128,8 @@ impl LogDatabase {
         Ok((disk, recovered))
     }
 
-    /// Gives the disk an id, if it has none: logs of earlier releases have none.
+    /// Stores `new_disk` as the disk's id if it has none yet, as in logs written by earlier
+    /// releases.
     fn ensure_disk_id(&self, new_disk: &str) -> Result<(), OpenError> {
         if self.engine.mark(KEY_DISK)?.is_none() {
             let mark = [(KEY_DISK, Some(new_disk.as_bytes()))];
@@ -144,15 +144,16 @@ impl LogDatabase {
         String::from_utf8(mark).map_err(|error| OpenError::Damaged(error.to_string()))
     }
 
-    /// Measures a few flushes. Elections use them until there are enough flushes of the log itself.
-    /// Blocks.
+    /// Measures the duration of a few test flushes. Election timeouts are based on these until
+    /// enough real flushes have been measured. Blocks.
     pub(super) fn time_flushes(
         &self,
         storage: &dyn Storage,
         measurements: &Measurements,
     ) -> io::Result<()> {
         for _ in 0..FLUSHES_TIMED {
-            // Without a change there would be no real flush.
+            // Rewrite a marker first, because a sync without unwritten data would not reach the
+            // disk.
             let mark = FORMAT_VERSION.to_be_bytes();
             self.engine.set_marks(&[(KEY_FORMAT, Some(&mark))])?;
             let started = measurements.flush_start();
@@ -204,7 +205,8 @@ impl LogDatabase {
     fn recover(&self) -> Result<RecoveredLog, OpenError> {
         let purged = self.mark_log_id(KEY_PURGED)?;
         if let Some(purged) = &purged {
-            // A crash between the two steps of a purge leaves entries below its marker.
+            // Delete entries up to the purge marker. They remain if the process crashed after
+            // writing the marker but before deleting them.
             let mut from = record::key(0, 0);
             while let Some(next) = self.delete_step(from, purged.index)? {
                 from = next;
@@ -215,11 +217,12 @@ impl LogDatabase {
             let entry = entry?;
             check_follows(last, entry.log_id)?;
             last = Some(entry.log_id);
-            // The log may be larger than the memory.
+            // Shrink the cache after each entry, because the whole log may not fit into memory.
             cache.push(entry);
             cache.shrink(last.map(|last| last.index));
         }
-        // The marker is written without a flush, and may be ahead of the entries on disk.
+        // Ignore a committed marker that points beyond the last entry. That can happen because the
+        // marker is written without a flush.
         let committed = self
             .mark_log_id(KEY_COMMITTED)?
             .filter(|committed| Some(*committed) <= last);
@@ -271,9 +274,9 @@ impl LogDatabase {
         Ok(entries)
     }
 
-    /// Deletes some of the values between `from` and the end of entry `upto`, oldest first. Returns
-    /// the key to continue from if there may be more. A start at the front would read past
-    /// everything that was deleted before.
+    /// Deletes one batch of values between the key `from` and the end of entry `upto`, oldest
+    /// first. Returns the key to continue from if there may be more. The caller passes that key
+    /// back, because scanning from the start would have to skip everything deleted before.
     pub(super) fn delete_step(&self, from: LogKey, upto: u64) -> io::Result<Option<LogKey>> {
         let end = record::key(upto.saturating_add(1), 0);
         if from >= end {
@@ -291,8 +294,8 @@ impl LogDatabase {
         Ok(last.filter(|_| is_full))
     }
 
-    /// Deletes all entries after `last` (every entry for `None`), newest first. So a crash in
-    /// between leaves a shorter log, and never one with a hole.
+    /// Deletes all entries after `last` (every entry for `None`), newest first, so that a crash
+    /// midway leaves a shorter log and never one with a hole.
     pub(super) fn delete_after(&self, last: Option<u64>) -> io::Result<()> {
         let from = last.map_or(0, |last| last.saturating_add(1));
         let mut entry: Option<(u64, Vec<LogChange>)> = None;
@@ -300,8 +303,8 @@ impl LogDatabase {
         for item in self.engine.range(keys).rev() {
             let (key, _) = item?;
             let index = record::parse_key(&key).map(|(index, _)| index);
-            // All values of an entry are deleted at once: a part of an entry would look like
-            // damage.
+            // Delete all values of one entry atomically, because a partial entry would look like
+            // corruption.
             if let Some((_, batch)) = entry.take_if(|(current, _)| Some(*current) != index) {
                 self.engine.write(batch)?;
             }
@@ -315,12 +318,14 @@ impl LogDatabase {
     }
 }
 
-/// Returns the range of all keys. No entry has the last index.
+/// Returns a range that covers all keys. Its end can be exclusive, because no entry has the index
+/// `u64::MAX`.
 fn all_keys() -> std::ops::Range<LogKey> {
     record::key(0, 0)..record::key(u64::MAX, u16::MAX)
 }
 
-/// Reads the next entry from its values. It ends before the first value of another entry.
+/// Reads the next entry by consuming its values, and stops before the first value of the following
+/// entry.
 fn next_entry(values: &mut Peekable<LogValues<'_>>) -> Result<Option<Entry>, OpenError> {
     let mut entry: Option<(u64, Vec<Vec<u8>>)> = None;
     while let Some(item) = values.next_if(|item| entry.is_none() || !is_first(item)) {
@@ -368,7 +373,7 @@ fn decode<T: Message + Default>(bytes: &[u8]) -> Result<T, OpenError> {
     T::decode(bytes).map_err(|error| OpenError::Damaged(error.to_string()))
 }
 
-/// Returns the encoding of a vote's marker.
+/// Encodes a Raft vote as the value of the vote marker.
 pub(super) fn encode_vote(vote: &Vote) -> Vec<u8> {
     codec::vote_to_pb(vote).encode_to_vec()
 }

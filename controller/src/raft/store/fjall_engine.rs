@@ -1,4 +1,5 @@
-//! The log's database on fjall, for logs of events (ADR 19). The store decides on its contents.
+//! The log database engine based on fjall, used for the message log (ADR 19). It stores opaque keys
+//! and values, whose format the log store defines.
 
 use std::fs::{self, File};
 use std::io;
@@ -9,20 +10,21 @@ use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 
 use crate::raft::storage::{LogChange, LogEngine, LogKey, LogValues};
 
-/// The size of the blocks in memory, bytes. The store itself caches the recent part of the log.
+/// Size of fjall's block cache, bytes. It can be small, because the log store caches the recent
+/// entries itself.
 const CACHE_BYTES: u64 = 8 * 1024 * 1024;
-/// The size of the values in memory before they become a table, bytes. Entries that are purged by
-/// then never get into a table.
+/// Size of fjall's memtable, bytes. A full memtable is written to disk as a table file, which
+/// entries purged before then never reach.
 const MEMTABLE_BYTES: u64 = 32 * 1024 * 1024;
-/// The size of the journals on disk, bytes. At this size, tables are written so that journals can
-/// be deleted.
+/// Maximum total size of fjall's journals, bytes. At this size, fjall flushes memtables so that it
+/// can delete journals.
 const JOURNAL_BYTES: u64 = 128 * 1024 * 1024;
-/// Number of worker threads. A worker that starts a new table in memory waits for room in a queue
-/// that only workers empty (fjall 3.1). A single worker would wait for itself for ever. There is
-/// one worker for each of the two keyspaces, and one that continues to read.
+/// Number of fjall's worker threads. In fjall 3.1, a worker that rotates a memtable blocks until
+/// there is room in a queue that only workers drain, so a single worker would deadlock. Each of the
+/// two keyspaces may block one worker, and the third keeps draining the queue.
 const WORKERS: usize = 3;
 
-/// An open database.
+/// An open fjall database that stores a Raft log.
 pub(crate) struct FjallEngine {
     db: Database,
     log: Keyspace,
@@ -37,7 +39,8 @@ impl FjallEngine {
             .cache_size(CACHE_BYTES)
             .max_journaling_size(JOURNAL_BYTES)
             .worker_threads(WORKERS)
-            // The writer decides when to sync.
+            // Disable fjall's automatic journal persistence, because the log writer decides when to
+            // sync.
             .manual_journal_persist(true)
             .open()
             .map_err(to_io_error)?;
@@ -96,8 +99,8 @@ impl LogEngine for FjallEngine {
     }
 }
 
-/// Returns the error for a failure of fjall. An error that is not from the file system means
-/// damage, or a bug in fjall that only a new database can repair.
+/// Converts a fjall error into an I/O error. Any error that does not come from the file system is
+/// reported as corruption, because even a bug in fjall can only be repaired with a new database.
 fn to_io_error(error: fjall::Error) -> io::Error {
     match error {
         fjall::Error::Io(error) => error,
@@ -114,8 +117,8 @@ mod tests {
     use super::*;
     use crate::raft::store::record;
 
-    /// Each write beyond a full table in memory asks for a new table. The queue of these requests
-    /// is full while a worker writes a table.
+    /// Each write to a full memtable queues a request to rotate it. That queue fills up while a
+    /// worker flushes a table, which must not deadlock fjall's workers.
     #[test]
     fn a_full_queue_of_the_workers_does_not_stop_them() {
         let dir = tempfile::tempdir().unwrap();
@@ -123,12 +126,12 @@ mod tests {
         let (done, is_done) = mpsc::sync_channel(1);
         let writer = thread::spawn(move || {
             for index in (0..4).flat_map(|_| 0..2_000) {
-                // The first 33 fill the table.
+                // The first 33 values, of 1 MiB each, fill the memtable.
                 let bytes = if index < 33 { 1 << 20 } else { 1 };
                 let change = (record::key(index, 0), Some(vec![7; bytes]));
                 engine.write(vec![change]).unwrap();
             }
-            // This returns when the workers have written all tables.
+            // This call returns only once fjall's workers have flushed all memtables.
             engine.log.rotate_memtable_and_wait().unwrap();
             done.send(()).unwrap();
         });

@@ -1,6 +1,6 @@
-//! Tests of the data in sled, byte for byte. The first release with this layout wrote `log-1.txt`,
-//! and the file is never written again: existing logs of users look like it. A line is a tree, a
-//! key and a value, the last two in hexadecimal.
+//! Golden tests of the exact bytes stored in sled. The first release with this layout wrote
+//! `log-1.txt`. The file must never be regenerated, because it represents the logs that users
+//! already have. Each line has a tree name, a key and a value, the last two in hexadecimal.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,8 +59,8 @@ fn open(dir: &Path) -> LogStore {
     LogStore::open(&storage, dir, &owner, None, &measurements).unwrap()
 }
 
-/// Opens the database again. sled releases its lock when its last thread has exited, and reports
-/// that nowhere.
+/// Reopens a sled database, waiting for its file lock. sled releases the lock only when its last
+/// background thread exits, and does not signal when that happens.
 fn reopen(dir: &Path) -> sled::Db {
     for _ in 0..1_000 {
         match sled::open(dir) {
@@ -77,7 +77,8 @@ fn lines(dir: &Path) -> String {
     for tree in ["log", "meta"] {
         for item in &db.open_tree(tree).unwrap() {
             let (key, value) = item.unwrap();
-            // The first release gave disks no id; later ones give them one when they open the log.
+            // The golden file has no disk id, because the first release wrote none. Later releases
+            // add one when they open the log.
             if key == KEY_DISK {
                 continue;
             }

@@ -46,15 +46,15 @@ use super::measurements::Measurements;
 use super::storage::Storage;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 
-/// The size of the entries that replication gets at once, bytes. It keeps a request far below
-/// gRPC's message limit.
+/// Maximum size of the entries that are read for one replication request, bytes. It keeps the
+/// request far below gRPC's message limit.
 pub(super) const READ_BYTES: usize = 1024 * 1024;
-/// The time that a purge waits for the snapshot that allows it. openraft purges only after the
-/// snapshot exists. So a wait without result is a bug, and not a sign of load.
+/// How long a purge waits for a durable snapshot that covers the purged entries. openraft purges
+/// only after the snapshot exists, so a timeout indicates a bug and not high load.
 const SNAPSHOT_WAIT: Duration = Duration::from_secs(30);
 
-/// The index up to which a durable snapshot reaches. `None` removes the check, for the store's own
-/// tests.
+/// Watches the log index up to which a durable snapshot reaches, beyond which the log must not be
+/// purged. `None` disables that check, for the log store's own tests.
 pub(super) type DurableSnapshot = Option<watch::Receiver<Option<u64>>>;
 
 /// The log store. Clones share the log.
@@ -193,7 +193,8 @@ impl LogStore {
             let mut disk = self.shared.disk.lock();
             disk.as_mut().map_or(None, |disk| disk.take())
         };
-        // When the last handle is dropped, sled waits for its own threads.
+        // Drop the database on a blocking thread, because sled waits for its background threads
+        // when its last handle is dropped.
         drop(blocking::run(move || drop(disk)).await);
         result
     }
@@ -236,8 +237,8 @@ impl LogStore {
         Ok(entries)
     }
 
-    /// Waits for a durable snapshot up to `upto`, and refuses to purge entries that no durable
-    /// snapshot has.
+    /// Waits until a durable snapshot reaches the index `upto`. Fails if none does in time, so that
+    /// entries are never purged without a snapshot that contains them.
     async fn await_snapshot(&self, upto: u64) -> io::Result<()> {
         let Some(mut snapshot) = self.snapshot.clone() else {
             return Ok(());
@@ -500,7 +501,8 @@ mod tests {
         let mut log = open(&dir);
         let vote = Vote::new_committed(3, 1);
         log.save_vote(&vote).await.unwrap();
-        // These are entries of one value and of many.
+        // The entries vary in size, so that some fit into one sled value and others are split
+        // across many.
         log.blocking_append((0..40).map(|i| entry(3, i, 1_000 * usize::try_from(i).unwrap())))
             .await
             .unwrap();
@@ -524,7 +526,8 @@ mod tests {
         log.close().await.unwrap();
     }
 
-    /// A start on a full disk leaves such a file.
+    /// sled leaves an incomplete `.generating` file behind when it starts on a full disk. That file
+    /// must not be mistaken for corruption.
     #[tokio::test(flavor = "multi_thread")]
     async fn a_snapshot_of_pages_that_was_not_written_to_its_end_is_no_damage() {
         let dir = tempfile::tempdir().unwrap();
@@ -603,8 +606,8 @@ mod tests {
         log.close().await.unwrap();
     }
 
-    /// A value is written again where everything was deleted. It shows whether a later purge reads
-    /// there.
+    /// The test puts a value back into the range that the first purge deleted. If the value
+    /// survives the second purge, that purge did not scan the range again.
     #[tokio::test(flavor = "multi_thread")]
     async fn a_purge_begins_where_the_one_before_it_ended() {
         let dir = tempfile::tempdir().unwrap();
@@ -620,8 +623,8 @@ mod tests {
         let back = record::key(5, 0);
         for upto in [1_200, 1_700] {
             log.purge(log_id(1, upto)).await.unwrap();
-            // The writer deletes some entries after each group, and takes the next group when that
-            // is done.
+            // The writer deletes one batch of purged entries after each group commit. Saving a few
+            // votes therefore waits until the deletion is complete.
             for _ in 0..4 {
                 log.save_vote(&Vote::new_committed(3, 1)).await.unwrap();
             }
@@ -694,7 +697,8 @@ mod tests {
         }
         assert_eq!(log.purged(), Some(log_id(1, 5)));
         drop(durable);
-        // The snapshots no longer exist, so no more entries may be purged.
+        // With the snapshot store dropped, no snapshot can cover more entries, so the purge must
+        // fail.
         assert!(log.purge(log_id(1, 6)).await.is_err());
         assert_eq!(log.purged(), Some(log_id(1, 5)));
         log.close().await.unwrap();
@@ -710,7 +714,7 @@ mod tests {
         let some = log.limited_get_log_entries(3, 90).await.unwrap();
         assert_eq!(some.first().map(|e| e.log_id.index), Some(3));
         assert!((15..=20).contains(&some.len()), "{}", some.len());
-        // Entries that left the cache come from the disk.
+        // Evict entries from the cache, so that they have to be read from the disk.
         log.shared.state().cache.purge(49);
         let all = log.try_get_log_entries(40..60).await.unwrap();
         let indexes: Vec<u64> = all.iter().map(|e| e.log_id.index).collect();
@@ -718,7 +722,7 @@ mod tests {
         log.close().await.unwrap();
     }
 
-    /// A damaged entry shows whether it was read.
+    /// The test corrupts an entry, so that reading too far causes an error.
     #[tokio::test(flavor = "multi_thread")]
     async fn no_more_is_read_from_the_disk_than_replication_takes() {
         let dir = tempfile::tempdir().unwrap();

@@ -9,11 +9,13 @@ use prost::Message;
 use crate::raft::codec;
 use crate::raft::types::Entry;
 
-/// Largest value for sled, bytes. A leaf holds up to 16 values and must stay below 128 KiB.
+/// Largest value that is written to sled, bytes. A leaf of sled's tree holds up to 16 values and
+/// must stay below 128 KiB.
 const MAX_VALUE_BYTES: usize = 4 * 1024;
 /// The size of the part count and the checksum in the first value, bytes.
 const HEADER_BYTES: usize = 6;
-/// Largest encoded entry, bytes: a command of the largest size with its log id, or a membership.
+/// Largest encoded entry, bytes. It has room for the largest command with its log id, or for a
+/// membership.
 const MAX_ENTRY_BYTES: usize = crate::raft::MAX_LARGE_COMMAND_BYTES + 4 * 1024;
 
 /// The ways in which an entry on disk, or one to be written, can be invalid.
@@ -25,7 +27,7 @@ pub(crate) enum RecordError {
     Damaged { index: u64, problem: String },
 }
 
-/// One value of an entry.
+/// The key and the value of one part of a log entry.
 pub(crate) type KeyValue = ([u8; 10], Vec<u8>);
 
 pub(crate) fn key(index: u64, part: u16) -> [u8; 10] {
@@ -42,7 +44,7 @@ pub(crate) fn parse_key(key: &[u8]) -> Option<(u64, u16)> {
     Some((u64::from_be_bytes(*index), u16::from_be_bytes(part)))
 }
 
-/// Splits an entry into values.
+/// Encodes a log entry, and splits it into key-value pairs that are small enough for sled.
 pub(crate) fn encode(entry: &Entry) -> Result<Vec<KeyValue>, RecordError> {
     let index = entry.log_id.index;
     let encoded = codec::entry_to_pb(entry).encode_to_vec();

@@ -1,4 +1,5 @@
-//! The log's database on sled. The store decides on its contents.
+//! The log database engine based on sled. It stores opaque keys and values, whose format the log
+//! store defines.
 
 use std::fs::{self, File};
 use std::io;
@@ -11,12 +12,12 @@ use crate::raft::storage::{LogChange, LogEngine, LogKey, LogValues};
 /// The size of sled's page cache, bytes. The log is small, and the store itself caches its recent
 /// part.
 const CACHE_BYTES: u64 = 32 * 1024 * 1024;
-/// Number of attempts to acquire the lock. A process that was just killed may still hold it for a
-/// moment.
+/// Number of attempts to acquire sled's file lock, which a process that was just killed may still
+/// hold for a moment.
 const LOCK_ATTEMPTS: u32 = 50;
 const LOCK_PAUSE: Duration = Duration::from_millis(100);
 
-/// An open database.
+/// An open sled database that stores a Raft log.
 pub(crate) struct SledEngine {
     db: sled::Db,
     log: sled::Tree,
@@ -32,8 +33,9 @@ impl SledEngine {
         let engine = Self {
             log: db.open_tree("log").map_err(to_io_error)?,
             meta: db.open_tree("meta").map_err(to_io_error)?,
-            // sled's own flush ends in sync_file_range. That neither empties the device's cache nor
-            // records that the file grew. This handle is for fdatasync on the same file.
+            // Open sled's data file separately in order to call fdatasync on it. sled's own flush
+            // uses only sync_file_range, which neither flushes the device's cache nor persists the
+            // file's new length.
             file: File::open(dir.join("db"))?,
             db,
         };
@@ -87,8 +89,8 @@ impl LogEngine for SledEngine {
     }
 }
 
-/// Returns the error for a failure of sled. An error that is not from the file system means damage,
-/// or a bug in sled that only a new database can repair.
+/// Converts a sled error into an I/O error. Any error that does not come from the file system is
+/// reported as corruption, because even a bug in sled can only be repaired with a new database.
 fn to_io_error(error: sled::Error) -> io::Error {
     match error {
         sled::Error::Io(error) => error,
@@ -120,10 +122,10 @@ fn open_db(dir: &Path) -> io::Result<sled::Db> {
     }
 }
 
-/// Removes the remains of an incomplete snapshot of sled's pages. The disk was full, or the process
-/// was killed. sled (0.34) is meant to ignore such files, but looks for a different name. It then
-/// reads one as the newest snapshot, and reports the database as corrupted. The previous snapshot
-/// still exists until the new one has its final name.
+/// Deletes incomplete page snapshot files, which sled leaves behind when the disk is full or the
+/// process is killed. sled (0.34) is meant to ignore them, but checks for the wrong file name,
+/// reads one as its newest snapshot, and reports the database as corrupted. Deleting them is safe,
+/// because sled keeps the previous snapshot until the new one has its final name.
 fn remove_torn(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
@@ -134,8 +136,8 @@ fn remove_torn(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether an error is sled's for a failed lock. sled wraps it into an error of kind `Other` that
-/// names the lock.
+/// Whether an error means that sled could not acquire its file lock. sled reports that as an error
+/// of kind `Other` whose text mentions the lock.
 fn is_locked(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock || error.to_string().contains("acquire lock")
 }

@@ -13,21 +13,22 @@ use super::disk::{KEY_COMMITTED, KEY_VOTE};
 use super::record;
 use crate::raft::storage::{LogEngine, LogKey, MachineStorage, Storage as _};
 
-/// The size of the synced data before the writes that are cut, bytes. It is for an engine with a
-/// file that grows with the data. The size is just below sled's segment of 512 KiB, so that the
-/// writes reach into the next one.
+/// Amount of data that is written and synced before the writes to be truncated, bytes. It applies
+/// to an engine whose file grows with the data. It is just below sled's segment size of 512 KiB, so
+/// that the later writes cross into the next segment.
 const SYNCED_BYTES: u64 = 480 * 1024;
-/// Number of writes that are cut.
+/// Number of unsynced writes that the simulated power cuts may truncate.
 const WRITES: u64 = 32;
 const CUTS: usize = 40;
-/// The step in which a file is searched for changes, bytes.
+/// The block size in which a file is compared to find where it changed, bytes.
 const BLOCK: usize = 4096;
 
 type OpenEngineFn = fn(&Path) -> io::Result<Arc<dyn LogEngine>>;
-/// All entries, and two markers.
+/// The contents of a log database: all its values, and two markers.
 type EngineContents = (Vec<(LogKey, Vec<u8>)>, [Option<Vec<u8>>; 2]);
 
-/// Performs the `n`th write: markers, or entries. The first entry replaces one of the write before.
+/// Performs the `n`th test write, which sets either markers or entries. Its first entry overwrites
+/// an entry of the previous write.
 fn write(engine: &dyn LogEngine, n: u64) {
     let mut value = n.to_be_bytes().to_vec();
     value.resize(400, 7);
@@ -61,7 +62,8 @@ fn copy_others(from: &Path, to: &Path, name: &str) {
     }
 }
 
-/// Truncates the file `name`, in which the engine stores its writes.
+/// Simulates power cuts by truncating the engine's data file `name` at many offsets, and checks
+/// what survives each.
 fn cut_at_many_places(open: OpenEngineFn, name: &str) {
     let live = tempfile::tempdir().unwrap();
     let others = tempfile::tempdir().unwrap();
@@ -80,7 +82,8 @@ fn cut_at_many_places(open: OpenEngineFn, name: &str) {
         write(&*engine, n);
         states.push(read(&*engine));
     }
-    // This writes the bytes to the file, and the cuts remove them again.
+    // Sync to get the writes into the file. Truncating the file then simulates that they were never
+    // synced.
     engine.sync().unwrap();
     let written = fs::read(&file).unwrap();
     synced.resize(written.len(), 0);

@@ -19,8 +19,8 @@ use crate::raft::measurements::Measurements;
 use crate::raft::storage::{LogChange, LogKey, Storage};
 use crate::raft::types::TypeConfig;
 
-/// Maximum queued operations. Each is at most one append of openraft, so this limits memory. A full
-/// queue slows down Raft, and not the machine.
+/// Maximum operations queued for the writer. Each is at most one openraft append, so this bounds
+/// memory. A full queue applies backpressure to Raft.
 pub(super) const QUEUE: usize = 1_024;
 /// The maximum number of operations, and of bytes, that are written between two flushes. The limits
 /// keep one flush well below an election timeout.
@@ -53,7 +53,7 @@ pub(super) enum WriteOp {
 
 pub(super) type ResultSender = oneshot::Sender<io::Result<()>>;
 
-/// The receiver of the result once a group is durable.
+/// A caller that is notified once its operation is durable.
 enum Waiter {
     Append(IOFlushed<TypeConfig>),
     Done(ResultSender),
@@ -63,20 +63,22 @@ impl Waiter {
     fn notify(self, result: io::Result<()>) {
         match self {
             Self::Append(callback) => callback.io_completed(result),
-            // The request may have been cancelled; the write is valid in any case.
+            // Ignore a send failure: the caller has cancelled its request, but the write is still
+            // valid.
             Self::Done(done) => drop(done.send(result)),
         }
     }
 }
 
-/// The operations from the queue.
+/// The result of taking the next group of operations from the writer's queue.
 enum DequeuedOps {
     Group(VecDeque<WriteOp>),
     Nothing,
     Closed,
 }
 
-/// The work that remains for a group after its write.
+/// The work that remains after a group of operations has been written: whether to flush, which
+/// callers to notify, and whether to stop.
 struct AfterWrite {
     waiters: Vec<Waiter>,
     flush: bool,
@@ -96,20 +98,23 @@ impl AfterWrite {
 pub(super) struct Writer {
     disk: LogDatabase,
     queue: mpsc::Receiver<WriteOp>,
-    /// The index of the last entry that is visible to reads from the tree.
+    /// The index of the last entry that has been written to the database, and so can be read from
+    /// it.
     written: watch::Sender<Option<u64>>,
     fatal: watch::Sender<Option<String>>,
-    /// The measurements for elections, which get the duration of each flush.
+    /// Records the duration of each flush, from which election timeouts are derived.
     measurements: Arc<Measurements>,
-    /// The index up to which entries are still to be deleted.
+    /// The index up to which purged entries still have to be deleted from the database.
     purging: Option<u64>,
-    /// The key before which everything is deleted.
+    /// The key at which deletion of purged entries continues. Everything before it is already
+    /// deleted.
     purged_from: LogKey,
-    /// The part of a group that is not yet applied to the log tree.
+    /// Changes from the current group of operations that have not been written to the database yet.
     batch: Vec<LogChange>,
     batch_last: Option<u64>,
     batch_bytes: usize,
-    /// The newest committed marker of a group. It is written once, after the group's entries.
+    /// The newest commit marker in the current group of operations. It is written only once, after
+    /// the group's entries.
     committed: Option<Option<Vec<u8>>>,
 }
 
@@ -190,7 +195,8 @@ impl Writer {
         }
     }
 
-    /// Takes the queued operations. While entries are to be deleted, an empty group is a task too.
+    /// Takes the next group of operations from the queue. If the queue is empty but purged entries
+    /// remain to be deleted, returns an empty group so that the deletion continues.
     fn take_queued(&mut self) -> DequeuedOps {
         let mut group = VecDeque::new();
         let mut bytes = 0;
@@ -211,8 +217,8 @@ impl Writer {
         DequeuedOps::Group(group)
     }
 
-    /// Writes a group in order. `after.waiters` are complete when this returns, also after an
-    /// error.
+    /// Writes a group of operations in order. Every operation's caller is added to `after.waiters`,
+    /// even if a write fails.
     fn write(&mut self, group: VecDeque<WriteOp>, after: &mut AfterWrite) -> io::Result<()> {
         let mut result = Ok(());
         for op in group {
@@ -230,7 +236,7 @@ impl Writer {
         }
     }
 
-    /// Makes a group durable.
+    /// Syncs the written operations to disk, if `flush` is set.
     fn sync(&self, flush: bool) -> io::Result<()> {
         if flush {
             let started = self.measurements.flush_start();
@@ -240,8 +246,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Reports the result to the callers of a group, and then purges, since no caller waits for
-    /// that. Returns whether it was the last group.
+    /// Notifies the callers of a group of operations, and only then deletes purged entries, because
+    /// no caller waits for that. Returns whether the writer must stop.
     fn finish(&mut self, after: AfterWrite, synced: &io::Result<()>) -> bool {
         let is_last = after.stop || synced.is_err();
         self.notify(after.waiters, synced);
@@ -253,7 +259,8 @@ impl Writer {
         purged.is_err()
     }
 
-    /// Reports the result of the write. All callers get an error.
+    /// Sends the result of a group commit to all of its callers. An error is also reported as fatal
+    /// for the process.
     fn notify(&self, waiters: Vec<Waiter>, result: &io::Result<()>) {
         if let Err(error) = result {
             let reason = format!("raft log cannot be written: {error}");
@@ -280,8 +287,8 @@ impl Writer {
             }
             WriteOp::Vote(vote, done) => {
                 waiters.push(Waiter::Done(done));
-                // The order of the queue is kept: a vote must not become durable before the entries
-                // that precede it.
+                // Write the pending entries first, because a vote must not become durable before
+                // the entries that were queued ahead of it.
                 self.apply_batch()?;
                 if planted::is_planted(PlantedBug::VoteNotPersisted) {
                     return Ok(());
@@ -336,8 +343,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Deletes a few purged entries. They need no flush of their own. If a crash brings entries
-    /// back, they are deleted again at the next start, and their marker is already durable.
+    /// Deletes one batch of purged entries. No flush is needed: the purge marker is already
+    /// durable, so entries that reappear after a crash are deleted again at the next start.
     fn purge_step(&mut self) -> io::Result<()> {
         let Some(upto) = self.purging else {
             return Ok(());

@@ -82,8 +82,8 @@ fn a_new_life_of_a_worker_frees_what_the_old_one_held() {
     assert_eq!(state.apply(10, &register(1, 8)).0, Reply::Superseded);
 }
 
-/// A deposed leader may forward a reclaim to its successor. The reclaim must not hit a worker that
-/// the successor has heard from.
+/// A deposed leader may forward a command that reclaims a worker's permits. It must be ignored,
+/// because the new leader may have heard from that worker since.
 #[test]
 fn grants_of_an_older_leader_are_void() {
     let mut state = active();

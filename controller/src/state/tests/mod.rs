@@ -1,5 +1,5 @@
-//! Tests of the reply to each command, as tables. The properties of all histories are in
-//! `properties`.
+//! Table-driven tests of the reply to each command. Property tests over arbitrary command sequences
+//! are in `properties`.
 
 mod attachments;
 mod images;
@@ -162,7 +162,8 @@ pub(super) fn error(outcome: ApplyOutcome) -> (ErrorCode, String) {
     }
 }
 
-/// Returns a history with one of everything, for the golden file.
+/// Returns a sequence of commands that creates one of each kind of item in the state, for the
+/// golden file.
 pub(crate) fn history() -> Vec<Command> {
     let configure = Command::Configure {
         region: "us-east-1".into(),
@@ -383,7 +384,8 @@ fn pages_are_ordered_by_name_and_say_whether_there_is_more() {
     assert_eq!(page(Some("d"), 2), (String::new(), false));
 }
 
-/// A function may take megabytes. Only the functions that the response has room for are copied.
+/// A function may take megabytes, so a page must copy only the functions that fit into the
+/// response.
 #[test]
 fn a_page_ends_before_what_does_not_fit_but_has_at_least_one() {
     let mut state = configured();

@@ -1,4 +1,4 @@
-//! Tests of the properties that all histories of commands have.
+//! Property tests of the invariants that hold after any sequence of commands.
 
 use hearth_core::control::VersionChange;
 use hearth_core::function::Function;
@@ -17,10 +17,10 @@ use crate::state::command::{Command, SettleOutcome};
 use crate::state::reply::Reply;
 use crate::state::snapshot::Snapshot;
 
-/// The one of the three functions that has a capacity provider. In the state that histories start
-/// with, this function can be scaled.
+/// The name of the only test function that has a capacity provider. It can be scaled in the initial
+/// state of each generated command sequence.
 const SCALABLE: &str = "c";
-/// The log index of a history's first command.
+/// The log index of the first command in a generated sequence.
 const FIRST: u64 = 9;
 
 fn create_command(text: &str) -> Command {
@@ -128,8 +128,9 @@ proptest! {
         prop_assert_eq!(a, b);
     }
 
-    /// A gateway reads its own writes by merging the reply into its catalog. That needs the
-    /// function in the reply, and an order in which the changed function is the newer one.
+    /// A gateway reads its own writes by merging the reply into its catalog. So the reply must
+    /// contain the changed function, and that function must compare as newer than its previous
+    /// state.
     #[test]
     fn each_change_of_a_function_is_returned_and_ordered(
         history in prop::collection::vec(commands(), 0..40),
@@ -155,9 +156,9 @@ proptest! {
         prop_assert_eq!(serde_json::from_slice::<Command>(&json).unwrap(), command);
     }
 
-    /// The limits of a function's own pools add up to the executions set aside for the function.
-    /// The limits of an account's pools add up to the account's limit. A part that was carved out
-    /// of a pool is granted only as far as the pool itself has drained.
+    /// The limits of a function's own pools add up to the concurrency set aside for the function,
+    /// and the limits of an account's pools add up to the account's limit. A provisioned pool gets
+    /// permits only as far as its parent pool has released them.
     #[test]
     fn pools_add_up_whatever_is_published_and_provisioned(
         history in prop::collection::vec(commands(), 0..60),
@@ -200,8 +201,8 @@ proptest! {
         }
     }
 
-    /// A sum of grants is above its limit only because the limit was lowered. The sum can then only
-    /// fall.
+    /// A pool's granted permits may exceed its limit only after the limit was lowered, and their
+    /// sum may then only fall.
     #[test]
     fn grants_never_rise_above_the_limit(history in prop::collection::vec(commands(), 0..60)) {
         let mut state = scalable(SCALABLE);

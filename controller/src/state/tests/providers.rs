@@ -38,7 +38,8 @@ fn provider_fields(arn: &str) -> BTreeMap<String, String> {
     BTreeMap::from([("CapacityProviderConfig".to_owned(), config.to_string())])
 }
 
-/// Creates a function on the workers of a provider, whose zone has the provider's name.
+/// Returns the command that creates a function with a capacity provider. The provider selects the
+/// workers whose zone label is the provider's name.
 pub(in crate::state) fn create_on(text: &str, provider: &str) -> Command {
     let mut command = create(text);
     if let Command::CreateFunction { config, .. } = &mut command {

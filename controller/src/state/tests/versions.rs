@@ -122,7 +122,7 @@ fn version_numbers_are_unique_and_need_an_update() {
         (function(again.clone()).last_version, again.1.len()),
         (1, 0)
     );
-    // The second update changes nothing.
+    // The second update changes nothing, but still allows a new version to be published.
     for version in [2, 3] {
         log.updated();
         assert_eq!(function(log.change(published())).last_version, version);

@@ -101,7 +101,7 @@ async fn silence_ends_at_the_timeout_of_each_attempt() {
         ScriptedResponse::Silence,
     ])
     .await;
-    // The timeout is long enough for a busy host to notice each attempt.
+    // The timeout is long enough that the server records each attempt even on a busy host.
     let options = options(&server, HumanDuration::from_secs(2));
     let error = send_sample_request(&services_with(&options), Service::S3)
         .await
@@ -121,7 +121,8 @@ async fn silence_ends_at_the_timeout_of_each_attempt() {
 async fn a_server_that_does_not_listen_is_unreachable() {
     let server = Server::start([]).await;
     let mut options = options(&server, HumanDuration::from_secs(30));
-    // The socket has the port, so that no other process gets it, but it does not listen.
+    // Bind a port without listening, so that connections are refused and no other process can take
+    // the port.
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     options.sns.url = format!("http://{}", socket.local_addr().unwrap());
@@ -214,7 +215,7 @@ async fn nothing_is_sent_to_a_service_that_is_not_configured_or_not_meant() {
     assert_eq!(server.take_requests().len(), 0);
 }
 
-/// Callers make their calls from separate tasks.
+/// The calls' futures must be `Send`, because callers spawn them as tasks.
 #[tokio::test]
 async fn calls_can_be_made_from_any_thread() {
     let server = Server::start(ALL.into_iter().flat_map(success_responses)).await;

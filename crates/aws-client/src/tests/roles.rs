@@ -122,8 +122,8 @@ async fn credentials_are_those_of_one_account() {
     let server = Server::start([credentials_response(3_600), responds(200, "")]).await;
     let services = services_as_role(&server);
     send_sample_request(&services, Service::S3).await.unwrap();
-    // This function names the role of the first one and has the same name, but it has no identity
-    // of that role.
+    // This function has the same name as the first one and claims the same role, but has no
+    // identity token for that role.
     let foreign = Sender {
         account: "210987654321",
         token: Box::new(|| None),
@@ -159,7 +159,8 @@ async fn resources_of_another_account_need_credentials_of_the_role() {
         arn: arn.clone(),
     };
     assert_eq!(error.unwrap_err(), expected);
-    // The server has the operator's queue under this name.
+    // The other account must not use this ARN, because on the external server it would name the
+    // operator's queue.
     assert!(shared.check_owner(foreign.account, &arn).is_err());
     assert!(server.take_requests().is_empty());
     let mut options = options(&server, HumanDuration::from_secs(30));

@@ -21,7 +21,7 @@ use crate::Service;
 
 pub(super) const KEY_ID: &str = "AKIDEXAMPLE";
 pub(super) const SECRET: &str = "hush/hush+hush";
-/// The current time for client and server.
+/// The fixed time that both the client and the server use as the current time.
 pub(super) const NOW_MS: u64 = 1_574_632_367_333;
 
 /// The server's reaction to a request.
@@ -39,7 +39,8 @@ pub(super) fn responds(status: u16, body: impl Into<String>) -> ScriptedResponse
     ScriptedResponse::Responds(status, body.into())
 }
 
-/// Returns the service's responses to a successful request. For a queue the first one has its URL.
+/// Returns the responses that a service sends during one successful call. For SQS, the first one is
+/// the lookup of the queue's URL.
 pub(super) fn success_responses(service: Service) -> Vec<ScriptedResponse> {
     let body = match service {
         Service::EventBridge => r#"{"FailedEntryCount":0,"Entries":[{"EventId":"e"}]}"#,

@@ -19,10 +19,10 @@ use crate::shape::{Shape, ShapeKind};
 /// The API of a service, as AWS's model describes it.
 #[derive(Debug)]
 pub struct Model {
-    /// The service's name in credential scopes.
+    /// The service's signing name, as it appears in SigV4 credential scopes.
     pub name: &'static str,
-    /// The service's ID in lowercase without spaces: `apigatewayv2`. It is unique, but two services
-    /// may share a name in credential scopes, as those of API Gateway do.
+    /// The service's ID in lowercase without spaces, such as `apigatewayv2`. Unlike `name`, it is
+    /// unique: API Gateway's two services, for example, share one signing name.
     pub client: &'static str,
     /// The version of the API.
     pub version: &'static str,
@@ -35,9 +35,10 @@ pub struct Model {
     pub invalid: ErrorCode,
     /// The error code for a body that is not JSON.
     pub malformed: ErrorCode,
-    /// The same API in an older protocol, which the service speaks too.
+    /// The same API in an older protocol that the service also supports.
     pub older: Option<Box<Model>>,
-    /// The prefix of error names in bodies. Empty if they have none.
+    /// The prefix that is put before an error's name in response bodies. Empty if the service uses
+    /// none.
     pub error_prefix: &'static str,
 }
 
@@ -56,41 +57,44 @@ pub enum Protocol {
         /// The name of the service in paths.
         service: &'static str,
     },
-    /// awsQuery: the input is a form, and the output is XML.
+    /// awsQuery: the input is form-encoded, and the output is XML.
     Query {
         namespace: &'static str,
-        /// The names of lists and maps without a wrapper element.
+        /// The element names of flattened lists and maps, if the service uses them.
         flat: Option<&'static FlattenedNames>,
     },
-    /// ec2Query: as awsQuery, but members have other names on the wire, and lists in forms have no
-    /// element of their own.
+    /// ec2Query: like awsQuery, but members have different names on the wire, and lists in requests
+    /// are always flattened.
     Ec2 { namespace: &'static str },
     /// restJson1: the members are in path, query, headers and JSON.
     RestJson,
 }
 
 impl Protocol {
-    /// Whether requests are forms.
+    /// Whether requests in this protocol are form-encoded.
     pub fn has_forms(self) -> bool {
         matches!(self, Self::Query { .. } | Self::Ec2 { .. })
     }
 }
 
-/// The encoding of flattened lists and maps, which have no wrapper element: each of their elements
-/// has a name that is not in the model, as in `Attribute.1.Name`.
+/// The wire names for flattened lists and maps in the query protocol. These have no wrapper
+/// element, and their elements have names that are not in the API model, such as `Attribute` in
+/// `Attribute.1.Name`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct FlattenedNames {
-    /// The members, each with the name of its elements. Elements that are structures have the name of
-    /// their shape.
+    /// Pairs of a flattened member's name and the wire name of its elements. Elements that are
+    /// structures are named after their shape instead.
     pub names: &'static [(&'static str, &'static str)],
-    /// The members whose keys are called `Key`. Others are called `Name`.
+    /// The flattened maps whose key field is called `Key` on the wire. In all other maps it is
+    /// called `Name`.
     pub keyed: &'static [&'static str],
-    /// The member that the request URL supplies.
+    /// The name of the input member that is filled in from the request's URL, when a client sends
+    /// the request to a resource's own URL.
     pub address: &'static str,
 }
 
 impl FlattenedNames {
-    /// Returns the name of a member's elements.
+    /// Returns the wire name of the elements of a flattened list.
     pub(crate) fn name(&self, member: &'static str, element: &'static Shape) -> &'static str {
         if matches!(element.kind, ShapeKind::Structure { .. }) {
             return element.name;
@@ -98,7 +102,7 @@ impl FlattenedNames {
         self.entry_name(member)
     }
 
-    /// Returns the name of the entries of a map.
+    /// Returns the wire name of the entries of a flattened map.
     pub(crate) fn entry_name(&self, member: &'static str) -> &'static str {
         let mut names = self.names.iter();
         names
@@ -106,7 +110,7 @@ impl FlattenedNames {
             .map_or(member, |(_, name)| name)
     }
 
-    /// Returns the name of the keys of a map.
+    /// Returns the wire name of a flattened map's key field: `Key` or `Name`.
     pub(crate) fn key(&self, member: &str) -> &'static str {
         if self.keyed.contains(&member) {
             "Key"
@@ -121,13 +125,14 @@ impl FlattenedNames {
 pub struct Operation {
     pub name: &'static str,
     pub method: &'static str,
-    /// The model's template of the path and the query.
+    /// The URI template from the API model, with its path and query.
     pub uri: &'static str,
     /// The template's path, split at its slashes.
     pub segments: &'static [Segment],
-    /// Query parameters that must be present with this value.
+    /// The query parameters that a request must have to match this operation, each with its
+    /// required value.
     pub query: &'static [(&'static str, &'static str)],
-    /// The status of a success.
+    /// The HTTP status of a successful response.
     pub success: u16,
     /// The shape of the input. `None`: Hearth knows only the operation's name, or the operation has
     /// no input.
@@ -139,9 +144,9 @@ pub struct Operation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Segment {
     Literal(&'static str),
-    /// One path segment.
+    /// A named placeholder that matches one path segment.
     Label(&'static str),
-    /// One or more path segments.
+    /// A named placeholder that matches one or more path segments.
     Greedy(&'static str),
 }
 
@@ -163,7 +168,8 @@ impl Model {
         self
     }
 
-    /// Adds the query protocol, in the variant with flattened lists and maps.
+    /// Adds support for the query protocol, with flattened lists and maps, as the service's older
+    /// protocol.
     #[must_use]
     pub fn with_query_protocol(
         mut self,
@@ -182,7 +188,8 @@ impl Model {
         self
     }
 
-    /// Returns the model in the protocol of a request.
+    /// Returns this model or one of its older-protocol variants, whichever matches the protocol of
+    /// the request.
     pub fn for_request(&self, parts: &Parts) -> &Self {
         let is_spoken = match self.protocol {
             Protocol::Cbor { .. } => rpc_cbor::is_rpc_cbor_request(parts),
@@ -204,12 +211,14 @@ impl Model {
         }
     }
 
-    /// Returns the name of an error in bodies.
+    /// Returns an error's type as response bodies spell it, with the service's namespace prefix if
+    /// it has one.
     pub(crate) fn error_type(&self, error: &ApiError) -> String {
         let (name, _) = error.code().in_json();
         match self.error_prefix {
             "" => name.to_owned(),
-            // Constraint validation is shared by all services.
+            // Validation errors have the namespace of AWS's shared validation framework, not that
+            // of the service.
             _ if error.code() == codes::VALIDATION => format!("com.amazon.coral.validate#{name}"),
             prefix => format!("{prefix}{name}"),
         }
@@ -228,22 +237,24 @@ impl Model {
     }
 }
 
-/// The error codes of a service, unless its model names others.
+/// The default error codes for a violated constraint and for a malformed body. A service's model
+/// may override them.
 const INVALID: ErrorCode = codes::VALIDATION;
 const MALFORMED: ErrorCode = codes::SERIALIZATION;
 
-/// A typed input. Members that are not the raw payload come from JSON by their model names.
+/// The typed input of an operation. It is deserialized from JSON with the API model's member names,
+/// except for a raw payload, which is set separately.
 pub trait Input: DeserializeOwned {
-    /// The name of its shape.
+    /// The name of the input's shape in the API model.
     const SHAPE: &'static str;
 
-    /// Takes the raw body. Only inputs with a blob as their payload keep it.
+    /// Stores the raw request body, if the input has a blob as its payload. Other inputs ignore it.
     fn set_payload(&mut self, _payload: Bytes) {}
 }
 
-/// A typed output.
+/// The typed output of an operation.
 pub trait Output: Serialize {
-    /// The name of its shape.
+    /// The name of the output's shape in the API model.
     const SHAPE: &'static str;
 
     /// Returns the raw body of an output with a blob as its payload.
@@ -252,7 +263,7 @@ pub trait Output: Serialize {
     }
 }
 
-/// The output of an operation without one.
+/// The unit type is the output of operations that return nothing.
 impl Output for () {
     const SHAPE: &'static str = "";
 }

@@ -9,7 +9,7 @@ use super::{INVALID, MALFORMED, Model, Operation, Protocol, Segment};
 use crate::pattern::Pattern;
 use crate::shape::{Location, Member, Shape, ShapeKind};
 
-/// The reason why a file is not a model.
+/// The reason why a model file could not be parsed.
 type ModelParseError = String;
 
 pub(super) fn model(text: &str) -> Result<Model, ModelParseError> {
@@ -46,7 +46,8 @@ pub(super) fn model(text: &str) -> Result<Model, ModelParseError> {
     }
 }
 
-/// Adds the older protocols of a service that speaks CBOR, and the names of its errors.
+/// For a service that uses CBOR, adds the older protocols that it also supports, and the prefix of
+/// its error names.
 fn with_older(
     mut model: Model,
     metadata: &'static source::Metadata,
@@ -64,7 +65,8 @@ fn client(service_id: &str) -> &'static str {
     name.leak()
 }
 
-/// Returns the protocol with a name.
+/// Builds the `Protocol` for a protocol name in a model file, taking its parameters from the
+/// model's metadata.
 fn protocol_by_name(
     protocol: &str,
     metadata: &'static source::Metadata,
@@ -94,8 +96,8 @@ fn protocol_by_name(
     })
 }
 
-/// The maximum depth of a recursive structure, such as a filter of filters. The constraints of
-/// deeper values are not checked.
+/// The maximum depth to which a recursive structure is expanded, such as a filter that contains
+/// filters. Constraints on deeper values are not checked.
 const NESTED_MAX: u8 = 3;
 
 /// The shapes built so far. `None`: the shape is still being built.
@@ -163,8 +165,8 @@ impl ShapeCache {
         Ok(shape)
     }
 
-    /// Returns a structure for use inside itself. It is rebuilt for each level, because shapes
-    /// cannot form cycles. The last level has no members.
+    /// Builds the shape of a recursive structure for use inside itself. Shapes cannot form cycles,
+    /// so a separate copy is built for each level of nesting, and the deepest copy has no members.
     fn nested(&self, name: &'static str) -> Result<&'static Shape, ModelParseError> {
         if self.level >= NESTED_MAX {
             return Ok(Box::leak(Box::new(Shape {
@@ -239,8 +241,8 @@ impl ShapeCache {
         shape.ok_or_else(|| "a collection has no element".to_owned())
     }
 
-    /// Builds a member of a structure. Event streams are not members, because other code frames
-    /// them.
+    /// Builds one member of a structure. Event stream members are skipped, because event streams
+    /// are encoded separately.
     fn member(
         &mut self,
         of: &'static source::Shape,

@@ -1,7 +1,7 @@
-//! The file of a service model: AWS's own model without documentation.
+//! The file format of a service model: AWS's own API model without its documentation.
 //!
-//! `cargo xtask models` writes these files, and [`super::Model::read`] reads them. Members keep the
-//! model's order, because messages and XML show it.
+//! `cargo xtask models` writes these files, and [`super::Model::read`] reads them. Members keep
+//! their order from AWS's model, because error messages and XML responses list them in that order.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,7 +14,8 @@ use serde::ser::{Serialize, SerializeMap as _, Serializer};
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
 pub struct ModelFile {
     pub metadata: Metadata,
-    /// The operations by name. An operation without an input is known only by its name.
+    /// The operations by name. An operation without an input shape may be one for which Hearth
+    /// records only the name.
     pub operations: BTreeMap<String, Operation>,
     pub shapes: BTreeMap<String, Shape>,
 }
@@ -44,7 +45,7 @@ pub struct Operation {
     pub input: Option<ShapeReference>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<ShapeReference>,
-    /// The errors of the operation. Only the generator reads them.
+    /// The errors that the operation may return. Only the code generator uses them.
     #[serde(default, skip_serializing)]
     pub errors: Vec<ShapeReference>,
 }
@@ -54,7 +55,7 @@ pub struct Operation {
 pub struct Http {
     pub method: String,
     pub request_uri: String,
-    /// The status of a success.
+    /// The HTTP status of a successful response.
     #[serde(default = "ok")]
     pub response_code: u16,
 }
@@ -64,7 +65,7 @@ fn ok() -> u16 {
 }
 
 impl Default for Http {
-    /// Returns the method, path and status of every operation in the query and JSON protocols.
+    /// Returns `POST /` with status 200, which all operations use in the query and JSON protocols.
     fn default() -> Self {
         Self {
             method: "POST".to_owned(),
@@ -115,7 +116,7 @@ pub struct Shape {
     pub eventstream: bool,
     #[serde(default, skip_serializing_if = "is_false")]
     pub exception: bool,
-    /// Whether the exception is the service's fault. Otherwise it is the sender's.
+    /// Whether the exception is a server error. Otherwise it is a client error.
     #[serde(default, skip_serializing_if = "is_false")]
     pub fault: bool,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,8 +1,8 @@
 //! smithy-rpc-v2-cbor: the operation is in the path, and the input and the output are CBOR. Source:
 //! <https://smithy.io/2.0/additional-specs/protocols/smithy-rpc-v2.html>
 //!
-//! Services with this protocol support awsJson1.0 and the query protocol, too. Clients of the
-//! latter find its error codes in a header.
+//! Services with this protocol also support awsJson1.0 and the query protocol. Error responses
+//! carry the query protocol's error code in a header, for clients that expect it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -26,7 +26,7 @@ const PROTOCOL: HeaderName = HeaderName::from_static("smithy-protocol");
 const NAME: HeaderValue = HeaderValue::from_static("rpc-v2-cbor");
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 
-/// The major types of RFC 8949 that are written here.
+/// The CBOR major types (RFC 8949) that this encoder writes.
 const NEGATIVE: u8 = 1;
 const BYTES: u8 = 2;
 const TEXT: u8 = 3;
@@ -34,7 +34,7 @@ const MAP: u8 = 5;
 /// The start byte of an indefinite-length list, and its terminator. AWS encodes lists this way.
 const LIST: u8 = 0x9f;
 const END: u8 = 0xff;
-/// The first bytes of simple values.
+/// The initial bytes that encode CBOR's simple values, such as `false`.
 const FALSE: u8 = 0xf4;
 const TRUE: u8 = 0xf5;
 const NULL: u8 = 0xf6;
@@ -78,7 +78,8 @@ pub(crate) fn members(operation: &Operation, body: &[u8]) -> Result<Map<String, 
     }
 }
 
-/// Returns a value as JSON. Times are seconds already.
+/// Converts a CBOR value to JSON. Timestamps need no conversion, because this protocol already
+/// counts them in seconds.
 fn read(value: Cbor) -> Option<Value> {
     cbor::json(value, read)
 }
@@ -117,7 +118,8 @@ fn respond(status: StatusCode, body: Vec<u8>, request_id: &str) -> Response<Byte
     *response.status_mut() = status;
     let is_empty = response.body().is_empty();
     let headers = response.headers_mut();
-    // "A `Content-Type` header should not be set if the response body is empty."
+    // The protocol's specification says: "A `Content-Type` header should not be set if the response
+    // body is empty."
     if !is_empty {
         headers.insert(CONTENT_TYPE, CBOR);
     }
@@ -128,7 +130,8 @@ fn respond(status: StatusCode, body: Vec<u8>, request_id: &str) -> Response<Byte
     response
 }
 
-/// Writes the type of a value, and its length or the number itself.
+/// Writes the head of a CBOR item: its major type, and `number`, which is a length or an integer's
+/// value.
 fn write_header(out: &mut Vec<u8>, major: u8, number: u64) {
     let first = major << 5;
     if let Ok(small) = u8::try_from(number) {
@@ -158,7 +161,7 @@ fn double(out: &mut Vec<u8>, number: f64) {
     out.extend(number.to_be_bytes());
 }
 
-/// Writes a value in the form of its shape.
+/// Encodes a JSON value as CBOR, using its shape to choose the CBOR type.
 fn write(out: &mut Vec<u8>, shape: Option<&'static Shape>, value: &Value) {
     match (shape.map(|shape| &shape.kind), value) {
         (_, Value::Null) => out.push(NULL),
@@ -170,7 +173,7 @@ fn write(out: &mut Vec<u8>, shape: Option<&'static Shape>, value: &Value) {
         (kind, Value::Number(number)) => match number.as_i64() {
             Some(number) if !matches!(kind, Some(ShapeKind::Double { .. })) => match number {
                 0.. => write_header(out, 0, number.unsigned_abs()),
-                // The number -1 is written as 0.
+                // CBOR encodes a negative integer `n` as `-1 - n`, so -1 is written as 0.
                 _ => write_header(out, NEGATIVE, number.unsigned_abs() - 1),
             },
             _ => double(out, number.as_f64().unwrap_or_default()),
@@ -199,7 +202,7 @@ fn write(out: &mut Vec<u8>, shape: Option<&'static Shape>, value: &Value) {
                 Some(ShapeKind::Map { value, .. }) => Some(*value),
                 _ => None,
             };
-            // Absent members have no value there.
+            // Omit null members, which stand for absent ones.
             let present = || members.iter().filter(|(_, value)| !value.is_null());
             write_header(out, MAP, present().count() as u64);
             for (name, value) in present() {
@@ -247,7 +250,7 @@ mod tests {
             "/service/Granite/operation/Get",
             &[("smithy-protocol", "rpc-v2-cbor")],
         );
-        // {"At": 1(1700000000), "Value": 2}
+        // The body is the CBOR encoding of `{"At": 1(1700000000), "Value": 2}`.
         let body = Bytes::from_static(b"\xa2\x62At\xc1\x1a\x65\x53\xf1\x00\x65Value\x02");
         let route = model.route(&cbor, &body).unwrap();
         let members = model.members(&route, &cbor, &body).unwrap().named;

@@ -1,5 +1,6 @@
-//! The start of a streamed response, with its status and headers. It is a JSON document, followed
-//! by eight zero bytes. It arrives in chunks that may be split at any byte.
+//! Parses the prelude with which a function's streamed response starts: a JSON document with the
+//! status and the headers, followed by eight zero bytes. It arrives in chunks that may be split at
+//! any byte.
 
 use bytes::{Bytes, BytesMut};
 
@@ -11,11 +12,11 @@ const CONTENT_TYPE: &str = "application/vnd.awslambda.http-integration-response"
 pub const UNNAMED: &str = "application/octet-stream";
 
 const END: [u8; 8] = [0; 8];
-/// The largest document in bytes. This is Hearth's own limit, and more than any client accepts as
-/// the head of a response.
+/// Maximum size of a prelude's JSON document, in bytes. This is Hearth's own limit, and more than
+/// any client accepts as the head of a response.
 const PRELUDE_MAX_BYTES: usize = 64 << 10;
 
-/// Whether a response of this type starts with a prelude.
+/// Whether a streamed response with this content type starts with a prelude of status and headers.
 pub fn has_prelude(content_type: &str) -> bool {
     let kind = content_type.split(';').next().unwrap_or_default();
     kind.trim().eq_ignore_ascii_case(CONTENT_TYPE)
@@ -28,16 +29,17 @@ pub struct Prelude {
 }
 
 impl Prelude {
-    /// Adds a chunk. Returns the head and the start of the body once the head is complete. After
-    /// that, no chunk may be added.
+    /// Adds the next chunk of the stream. Once the prelude is complete, returns the response head
+    /// and the body bytes that followed it. No more chunks may be added after that.
     ///
     /// # Errors
-    /// The document is too long or invalid.
+    /// The prelude is too long or invalid.
     pub fn push(
         &mut self,
         part: &[u8],
     ) -> Result<Option<(ResponseHead, Bytes)>, MalformedResponse> {
-        // The eight zero bytes may be split across chunks.
+        // Start the search slightly before the new chunk, because the eight zero bytes that end the
+        // prelude may be split across chunks.
         let from = self.read.len().saturating_sub(END.len() - 1);
         let available = (PRELUDE_MAX_BYTES + END.len()).saturating_sub(self.read.len());
         let (scanned, rest) = part.split_at(part.len().min(available));
@@ -55,7 +57,8 @@ impl Prelude {
         let mut body = self.read.split_off(at + END.len());
         let fields: RawFunctionResponse<'_> =
             hearth_bounded::json::from_slice(&self.read[..at]).map_err(|_| MalformedResponse)?;
-        // AWS's Rust client, and so its web adapter, writes a repeated header as a list.
+        // Allow lists as header values, because AWS's Rust runtime client, which its web adapter
+        // uses, writes a repeated header that way.
         let head = ResponseHead::from_function_response(fields, UNNAMED, true)?;
         body.extend_from_slice(rest);
         Ok(Some((head, body.freeze())))

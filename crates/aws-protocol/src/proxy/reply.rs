@@ -19,8 +19,8 @@ use serde_json::{Map, Value};
 
 use super::prelude::Prelude;
 
-/// Connection and framing headers, which a function cannot set. They are sent under another name,
-/// as AWS's gateways do.
+/// Connection and framing headers, which a function must not control. If it sets one, the header is
+/// sent under another name, as at AWS.
 const REMAPPED: [&str; 10] = [
     "connection",
     "content-length",
@@ -41,7 +41,6 @@ const HEADERS_MAX: usize = 1_000;
 /// The HTTP response of a function URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProxyResponse {
-    /// The status and the headers.
     pub head: ResponseHead,
     /// The decoded body.
     pub body: Bytes,
@@ -50,7 +49,6 @@ pub struct ProxyResponse {
 /// The status and headers of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResponseHead {
-    /// The status.
     pub status: StatusCode,
     /// The headers, with a `Set-Cookie` for each cookie.
     pub headers: HeaderMap,
@@ -60,7 +58,8 @@ pub struct ResponseHead {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MalformedResponse;
 
-/// The members of a function's response. `body` stays unparsed until the others are read.
+/// The fields of the HTTP response object that a function returns. `body` is left unparsed until
+/// the other fields have been read.
 #[derive(Debug, Deserialize)]
 pub(super) struct RawFunctionResponse<'a> {
     #[serde(rename = "statusCode")]
@@ -73,7 +72,8 @@ pub(super) struct RawFunctionResponse<'a> {
     is_base64: Option<bool>,
 }
 
-/// The one member that marks an object as a response.
+/// Detects whether a function's result has a `statusCode` field, which marks it as an HTTP response
+/// object.
 #[derive(Deserialize)]
 struct StatusCodeProbe {
     #[serde(rename = "statusCode")]
@@ -89,8 +89,8 @@ impl ProxyResponse {
         Self::from_payload_with_default_type(payload, "application/json")
     }
 
-    /// Does the same as [`Self::from_payload`], with the content type `unnamed` for a response that
-    /// sets none.
+    /// Like [`Self::from_payload`], but uses `unnamed` as the content type if the function sets
+    /// none.
     ///
     /// # Errors
     /// The result looks like a response but is invalid.
@@ -183,8 +183,8 @@ impl ProxyResponse {
         Ok(Self { head, body })
     }
 
-    /// Returns the response of a function that streams, but was invoked without streaming. Its
-    /// prelude precedes the body.
+    /// Builds the response from the buffered output of a streaming function that was invoked
+    /// without streaming. That output is a prelude with status and headers, followed by the body.
     fn streamed(payload: Bytes) -> Result<Self, MalformedResponse> {
         match Prelude::default().push(&payload) {
             Ok(Some((head, body))) => Ok(Self { head, body }),
@@ -194,7 +194,7 @@ impl ProxyResponse {
 }
 
 impl ResponseHead {
-    /// Returns a head with one header.
+    /// Returns a head with status 200 and only a `Content-Type` header.
     pub fn ok(content_type: &str) -> Self {
         let mut headers = HeaderMap::new();
         if let Ok(value) = HeaderValue::from_str(content_type) {
@@ -204,7 +204,7 @@ impl ResponseHead {
         Self { status, headers }
     }
 
-    /// Does the same as [`Self::ok`], with the type `unnamed` if the function sets none.
+    /// Like [`Self::ok`], but uses `unnamed` as the content type if `content_type` is empty.
     pub fn with_content_type(content_type: &str, unnamed: &str) -> Self {
         Self::ok(if content_type.is_empty() {
             unnamed
@@ -213,8 +213,8 @@ impl ResponseHead {
         })
     }
 
-    /// Returns the head that the function returned, with `content_type` if the function sets none.
-    /// `has_lists`: a header may have several values.
+    /// Builds the head from the status and headers that a function returned. `content_type` is the
+    /// default if the function sets none. If `has_lists` is set, a header's value may be a list.
     pub(super) fn from_function_response(
         fields: RawFunctionResponse<'_>,
         content_type: &'static str,
@@ -261,7 +261,8 @@ fn is_meant(text: &str) -> Result<bool, MalformedResponse> {
     Ok(meant.status.is_some())
 }
 
-/// Returns the status. A status below 200 is rejected, because it is not a final response.
+/// Parses the `statusCode` that a function returned. A status below 200 is rejected, because it is
+/// not a final response.
 fn parse_status(fields: &Value) -> Result<StatusCode, MalformedResponse> {
     let number = match fields {
         Value::Number(number) => number.as_u64(),
@@ -274,7 +275,7 @@ fn parse_status(fields: &Value) -> Result<StatusCode, MalformedResponse> {
     status.ok_or(MalformedResponse)
 }
 
-/// Returns a header's value.
+/// Converts a header value that a function returned from JSON to an HTTP header value.
 fn header_value(fields: Value) -> Result<HeaderValue, MalformedResponse> {
     let text = match fields {
         Value::String(text) => text,
@@ -326,7 +327,8 @@ mod tests {
         ProxyResponse::from_payload(Bytes::copy_from_slice(payload.as_bytes())).unwrap()
     }
 
-    /// These pairs of a function's result and the client's body were recorded from AWS.
+    /// Each case is a function's result and the body that the client received, as recorded from
+    /// AWS.
     #[test]
     fn a_payload_without_a_status_code_is_the_body() {
         for (payload, body) in [

@@ -14,7 +14,7 @@ use percent_encoding::percent_decode;
 use time::OffsetDateTime;
 use time::macros::format_description;
 
-/// Connection-level headers, which the function does not receive.
+/// Hop-by-hop headers, which describe the client's connection and are not passed to the function.
 pub const OF_THE_CONNECTION: [&str; 8] = [
     "connection",
     "expect",
@@ -33,16 +33,16 @@ pub const FORWARDED_PROTO: &str = "x-forwarded-proto";
 /// The connection of a client.
 #[derive(Clone, Copy, Debug)]
 pub struct Connection<'a> {
-    /// The host that the client named, without a port.
+    /// The host name from the client's request, without the port.
     pub domain: &'a str,
-    /// The port that the client named.
+    /// The port from the host name in the client's request, if it has one.
     pub port: Option<u16>,
     /// "The source IP address of the immediate TCP connection making the request."
     pub source: IpAddr,
 }
 
-/// Returns all headers except connection-level and `hidden` ones, with the headers that an AWS
-/// proxy adds.
+/// Returns the headers for a function's event: the client's headers without the hop-by-hop and
+/// `hidden` ones, plus the headers that AWS's proxies add.
 pub fn headers<'a>(
     sent: &'a HeaderMap,
     connection: Connection<'_>,
@@ -55,7 +55,7 @@ pub fn headers<'a>(
         .filter(|name| is_passed(name))
         .map(|name| (name.as_str(), joined(sent, name)))
         .collect();
-    // HTTP/2 requests have no `host` header.
+    // Add a `host` header if it is missing, as it is in HTTP/2 requests.
     if !headers.contains_key("host") {
         let port = connection.port.map(|port| format!(":{port}"));
         let host = format!("{}{}", connection.domain, port.unwrap_or_default());
@@ -77,8 +77,8 @@ pub fn headers<'a>(
     headers
 }
 
-/// Returns the protocol of a request. Recorded from AWS: browsers use HTTP/2 as well, and functions
-/// get HTTP/1.1.
+/// Returns the HTTP version to report in a function's event. HTTP/2 requests are reported as
+/// HTTP/1.1, as recorded from AWS.
 pub fn protocol(version: Version) -> &'static str {
     match version {
         Version::HTTP_09 | Version::HTTP_10 => "HTTP/1.0",
@@ -171,8 +171,9 @@ pub fn body<'a>(headers: &HeaderMap, body: &'a [u8]) -> (Option<Cow<'a, str>>, b
     }
 }
 
-/// Whether a content type is text. Recorded from AWS: text, JSON, XML and JavaScript are text.
-/// Forms and a missing type are not.
+/// Whether a body with this content type is passed to the function as text and not in base64. As
+/// recorded from AWS, that applies to text, JSON, XML and JavaScript, but not to forms or to a body
+/// without a content type.
 fn is_text(content_type: &str) -> bool {
     let kind = content_type.split(';').next().unwrap_or_default().trim();
     let kind = kind.to_ascii_lowercase();

@@ -1,5 +1,5 @@
-//! The signature that a request presents in the `Authorization` header, or in the `X-Amz-*`
-//! parameters of a presigned URL. This module only parses it. Nothing is trusted yet.
+//! Parses the SigV4 signature of a request, from the `Authorization` header or from the `X-Amz-*`
+//! parameters of a presigned URL. Nothing is verified here, so the result must not be trusted yet.
 
 use std::borrow::Cow;
 
@@ -19,18 +19,18 @@ use crate::router::query_pairs;
 /// The format of a time such as `20150830T123600Z`.
 const ISO_BASIC: &[BorrowedFormatItem<'static>] =
     format_description!("[year][month][day]T[hour][minute][second]Z");
-/// The length of such a time.
+/// The length of a timestamp such as `20150830T123600Z`.
 const ISO_BASIC_BYTES: usize = 16;
 const AMZ_DATE: HeaderName = HeaderName::from_static("x-amz-date");
 const SECURITY_TOKEN: HeaderName = HeaderName::from_static("x-amz-security-token");
 /// The longest validity of a presigned URL: seven days.
 const MAX_EXPIRY_SECONDS: i64 = 604_800;
-/// The maximum number of signed headers. No client sends this many, and each request iterates over
-/// the list.
+/// Maximum number of signed headers. It bounds the work of verifying a request, and no real client
+/// sends this many.
 const MAX_SIGNED_HEADERS: usize = 256;
 
-/// The claimed identity of a request, with its signature. It has no Debug, because it contains a
-/// session token.
+/// A request's parsed signature and the identity that it claims, neither verified yet. It does not
+/// implement Debug, because it contains a session token.
 pub(super) struct UnverifiedSignature {
     pub(super) access_key_id: String,
     date: String,
@@ -40,10 +40,10 @@ pub(super) struct UnverifiedSignature {
     pub(super) signed_headers: String,
     pub(super) signature: String,
     pub(super) time: OffsetDateTime,
-    /// The time as it is signed: `20150830T123600Z`.
+    /// The request's time as it appears in the string to sign: `20150830T123600Z`.
     pub(super) time_text: String,
     pub(super) session_token: Option<String>,
-    /// The validity of a presigned URL. `None` for a signed header.
+    /// How long a presigned URL is valid. `None` if the signature is in the `Authorization` header.
     pub(super) expires: Option<Duration>,
 }
 
@@ -73,7 +73,7 @@ impl UnverifiedSignature {
         }
     }
 
-    /// Checks that the date of the scope is the day of the signature.
+    /// Checks that the date in the credential scope is the day on which the request was signed.
     pub(super) fn check_date(&self) -> Result<(), ApiError> {
         let time = &self.time_text;
         let day = &time[..8];
@@ -95,8 +95,8 @@ impl UnverifiedSignature {
     }
 }
 
-/// Returns the service in the scope of a request's credentials. The rest of the signature is not
-/// read.
+/// Returns the service name from a request's credential scope, without parsing or verifying the
+/// rest of the signature.
 pub fn claimed_service(parts: &Parts) -> Option<String> {
     let service = |credential: &str| {
         let scope = credential.strip_suffix(TERMINATOR)?.strip_suffix('/')?;
@@ -119,12 +119,13 @@ pub(super) fn iso_basic(time: OffsetDateTime) -> String {
         .expect("the format names components that every time has")
 }
 
-/// The time of a signature, and its text as it is signed.
+/// A request's signing time, and the text by which it appears in the string to sign.
 type SigningTime<'a> = (OffsetDateTime, Cow<'a, str>);
 
 fn parse_iso_basic(text: &str) -> Option<SigningTime<'_>> {
     let time = PrimitiveDateTime::parse(text, ISO_BASIC).ok()?.assume_utc();
-    // The parser also accepts a sign before the year.
+    // The parser also accepts a sign before the year. Such a text is longer, and is reformatted for
+    // the string to sign.
     let is_as_signed = text.len() == ISO_BASIC_BYTES;
     let text = is_as_signed.then_some(Cow::Borrowed(text));
     Some((time, text.unwrap_or_else(|| iso_basic(time).into())))
@@ -205,7 +206,8 @@ fn header_time(parts: &Parts) -> Option<SigningTime<'_>> {
         return parse_iso_basic(date);
     }
     let date = text(parts, &DATE)?;
-    // The time is converted to UTC. A time with an offset may overflow in the conversion.
+    // Convert a time with an offset to UTC with a checked operation, because the conversion may
+    // overflow.
     let with_offset = || {
         let time = OffsetDateTime::parse(date, &Rfc2822).ok()?;
         let time = time.checked_to_offset(UtcOffset::UTC)?;
@@ -275,13 +277,14 @@ impl AuthorizationFields<'_> {
         if names.len() > MAX_SIGNED_HEADERS {
             return Err(incomplete("Too many signed headers."));
         }
-        // Each signed header is copied into the signed text. So a large header listed many times
-        // would use a lot of memory.
+        // Reject duplicate names. Each signed header is copied into the canonical request, so a
+        // large header that is listed many times would use a lot of memory.
         names.sort_unstable();
         if names.windows(2).any(|pair| pair[0] == pair[1]) {
             return Err(incomplete("A signed header is named more than once."));
         }
-        // The access key id comes first and may contain slashes. The scope has four parts.
+        // Split from the right, because the credential scope always has four parts, while the
+        // access key id before it may contain slashes.
         let mut parts = self.credential.rsplitn(5, '/');
         let scope = (
             parts.next(),

@@ -1,5 +1,5 @@
-//! The canonical request, from which both sides compute the signature. For every service but S3 the
-//! path is resolved, and escaped once more than it was sent.
+//! Builds the SigV4 canonical request, from which both client and server compute the signature. For
+//! every service except S3, the path is normalized and then percent-encoded a second time.
 
 use http::request::Parts;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -18,8 +18,8 @@ const ESCAPED_IN_PATH: &AsciiSet = &ESCAPED.remove(b'/');
 /// The initial capacity of the canonical request string. It is enough for most requests, so that
 /// the string is not reallocated.
 const HEAD_BYTES: usize = 1_000;
-/// The service with paths that are signed as they are sent. "You do not normalize URI paths for
-/// requests to Amazon S3", because a key may have empty segments.
+/// The only service whose paths are signed exactly as they are sent: "You do not normalize URI
+/// paths for requests to Amazon S3", because an object key may have empty segments.
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/sig-v4-header-based-auth.html>
 pub(super) const PATHS_AS_SENT: &str = "s3";
 
@@ -75,16 +75,16 @@ pub(super) fn string_to_sign(
     [ALGORITHM, time, &scope, &hex(&digest.finalize().into())].join("\n")
 }
 
-/// Returns a digest in hexadecimal digits. `hex::encode` adds one character at a time, which was a
-/// fifth of the signature verification time.
+/// Formats a digest in hexadecimal. It replaces `hex::encode`, which appends one character at a
+/// time and took a fifth of the signature verification time.
 pub(super) fn hex(digest: &[u8; 32]) -> String {
     let mut digits = vec![0; 2 * digest.len()];
     hex::encode_to_slice(digest, &mut digits).expect("each byte has two digits");
     String::from_utf8(digits).expect("digits are ASCII")
 }
 
-/// Returns the path for the signature. Dot segments and empty segments are resolved, and the result
-/// is escaped.
+/// Returns the canonical path: dot segments and empty segments are resolved, and the result is
+/// percent-encoded.
 fn path(sent: &str) -> String {
     let mut segments: Vec<&str> = Vec::new();
     for segment in sent.split('/') {
@@ -107,7 +107,8 @@ fn path(sent: &str) -> String {
     out
 }
 
-/// Returns the parameters in the order of their escaped names and values, without the named one.
+/// Returns the canonical query string: the parameters, percent-encoded and sorted by name and
+/// value. The parameter named `without_parameter` is left out.
 fn query(sent: &str, without_parameter: &str) -> String {
     if sent.is_empty() {
         return String::new();
@@ -127,14 +128,15 @@ fn query(sent: &str, without_parameter: &str) -> String {
     pairs.join("&")
 }
 
-/// Returns the canonical form that is signed: the text is unescaped, and then escaped by the rule.
+/// Normalizes the percent-encoding of a text: decodes it, and then encodes exactly the characters
+/// in `escaped`.
 fn escape_again(text: &str, escaped: &'static AsciiSet) -> String {
     let bytes: Vec<u8> = percent_decode_str(text).collect();
     percent_encoding::percent_encode(&bytes, escaped).to_string()
 }
 
-/// Adds all values of a header, each trimmed and with single spaces. In HTTP/2 the host is in the
-/// URI.
+/// Appends a header's values to the canonical request, trimmed and with runs of spaces collapsed.
+/// For HTTP/2 requests, the `host` value is taken from the URI.
 fn put_header(out: &mut String, parts: &Parts, name: &str) {
     let before = out.len();
     for (index, value) in parts.headers.get_all(name).iter().enumerate() {

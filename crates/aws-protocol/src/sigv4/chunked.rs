@@ -21,11 +21,13 @@ use super::verify::mismatch;
 use crate::codes;
 use crate::error::ApiError;
 
-/// The declared digest of a body whose chunks are signed. With trailers the text has a suffix.
+/// The value of `x-amz-content-sha256` for a body whose chunks are signed. It has an additional
+/// suffix if the body has trailers.
 const SIGNED: &str = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD";
-/// The declared digest of a chunked body without signatures.
+/// The value of `x-amz-content-sha256` for a chunked body without signatures.
 const UNSIGNED: &str = "STREAMING-UNSIGNED-PAYLOAD-TRAILER";
-/// The longest line between two chunks, in bytes. A trailer is a checksum or a signature.
+/// Maximum length of a chunk's header line or of a trailer line, in bytes. A trailer holds only a
+/// checksum or a signature.
 const LINE_MAX_BYTES: usize = 4_096;
 /// The maximum chunk size. Clients send 64 KiB to 1 MiB.
 const CHUNK_MAX_BYTES: u64 = 1 << 30;
@@ -40,23 +42,24 @@ pub struct ChunkDecoder {
 /// The inputs to a chunk's signature.
 pub(super) struct ChunkSigner {
     pub(super) key: SigningKey,
-    /// The time and the scope, as they are signed.
+    /// The request's time and credential scope, as they appear in each chunk's string to sign.
     pub(super) time: String,
     pub(super) scope: String,
-    /// The signature of the previous chunk, or of the head.
+    /// The signature of the previous chunk. For the first chunk, it is the signature of the
+    /// request's head.
     pub(super) previous: String,
 }
 
 enum State {
-    /// The line with the size of a chunk.
+    /// The decoder expects the line with the next chunk's size.
     Size,
-    /// The content of a chunk.
+    /// The decoder is inside a chunk's content.
     Content {
         left: u64,
         signature: String,
         digest: Sha256,
     },
-    /// The end of the line after the content.
+    /// The decoder expects the line break that follows a chunk's content.
     Separator,
     Trailers,
     End,
@@ -71,8 +74,8 @@ impl fmt::Debug for ChunkDecoder {
     }
 }
 
-/// Whether a declared digest indicates a chunked body. The value says whether the chunks are
-/// signed.
+/// Interprets the value of `x-amz-content-sha256`. Returns `None` if the body is not chunked, and
+/// otherwise whether its chunks are signed.
 pub(super) fn chunked_mode(declared: &str) -> Option<bool> {
     match declared.strip_prefix(SIGNED) {
         Some("" | "-TRAILER") => Some(true),

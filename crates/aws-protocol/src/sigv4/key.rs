@@ -29,8 +29,8 @@ impl fmt::Display for KeyScope<'_> {
     }
 }
 
-/// A key for HMAC-SHA256. It is hashed already, which saves a third of the work for each signature.
-/// Its Debug form does not show it.
+/// A SigV4 signing key, stored as an initialized HMAC-SHA256 state, which saves a third of the work
+/// for each signature. Its Debug output does not show the key.
 #[derive(Clone)]
 pub(super) struct SigningKey(Hmac<Sha256>);
 
@@ -59,8 +59,9 @@ impl SigningKey {
     }
 }
 
-/// A cache of derived keys in two generations of bounded size. When the young generation is full,
-/// it becomes the old one. Keys that were not used since then are dropped.
+/// A cache of derived signing keys, with two generations of bounded size. When the young generation
+/// is full, it replaces the old one, which evicts the keys that have not been used since the
+/// previous replacement.
 #[derive(Debug)]
 pub(super) struct KeyCache {
     capacity: usize,
@@ -69,8 +70,8 @@ pub(super) struct KeyCache {
 
 #[derive(Debug)]
 struct Entry {
-    /// The secret that the key was derived from. A lookup with a rotated secret must not find the
-    /// old key.
+    /// The secret that the key was derived from. Lookups compare it, so that the cached key is not
+    /// used after the secret has been rotated.
     secret: SecretKey,
     key: SigningKey,
 }

@@ -1,8 +1,9 @@
-//! AWS Signature Version 4: verifies request signatures, and signs requests. The head can be
-//! checked before the body is read. Time and secrets are arguments.
+//! AWS Signature Version 4: verifies request signatures, and signs requests. A request's head can
+//! be checked before its body is read.
 //!
-//! The caller knows the owner of a key and the owner's permissions. It also computes the digest of
-//! the body ([`digest`]).
+//! The caller supplies the current time and the secrets, and computes the digest of the body
+//! ([`digest`]). It is also responsible for finding the owner of an access key and checking the
+//! owner's permissions.
 
 mod authorization;
 mod canonical;
@@ -27,10 +28,10 @@ pub(crate) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 pub(crate) const TERMINATOR: &str = "aws4_request";
 /// The header with the digest of the body, in hexadecimal digits.
 pub const CONTENT_SHA256: &str = "x-amz-content-sha256";
-/// The value of that header for a body that is not signed.
+/// The value of `x-amz-content-sha256` for a body that the signature does not cover.
 pub const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 
-/// Returns the digest that `PendingVerification::finish` compares.
+/// Computes the SHA-256 of a request body, for `PendingVerification::finish`.
 pub fn digest(body: &[u8]) -> BodyDigest {
     Sha256::digest(body).into()
 }
@@ -55,12 +56,12 @@ impl fmt::Debug for SecretKey {
     }
 }
 
-/// The signer of a request.
+/// The credentials with which a request was signed, as the request presents them.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Identity {
     pub access_key_id: String,
-    /// The token of temporary credentials, as it was sent. It was already passed to the secret
-    /// lookup.
+    /// The session token of temporary credentials, as the client sent it. The callback that looks
+    /// up the secret has already received it.
     pub session_token: Option<String>,
     /// The region of the credential scope.
     pub region: String,
@@ -128,8 +129,8 @@ mod tests {
         }
     }
 
-    /// Returns a signed invocation with the body `{}`. Its head declares a digest only if the
-    /// caller gives one.
+    /// Returns a signed Invoke request for the body `{}`. It has an `x-amz-content-sha256` header
+    /// only if `declared` is given.
     fn signed(declared: Option<&str>) -> Parts {
         let uri = "/2015-03-31/functions/f/invocations";
         let mut request = Request::post(uri).header("host", "localhost:9000");
@@ -311,8 +312,8 @@ mod tests {
         assert!(check(Duration::minutes(16)).is_err());
     }
 
-    /// The first case is "Example: PUT Object" of S3's documentation. The others are keys that the
-    /// rule of other services would change.
+    /// The first case is "Example: PUT Object" from S3's documentation. The others have object keys
+    /// that the path normalization of other services would change.
     /// <https://docs.aws.amazon.com/AmazonS3/latest/API/sig-v4-header-based-auth.html>
     #[test]
     fn paths_of_s3_are_signed_as_they_are_sent() {
@@ -457,7 +458,8 @@ mod tests {
         assert!(message.contains("not supported"), "{message}");
     }
 
-    /// A link to one path must not give access to another path that resolves to it.
+    /// A presigned URL for one path must not give access to a different path that has the same
+    /// normalized form.
     #[test]
     fn paths_with_dot_segments_are_rejected_but_for_s3() {
         let secret = SecretKey::new(SECRET);
@@ -480,8 +482,8 @@ mod tests {
         }
     }
 
-    /// The region is part of the lookup key in the signing key cache. The cache also gets entries
-    /// from requests with a wrong signature.
+    /// The region's length must be limited, because the region is stored in the signing key cache,
+    /// even for requests whose signature turns out to be wrong.
     #[test]
     fn where_any_region_is_accepted_it_is_no_longer_than_a_name() {
         let verifier = Verifier::new(Scope {

@@ -36,7 +36,8 @@ impl fmt::Debug for Signer<'_> {
     }
 }
 
-/// The reason why a request could not be signed: a value is invalid where it has to be placed.
+/// The reason why a request could not be signed: a value is not valid in the header or URL where it
+/// has to go.
 #[derive(Debug, thiserror::Error)]
 pub enum SignError {
     #[error("build a header of the signature")]

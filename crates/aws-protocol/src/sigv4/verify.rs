@@ -16,11 +16,11 @@ use crate::error::ApiError;
 
 /// The maximum client clock skew, in either direction.
 const MAX_SKEW: Duration = Duration::minutes(15);
-/// Half the number of signing keys in the cache. There is one per access key and day, and each
-/// takes some 400 bytes.
+/// Capacity of each of the two generations of the signing key cache. There is one signing key per
+/// access key and day, and each takes about 400 bytes.
 const KEY_CACHE_CAPACITY: usize = 4_096;
-/// The maximum length of a region name when any region is accepted. The name is stored with the key
-/// before the signature is compared.
+/// Maximum length of a region name when any region is accepted. The limit is needed because the
+/// name is stored in the signing key cache before the signature is verified.
 const REGION_MAX_BYTES: usize = 64;
 const SIGNATURE_PARAMETER: &str = "X-Amz-Signature";
 const MISMATCH: &str = "The request signature we calculated does not match the signature you \
@@ -62,17 +62,18 @@ impl fmt::Debug for PendingVerification {
     }
 }
 
-/// The body of a request that is forwarded as it arrives.
+/// Describes how to read a request body that is forwarded as it arrives, without buffering.
 #[derive(Debug)]
 pub enum StreamedBody {
-    /// The body is sent as it is. The text declares its digest, or says that it is not signed.
+    /// The body is not chunked. The string is the value of `x-amz-content-sha256`: the body's
+    /// digest, or the marker for an unsigned body.
     Plain(String),
-    /// The body comes in chunks.
+    /// The body uses S3's chunked encoding, and must be read through this decoder.
     Chunked(Box<ChunkDecoder>),
 }
 
 impl StreamedBody {
-    /// Returns the body of a request without verifying any signature.
+    /// Determines a request's body encoding from its headers, without verifying any signature.
     pub fn unchecked(parts: &Parts) -> Self {
         let declared = parts.headers.get(CONTENT_SHA256);
         let declared = declared.and_then(|value| value.to_str().ok());
@@ -92,7 +93,8 @@ enum BodyCheck {
     Unsigned,
     /// The signature is valid, and each chunk of the body may have its own.
     Chunked(Box<ChunkDecoder>),
-    /// The head has no digest, so the signature can only be checked with the body.
+    /// The head does not declare the body's digest, so the signature can be checked only after the
+    /// body has been read.
     Undeclared(Box<DeferredSignatureCheck>),
 }
 
@@ -110,8 +112,9 @@ impl Verifier {
         }
     }
 
-    /// Checks the whole head: form, time, scope and key. If the head has the body's digest, the
-    /// signature is checked, too. `lookup` gets the access key id and the session token.
+    /// Checks a request's head: the signature's format, its time, the credential scope and the
+    /// access key. If the head declares the body's digest, the signature itself is verified too.
+    /// `lookup` receives the access key id and the session token, and returns the secret.
     pub fn begin(
         &self,
         parts: &Parts,
@@ -122,7 +125,8 @@ impl Verifier {
         check_time(&presented, now)?;
         presented.check_date()?;
         self.check_scope(&presented)?;
-        // The router uses the path as it was sent.
+        // Reject paths with dot segments. The signature covers the normalized path, but requests
+        // are routed by the path as sent, so one signature could be used for different paths.
         if canonical::is_ambiguous(parts.uri.path(), &presented.service) {
             return Err(ApiError::new(
                 codes::INVALID_SIGNATURE,
@@ -203,17 +207,20 @@ impl Verifier {
 }
 
 impl PendingVerification {
-    /// Returns the claimed identity. It is proved only if `is_signature_checked` is true.
+    /// Returns the identity that the request claims. It is authenticated only if
+    /// `is_signature_checked` is true.
     pub fn claimed(&self) -> &Identity {
         &self.identity
     }
 
-    /// Whether the signature has been checked, so that only the body may still be wrong.
+    /// Whether the signature has already been verified, so that only the body remains to be checked
+    /// against it.
     pub fn is_signature_checked(&self) -> bool {
         !matches!(self.body, BodyCheck::Undeclared(_))
     }
 
-    /// Whether `finish` uses the digest. An unsigned body need not be hashed.
+    /// Whether `finish` needs the body's real digest. It does not for an unsigned body, so the
+    /// caller can skip hashing.
     pub fn needs_body_digest(&self) -> bool {
         !matches!(self.body, BodyCheck::Unsigned)
     }
@@ -236,11 +243,12 @@ impl PendingVerification {
         Ok((self.identity, body))
     }
 
-    /// Compares the body's digest, or computes the signature with it.
+    /// Completes the verification: compares the body's digest with the declared one, or verifies
+    /// the signature with it if none was declared.
     pub fn finish(self, body_digest: &BodyDigest) -> Result<Identity, ApiError> {
         match self.body {
             BodyCheck::Unsigned => {}
-            // The content of the chunks was checked when it was read.
+            // Nothing is left to check, because each chunk was verified when it was read.
             BodyCheck::Chunked(_) => {}
             BodyCheck::Declared(declared) => {
                 if declared.ct_ne(body_digest).into() {
@@ -256,7 +264,7 @@ impl PendingVerification {
     }
 }
 
-/// Does both steps at once, without a cache of signing keys.
+/// Verifies a request's head and body in one call, without a cache of signing keys.
 pub fn verify(
     scope: &Scope,
     parts: &Parts,
@@ -310,7 +318,8 @@ fn declared_digest<'a>(
 ) -> Result<Option<&'a str>, ApiError> {
     let is_s3 = presented.service == canonical::PATHS_AS_SENT;
     let Some(value) = parts.headers.get(CONTENT_SHA256) else {
-        // "You don't include a payload hash in the Canonical Request" of a presigned URL of S3.
+        // AWS says about presigned S3 URLs: "You don't include a payload hash in the Canonical
+        // Request".
         let is_presigned = presented.expires.is_some();
         return Ok((is_s3 && is_presigned).then_some(UNSIGNED_PAYLOAD));
     };
@@ -335,8 +344,9 @@ fn parse_digest(text: &str) -> Result<BodyDigest, ApiError> {
 }
 
 fn check_time(presented: &UnverifiedSignature, now: OffsetDateTime) -> Result<(), ApiError> {
-    // "The sts GetCallerIdentity request is valid for 15 minutes regardless of this parameters
-    // value" (aws-iam-authenticator). Its clients write one minute, and use the request for 15.
+    // Ignore the expiry of presigned STS requests, as AWS does: "The sts GetCallerIdentity request
+    // is valid for 15 minutes regardless of this parameters value" (aws-iam-authenticator). That
+    // tool sets an expiry of one minute, but uses the request for 15.
     let expires = presented.expires.filter(|_| presented.service != "sts");
     let lifetime = expires.unwrap_or(MAX_SKEW);
     let (signed, at) = (presented.time, &presented.time_text);

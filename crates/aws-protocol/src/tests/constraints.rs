@@ -176,7 +176,7 @@ fn check_place(input: &'static Shape, good: &Value, place: &SampleLocation) -> u
             assert_eq!(violation.path, place.path, "{at}");
         }
         let is_reported = |text: &String| violations.iter().any(|v| v.text.starts_with(text));
-        // The middle of a long value is left out.
+        // The expected message omits the middle of a long value.
         let text = expected(place, &value, &constraint);
         if let Some(text) = text.filter(|text| text.len() < 4_096) {
             assert!(is_reported(&text), "{at}: {text} not in {violations:?}");

@@ -1,5 +1,5 @@
-//! Tests over the models of all services. The tests search for the files, so that a new service is
-//! tested, too.
+//! Tests that run on the API models of all services. They discover the model files, so that a new
+//! service is covered automatically.
 
 mod constraints;
 mod samples;
@@ -49,7 +49,8 @@ fn operations_and_shapes_are_found_by_name() {
     }
 }
 
-/// Authorization finds the resource of a request by its members.
+/// Undeclared members must be dropped, because authorization derives a request's resource from its
+/// members and could be misled by them.
 #[test]
 fn members_that_an_operation_lacks_are_dropped() {
     let sqs = model("sqs");
@@ -87,8 +88,8 @@ fn every_pattern_compiles() {
     assert!(count > 100, "{count}");
 }
 
-/// The expected results are Java's, for the patterns with look-around. These patterns are
-/// rewritten.
+/// Patterns with look-around are rewritten by hand. The expected results are those of the original
+/// patterns in Java.
 #[test]
 fn rewritten_patterns_match_as_in_java() {
     let models = [model("lambda"), model("pipes"), model("firehose")];

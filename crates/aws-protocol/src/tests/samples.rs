@@ -7,8 +7,8 @@ use serde_json::{Map, Value, json};
 use crate::pattern::translated;
 use crate::shape::{Shape, ShapeKind};
 
-/// Values for patterns that the string generator cannot use. They have anchors inside, or match
-/// almost all of Unicode.
+/// Hand-written sample values for patterns that the string generator cannot handle, because they
+/// have anchors in the middle or match almost all of Unicode.
 const BY_HAND: [(&str, &str); 9] = [
     ("AccountId", "123456789012"),
     ("LogStreamName", "stream"),
@@ -33,7 +33,7 @@ const BY_HAND: [(&str, &str); 9] = [
     ),
 ];
 
-/// Returns a valid value with every member.
+/// Returns a value that satisfies all constraints of a shape, with every member set.
 pub(super) fn sample(shape: &'static Shape) -> Value {
     match shape.kind {
         ShapeKind::Structure { members } => {
@@ -89,7 +89,8 @@ fn string(shape: &Shape) -> String {
     (0..10_000)
         .map(|_| strategy.new_tree(&mut runner).unwrap().current())
         .find(|text| {
-            // The sample is ASCII without spaces, so that it also fits into a header.
+            // Accept only printable ASCII without spaces, so that the sample is also valid in a
+            // header.
             let fits = (length..=longest).contains(&text.len());
             fits && text.trim() == text
                 && text.chars().all(|c| c.is_ascii_graphic())
@@ -115,15 +116,16 @@ fn without_anchors(regex: &str) -> String {
     regex.chars().filter(is_retained).collect()
 }
 
-/// A location in a sample: its JSON pointer, its path in messages, and its shape.
+/// A position inside a sample value: its JSON pointer, its path as error messages print it, and its
+/// shape.
 #[derive(Debug, Clone)]
 pub(super) struct SampleLocation {
     pub(super) pointer: String,
     pub(super) path: String,
     pub(super) shape: &'static Shape,
     pub(super) required: bool,
-    /// The list, if the location is a simple element of one. Messages report its constraints for
-    /// the list.
+    /// The shape of the enclosing list, if this location is a scalar list element. AWS's error
+    /// messages report such an element's violations for the whole list.
     pub(super) element_of: Option<&'static Shape>,
 }
 

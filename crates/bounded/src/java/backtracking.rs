@@ -7,7 +7,8 @@ use super::Groups;
 use crate::regex::Error;
 use crate::{Allowance, LimitExceeded};
 
-/// The maximum number of compiled nodes. A counted repetition compiles its body once per count.
+/// Maximum number of syntax tree nodes that are compiled. The body of a counted repetition such as
+/// `a{100}` counts once per repetition.
 const NODES_MAX: usize = 10_000;
 /// The maximum number of backtracking stack entries, 24 bytes each.
 const STACK_MAX: usize = 250_000;
@@ -16,15 +17,16 @@ const UNSET: usize = usize::MAX;
 
 #[derive(Clone, Debug)]
 enum Instruction {
-    /// Consumes one character of a class, by its index.
+    /// Consumes one character if it belongs to the character class with this index.
     Class(usize),
     Assert(Assertion),
-    /// Continues at the first instruction, and after a failure at the second.
+    /// Continues at the first instruction index, and backtracks to the second if that path fails.
     Split(usize, usize),
     Jump(usize),
-    /// Stores the position in a register.
+    /// Stores the current text position in the register with this index.
     Save(usize),
-    /// Leaves a loop if its iteration, whose start is in the register, has consumed nothing.
+    /// Exits a loop if the current iteration has consumed no text. The register holds the position
+    /// at which the iteration started.
     ExitIfEmpty {
         register: usize,
         exit: usize,
@@ -33,8 +35,8 @@ enum Instruction {
         group: usize,
         ignores_case: bool,
     },
-    /// Runs the following instructions up to their `Match`, and never backtracks into them. It is
-    /// an atomic group if it is not a look-around.
+    /// A look-around, or an atomic group if `look` is `None`. It runs the following instructions up
+    /// to their own `Match`, and never backtracks into them afterwards.
     Nested {
         look: Option<LookAround>,
         next: usize,
@@ -63,7 +65,8 @@ fn unsupported() -> Error {
 
 struct Compiler {
     program: Program,
-    /// The index of each class by its source, so that a repetition shares it.
+    /// Maps each character class's source text to its index, so that a repeated class is compiled
+    /// only once.
     class_indices: std::collections::HashMap<String, usize>,
     next_group: usize,
     nodes: usize,
@@ -75,7 +78,8 @@ impl Compiler {
         self.program.len() - 1
     }
 
-    /// Adds an instruction that is replaced when its target is known.
+    /// Adds a placeholder instruction and returns its index. The caller replaces it once the jump
+    /// target is known.
     fn reserve(&mut self) -> usize {
         self.push(Instruction::Match)
     }
@@ -229,7 +233,8 @@ impl Compiler {
                 Expr::Repeat { hi: usize::MAX, .. } | Expr::Backref { .. }
             )
         });
-        // Without a loop, each instruction consumes at most one character.
+        // Bound the length of the group's match. Without an unbounded repetition or a back
+        // reference, each instruction consumes at most one character.
         let max_chars = if is_unbounded {
             usize::MAX
         } else {
@@ -314,8 +319,9 @@ struct Matcher<'a> {
 }
 
 impl Matcher<'_> {
-    /// Runs from an instruction to the next `Match`, which must be at `end` if that is given. Returns the
-    /// position of the match. The recursion is as deep as the pattern's groups, which its parser limits.
+    /// Executes the program from an instruction until it reaches a `Match`, and returns the text
+    /// position there. If `end` is given, only a match at that position counts. The recursion is
+    /// bounded by the nesting of the pattern's groups, which the parser limits.
     fn run(
         &mut self,
         mut next: usize,
@@ -330,7 +336,8 @@ impl Matcher<'_> {
             }
             let instruction = &self.program.instructions[next];
             if matches!(instruction, Instruction::Match) && end.is_none_or(|end| end == position) {
-                // The caller may still have to undo the captures.
+                // Drop this run's alternatives, but keep the frames that restore registers, because
+                // the caller may still backtrack and undo the captures.
                 let frames = self.stack.split_off(base);
                 self.steps.spend(frames.len() / 8)?;
                 self.stack.extend(
@@ -447,7 +454,8 @@ impl Matcher<'_> {
         Ok(None)
     }
 
-    /// Returns the instruction and the position of the last alternative above `base`.
+    /// Unwinds the stack to the most recent alternative above index `base`, and returns its
+    /// instruction index and text position.
     fn backtrack(&mut self, base: usize) -> Option<(usize, usize)> {
         while self.stack.len() > base {
             match self.stack.pop()? {
@@ -467,7 +475,8 @@ impl Matcher<'_> {
     }
 }
 
-/// Whether an assertion holds between two parts of a text. Words are ASCII, as for `\w`.
+/// Whether an assertion such as `\b` holds at the position between `before` and `after`. Word
+/// characters are ASCII only, as for `\w`.
 fn holds(assertion: Assertion, before: &str, after: &str) -> bool {
     let is_word = |character: char| character.is_ascii_alphanumeric() || character == '_';
     let (ends_word, starts_word) = (before.ends_with(is_word), after.starts_with(is_word));

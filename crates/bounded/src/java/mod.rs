@@ -1,8 +1,9 @@
 //! Regular expressions in the syntax of Java's `Pattern`, which AWS uses for tenants' patterns.
 //!
 //! Most patterns run on [`Regex`] in linear time. Those with look-around, back references or atomic
-//! groups run on a backtracking matcher that counts each step. The available libraries limit only the
-//! number of backtracks, and a single one can scan the whole text many times.
+//! groups run on a custom backtracking matcher that counts each step. Existing libraries are not
+//! enough, because they limit only the number of backtracks, and the whole text can be scanned many
+//! times between two backtracks.
 
 mod backtracking;
 
@@ -17,7 +18,8 @@ use crate::{Allowance, LimitExceeded};
 /// The maximum number of steps of the backtracking matcher for one text. A step takes about 10 ns.
 const STEPS_MAX: usize = 4_000_000;
 
-/// Java's POSIX classes, which are ASCII. Some of the names are Unicode properties in Rust.
+/// The names of Java's POSIX character classes, such as `\p{Alpha}`. They need translating, because
+/// they are ASCII in Java while Rust reads some of them as Unicode properties.
 const POSIX_CLASSES: [&str; 12] = [
     "ASCII", "Alnum", "Alpha", "Blank", "Cntrl", "Digit", "Graph", "Lower", "Print", "Punct",
     "Space", "Upper",
@@ -67,13 +69,14 @@ impl JavaRegex {
     pub fn whole(pattern: &str) -> Result<Self, Error> {
         regex::check_size(pattern)?;
         let pattern = translate(pattern);
-        // `a)(b` would be valid between the added parentheses.
+        // Parse the pattern on its own first, because an unbalanced one such as `a)(b` would become
+        // valid once it is wrapped in parentheses.
         Expr::parse_tree(&pattern).map_err(|error| Error::Syntax(error.to_string()))?;
         Self::new(&format!(r"\A(?:{pattern})\z"))
     }
 
-    /// Returns the steps to charge before a search in a text of this length. A backtracking search
-    /// adds its own [steps](Search::steps).
+    /// Returns the number of steps that the caller should charge to its work limit before searching
+    /// a text of this length. A backtracking search adds its own [steps](Search::steps).
     #[must_use]
     pub fn work(&self, text_bytes: usize) -> usize {
         match &self.0 {
@@ -82,13 +85,15 @@ impl JavaRegex {
         }
     }
 
-    /// Whether a search may read far beyond its match without counting the steps.
+    /// Whether a search may read far beyond its match without counting those steps, so that finding
+    /// all matches may take quadratic time.
     #[must_use]
     pub fn may_rescan(&self) -> bool {
         matches!(&self.0, Engine::Linear(regex) if regex.may_rescan())
     }
 
-    /// Whether [`Search::steps`] must be added to [`Self::work`].
+    /// Whether the pattern runs on the backtracking matcher. If so, [`Search::steps`] must be added
+    /// to [`Self::work`].
     #[must_use]
     pub fn backtracks(&self) -> bool {
         matches!(self.0, Engine::Backtracking(_))
@@ -105,7 +110,7 @@ impl JavaRegex {
         }
     }
 
-    /// Starts a search for all matches, which share one limit.
+    /// Starts a search for all matches in a text. One step limit applies to the whole search.
     #[must_use]
     pub fn search<'a>(&'a self, text: &'a str) -> Search<'a> {
         Search {
@@ -170,7 +175,7 @@ impl Search<'_> {
     }
 }
 
-/// Rewrites the escapes that Rust's parsers lack or read differently.
+/// Rewrites the Java escape sequences that Rust's regex parsers lack or interpret differently.
 fn translate(pattern: &str) -> String {
     let (mut out, mut rest) = (String::with_capacity(pattern.len()), pattern);
     while let Some((before, after)) = rest.split_once('\\') {
@@ -191,7 +196,8 @@ fn translate(pattern: &str) -> String {
                 out.extend(["[", negation, "[:", &name.to_ascii_lowercase(), ":]]"]);
                 rest = after;
             }
-            // After a class, a hyphen does not start a range.
+            // Escape a hyphen that follows a class such as `\w`, because Java treats it as a
+            // literal and not as the start of a range.
             (Some(class @ ('d' | 'D' | 's' | 'S' | 'w' | 'W')), _) if rest.starts_with('-') => {
                 out.extend(['\\', class, '\\', '-']);
                 rest = &rest[1..];

@@ -12,7 +12,7 @@ use hearth_core::store::JsonBody;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Service and kind of queues.
+/// The target type (`service/kind`) of SQS queues in the message log.
 pub(super) const QUEUES: &str = "sqs/queue";
 
 /// A message, in the form of the JSON that `hearth events` prints.
@@ -46,7 +46,7 @@ struct QueueDetails {
 }
 
 impl MessageEntry {
-    /// Reads a message as the log sends it.
+    /// Parses a message from the JSON that the message log returns.
     pub(super) fn read(json: &[u8]) -> anyhow::Result<Self> {
         let message: Message = serde_json::from_slice(json).context("a message cannot be read")?;
         let key = message.target.key;
@@ -95,7 +95,8 @@ impl MessageEntry {
         Ok(entry)
     }
 
-    /// Whether this is a delivery or a dead letter of the event or message with an id.
+    /// Whether this entry is a delivery or a dead letter that originates from the event or message
+    /// `id`.
     pub(super) fn originates_from(&self, id: &str) -> bool {
         let details: Value = self.details.read().unwrap_or_default();
         let named = [&details["Event"]["event"], &details["message"]];

@@ -18,7 +18,7 @@ use crate::cli::{CaCommand, RotateStep};
 pub(crate) struct CaDir {
     /// The trusted CAs, PEM.
     pub(crate) bundle: PathBuf,
-    /// The private key that signs.
+    /// The file with the private key that currently signs certificates.
     pub(crate) key: PathBuf,
     /// The private key that will sign next, while the CA is created or rotated.
     next: PathBuf,
@@ -48,12 +48,13 @@ impl CaDir {
         if !self.bundle.exists() && !self.key.exists() {
             self.create_dir()?;
             let authority = CertificateAuthority::generate(cluster, now_ms)?;
-            // The key gets its final name last. So the files of an interrupted start differ from
-            // those of an old CA with a missing file.
+            // The key is saved under a temporary name and renamed last, so that an interrupted
+            // creation can be told apart from an existing CA that has lost a file.
             authority.key_pem().save(&self.next)?;
             CaBundle::from_certificates(&[authority.certificate()]).save(&self.bundle)?;
         }
-        // While a CA is rotated, the bundle has two CAs.
+        // Finish a CA creation by renaming its key. A bundle with two CAs means a rotation instead,
+        // whose next key must not be renamed here.
         if !self.key.exists()
             && self.next.exists()
             && CaBundle::load(&self.bundle)?.certificates().len() == 1
@@ -83,8 +84,8 @@ impl CaDir {
     /// Creates a second CA, which is trusted together with the first.
     fn begin(&self, cluster: &str, now_ms: u64) -> anyhow::Result<()> {
         let (_, bundle) = self.load()?;
-        // An interrupted `begin` leaves a key that no node trusts and that has signed nothing. The
-        // new key replaces it.
+        // An interrupted `begin` leaves a next key whose CA is not in the bundle. No node trusts
+        // that key and it has signed nothing, so it can be replaced.
         let is_foreign = |key: &KeyPem| {
             matches!(
                 CertificateAuthority::from_bundle(&bundle, key),
@@ -130,8 +131,8 @@ impl CaDir {
     }
 }
 
-/// Makes sure that `dir` has a certificate for `name`. The CA in use must have signed it, and it
-/// must not need a renewal yet.
+/// Issues a certificate for `name` into `dir`, unless `dir` already has one that the current CA
+/// signed and that is not yet due for renewal.
 pub(crate) fn ensure_issued(
     (authority, bundle): &(CertificateAuthority, CaBundle),
     name: &NodeName,
@@ -206,8 +207,8 @@ pub(crate) fn run(command: &CaCommand) -> anyhow::Result<()> {
     }
 }
 
-/// Returns the operator's next actions after a step. If the operator continues before all nodes
-/// have followed, the other nodes are locked out.
+/// Returns the instructions for the operator after a step of a CA rotation. If the operator runs
+/// the next step before all nodes have picked up this one, the remaining nodes are locked out.
 fn advice(step: RotateStep) -> &'static str {
     match step {
         RotateStep::Begin => {
@@ -290,8 +291,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let files = CaDir::new(dir.path());
         let foreign = || CertificateAuthority::generate("c", NOW).unwrap().key_pem();
-        // The first start was interrupted before the certificate existed, and the second before the
-        // key had its final name.
+        // Simulate two interrupted starts: the first before the CA certificate was written, the
+        // second before the key was renamed to its final name.
         foreign().save(&files.next).unwrap();
         let (created, _) = files.ensure("c", NOW).unwrap();
         std::fs::rename(&files.key, &files.next).unwrap();

@@ -19,9 +19,10 @@ use tracing::{info, warn};
 
 use super::{LocalNodeInfo, check_clocks};
 
-/// The longest wait for a controller's response. The controller commits the use of the token first.
+/// The timeout of a join request. It includes the time that the controller needs to commit the
+/// token's use to the Raft log.
 const JOIN_DEADLINE: Duration = Duration::from_secs(10);
-/// The longest wait for a controller before the node's start fails.
+/// The total time for which a node tries to join. After that, its start fails.
 const JOIN_LIMIT_MS: u64 = 60_000;
 /// The pause between two rounds over all controllers.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
@@ -42,8 +43,8 @@ impl fmt::Debug for JoinTokenString {
     }
 }
 
-/// The error for a text that is not a token. It does not contain the text, which may be a secret in
-/// the wrong place.
+/// The error for a string that is not a join token. The error does not include the string, because
+/// that may be another secret passed by mistake.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("that is not a join token; `hearth token create` prints one, which begins with hearth1.")]
 pub(crate) struct NotAToken;
@@ -97,8 +98,8 @@ pub(super) async fn run(
             credentials.name
         );
     }
-    // The certificate is kept in any case: the token is used up, and there is no better certificate
-    // that could be lost.
+    // Only warn about clock skew and keep the certificate, because the token is used up and the
+    // node has no older certificate that this one would overwrite.
     if let Err(error) = check_clocks(credentials.validity, node_env.clock.unix_ms()) {
         warn!(node = %name, "{error}");
     }
@@ -107,9 +108,10 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Asks one controller after the other until one signs. All requests are the same, so that a lost
-/// response does not use up the token. If one controller rejects the request, the others are still
-/// asked, because the token may have expired only by the first one's clock.
+/// Sends the join request to each controller in turn until one signs a certificate. Every attempt
+/// sends the identical request, so that a lost response does not use up the token. If one
+/// controller rejects the request, the others are still tried, because the token may have expired
+/// only by that controller's clock.
 async fn request_from_all(
     token: &JoinTokenString,
     request: &pb::JoinRequest,

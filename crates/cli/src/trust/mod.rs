@@ -1,5 +1,5 @@
-//! Certificates of nodes, on the side of the nodes and operators: joining, renewing, and the
-//! commands for CAs and tokens. `hearth_node::tls` checks certificates. The controllers decide
+//! Certificate management as nodes and operators see it: joining, renewal, and the commands for CAs
+//! and join tokens. Certificates are validated in `hearth_node::tls`, and the controllers decide
 //! which node gets one.
 
 pub(crate) mod ca;
@@ -21,7 +21,7 @@ use tracing::warn;
 pub(crate) use self::renewal::CertificateRenewer;
 pub(crate) use self::token::run as token;
 
-/// The facts that are known about a node before it starts.
+/// The identity and addresses of the local node, as known from its options before it starts.
 #[derive(Debug)]
 pub(crate) struct LocalNodeInfo<'a> {
     pub(crate) cluster: &'a str,
@@ -30,8 +30,8 @@ pub(crate) struct LocalNodeInfo<'a> {
     pub(crate) data_dir: Option<&'a Path>,
     /// The addresses of controllers, `host:port`.
     pub(crate) controllers: Vec<String>,
-    /// The address at which a controller reaches itself. A running controller may sign its own next
-    /// certificate.
+    /// The address at which this node reaches itself, if it is a controller. It is needed because a
+    /// running controller may sign its own next certificate.
     pub(crate) own: Option<String>,
     /// All addresses at which others reach the node, and those that the node calls.
     pub(crate) addresses: Vec<String>,
@@ -43,9 +43,9 @@ impl LocalNodeInfo<'_> {
     }
 }
 
-/// Prepares the node's certificate. The node joins the cluster if it has to. Plaintext beyond
-/// loopback is rejected or logged. Returns the task that renews the certificate. Returns `None`
-/// without TLS, or if the operator replaces the certificate.
+/// Prepares the node's TLS certificate, joining the cluster with a token if necessary, and returns
+/// the task that renews the certificate. Returns `None` if the operator manages the certificate, or
+/// if TLS is off. With TLS off, plaintext on addresses other than loopback is rejected or logged.
 pub(crate) async fn prepare(
     options: &TlsOptions,
     me: LocalNodeInfo<'_>,

@@ -1,6 +1,7 @@
-//! The connection from an operator's commands to the nodes of a cluster. A command uses a
-//! certificate of the role `operator`. The certificate is in a directory, or it is issued on the
-//! fly if the cluster's CA is on this machine. Without TLS the command uses plaintext.
+//! The connection from an operator's commands to the nodes of a cluster. A command authenticates
+//! with a certificate of the role `operator`. That certificate is read from a directory, or issued
+//! on the fly if the cluster's CA is on this machine. If the cluster has no TLS, the command uses
+//! plaintext.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,12 +14,12 @@ use hearth_node::tls::{Credentials, NodeName, NodeRole, Tls, TlsFiles};
 use super::ca::CaDir;
 use crate::up::read_cluster;
 
-/// The lifetime of a certificate for one command.
+/// The lifetime of an operator certificate that is issued on the fly for one command.
 const LIFE: Duration = Duration::from_secs(600);
 
-/// Returns the network for calls to controllers. `tls_dir` has `ca.pem` and `node.pem` of an
-/// operator (`hearth ca issue --role operator`). Without it, the CA of a cluster of `hearth up` in
-/// `data_dir` is used.
+/// Returns the transport for calls to controllers. `tls_dir` has an operator's `ca.pem` and
+/// `node.pem` (`hearth ca issue --role operator`). Without `tls_dir`, the CA that `hearth up`
+/// created in `data_dir` is used.
 pub(crate) fn net(tls_dir: Option<&Path>, data_dir: &Path) -> anyhow::Result<SharedNet> {
     let node_env = NodeEnv::system();
     let credentials = match tls_dir {

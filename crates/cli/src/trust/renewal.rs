@@ -1,6 +1,6 @@
-//! Certificate renewal for a node. While the node runs, it renews the certificate in time and
-//! follows changes of the cluster's trusted CAs. The role itself notices that the files were
-//! replaced.
+//! Certificate renewal for a node. A background task renews the certificate before it expires, and
+//! follows changes of the cluster's trusted CAs. It only replaces the files; the controller, worker
+//! or gateway detects the new files by itself.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,14 +21,14 @@ use super::{LocalNodeInfo, check_clocks};
 
 /// The longest wait for a controller's response.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(5);
-/// The time between two log lines if a due renewal fails repeatedly for the same reason.
+/// The minimum time between two warnings when a due renewal keeps failing for the same reason.
 const WARN_EVERY_MS: u64 = 60_000;
-/// The number of checks for which a CA must be trusted here before the node presents a certificate
-/// signed by it. At one check the other nodes learn of the CA, and at their next they trust it. One
-/// more check is a safety margin.
+/// The number of periodic checks for which this node must have trusted a new CA before it switches
+/// to a certificate from that CA. Other nodes need one check to learn of the CA and a second to
+/// trust it. The third is a safety margin.
 const CHECKS_OF_OTHERS: u32 = 3;
-/// The maximum number of controllers that are queried. A cluster has at most five and some
-/// learners, and the options may name others.
+/// The maximum number of controllers that are queried. A cluster has at most five voters and some
+/// Raft learners, and the node's options may list further addresses.
 const CONTROLLERS_MAX: usize = 32;
 
 /// The state of the task that renews one node's certificate.
@@ -37,16 +37,19 @@ pub(crate) struct CertificateRenewer {
     tls: Tls,
     name: NodeName,
     dir: PathBuf,
-    /// Whether this node writes the bundle of CAs. Otherwise the bundle is the operator's file.
+    /// Whether this node updates the CA bundle file. If not, the operator manages that file.
     writes_bundle: bool,
     check_every: Duration,
-    /// The controllers in the options. They are always kept.
+    /// The controller addresses from the node's options. They are always queried, whichever
+    /// controllers the cluster reports.
     named: Vec<String>,
-    /// The controllers in the options, and those in the last response of a controller.
+    /// The controllers to query: those in the node's options, and those that a controller listed in
+    /// its last response.
     controllers: Vec<(String, ClusterChannel)>,
     node_env: NodeEnv,
     warned: Option<LastWarning>,
-    /// The trusted CAs by fingerprint, with the number of checks at which they were trusted.
+    /// For each trusted CA, by fingerprint, the number of periodic checks for which this node has
+    /// trusted it.
     trusted: BTreeMap<String, u32>,
 }
 
@@ -58,7 +61,7 @@ struct LastWarning {
 }
 
 impl LastWarning {
-    /// Whether `text` need not be logged again.
+    /// Whether the same `text` was logged so recently that it need not be logged again.
     fn covers(&self, text: &str, now_ms: u64) -> bool {
         self.text == text && now_ms < self.at_ms + WARN_EVERY_MS
     }
@@ -121,7 +124,8 @@ impl CertificateRenewer {
         Ok(())
     }
 
-    /// Runs for ever. The future is dropped with the node.
+    /// Runs the renewal loop. It never returns, and ends when the node shuts down and drops the
+    /// future.
     pub(crate) async fn run(mut self) {
         loop {
             tokio::time::sleep(self.check_every).await;
@@ -144,8 +148,8 @@ impl CertificateRenewer {
         }
     }
 
-    /// Logs a failure. It is a warning only if the certificate should be renewed by now, because
-    /// controllers may be unreachable for a while.
+    /// Logs a failed check. The failure is a warning only if the certificate is due for renewal,
+    /// because it is normal for controllers to be unreachable for a while.
     fn log_failure(&mut self, error: &anyhow::Error) {
         let now = self.node_env.clock.monotonic_ms();
         let is_due = self
@@ -165,7 +169,8 @@ impl CertificateRenewer {
     async fn check(&mut self) -> anyhow::Result<()> {
         let mut controllers = Vec::new();
         let outcome = self.send_request(&mut controllers).await;
-        // An empty list means that no controller has responded, or only one of an earlier release.
+        // Keep the known controllers if no list was received. That happens if no controller
+        // responded, or only one that runs an earlier release.
         if controllers.is_empty() {
             return outcome;
         }
@@ -173,8 +178,9 @@ impl CertificateRenewer {
         outcome.and(learned)
     }
 
-    /// Queries controllers until one that signs has responded, because the others do not know of a
-    /// new CA that signs. Each response has the list of controllers.
+    /// Queries the controllers in turn until one that signs certificates responds, because only
+    /// those know whether a new CA has started signing. Stores the controller list from the last
+    /// response in `controllers`.
     async fn send_request(&self, controllers: &mut Vec<String>) -> anyhow::Result<()> {
         if self.controllers.is_empty() {
             bail!("the options name no controller to call");
@@ -194,8 +200,9 @@ impl CertificateRenewer {
         }
     }
 
-    /// Acts on one controller's response. If that controller signs nothing, its trusted CAs are
-    /// returned instead.
+    /// Queries one controller, and renews the certificate or updates the trusted CAs as its
+    /// response requires. If the controller does not sign certificates, changes nothing and returns
+    /// its CA bundle.
     async fn check_controller(
         &self,
         client: &mut TrustClient<ClusterChannel>,
@@ -212,7 +219,7 @@ impl CertificateRenewer {
         let is_due = validity.is_due(self.node_env.clock.unix_ms());
         let checks = self.trusted.get(&reply.signer).copied().unwrap_or(0);
         match next_action(is_due, &issuer, &reply.signer, checks) {
-            // The new certificate comes with the bundle.
+            // A renewal also updates the trusted CAs, because its response includes the CA bundle.
             RenewalAction::Renew => self.renew(client).await?,
             RenewalAction::Follow => self.follow(&trusted)?,
             RenewalAction::TryAnother => return Ok(Some(trusted)),
@@ -226,8 +233,9 @@ impl CertificateRenewer {
             return Ok(());
         };
         if self.writes_bundle && *trusted != own {
-            // Without the old CA, the nodes that have not renewed are rejected. The CA of this
-            // node's own certificate must stay until the node has renewed.
+            // Do not adopt a CA bundle that lacks the issuer of this node's own certificate. That
+            // CA must stay trusted until the node has renewed, because without it all nodes that
+            // have not renewed are rejected.
             if !trusted.fingerprints().contains(&issuer) {
                 bail!(
                     "the CA that signed this node's certificate is no longer trusted, and no controller here signs a new one"
@@ -253,8 +261,9 @@ impl CertificateRenewer {
         self.install_certificate(&signed.into_inner(), request.key)
     }
 
-    /// Replaces the certificate by the one that a controller signed for `key`. A certificate that
-    /// other nodes reject must not replace a good one.
+    /// Replaces the node's certificate with the one that a controller signed for `key`. The new
+    /// certificate is validated first, so that one that other nodes would reject never replaces a
+    /// working one.
     fn install_certificate(&self, signed: &pb::SignedReply, key: KeyPem) -> anyhow::Result<()> {
         let bundle = CaBundle::parse(Path::new("the cluster's bundle of CAs"), &signed.bundle)?;
         let credentials = Credentials::parse(bundle, &signed.chain, key)?;
@@ -269,21 +278,22 @@ impl CertificateRenewer {
     }
 }
 
-/// The action after a controller's response.
+/// The action that the renewal task takes after a controller's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RenewalAction {
     /// Renew the certificate at this controller.
     Renew,
-    /// Keep the certificate, which is good. The trusted CAs may have changed.
+    /// Keep the current certificate, and only adopt the cluster's trusted CAs, which may have
+    /// changed.
     Follow,
-    /// Ask another controller. This one signs nothing, so it does not know whether the certificate
-    /// is from the CA in use.
+    /// Query another controller. The one that responded does not sign certificates, so it cannot
+    /// tell whether the node's certificate is from the current CA.
     TryAnother,
 }
 
-/// Returns the next action. `issuer` is the CA that signed the certificate. `signer` is the CA that
-/// signs at the asked controller, and is empty if the controller signs nothing. `checks` is the
-/// number of checks at which `signer` was trusted here.
+/// Returns the next renewal action. `issuer` is the CA that signed the node's certificate. `signer`
+/// is the CA that the queried controller signs with, and is empty if that controller does not sign.
+/// `checks` is the number of periodic checks for which this node has trusted `signer`.
 fn next_action(is_due: bool, issuer: &str, signer: &str, checks: u32) -> RenewalAction {
     if is_due {
         RenewalAction::Renew

@@ -1,4 +1,4 @@
-//! A controller for tests, which nodes ask for the trusted CAs.
+//! A fake controller for tests of how nodes fetch the trusted CAs.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub(super) const DAY: Duration = Duration::from_secs(86_400);
 /// A service that returns a fixed response about the cluster, and does nothing else.
 struct FixedResponseService {
     reply: pb::BundleReply,
-    /// The reason why nodes may not join. Empty: all nodes may join.
+    /// The error message with which join requests are rejected. If it is empty, all nodes may join.
     rejection: String,
 }
 

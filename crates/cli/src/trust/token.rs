@@ -12,7 +12,8 @@ use super::operator;
 use crate::cli::TokenCommand;
 use crate::members;
 
-/// The longest wait for a controller's response. The controller commits the token first.
+/// The timeout of the request to create a token. It includes the time that the controller needs to
+/// commit the token to the Raft log.
 const DEADLINE: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(command: TokenCommand) -> anyhow::Result<()> {

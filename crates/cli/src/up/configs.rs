@@ -23,8 +23,8 @@ use crate::trust::ca::CaDir;
 /// The share of the machine's memory for all workers together, in percent.
 const MEMORY_SHARE_PERCENT: u64 = 80;
 
-/// The time that running invocations and requests get when the cluster shuts down. The options of
-/// the nodes can change it.
+/// The grace period for running invocations and requests when the cluster shuts down. The nodes'
+/// options can override it.
 const FINISH: HumanDuration = HumanDuration::from_secs(8);
 
 fn telemetry(args: &UpArgs, node: &PlannedNode) -> TelemetryOptions {
@@ -34,8 +34,8 @@ fn telemetry(args: &UpArgs, node: &PlannedNode) -> TelemetryOptions {
     }
 }
 
-/// The time between two checks for replaced files and CAs. It is short, because on one machine both
-/// are cheap to reach.
+/// The interval at which nodes check for replaced certificate files and changed CAs. It is short
+/// because both checks are cheap on one machine.
 const CHECK_EVERY: HumanDuration = HumanDuration::from_secs(2);
 
 /// Returns the directory of a node's certificate.
@@ -71,8 +71,9 @@ fn controllers(cluster: &ClusterPlan) -> Vec<String> {
         .collect()
 }
 
-/// Returns the issuer of the functions' identity tokens: the first gateway. Only services that can
-/// reach this address can use it. Without authentication there is none: anybody could get any token.
+/// Returns the issuer URL for the functions' identity tokens, which is the first gateway's. Only
+/// services that can reach that gateway can verify the tokens. If authentication is off there is no
+/// issuer, because anybody could get any token.
 fn issuer(args: &UpArgs, cluster: &ClusterPlan) -> String {
     let gateway = super::addresses(cluster, Role::Gateway).next();
     let gateway = gateway.filter(|_| matches!(args.auth, AuthMode::Sigv4));
@@ -108,7 +109,8 @@ pub(crate) fn controller(
         ..hearth_controller::Options::default()
     };
     let mut options = with_overrides(args, node.role, options)?;
-    // The data may be from a start with the stored credentials, which the environment now overrides.
+    // The environment overrides the credentials in credentials.json, but existing data may have
+    // been encrypted with a key derived from that file. So the controller needs that key too.
     if credentials::from_env()?.is_some()
         && let Some(stored) = credentials::stored(&args.data_dir.join("credentials.json"))
     {
@@ -159,8 +161,8 @@ pub(crate) fn worker(
     with_overrides(args, node.role, options)
 }
 
-/// Returns the options of a gateway. They have no credentials if a child process gets them from its
-/// environment.
+/// Returns the options of a gateway. The credentials are left out for a child process, which gets
+/// them from its environment.
 pub(crate) fn gateway(
     args: &UpArgs,
     cluster: &ClusterPlan,
@@ -180,10 +182,10 @@ pub(crate) fn gateway(
             AuthMode::Sigv4 => hearth_gateway::Auth::Sigv4,
             AuthMode::Any => hearth_gateway::Auth::Any,
         },
-        // The time is short, because clients on the same machine notice immediately that a gateway
-        // has stopped.
+        // The drain grace period is short, because clients on the same machine notice immediately
+        // that a gateway has stopped.
         drain_grace: HumanDuration::from_secs(1),
-        // Servers of a developer are on the same machine.
+        // Allow private addresses, because a developer's own servers run on the same machine.
         apis_reach_private: true,
         outbound_denied: ports.map(|addr| addr.to_string()).collect(),
         shutdown_timeout: FINISH,
@@ -212,8 +214,8 @@ pub(crate) fn gateway(
     with_overrides(args, node.role, options)
 }
 
-/// Returns the options, with the role's table in the operator's options file applied on top.
-/// Unknown names are rejected.
+/// Returns `options`, overridden by the role's table in the operator's `--options` file. Unknown
+/// option names are rejected.
 fn with_overrides<T: Serialize + DeserializeOwned>(
     args: &UpArgs,
     role: Role,
@@ -277,8 +279,8 @@ pub(crate) fn toml(
     }
 }
 
-/// The time that a node has to exit in addition to the limits in its options. Most nodes need less
-/// than a second. A node that hangs is killed.
+/// The extra time that a node gets to exit, on top of the shutdown timeouts in its options. Most
+/// nodes need less than a second. A node that is still running after that is killed.
 const AFTER_LIMITS: Duration = Duration::from_secs(9);
 
 /// Returns the longest time that a child process may take to exit.
@@ -299,9 +301,9 @@ pub(crate) fn grace(
     Ok(limits.saturating_add(AFTER_LIMITS))
 }
 
-/// Replaces the file of a child process. The file is written at each start, so an edit of it has no
-/// effect. Its first line says so. Only its owner can read it, because the operator's options may
-/// have secrets.
+/// Writes the TOML options file of a child process. The file is overwritten at each start, so edits
+/// have no effect, as its first line says. Only its owner can read it, because the operator's
+/// options may contain secrets.
 pub(crate) fn write(path: &Path, toml: &str) -> anyhow::Result<()> {
     let text = format!("# Written by `hearth up` at each start.\n{toml}");
     write_atomic(path, text.as_bytes(), 0o600)
@@ -318,7 +320,7 @@ mod tests {
     use crate::cli::{Cli, Command};
     use crate::up::plan::{ClusterSpec, plan};
 
-    /// systemd kills the process after 90 s.
+    /// The whole shutdown must take well under 90 s, after which systemd kills the process.
     #[test]
     fn the_roles_have_ended_one_after_the_other_within_45_s() {
         let Command::Up(args) = Cli::parse_from(["hearth", "up"]).command else {

@@ -1,5 +1,5 @@
-//! The log files in the data directory: those of nodes in separate processes, and that of `hearth
-//! up` on a terminal.
+//! The log files in the data directory: one for each node that runs in its own process, and one for
+//! `hearth up` itself when it runs on a terminal.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,11 +15,11 @@ pub(super) const DIR: &str = "logs";
 /// The log file of `hearth up` itself.
 pub(super) const SUPERVISOR_LOG: &str = "up.log";
 
-/// The maximum size of a log file. A longer one replaces the older file, so that a node has about
+/// The size at which a log file is rotated. Only one older file is kept, so a node's logs use about
 /// twice this size on the disk.
 const LOG_MAX: u64 = 64 * 1024 * 1024;
-/// The time between two checks of the lengths. With it, a node that prints as much as it can stays
-/// within some hundred MiB.
+/// The interval at which the sizes of the log files are checked. It is short enough that a node
+/// that logs at full speed stays within a few hundred MiB.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Opens a log file for appending. Creates the file and its directory if they are missing.
@@ -61,8 +61,9 @@ fn in_dir(dir: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Copies a log of more than `max` bytes to `<log>.1` and empties it. The node keeps the file open
-/// and continues at its beginning. Lines that the node writes between the two steps are lost.
+/// Copies a log of more than `max` bytes to `<log>.1` and truncates it. The node keeps the file
+/// open and continues writing at its beginning. Lines that the node writes between the copy and the
+/// truncation are lost.
 fn rotate(log: &Path, max: u64) -> io::Result<()> {
     match fs::metadata(log) {
         Ok(metadata) if metadata.len() > max => {}

@@ -67,7 +67,7 @@ pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
     .await?;
     let storage = storage::start(&mut args, &cluster, &credentials, &node_env).await?;
     if let Some(file) = &args.ready_file {
-        // The file of an earlier run is out of date.
+        // Remove the ready file of an earlier run, because it is out of date.
         let _ = std::fs::remove_file(file);
     }
     let announcement = Announcement {
@@ -107,7 +107,8 @@ fn open_data_dir(path: &Path) -> anyhow::Result<DataDir> {
     })
 }
 
-/// Starts the log: in a file if a person watches the terminal, else on standard error.
+/// Initializes logging: to a file if a person watches the start on a terminal, and otherwise to
+/// standard error.
 fn start_log(args: &UpArgs, is_watched: bool) -> anyhow::Result<TelemetryGuard> {
     let options = telemetry_options(args);
     if !is_watched {
@@ -129,9 +130,11 @@ fn telemetry_options(args: &UpArgs) -> TelemetryOptions {
     options
 }
 
-/// Returns the cluster of the data directory. A new cluster is written there first.
+/// Returns the plan of the cluster in the data directory. For a new cluster, the plan is first
+/// written to `cluster.json`.
 fn plan_cluster(args: &UpArgs, node_env: &NodeEnv) -> anyhow::Result<ClusterPlan> {
-    // Without this check the search for free ports would fail, and its error would hide the cause.
+    // Reject a `--listen` address that is not local now. Otherwise the search for free ports would
+    // fail with an error that hides the cause.
     if let Err(error @ ListenError::NotLocal { .. }) = is_free(args.listen) {
         return Err(error.into());
     }
@@ -219,12 +222,12 @@ fn is_free(addr: SocketAddr) -> Result<(), ListenError> {
     hearth_node::listen::bind(addr).map(drop)
 }
 
-/// The longest time for which a killed process of a known cluster may still hold an address. Its
-/// threads exit one by one, and the last one holds the socket.
+/// The longest wait for a killed process from the cluster's previous run to release a port. The
+/// process's threads exit one by one, and the socket stays open until the last one has exited.
 const STILL_HELD_MS: u64 = 3_000;
 
-/// Checks that all addresses are free before any node starts. So the operator gets one line with
-/// the reason, and no restart loop.
+/// Checks that all addresses are free before any node starts, so that the operator sees one error
+/// message instead of a node in a restart loop.
 async fn check_free(cluster: &ClusterPlan, known: bool, node_env: &NodeEnv) -> anyhow::Result<()> {
     let started = node_env.clock.monotonic_ms();
     let first_gateway = addresses(cluster, Role::Gateway).next();
@@ -245,9 +248,9 @@ async fn check_free(cluster: &ClusterPlan, known: bool, node_env: &NodeEnv) -> a
     Ok(())
 }
 
-/// Explains why a node cannot bind its port, and names a remedy. `--listen` only moves the first
-/// gateway. The ports of the other nodes were free when the cluster was created, but another
-/// process may use one since then.
+/// Explains why a node cannot bind its port, and suggests a remedy. The remedy depends on the node,
+/// because `--listen` changes only the first gateway's port. The other ports were free when the
+/// cluster was created, but another process may have taken one since.
 fn explain_listen_error(
     error: ListenError,
     node: &PlannedNode,
@@ -306,7 +309,7 @@ async fn interrupted() -> anyhow::Result<()> {
 /// Shows on the terminal that Ctrl-C was received, because nodes may take some seconds to stop.
 async fn print_stopping() {
     if interrupted().await.is_ok() {
-        // The line replaces the `^C` that the terminal shows.
+        // The carriage return makes the message overwrite the `^C` that the terminal echoes.
         screen::print("\rStopping: running invocations have a few seconds to end\n");
     }
 }

@@ -33,8 +33,8 @@ impl Role {
         }
     }
 
-    /// Returns the id of the role's first node. The ranges are different, so that an id shows the
-    /// role.
+    /// Returns the id of the role's first node. Each role has its own id range, so that a node's
+    /// role can be seen from its id.
     fn first_id(self) -> u64 {
         match self {
             Self::Controller => 1,
@@ -44,7 +44,7 @@ impl Role {
     }
 }
 
-/// One node.
+/// A node of the cluster plan, with its role, id and addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PlannedNode {
     pub(crate) role: Role,
@@ -71,7 +71,7 @@ impl ClusterPlan {
     }
 }
 
-/// The format that this build reads and writes.
+/// The version of the `cluster.json` format that this build reads and writes.
 pub(crate) const FORMAT: u32 = 1;
 
 /// A cluster as the command line describes it.
@@ -110,11 +110,11 @@ pub(crate) enum PlanError {
     AccountId(String),
 }
 
-/// Returns the nodes to run. If there is an `existing` cluster, its nodes are used, and workers and
-/// gateways are added or left out as asked.
+/// Returns the nodes to run. If there is an `existing` cluster, its nodes are reused, and workers
+/// and gateways are added or left out to match the requested numbers.
 ///
-/// `free_port` tries a port and returns whether it is free. For port 0 it returns whether the
-/// address is this machine's. `draw` returns a random number.
+/// `free_port` returns whether an address's port is free. For port 0 it returns whether the IP
+/// address belongs to this machine. `draw` returns a random number.
 pub(crate) fn plan(
     desired: &ClusterSpec,
     existing: Option<ClusterPlan>,
@@ -181,7 +181,8 @@ pub(crate) fn plan(
             if first_gateway && desired.listen.port() != 0 {
                 node.addr = desired.listen;
             } else if first_gateway && !free_port(node.addr) {
-                // Port 0 asks for any free port, even if the cluster had another one.
+                // `--listen` has port 0, which means any free port, and the gateway's stored port
+                // is taken. So pick a new one.
                 node.addr = pick_port(desired.listen, &mut taken, &mut free_port, &mut draw)?;
             }
             nodes.push(node);
@@ -191,8 +192,9 @@ pub(crate) fn plan(
     Ok(cluster)
 }
 
-/// Returns a node with its address replaced by `here` if the old address is no longer this
-/// machine's. All nodes start together, so none looks for another node at the old address.
+/// Returns the node with its IP address replaced by `here` if the stored address no longer belongs
+/// to this machine. This is safe because all nodes start together, so none of them still uses the
+/// old address.
 fn rebind_if_moved(
     mut node: PlannedNode,
     here: IpAddr,
@@ -248,7 +250,7 @@ fn count(
     }
 }
 
-/// Returns a free port below Linux's ephemeral range (32768 and up). So no outgoing connection
+/// Returns a free port below Linux's ephemeral range (32768 and up), so that no outgoing connection
 /// takes the port while its node is down.
 fn pick_port(
     listen: SocketAddr,

@@ -21,26 +21,27 @@ use crate::cli::UpArgs;
 use crate::credentials::Credentials;
 use crate::show;
 
-/// The longest time until a new cluster responds for the first time.
+/// The longest wait for a newly created cluster to become ready.
 const FIRST_READY: Duration = Duration::from_secs(120);
-/// The longest wait for all nodes of a known cluster. After it the cluster continues without the
-/// nodes that are not ready.
+/// The longest wait for all nodes of a cluster that has run before. After this time, the cluster
+/// continues without the nodes that are not ready.
 const ALL_READY: Duration = Duration::from_secs(30);
 /// The time between two checks of the nodes. A check is one loopback request per node.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The number of checks that are skipped while all nodes are ready and no process has exited.
+/// The number of poll intervals that are skipped between readiness checks while all nodes are ready
+/// and no process has exited.
 const QUIET_TURNS: u32 = 9;
 /// The longest wait for a node's readiness response.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(1);
 
-/// The data for the announcement of a cluster.
+/// The data needed to wait for a starting cluster and to report that it is ready.
 #[derive(Debug)]
 pub(crate) struct Announcement<'a> {
     pub(crate) args: &'a UpArgs,
     pub(crate) cluster: &'a ClusterPlan,
     pub(crate) credentials: &'a Credentials,
-    /// Whether the cluster existed before this start. If so, it continues without a node that
-    /// fails.
+    /// Whether the cluster existed before this start. An existing cluster continues even if a node
+    /// does not become ready.
     pub(crate) known: bool,
     /// Whether a person watches the start on a terminal.
     pub(crate) is_watched: bool,
@@ -53,7 +54,7 @@ struct NodeStatuses {
     ready: Vec<bool>,
 }
 
-/// State of the ready file after its first version.
+/// The node statuses that the ready file currently holds, and whether its last update failed.
 #[derive(Debug)]
 struct ReadyFileState {
     seen: NodeStatuses,
@@ -81,13 +82,15 @@ struct ReadyNode<'a> {
 }
 
 impl Announcement<'_> {
-    /// Waits until the cluster is ready, and announces this. Then it keeps the ready file up to
-    /// date. It returns only with an error, and never after the announcement.
+    /// Waits until the cluster is ready, reports that in the ready file and on standard output, and
+    /// then keeps the ready file up to date. It returns only if the start fails, and never once the
+    /// cluster has been reported ready.
     pub(crate) async fn when_ready(&self, pids: &Pids, node_env: &NodeEnv) -> anyhow::Result<()> {
         let seen = self.first_ready(pids, node_env).await?;
         self.write_ready_file(&seen)?;
         if let Err(error) = show(std::io::stdout(), &screen::next_steps(self)) {
-            // Standard output may be a file on a full disk. The cluster continues without the text.
+            // Standard output may be a file on a full disk. That is no reason to stop the cluster,
+            // so only warn.
             warn!(%error, "the cluster is ready, but standard output cannot be written");
         }
         let mut written = ReadyFileState {
@@ -208,8 +211,8 @@ impl Announcement<'_> {
         write_atomic(path, &bytes, 0o600).with_context(|| format!("writing {}", path.display()))
     }
 
-    /// Returns the log file of a cluster in one process on a terminal, else the directory of the
-    /// nodes' logs.
+    /// Returns the path to show for the logs: the single log file if the cluster runs in one
+    /// process on a terminal, and otherwise the directory of the nodes' logs.
     pub(super) fn log_files(&self) -> PathBuf {
         let logs = self.args.data_dir.join(logs::DIR);
         if self.cluster.is_one_process() {
@@ -236,15 +239,16 @@ impl Announcement<'_> {
     }
 }
 
-/// The next step of a start. It depends on the nodes that are ready.
+/// The next action while waiting for a starting cluster. It depends on which nodes are ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum StartupStep {
-    /// All nodes are ready.
+    /// Report the cluster as ready, because all nodes are.
     Announce,
-    /// Enough nodes are ready, and the others are late.
+    /// Continue without the late nodes, because enough others are ready.
     GoOn,
     Wait,
-    /// Too few nodes are ready, and the others are late. They may still recover.
+    /// Keep waiting past the deadline. Too few nodes are ready, but the late ones may still
+    /// recover.
     WaitOn,
     /// The start fails. A new cluster that does not become ready is misconfigured, and its operator
     /// is there to see the error.

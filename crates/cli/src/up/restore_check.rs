@@ -1,5 +1,6 @@
-//! The check of the key before the first start of a restored cluster. The embedded storage binds its
-//! data to the credentials of its first start, so it must not start with the wrong ones.
+//! Checks that the configured key decrypts a restored backup, before the restored cluster first
+//! starts. The check comes first because the embedded storage servers bind their data to the
+//! credentials of their first start, so they must not start with the wrong ones.
 
 use hearth_controller::backup;
 use hearth_node::NodeEnv;

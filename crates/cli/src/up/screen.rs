@@ -11,8 +11,8 @@ use super::ready::Announcement;
 use crate::cli::{AuthMode, DEFAULT_RUNTIMES_DIR, UpArgs};
 use crate::show;
 
-/// Whether a person watches the start. If so, the terminal shows progress, and the log goes to a
-/// file. `--log` asks for the log itself.
+/// Whether a person watches the start on a terminal. If so, the terminal shows progress, and the
+/// log goes to a file. With `--log` this is false, so that the log is shown instead.
 pub(super) fn is_watched(args: &UpArgs) -> bool {
     args.log.is_none() && std::io::stdout().is_terminal() && std::io::stderr().is_terminal()
 }

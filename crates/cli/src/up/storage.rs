@@ -1,6 +1,6 @@
-//! The S3, DynamoDB and Kinesis servers of this machine, for each of these services that the
-//! operator has no other server for. They parse tenants' input with third-party libraries, so they
-//! run in a child process: a crash there leaves the cluster running.
+//! The embedded S3, DynamoDB and Kinesis servers. Each runs unless the operator has configured
+//! another server for its service. They parse tenants' input with third-party libraries, so they
+//! run in a child process, where a crash leaves the cluster running.
 //!
 //! The child reads its configuration as one line from its standard input, and reports its ports as
 //! one line on its standard output. It exits when its input is closed.
@@ -30,11 +30,12 @@ use crate::cli::UpArgs;
 use crate::credentials::{self, Credentials};
 use crate::role;
 
-/// The length of the key that gateways sign with.
+/// The length in bytes of the secret key with which gateways sign their requests to the storage
+/// servers.
 const SECRET_BYTES: usize = 32;
-/// The longest time for opening the databases.
+/// The longest wait for the storage servers to open their databases and start.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
-/// The time for the last requests after SIGINT.
+/// The time that the storage servers get to finish their requests after SIGINT.
 const GRACE: Duration = Duration::from_secs(10);
 
 /// The configuration of the child process. It has secrets, so it is never written to a file.
@@ -54,7 +55,7 @@ pub(super) struct StorageSupervisor {
     tasks: TaskTracker,
 }
 
-/// The settings for restarting the child process.
+/// The settings for starting and restarting the storage child process.
 #[derive(Debug)]
 struct Launcher {
     executable: PathBuf,
@@ -62,9 +63,9 @@ struct Launcher {
     config: ChildConfig,
 }
 
-/// Returns the keys that encrypt and decrypt the secret of encrypted objects. They encrypt the
-/// access keys of users, too. The stored credentials are among them while others come from the
-/// environment.
+/// Returns the keys that protect the storage servers' secret for encrypted objects. The same keys
+/// encrypt IAM users' access keys. The secret from credentials.json is included even if the
+/// environment overrides those credentials.
 fn sealing_keys(args: &UpArgs, options: &hearth_gateway::Options) -> Vec<Secret> {
     let own = [&options.iam.key, &options.secret_access_key];
     let own = own.into_iter().filter(|key| !key.0.is_empty()).cloned();
@@ -74,8 +75,9 @@ fn sealing_keys(args: &UpArgs, options: &hearth_gateway::Options) -> Vec<Secret>
     own.chain(old).chain(stored).collect()
 }
 
-/// Starts the servers that are missing, and writes their endpoints to the options of gateways. The
-/// key of the servers is regenerated at each start.
+/// Starts an embedded server for each storage service that has no configured endpoint, and adds its
+/// endpoint to the gateways' options. The key that gateways sign their requests with is regenerated
+/// at each start.
 pub(super) async fn start(
     args: &mut UpArgs,
     cluster: &ClusterPlan,
@@ -152,7 +154,8 @@ pub(super) async fn start(
 }
 
 impl StorageSupervisor {
-    /// Stops the servers after the gateways, which forward requests to them.
+    /// Stops the storage servers. Call this after the gateways have stopped, because they forward
+    /// requests to these servers.
     pub(super) async fn shutdown(self) {
         self.stop.cancel();
         self.tasks.close();
@@ -161,8 +164,8 @@ impl StorageSupervisor {
 }
 
 impl Launcher {
-    /// Starts the child process, and waits until its servers listen. The next one gets the same
-    /// ports, because the gateways know only these.
+    /// Starts the child process, and waits until its servers listen. A restarted child reuses the
+    /// ports of the first, because the gateways were configured with those.
     async fn launch(&mut self) -> anyhow::Result<Child> {
         let mut child = Command::new(&self.executable)
             .arg("__storage")
@@ -200,7 +203,8 @@ impl Launcher {
             let started = node_env.clock.monotonic_ms();
             match launched {
                 Ok(mut child) => {
-                    // Waiting for a child process closes its input, which would terminate it.
+                    // Take the child's stdin first, because `wait` would close it, and the child
+                    // exits when its stdin closes.
                     let _tie = child.stdin.take();
                     let Some(status) = stop.run_until_cancelled(child.wait()).await else {
                         return end_child(&mut child, GRACE).await;

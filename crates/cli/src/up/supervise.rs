@@ -22,10 +22,9 @@ use crate::credentials::{ACCESS_KEY_VAR, Credentials, DERIVED_KEY_VAR, SECRET_VA
 /// The variable with the number of threads of a node's async runtime. tokio reads it.
 const THREADS_VAR: &str = "TOKIO_WORKER_THREADS";
 
-/// The uptime after which a node that exits is restarted immediately.
+/// A node that has run for at least this long is restarted without backoff when it exits.
 pub(super) const STEADY_MS: u64 = 10_000;
-/// The shortest wait before a restart of a node that does not stay up. The next constant is the
-/// longest wait.
+/// The minimum backoff before restarting a node that keeps exiting. `BACKOFF_MAX` is the maximum.
 pub(super) const BACKOFF_MIN: Duration = Duration::from_millis(50);
 pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
@@ -39,7 +38,8 @@ pub(crate) struct SupervisedNode {
     pub(crate) grace: Duration,
 }
 
-/// The pids of all nodes, by position; 0 while a node is down.
+/// The process ids of all nodes, in the order of the cluster plan. The id is 0 while a node is
+/// down.
 #[derive(Clone, Debug)]
 pub(crate) struct Pids {
     pids: Arc<Mutex<Vec<u32>>>,
@@ -102,8 +102,8 @@ pub(crate) struct Supervisor {
     pub(crate) pids: Pids,
     /// Cancelled before the nodes are stopped. A node that exits after that is not restarted.
     ending: CancellationToken,
-    /// The groups in the order in which they are stopped. Gateways finish their requests while
-    /// there are workers, and workers finish theirs while there are controllers.
+    /// The role groups in shutdown order: gateways, workers, controllers. Gateways need workers to
+    /// finish their requests, and workers need controllers to finish theirs.
     groups: [RoleGroup; 3],
 }
 
@@ -176,8 +176,8 @@ impl NodeRestarter {
             let started = self.node_env.clock.monotonic_ms();
             match self.spawn() {
                 Ok(mut child) => {
-                    // Waiting for a child process closes its input, and that would terminate the
-                    // child process. So the other end is held here.
+                    // Take the child's stdin first, because `wait` would close it, and the child
+                    // exits when its stdin closes.
                     let _tie = child.stdin.take();
                     self.pids.set(self.position, child.id().unwrap_or(0));
                     if self.watch(&mut child).await {
@@ -202,7 +202,7 @@ impl NodeRestarter {
         }
     }
 
-    /// Waits for the node to exit, and returns whether the node stays down.
+    /// Waits for the node's process to exit. Returns `true` if the node must not be restarted.
     async fn watch(&self, child: &mut Child) -> bool {
         tokio::select! {
             status = child.wait() => {
@@ -256,8 +256,8 @@ impl NodeRestarter {
 
 pub(super) async fn end_child(child: &mut Child, grace: Duration) {
     if let Some(pid) = child.id().and_then(|pid| i32::try_from(pid).ok()) {
-        // The child process may have exited in the meantime, and then there is nothing to signal.
-        // The signal is SIGINT, because all other nodes stop as well.
+        // Ignore an error, because the child may already have exited. SIGINT, unlike SIGTERM, tells
+        // a node that all other nodes are stopping too.
         let _ = nix::sys::signal::kill(
             nix::unistd::Pid::from_raw(pid),
             nix::sys::signal::Signal::SIGINT,
@@ -307,7 +307,7 @@ mod tests {
         let supervisor = Supervisor::new(1);
         let addr = SocketAddr::from(([127, 0, 0, 1], 0));
         let keeper = NodeRestarter {
-            // This program exits immediately.
+            // Use `true` as the node's executable, because it exits immediately.
             executable: "true".into(),
             node: SupervisedNode {
                 node: PlannedNode {

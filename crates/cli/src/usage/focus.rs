@@ -33,7 +33,8 @@ fn columns(bill: &Bill, row: &UsageRow, month: &Month) -> Vec<(&'static str, Str
     let parts: Vec<&str> = resource.split([':', '/']).collect();
     let (kind, name) = match parts.as_slice() {
         [_, kind, name, ..] => (*kind, *name),
-        // An ARN such as that of a queue has no type.
+        // Some ARNs, such as those of queues, have no resource type. The service name is used as
+        // the type then.
         [service, name] => (*service, *name),
         _ => ("", resource.as_str()),
     };

@@ -35,10 +35,11 @@ pub struct EventInvokeFields {
 /// ARNs of queues, topics, buses, buckets or functions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Destinations {
-    /// The destination of the record when the function has succeeded.
+    /// The destination that receives the invocation record if the function succeeds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_success: Option<String>,
-    /// The destination of the record when the event finally fails.
+    /// The destination that receives the invocation record if the event has failed for the last
+    /// time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<String>,
 }
@@ -49,8 +50,9 @@ impl Destinations {
         self.on_failure.iter().chain(&self.on_success)
     }
 
-    /// Returns a destination that is a FIFO queue or topic. These reject messages without a group,
-    /// and invocation records have none.
+    /// Returns a destination that is a FIFO queue or topic, if there is one. Such a destination
+    /// cannot work, because it rejects messages without a message group id, and invocation records
+    /// have none.
     pub fn fifo_destination(&self) -> Option<&String> {
         self.iter()
             .find(|arn| matches!(Arn::parts(arn).service, "sqs" | "sns") && arn.ends_with(".fifo"))
@@ -68,8 +70,8 @@ impl EventInvokeConfig {
     }
 }
 
-/// Checks that results may be sent to an ARN. Returns `None` for a kind that accepts none.
-/// Otherwise returns the name of the function, if the ARN is a function ARN.
+/// Checks that an ARN can be a destination for invocation records. Returns `None` if it cannot,
+/// `Some(Some(name))` for a function, and `Some(None)` for a queue, topic, event bus or bucket.
 fn check_destination(arn: &str) -> Option<Option<&str>> {
     let arn = Arn::parse(arn)?;
     match arn.service {
@@ -80,8 +82,8 @@ fn check_destination(arn: &str) -> Option<Option<&str>> {
 }
 
 impl EventInvokeFields {
-    /// Checks for the errors that AWS rejects for every function. `name` is the function's name;
-    /// `exists` returns whether a function with a given name exists.
+    /// Validates the configuration with the rules that AWS applies to every function. `name` is the
+    /// function's name; `exists` returns whether a function with a given name exists.
     pub fn check(&self, name: &str, exists: impl Fn(&str) -> bool) -> Result<()> {
         let Some(destinations) = &self.destinations else {
             return Ok(());

@@ -18,8 +18,8 @@ use crate::ids::{UnixMs, Version};
 use crate::name::{Qualifier, function_arn};
 use crate::policy::{Policy, Statement};
 
-/// The qualifier for a request without one: AWS means `$LATEST`, and the settings are stored under
-/// it.
+/// The default qualifier. AWS treats a request without a qualifier as one for `$LATEST`, so its
+/// settings are stored under this key.
 pub const LATEST: Qualifier = Qualifier::Version(Version::Latest);
 
 /// All settings of one function besides its code and configuration.
@@ -37,7 +37,8 @@ pub struct FunctionSettings {
     /// Whether the function may be part of a loop of functions that invoke each other.
     #[serde(default, skip_serializing_if = "is_false")]
     pub allows_recursion: bool,
-    /// When the runtime is updated. A version without an entry has AWS's `Auto`.
+    /// The runtime update mode of each version. A version without an entry has AWS's default,
+    /// `Auto`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub runtime_management: BTreeMap<Qualifier, RuntimeManagement>,
     /// ARN of the code signing configuration that the function's code has to satisfy.
@@ -60,8 +61,8 @@ pub struct RuntimeManagement {
     pub runtime_version_arn: Option<String>,
 }
 
-/// A change of a function's settings. It is stored in the log in this form: variants and fields
-/// keep their meaning, and are only ever added.
+/// A change of a function's settings. This type is serialized into the Raft log, so variants and
+/// fields may be added, but never removed or given another meaning.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FunctionSettingsChange {
     /// Adds a statement to a policy.
@@ -143,19 +144,19 @@ pub enum FunctionSettingsChange {
     },
 }
 
-/// The data that every change needs.
+/// The values that are needed to apply any settings change: region, new revision and time.
 #[derive(Clone, Copy, Debug)]
 pub struct ChangeContext<'a> {
     /// The region in ARNs.
     pub region: &'a str,
-    /// The next revision of the changed resource.
+    /// The revision id that the changed resource gets.
     pub revision_id: &'a str,
     /// The current time.
     pub at: UnixMs,
 }
 
 impl FunctionSettings {
-    /// Whether the function has no such settings.
+    /// Whether the function has none of these settings, so that all fields have their defaults.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

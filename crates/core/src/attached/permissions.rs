@@ -1,5 +1,5 @@
-//! Resource policies of a function, its versions and aliases. A policy shares the revision of its
-//! version or alias.
+//! Resource policies of a function, its versions and aliases. A policy has no revision id of its
+//! own, and uses that of its version or alias.
 
 use super::{ChangeContext, LATEST, not_found};
 use crate::error::{Error, ErrorCode, Result};

@@ -31,19 +31,19 @@ pub enum InvokeMode {
 /// The CORS configuration. Fields are stored as they were sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cors {
-    /// Whether cookies may be sent.
+    /// Whether browsers may send cookies or other credentials with cross-origin requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<bool>,
-    /// Headers that may be sent.
+    /// The headers that cross-origin requests may have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub headers: Option<Vec<String>>,
-    /// Methods that may be used.
+    /// The HTTP methods that cross-origin requests may use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub methods: Option<Vec<String>>,
-    /// Origins that may call.
+    /// The origins from which browsers may call the function URL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origins: Option<Vec<String>>,
-    /// Headers that scripts may see.
+    /// The response headers that a browser exposes to the calling script.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exposed: Option<Vec<String>>,
     /// How long browsers may cache these rules, in seconds.
@@ -51,14 +51,15 @@ pub struct Cors {
     pub max_age_s: Option<u32>,
 }
 
-/// One URL.
+/// The configuration of one function URL.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UrlConfig {
-    /// The first label of its host name.
+    /// The URL's id, which is the first DNS label of its host name.
     pub id: String,
     /// The required authentication of callers.
     pub auth: UrlAuth,
-    /// The CORS rules as last set. [`UrlConfig::cors`] returns the valid ones.
+    /// The CORS configuration as last set, which may have no fields. [`UrlConfig::cors`] treats
+    /// such an empty one as absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cors: Option<Cors>,
     /// How the function returns its response.
@@ -84,8 +85,8 @@ pub struct UrlFields {
 }
 
 impl UrlConfig {
-    /// Returns the CORS rules, if there are any. An update removes them with a `Cors` that has no
-    /// fields.
+    /// Returns the CORS configuration, if there is one. A configuration without fields counts as
+    /// absent, because that is how an update removes it.
     #[must_use]
     pub fn cors(&self) -> Option<&Cors> {
         self.cors.as_ref().filter(|cors| **cors != Cors::default())
@@ -104,9 +105,9 @@ impl UrlConfig {
     }
 }
 
-/// AWS's 404 for a URL of a missing function or alias.
+/// The message of AWS's 404 error for a URL operation on a function or alias that does not exist.
 pub const NO_FUNCTION: &str = "Function does not exist";
-/// AWS's 404 for a missing URL.
+/// The message of AWS's 404 error for a function URL that does not exist.
 pub const NO_URL: &str = "The resource you requested does not exist.";
 
 impl Function {
@@ -137,7 +138,8 @@ impl Function {
         }
         self.check_url_target(qualifier)?;
         let url = UrlConfig {
-            // The proposer chooses the id, as it chooses the revision.
+            // Derive the URL's id from the revision id, which the proposer of the Raft command
+            // chose, so that all controllers get the same id.
             id: stamp.revision_id.replace('-', ""),
             auth: members.auth.unwrap_or_default(),
             cors: members.cors.clone(),

@@ -10,10 +10,10 @@ use crate::name::{FunctionName, Qualifier, function_arn};
 use crate::store::Key;
 use crate::tenant::TenantId;
 
-/// Service and kind of targets that are functions.
+/// The target type (`service/kind`) of functions in the message log.
 pub const FUNCTIONS: &str = "lambda/function";
 
-/// A function that has events.
+/// The account and name of a function that receives asynchronous invocations.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FunctionKey {
     /// The owner.
@@ -23,7 +23,7 @@ pub struct FunctionKey {
 }
 
 impl FunctionKey {
-    /// The function as a target of messages.
+    /// Returns the message log target that holds this function's events.
     pub fn target(&self) -> Target {
         Target {
             account: self.account.clone(),
@@ -41,10 +41,11 @@ pub struct EventDetails {
     /// The tenant, if and only if the function isolates tenants.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<TenantId>,
-    /// X-Amzn-Trace-Id of the request that brought the event; may be empty.
+    /// The `X-Amzn-Trace-Id` header of the request that submitted the event. It may be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub trace_id: String,
-    /// The caller, or the resource for which a service called, such as a rule or a topic.
+    /// The sender of the event: the caller, or the resource on whose behalf a service invoked the
+    /// function, such as a rule or a topic.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub source: String,
 }
@@ -59,7 +60,7 @@ pub struct Event {
     /// Details of the invocation besides its payload.
     #[serde(flatten)]
     pub details: EventDetails,
-    /// Time of the 202.
+    /// The time when the event was accepted with HTTP status 202.
     pub accepted: UnixMs,
     /// Attempts so far.
     pub progress: AttemptProgress,
@@ -95,8 +96,8 @@ fn unreadable(error: &dyn std::fmt::Display) -> Error {
 }
 
 impl Event {
-    /// Returns the ARN of the request, as records have it. Recorded from AWS, with `$LATEST` where
-    /// no qualifier was given.
+    /// Returns the qualified function ARN for invocation records. If the request had no qualifier,
+    /// the ARN ends with `$LATEST`, as in records captured from AWS.
     pub fn arn(&self, region: &str) -> String {
         let arn = function_arn(region, &self.function.account, &self.function.function);
         let qualifier = self.details.qualifier.as_ref().unwrap_or(&LATEST);

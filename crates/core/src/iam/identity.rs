@@ -1,6 +1,6 @@
-//! The claims in the identity token of a function. They are those of OpenID Connect Core, section
-//! 2, and those that AWS puts into the tokens of its own STS. Some flat claims are for the many
-//! services that cannot match nested ones. The nodes sign the tokens. Source:
+//! The claims in a function's identity token. They are the claims of OpenID Connect Core, section
+//! 2, and those that AWS STS puts into its own tokens. Some claims are at the top level because
+//! many services cannot match nested claims. Hearth's nodes sign the tokens. Source:
 //! <https://docs.aws.amazon.com/IAM/latest/UserGuide/id_roles_providers_outbound_token_claims.html>
 
 use serde::Serialize;
@@ -9,13 +9,13 @@ use super::IamEntity;
 use crate::ids::{AccountId, UnixMs};
 use crate::name::{FunctionName, function_arn};
 
-/// The default audience of a token. Pods use the same one with AWS.
+/// The default audience of a token. Kubernetes pods use the same audience to authenticate with AWS.
 pub const DEFAULT_AUDIENCE: &str = "sts.amazonaws.com";
 
 /// The parameters of a token that all functions of a cluster share.
 #[derive(Clone, Copy, Debug)]
 pub struct TokenParameters<'a> {
-    /// The cluster's URL, where external services find its keys.
+    /// The cluster's issuer URL, where external services find the keys that verify its tokens.
     pub issuer: &'a str,
     /// The audiences of the token.
     pub audiences: &'a [String],
@@ -58,8 +58,8 @@ struct AwsClaims {
 }
 
 impl Claims {
-    /// Returns the claims of a function that runs with a role of its account. Each `id` is used
-    /// once.
+    /// Returns the claims of a token for a function and its execution role. `id` identifies the
+    /// token and must not be reused.
     pub fn for_function(
         parameters: TokenParameters<'_>,
         account: &AccountId,
@@ -108,7 +108,8 @@ pub fn issuer_error(issuer: &str) -> Option<&'static str> {
     if !rest.chars().all(is_plain) {
         return Some("must be an address without query, fragment and spaces");
     }
-    // Some services compare the issuer with a trailing slash, and some without.
+    // Reject a trailing slash, because some services keep it when they compare issuers and others
+    // remove it.
     rest.ends_with('/').then_some("must not end with a slash")
 }
 

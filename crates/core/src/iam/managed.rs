@@ -1,5 +1,6 @@
-//! AWS managed policies that function roles use. The documents are AWS's own, as far as they are
-//! relevant here. AWS's names are retained for services that a function calls outside Hearth.
+//! The AWS managed policies that execution roles commonly use. The documents are copies of AWS's,
+//! reduced to the parts that are relevant here. Names of AWS services that Hearth lacks are kept,
+//! because a function may call those services outside Hearth.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,8 @@ pub fn aws_policy(arn: &str) -> Option<IamEntity> {
         document: document.to_owned(),
         created: CREATED,
     };
-    // FNV-1a produces an id that is the same everywhere. No two of the ids collide.
+    // Derive the policy id from an FNV-1a hash of the ARN, so that it is the same on every node. No
+    // two of the built-in policies have the same hash.
     let hash = arn.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     });
@@ -56,7 +58,7 @@ pub fn aws_policies() -> impl Iterator<Item = (String, IamEntity)> {
     })
 }
 
-/// The policies: path and name, then the document.
+/// The AWS managed policies, as pairs of the policy's path and name, and its JSON document.
 const MANAGED: [(&str, &str); 36] = [
     (
         "AWSCloudFormationFullAccess",
@@ -227,7 +229,8 @@ mod tests {
         assert_eq!(aws_managed("arn:aws:iam::aws:policy/Nothing"), None);
     }
 
-    /// No function can be created without a role, and `aws logs tail` filters events.
+    /// The Lambda policies need both permissions, because creating a function requires passing a
+    /// role, and `aws logs tail` requires filtering log events.
     #[test]
     fn policies_about_functions_let_roles_be_given_and_logs_be_read() {
         let may = |name: &str, action: &str, resource: &str| {

@@ -1,7 +1,7 @@
-//! The entities of IAM in an account: roles, users, groups and policies. This module has their
-//! data. `names` has their ARNs and ids, and `managed` the AWS managed policies. `identity` has the
-//! claims about a function's role for external services. `session` has the attributes of a role's
-//! session. Policy evaluation is in `policy`.
+//! The data types of an account's IAM entities: roles, users, groups and policies. `names` has
+//! their ARNs and ids, `managed` has the AWS managed policies, `identity` has the claims of
+//! functions' identity tokens, and `session` has the attributes of role sessions. Policy evaluation
+//! is in `policy`.
 
 mod identity;
 mod managed;
@@ -19,11 +19,11 @@ pub use session::{SessionAttributes, SessionTag};
 use crate::ids::{AccountId, UnixMs};
 use crate::store::DocumentType;
 
-/// The service that the role of a function must trust.
+/// The service principal that the trust policy of a function's execution role must allow.
 pub const LAMBDA_SERVICE: &str = "lambda.amazonaws.com";
 
-/// The kind and name of an entity. "Names are not distinguished by case": entities are stored by
-/// [`IamKey::document`].
+/// The kind and name of an IAM entity. "Names are not distinguished by case", so entities are
+/// stored under the lower-case name from [`IamKey::document`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum IamKey {
     /// A role.
@@ -44,7 +44,7 @@ impl IamKey {
         }
     }
 
-    /// Returns the name of the entity's document: `role/name`, in lower case.
+    /// Returns the entity's name in the document store: `role/name`, in lower case.
     pub fn document(&self) -> String {
         format!("{}/{}", self.kind(), self.name().to_lowercase())
     }
@@ -144,7 +144,7 @@ pub struct PolicyVersion {
 /// An access key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessKey {
-    /// Secret of the key, encrypted by gateways: controllers cannot read it.
+    /// The secret access key. Gateways encrypt it, so controllers cannot read it.
     pub sealed: String,
     /// Time of creation.
     pub created: UnixMs,

@@ -33,9 +33,9 @@ pub fn id_prefix(key: &IamKey) -> &'static str {
     }
 }
 
-/// Returns the policy of this account that an ARN names. `None`: the policy belongs to another
-/// account or to AWS, or the text is not a policy ARN. The caller compares the path with the
-/// policy's own.
+/// Parses the ARN of one of this account's policies. Returns `None` if the policy belongs to
+/// another account or to AWS, or if the text is not a policy ARN. The path in the ARN is not
+/// checked, so the caller must compare it with the stored policy's path.
 pub fn policy_key_from_arn(account: &AccountId, arn: &str) -> Option<IamKey> {
     let rest = arn.strip_prefix("arn:aws:iam::")?;
     let rest = rest.strip_prefix(account.as_str())?;
@@ -44,8 +44,8 @@ pub fn policy_key_from_arn(account: &AccountId, arn: &str) -> Option<IamKey> {
     Some(IamKey::Policy(name.to_owned()))
 }
 
-/// Returns the account and the role that an ARN names. The caller compares the path with the role's
-/// own.
+/// Parses a role ARN into its account and role. The path in the ARN is not checked, so the caller
+/// must compare it with the stored role's path.
 pub fn role_key_from_arn(arn: &str) -> Option<(AccountId, IamKey)> {
     let rest = arn.strip_prefix("arn:aws:iam::")?;
     let (account, path) = rest.split_once(":role/")?;

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, ErrorCode, Result};
 
-/// The maximum size of a session's tags, in bytes. The limit is Hearth's own: the session's token
-/// is a header of each of its requests.
+/// The maximum size of a session's tags, in bytes. This limit is Hearth's own. It exists because
+/// the tags are part of the session token, which is sent as a header of every request.
 const TAGS_MAX_BYTES: usize = 8 * 1_024;
 
 /// A tag of a session.
@@ -17,7 +17,8 @@ const TAGS_MAX_BYTES: usize = 8 * 1_024;
 pub struct SessionTag {
     /// Value of the tag.
     pub value: String,
-    /// Whether sessions of roles that this session assumes get the tag too.
+    /// Whether the tag is transitive: sessions that this session creates by assuming another role
+    /// inherit it.
     pub is_transitive: bool,
 }
 
@@ -37,8 +38,8 @@ fn invalid(text: &str) -> Error {
 }
 
 impl SessionAttributes {
-    /// Returns the attributes of a request: tags, the keys of transitive tags, and the source
-    /// identity.
+    /// Builds the session attributes that a request asks for, from its tags, the keys of its
+    /// transitive tags, and its source identity.
     pub fn asked(
         tags: impl IntoIterator<Item = (String, String)>,
         transitive: &[String],
@@ -69,8 +70,9 @@ impl SessionAttributes {
         Ok(request)
     }
 
-    /// Returns the attributes of a session chained from this one. It inherits the transitive tags
-    /// and the source identity, and the request can change neither.
+    /// Returns the attributes of a new session that this session creates by role chaining. The new
+    /// session inherits the transitive tags and the source identity, and `request` can change
+    /// neither.
     pub fn for_chained_session(&self, request: Self) -> Result<Self> {
         let retained = self.tags.iter().filter(|(_, tag)| tag.is_transitive);
         let mut next = request;

@@ -1,6 +1,6 @@
-//! Manifests and configuration files of images, as registries send them (OCI image specification
-//! 1.1, Docker's schema 2). The module chooses the right manifest of an index, and checks the rules
-//! that must hold before anything is fetched.
+//! Manifests and configuration files of container images, as registries send them (OCI image
+//! specification 1.1, Docker's schema 2). This module picks the manifest for a platform from an
+//! image index, and validates an image before its layers are fetched.
 
 use serde::{Deserialize, Serialize};
 
@@ -35,15 +35,15 @@ const PLAIN: [&str; 2] = [
 /// Reasons for rejecting a manifest or configuration file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ManifestError {
-    /// The document is not valid for its kind.
+    /// The manifest or configuration file cannot be parsed or is invalid.
     #[error("{what} cannot be read: {reason}")]
     Unreadable {
         /// The kind of document: `the manifest` or `the configuration`.
         what: &'static str,
-        /// The problem.
+        /// A description of what is wrong with the document.
         reason: String,
     },
-    /// The kind of manifest, configuration or layer is not understood.
+    /// The media type of a manifest, configuration or layer is not supported.
     #[error("its media type {0} is not supported")]
     MediaType(String),
     /// An index has no image for the platform of functions, or the image is for another platform.
@@ -57,7 +57,8 @@ pub enum ManifestError {
     /// The image has too many layers.
     #[error("it has {0} layers, more than {IMAGE_LAYERS_MAX}")]
     TooManyLayers(usize),
-    /// The stored image is too large; unpacked it would be larger still.
+    /// The image is over the size limit even as stored in the registry, so it would be over the
+    /// limit when unpacked too.
     #[error("its layers have {0} bytes, more than {IMAGE_MAX_BYTES}")]
     TooLarge(u64),
 }
@@ -92,13 +93,13 @@ pub struct Manifest {
 /// The document that a registry returns for a reference.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ManifestDocument {
-    /// Images for several platforms.
+    /// An image index, which lists one manifest for each platform.
     Index(Index),
     /// One image.
     Image(Manifest),
 }
 
-/// Images for several platforms.
+/// An OCI image index, which lists one manifest for each platform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Index(Vec<WireDescriptor>);
 
@@ -186,8 +187,8 @@ fn unreadable(what: &'static str, reason: impl Into<String>) -> ManifestError {
     ManifestError::Unreadable { what, reason }
 }
 
-/// Parses a registry's response for a reference. The `Content-Type` is ignored, since no digest
-/// covers it.
+/// Parses a registry's response to a manifest request. The `Content-Type` header is ignored,
+/// because no digest protects it.
 pub fn read(bytes: &[u8]) -> Result<ManifestDocument, ManifestError> {
     let wire: WireDocument =
         crate::json::from_slice(bytes).map_err(|error| unreadable(MANIFEST, error.to_string()))?;
@@ -256,8 +257,8 @@ fn digest(what: &'static str, text: &str) -> Result<Digest, ManifestError> {
 }
 
 impl Index {
-    /// Returns the manifest for Linux on an architecture (`amd64`): the first one. Attestations
-    /// have the platform `unknown`.
+    /// Returns the first manifest for Linux on an architecture, such as `amd64`. Attestation
+    /// manifests are never chosen, because their platform is `unknown`.
     pub fn choose(&self, architecture: &str) -> Result<Descriptor, ManifestError> {
         let platform = |one: &WireDescriptor| one.platform.clone().unwrap_or_default();
         let is_wanted = |one: &&WireDescriptor| {
@@ -293,7 +294,8 @@ fn format_platforms(mut platforms: Vec<String>) -> String {
     platforms.join(", ")
 }
 
-/// Reads the configuration file of an image with that manifest, for Linux on an architecture.
+/// Parses an image's configuration file, and checks that it fits the image's manifest and is for
+/// Linux on the given architecture.
 pub fn read_file(
     bytes: &[u8],
     manifest: &Manifest,
@@ -327,7 +329,8 @@ pub fn read_file(
     })
 }
 
-/// Returns the name that images have for an architecture of the Lambda API, or of the kernel.
+/// Converts an architecture name of the Lambda API or of the kernel to the name that container
+/// images use.
 pub fn architecture(name: &str) -> &str {
     match name {
         "x86_64" => "amd64",

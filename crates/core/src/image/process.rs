@@ -1,5 +1,5 @@
-//! The process of a function that uses an image. The function's settings replace those of the
-//! image.
+//! Determines the process to start for a container image function. The function's `ImageConfig`
+//! overrides the image's own settings.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +25,7 @@ pub struct ImageOverrides {
     pub working_directory: Option<String>,
 }
 
-/// A program to be started.
+/// The command line and working directory of the process that a container image function starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Process {
     /// Program and arguments; never empty. The program may be a bare name.
@@ -51,8 +51,9 @@ impl ImageOverrides {
             && self.working_directory.as_ref().is_none_or(String::is_empty)
     }
 
-    /// Returns the process of an image: entry point, then command. Each is the function's own if it
-    /// has one. Returns `None` if neither the function nor the image has any.
+    /// Returns the process to start: the entry point followed by the command. Each of the two comes
+    /// from the function's overrides if set there, and otherwise from the image. Returns `None` if
+    /// there is neither an entry point nor a command.
     pub fn resolve_process(&self, image: &ImageConfigFile) -> Option<Process> {
         let pick = |own: &Option<Vec<String>>, image: &Vec<String>| match own {
             Some(own) if !own.is_empty() => own.clone(),

@@ -14,7 +14,7 @@ const REFERENCE_MAX_BYTES: usize = 1_024;
 const REPOSITORY_MAX_BYTES: usize = 255;
 /// Longest tag, bytes. Source: the OCI distribution specification.
 const TAG_MAX_BYTES: usize = 128;
-/// The tag of a reference without tag and digest.
+/// The tag that is used if a reference has neither a tag nor a digest.
 const DEFAULT_TAG: &str = "latest";
 /// The host that serves Docker Hub's images; `docker.io` has web pages only.
 const DOCKER_HUB: &str = "registry-1.docker.io";
@@ -71,8 +71,8 @@ impl Reference {
         }
     }
 
-    /// Returns the same image under its registry's own names. Docker Hub keeps its official images
-    /// in `library/`.
+    /// Returns the reference with the registry's canonical host and repository name. For Docker
+    /// Hub's official images, this adds the `library/` prefix.
     pub fn canonical(&self) -> Self {
         let host = registry_of(&self.host);
         let mut located = self.clone();
@@ -84,7 +84,8 @@ impl Reference {
     }
 }
 
-/// Returns the registry of a host. Docker Hub has three names.
+/// Returns the canonical registry host for a host name. It differs only for Docker Hub, which has
+/// three host names.
 pub fn registry_of(host: &str) -> &str {
     match host {
         "docker.io" | "index.docker.io" => DOCKER_HUB,
@@ -140,13 +141,13 @@ impl FromStr for Reference {
     }
 }
 
-/// Reads a digest: `sha256:` and the digits.
+/// Parses a digest of the form `sha256:` followed by hexadecimal digits.
 pub(super) fn parse_digest(text: &str) -> Option<Digest> {
     text.strip_prefix("sha256:")?.parse().ok()
 }
 
-/// Whether the text is a host, with or without a port, that cannot be the first part of a
-/// repository.
+/// Whether the text is a registry host. It must have a dot or a port, or be `localhost`, because
+/// otherwise it could be the first part of a repository path.
 pub fn is_host(text: &str) -> bool {
     let (name, port) = match text.split_once(':') {
         Some((name, port)) => (name, Some(port)),
@@ -164,8 +165,8 @@ pub fn is_host(text: &str) -> bool {
     name.split('.').all(is_label) && is_port && is_explicit
 }
 
-/// Whether the text is lower-case words with one `.`, one or two `_`, or any number of `-` between
-/// them.
+/// Whether the text is a valid component of a repository path: lower-case words separated by one
+/// `.`, one or two `_`, or any number of `-`.
 fn is_component(text: &str) -> bool {
     let is_word = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let ends = text.bytes().next().is_some_and(is_word) && text.bytes().last().is_some_and(is_word);

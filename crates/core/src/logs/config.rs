@@ -12,7 +12,7 @@ pub enum LogFormat {
     /// Lines of plain text.
     #[default]
     Text,
-    /// JSON records. The level decides which records of the platform are in the log.
+    /// JSON records. The system log level decides which of the platform's own records are logged.
     #[serde(rename = "JSON")]
     Json,
 }
@@ -33,12 +33,13 @@ impl LogFormat {
 pub struct LoggingConfig {
     /// The format: text or JSON.
     pub format: LogFormat,
-    /// The lowest level of the function's own lines (`ApplicationLogLevel`). The runtime's client
-    /// drops lower ones, and the platform does so for printed lines. With JSON only.
+    /// The minimum level of the function's own log lines (`ApplicationLogLevel`). The runtime's
+    /// client drops log records below this level, and the platform drops printed lines below it. It
+    /// applies only to the JSON format.
     pub application_level: Option<ApplicationLevel>,
     /// The lowest level of the platform's records (`SystemLogLevel`). With JSON only.
     pub system_level: SystemLevel,
-    /// The group, if the function does not use its own.
+    /// The name of a custom log group. `None` means the function's default group.
     pub group: Option<String>,
 }
 

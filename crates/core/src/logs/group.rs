@@ -13,17 +13,18 @@ use crate::error::{Error, ErrorCode, Result};
 use crate::ids::UnixMs;
 use crate::store::DocumentType;
 
-/// The maximum number of stored groups in an account, deleted ones included. AWS has 1,000,000. The
-/// limit is ours, since every controller keeps all groups in memory.
+/// The maximum number of stored log groups in an account, deleted ones included. AWS allows
+/// 1,000,000. Hearth's limit is lower because every controller keeps all groups in memory.
 pub const GROUPS_MAX: u32 = 10_000;
-/// The time after which the record of a group's deletion is dropped. A worker that was offline for
-/// longer shows its old events again.
+/// How long the tombstone of a deleted log group is kept. If a worker was offline for longer, it
+/// misses the deletion and shows the group's old events again.
 const DELETED_RETENTION_MS: u64 = 30 * DAY_MS;
-/// The maximum number of deleted streams of a group that may have old events on workers. The limit
-/// is ours.
+/// The maximum number of deleted streams that a log group remembers because workers may still hold
+/// their old events. This limit is Hearth's own.
 const DELETED_STREAMS_MAX: usize = 1_000;
 
-/// A group that was created, changed or deleted.
+/// The stored metadata of a log group. It exists only for groups that were explicitly created,
+/// changed or deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogGroup {
     /// The group's name.
@@ -41,7 +42,8 @@ pub struct LogGroup {
     /// The time of the last deletion. Events from before that time are deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deleted: Option<UnixMs>,
-    /// The times at which streams with events were deleted. Their events from before are deleted.
+    /// The deletion time of each deleted stream that had events. A stream's events from before that
+    /// time count as deleted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub deleted_streams: BTreeMap<StreamName, UnixMs>,
 }
@@ -81,7 +83,7 @@ pub enum LogGroupChange {
     Delete,
 }
 
-/// The rule for a worker that has events of a group.
+/// The settings from which a worker decides which of a log group's stored events to delete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogGroupRule {
     /// The group's name.
@@ -101,8 +103,8 @@ fn not_found_error() -> Error {
 }
 
 impl LogGroup {
-    /// Returns the group after a change. `known` is the stored group before the change.
-    /// `has_events` says whether a group that is not stored has events.
+    /// Returns the log group after a change. `known` is the stored group before the change. If the
+    /// group is not stored, `has_events` says whether it exists implicitly because it has events.
     ///
     /// # Errors
     /// AWS's errors: the group exists already, the group does not exist, or the name is reserved.
@@ -170,13 +172,14 @@ impl LogGroup {
         Ok(group)
     }
 
-    /// Whether the controllers can drop the group's record.
+    /// Whether this is the tombstone of a deleted group and is old enough for the controllers to
+    /// drop.
     pub fn is_expired_tombstone(&self, now: UnixMs) -> bool {
         let is_old = |at: UnixMs| now.0.saturating_sub(at.0) > DELETED_RETENTION_MS;
         self.created.is_none() && self.deleted.is_none_or(is_old)
     }
 
-    /// Returns the rule for the workers.
+    /// Returns the retention and deletion settings that workers apply to the group's events.
     pub fn rule(&self) -> LogGroupRule {
         LogGroupRule {
             name: self.name.clone(),
@@ -258,7 +261,8 @@ mod tests {
             (again.created, again.deleted),
             (Some(UnixMs(11)), Some(UnixMs(9)))
         );
-        // Events that arrived since then recreate the group implicitly.
+        // Events that arrive after a deletion recreate the group implicitly, so it can be deleted
+        // again.
         let back = change(Some(&deleted), &LogGroupChange::Delete, true, 8).unwrap();
         assert_eq!(back.deleted, Some(UnixMs(9)));
     }

@@ -69,7 +69,7 @@ impl ApplicationLevel {
         }
     }
 
-    /// Whether a line is in a log with this level: "your function code must output log events as
+    /// Whether a log line passes this minimum level: "your function code must output log events as
     /// JSON formatted objects to stdout or stderr [..] containing a key value pair with the key
     /// "level" [..] If the "level" value field is invalid or missing, Lambda will assign the log
     /// output the level INFO"

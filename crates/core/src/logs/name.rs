@@ -16,9 +16,9 @@ use crate::name::FunctionName;
 /// characters long."
 pub const NAME_MAX: usize = 512;
 
-/// `LogGroupName` of the service model.
+/// The pattern of `LogGroupName` in the CloudWatch Logs API model.
 const GROUP_PATTERN: &str = r"[\.\-_/#A-Za-z0-9]+";
-/// `LogStreamName` of the service model.
+/// The pattern of `LogStreamName` in the CloudWatch Logs API model.
 const STREAM_PATTERN: &str = "[^:*]*";
 /// The name prefix of a function's default group.
 const FUNCTION_GROUP: &str = "/aws/lambda/";
@@ -62,7 +62,8 @@ impl GroupName {
     /// Returns the group of a function unless its `LoggingConfig` names another: "By default,
     /// Lambda functions send logs to a default log group named `/aws/lambda/<function name>`."
     pub fn for_function(name: &FunctionName) -> Self {
-        // A function's name has at most 64 characters, and all of them are valid in a group's name.
+        // No validation is needed, because a function's name has at most 64 characters and all of
+        // them are valid in a group's name.
         Self(format!("{FUNCTION_GROUP}{name}").into())
     }
 
@@ -167,7 +168,7 @@ impl SandboxStreamInfo<'_> {
     }
 }
 
-/// Returns the year, month and day of a time. A time without a date gives 1970-01-01.
+/// Returns the year, month and day of a timestamp, or 1970-01-01 if the timestamp is out of range.
 fn calendar_date(at: UnixMs) -> (i32, u8, u8) {
     let seconds = i64::try_from(at.0 / 1_000).unwrap_or(i64::MAX);
     let day = OffsetDateTime::from_unix_timestamp(seconds)

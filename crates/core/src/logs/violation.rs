@@ -56,7 +56,8 @@ impl ConstraintViolation {
         if value.is_empty() {
             return Err(Self::too_short(member, value, 1));
         }
-        // A text of this many bytes has at least a quarter as many characters.
+        // A UTF-8 character has at most four bytes, so the first test rejects a very long text
+        // without counting its characters.
         if value.len() / 4 > max || value.chars().count() > max {
             return Err(Self::too_long(member, value, max));
         }

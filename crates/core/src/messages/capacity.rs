@@ -7,11 +7,12 @@ use serde::{Deserialize, Serialize};
 use super::command::AppendRejection;
 use crate::limits::{MESSAGE_LOG_BYTES_DEFAULT, MESSAGES_PER_TARGET_DEFAULT};
 
-/// Each target kind in an account is guaranteed the log's bytes divided by this number, unless the
-/// log is full. By default that is 2 MiB, more than the largest message.
+/// The divisor that gives the share of the log's bytes that is guaranteed to each target kind of an
+/// account, unless the log is full. With the default log size the share is 2 MiB, which is more
+/// than the largest message.
 const GUARANTEED_DIVISOR: u64 = 128;
 
-/// Limits of the log, all groups together.
+/// The limits of the message log, across all its Raft groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The maximum number of queued or leased messages per target.
@@ -29,12 +30,12 @@ impl Default for Limits {
     }
 }
 
-/// The byte usage of groups.
+/// The bytes that messages occupy in one or more Raft groups of the message log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogUsage {
     /// Bytes of all messages.
     pub bytes: u64,
-    /// Bytes of one account's open messages.
+    /// Bytes of one account's open (queued or leased) messages.
     pub of_account: u64,
     /// Bytes of the account's open messages for one target kind.
     pub of_kind: u64,
@@ -58,8 +59,8 @@ impl Add for LogUsage {
     }
 }
 
-/// One group's capacity for a message. The proposer computes it, as only a controller knows all
-/// groups.
+/// The limits that one Raft group applies when it appends a message. The proposing controller
+/// computes them, because a group does not know the usage of the other groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupCapacity {
     /// The maximum number of queued or leased messages for the target, including the new one.
@@ -69,13 +70,13 @@ pub struct GroupCapacity {
 }
 
 impl Limits {
-    /// Returns the capacity for a message of the given size in a group that uses `here`, while the
-    /// other groups use `elsewhere`.
+    /// Returns the limits for appending a message of `bytes` bytes to a Raft group. `here` is that
+    /// group's usage, and `elsewhere` that of the other groups.
     ///
-    /// An account's open messages may use at most three times the free bytes. So there is room for
-    /// other accounts, however slow its consumers are (dynamic thresholds of shared buffers:
-    /// Choudhury and Hahne, 1998). A target kind with few bytes is exempt, so a flood of event
-    /// invocations does not stop the account's schedules, alarms and queues.
+    /// An account's open messages may use at most three times the log's free bytes, so that other
+    /// accounts have room however slow its consumers are (dynamic thresholds of shared buffers:
+    /// Choudhury and Hahne, 1998). A target kind that uses few bytes is exempt from this limit, so
+    /// that a flood of event invocations does not stop the account's schedules, alarms and queues.
     pub fn room(
         &self,
         here: LogUsage,
@@ -98,11 +99,12 @@ impl Limits {
         })
     }
 
-    /// Checks that queues leave room for everything else when one receives a message of the given
-    /// size.
+    /// Checks that a queue may accept a message of `bytes` bytes and still leave room in the log
+    /// for other messages.
     ///
-    /// All queues of an account may use at most the free bytes: half of the log, if nothing else is
-    /// there. One queue may use half of the free bytes, so that the others have room.
+    /// All queues of an account together may use at most as many bytes as are free, which is half
+    /// of the log if it holds nothing else. A single queue may use half as many as are free, so
+    /// that the other queues have room.
     pub fn check_queue(&self, held: LogUsage, bytes: u64) -> Result<(), AppendRejection> {
         let free = self.bytes.saturating_sub(held.bytes);
         for (taken, max) in [(held.of_queue, free / 2), (held.of_queues, free)] {
@@ -118,8 +120,8 @@ impl Limits {
 mod tests {
     use super::*;
 
-    /// Fills two groups in order until a message of an account is rejected. Returns the number of
-    /// messages accepted.
+    /// Appends one account's messages to two Raft groups alternately until one is rejected. Returns
+    /// the number of messages accepted.
     fn fill(groups: &mut [LogUsage; 2]) -> u64 {
         let limits = Limits {
             bytes: 4_000,

@@ -1,4 +1,5 @@
-//! The commands in a group's log, and their replies. The proposer sets all timestamps.
+//! The commands that a Raft group of the message log replicates, and their replies. The node that
+//! proposes a command sets all its timestamps.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,22 +10,23 @@ use crate::error::{Error, ErrorCode};
 use crate::ids::{NodeId, UnixMs};
 use crate::store::JsonBody;
 
-/// A command. It is stored in the log in this form: variants and fields keep their meaning, and are
-/// only ever added.
+/// A command of the message log. This type is serialized into the Raft log, so variants and fields
+/// may be added, but never removed or given another meaning.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Stores a message. Appending the same message again changes nothing.
     Append {
         /// The message.
         message: NewMessage,
-        /// The capacity that the log has for it.
+        /// The limits that the Raft group checks before it stores the message.
         room: GroupCapacity,
         /// The current time.
         now: UnixMs,
     },
-    /// Applies a step to each message independently.
+    /// Applies a batch of steps to messages. Each step succeeds or fails independently of the
+    /// others.
     Change {
-        /// The steps, in this order.
+        /// The steps, which are applied in order.
         changes: Vec<MessageChange>,
         /// The current time.
         now: UnixMs,
@@ -34,7 +36,7 @@ pub enum Command {
 /// A message as its sender submits it to the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewMessage {
-    /// The sender's id, 1 to [`crate::limits::MESSAGE_ID_MAX_BYTES`] bytes.
+    /// The message id that the sender chose, 1 to [`crate::limits::MESSAGE_ID_MAX_BYTES`] bytes.
     pub id: String,
     /// The receiver.
     pub target: Target,
@@ -59,25 +61,26 @@ impl NewMessage {
 /// One lease of one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LeaseId {
-    /// The message's number.
+    /// The message's number: the index of the Raft log record that appended it.
     pub number: u64,
-    /// The lease's epoch.
+    /// The lease's epoch: the index of the Raft log record that created the lease.
     pub epoch: u64,
 }
 
-/// A step of one message.
+/// A state transition to apply to one message, with the lease that authorizes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MessageChange {
-    /// The message with its newest lease. A step under an earlier lease changes nothing.
+    /// The message and the lease under which the step is applied. The step has no effect unless
+    /// this is the message's newest lease.
     pub lease: LeaseId,
-    /// The step.
+    /// The state transition to apply.
     pub step: MessageStep,
 }
 
-/// The next step of a message.
+/// A transition from one phase of a message to the next.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MessageStep {
-    /// Gives a due message to a consumer, and counts an attempt.
+    /// Leases a due message to a consumer, and counts an attempt.
     Lease {
         /// The consumer.
         holder: NodeId,
@@ -93,7 +96,7 @@ pub enum MessageStep {
     Return {
         /// Time from which it can be leased.
         due: UnixMs,
-        /// Whether the attempt counts.
+        /// Whether this attempt is added to the message's attempt count.
         counts: bool,
         /// The outcome of the attempt, for operators. `None`: there was no attempt.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -105,46 +108,47 @@ pub enum MessageStep {
         end: MessageOutcome,
         /// Whether the message failed, and is retained for a redrive.
         failed: bool,
-        /// Whether the attempt counts.
+        /// Whether this attempt is added to the message's attempt count.
         counts: bool,
     },
-    /// Queues a failed message again, with new attempts and a new age.
+    /// Queues a failed message again, and resets its attempt count and its age.
     Redrive,
     /// Removes a settled message.
     Forget,
-    /// Removes a message in any phase. An earlier lease may do so if it need not be unexpired and
-    /// no consumer holds the message. The deduplication id is retained until it expires.
+    /// Deletes a message in any phase. If `in_time` is false, even the holder of an earlier lease
+    /// may delete it, provided that no consumer holds it now. The message's deduplication id is
+    /// retained until it expires.
     Delete {
-        /// Whether the lease must still be valid.
+        /// Whether the deletion is rejected if the lease has expired.
         in_time: bool,
     },
 }
 
-/// The reply to a command.
+/// The result of applying a message log command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// To `Append`: the message is stored.
+    /// The reply to `Append` if the message is stored.
     Kept,
-    /// To `MessageChange`: whether each step was applied, in order.
+    /// The reply to `Change`: whether each step was applied, in order.
     Changed(Vec<bool>),
-    /// To `Append`: the log has a message with the same deduplication id.
+    /// The reply to `Append` if the log already has a message with the same deduplication id.
     Duplicate {
-        /// The sender's id of that message.
+        /// The id that the sender gave the existing message.
         id: String,
-        /// Its number.
+        /// The number of the existing message.
         number: u64,
     },
-    /// To `Append`: the log rejected the message.
+    /// The reply to `Append` if the log rejected the message.
     Refused(AppendRejection),
 }
 
 /// Why a message is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AppendRejection {
-    /// Too many messages of the target wait or are leased.
+    /// The target has too many queued or leased messages.
     #[error("{limit} messages wait for the target already")]
     TargetFull {
-        /// The limit.
+        /// The maximum number of queued or leased messages per target.
         limit: u32,
     },
     /// The log is full.
@@ -160,10 +164,10 @@ pub enum AppendRejection {
     /// limit.
     #[error("messages of queues take {taken} bytes already")]
     QueueFull {
-        /// Bytes of these messages, and of the retained deduplication ids.
+        /// The bytes that those messages and the retained deduplication ids occupy.
         taken: u64,
     },
-    /// Another message has the id.
+    /// A different message already has the same id.
     #[error("another message has the id {id}")]
     IdTaken {
         /// The id.
@@ -172,13 +176,13 @@ pub enum AppendRejection {
     /// The id is empty or too long.
     #[error("a message id has 1 to {limit} bytes")]
     IdInvalid {
-        /// The limit, bytes.
+        /// The maximum length of an id, in bytes.
         limit: u32,
     },
 }
 
 impl AppendRejection {
-    /// The error for the message's sender.
+    /// Converts the rejection to the error that the message's sender gets.
     pub fn to_error(&self) -> Error {
         match self {
             // AWS's message for any exceeded rate limit.

@@ -1,6 +1,6 @@
-//! The replicated state of one group: `apply` is synchronous, total and deterministic. Each command
-//! is evaluated at the time that it carries, so a proposer with a wrong clock cannot affect later
-//! commands.
+//! The state machine of one Raft group of the message log. `apply` is synchronous and
+//! deterministic, and handles every command. Each command is evaluated at the timestamp that it
+//! carries, so a proposer with a wrong clock cannot affect later commands.
 
 use std::collections::BTreeMap;
 use std::ops::Add;
@@ -19,7 +19,7 @@ use crate::ids::{AccountId, UnixMs};
 use crate::limits::MESSAGE_ID_MAX_BYTES;
 use crate::store::Key;
 
-/// The messages of a group.
+/// The replicated state of one Raft group of the message log: its messages and their index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MessageGroupState {
     /// Messages by number.
@@ -42,7 +42,7 @@ impl<'de> Deserialize<'de> for MessageGroupState {
     }
 }
 
-/// Message counts, for one group or several.
+/// Message counts of one or more Raft groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MessageTotals {
     /// Queued messages.
@@ -51,11 +51,11 @@ pub struct MessageTotals {
     pub leased: usize,
     /// Failed messages, which can be redriven.
     pub failed: usize,
-    /// The other settled messages.
+    /// Settled messages that did not fail.
     pub done: usize,
     /// Bytes of all messages, as limits count them.
     pub bytes: u64,
-    /// The time from which the age of the oldest queued or leased message is counted.
+    /// The start of the age (acceptance or last redrive) of the oldest queued or leased message.
     pub oldest: Option<UnixMs>,
 }
 
@@ -77,7 +77,8 @@ impl Add for MessageTotals {
 /// A filter of messages.
 #[derive(Clone, Debug, Default)]
 pub struct MessageFilter {
-    /// Service and kind of the targets. Empty: all but queues, which may have very many messages.
+    /// The target type (`service/kind`) to select. An empty string selects all types except queues,
+    /// because queues may have very many messages.
     pub kind: String,
     /// Owner of the targets; `None`: all accounts.
     pub account: Option<AccountId>,
@@ -111,8 +112,8 @@ impl MessageFilter {
 }
 
 impl MessageGroupState {
-    /// Applies the command at log position `index`. The function is total: a command that cannot be
-    /// applied also gets a reply.
+    /// Applies the command at Raft log position `index`. It never fails: a command that cannot be
+    /// applied gets a reply that says so.
     pub fn apply(&mut self, index: u64, command: Command) -> Reply {
         match command {
             Command::Append {
@@ -141,8 +142,8 @@ impl MessageGroupState {
         }
     }
 
-    /// Checks that the group accepts a message, or has it already. The caller also checks before
-    /// the payload is replicated to every log.
+    /// Checks that this Raft group can accept a message, or already has it. The proposer also calls
+    /// this in advance, so that the payload of a rejected message is not replicated.
     pub fn check(
         &self,
         message: &NewMessage,
@@ -163,7 +164,8 @@ impl MessageGroupState {
         let open = self.index.target(&message.target);
         let open = open.map_or(0, |line: &TargetQueue| line.due.len());
         let limit = capacity.messages;
-        // "There are no message quotas for storing in the queue." Its bytes are limited.
+        // Queues are limited only by bytes, not by message count: "There are no message quotas for
+        // storing in the queue."
         let is_queue = message.terms.is_some();
         if !is_queue && u32::try_from(open).is_ok_and(|open| open >= limit) {
             return Err(AppendRejection::TargetFull { limit });
@@ -202,7 +204,8 @@ impl MessageGroupState {
         let Some(message) = self.messages.get_mut(&number) else {
             return matches!(change.step, MessageStep::Delete { .. });
         };
-        // A late consumer has still done its work, unless another one holds the message now.
+        // Accept a deletion under an earlier lease, because that consumer has still processed the
+        // message. The exception is a message that another consumer holds now.
         let is_free = message.due().is_some_and(|due| due <= now);
         let is_late =
             epoch < message.epoch && change.step == MessageStep::Delete { in_time: false };
@@ -252,7 +255,8 @@ impl MessageGroupState {
         true
     }
 
-    /// Returns the message with a sender's id, until it is removed.
+    /// Returns the message with the id that its sender chose. Settled messages are found too, until
+    /// they are removed.
     pub fn get(&self, id: &str) -> Option<&Message> {
         self.message(*self.index.numbers.get(id)?)
     }
@@ -291,7 +295,8 @@ impl MessageGroupState {
         }
     }
 
-    /// Returns the byte usage that is checked against the limits for a message to a target.
+    /// Returns this group's byte usage, as needed to check the limits for a new message to
+    /// `target`.
     pub fn held(&self, target: &Target) -> LogUsage {
         let Target { account, key } = target;
         let kinds = self.index.bytes.open.get(account);
@@ -321,9 +326,10 @@ impl MessageGroupState {
         self.until(&self.index.leases, time, usize::MAX)
     }
 
-    /// Returns the steps that requeue messages whose lease has expired. The attempts count, as they
-    /// may have happened. A new leader extends leases so that consumers have time to reach it. It
-    /// must not repeatedly extend leases that expired under an earlier leader.
+    /// Returns the steps that requeue messages whose lease has expired. Each expired lease counts
+    /// as an attempt, because the consumer may have made one. Requeuing is needed because a new
+    /// leader extends all leases to give consumers time to reach it, and must not keep extending
+    /// leases that expired under an earlier leader.
     pub fn requeue_expired_leases(&self, max: usize, now: UnixMs) -> Vec<MessageChange> {
         let leases = self.until(&self.index.leases, now, max).into_iter();
         let changes = leases.filter_map(|lease| {

@@ -1,5 +1,5 @@
-//! The index of a group's messages, so that no command scans all of them. It is never persisted: a
-//! group that is read from a snapshot rebuilds it.
+//! The in-memory index of a Raft group's messages, so that no command has to scan all of them. The
+//! index is never persisted. It is rebuilt when the group is loaded from a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,22 +11,23 @@ use crate::store::Key;
 /// Message numbers ordered by a time. Ties go to the oldest message.
 pub(super) type TimeIndex = BTreeSet<(UnixMs, u64)>;
 
-/// The index of a group.
+/// The lookup tables over the messages of one Raft group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct MessageIndex {
-    /// Numbers by the sender's id.
+    /// Message numbers by the id that the sender chose.
     pub(super) numbers: BTreeMap<String, u64>,
-    /// Open messages of each target.
+    /// The open (queued or leased) messages of each target.
     pub(super) targets: BTreeMap<AccountId, BTreeMap<Key, TargetQueue>>,
     /// All open messages by the time from which they can be leased.
     pub(super) due: TimeIndex,
-    /// Leased messages by lease expiry, except those of queues. They are in `due` too.
+    /// Leased messages by lease expiry, except messages of queues. Leased messages are also in
+    /// `due`.
     pub(super) leases: TimeIndex,
-    /// Open messages by the time from which their age is counted.
+    /// Open messages by the start of their age: their acceptance or last redrive.
     pub(super) ages: TimeIndex,
     /// Failed messages by completion time.
     pub(super) failed: TimeIndex,
-    /// The other settled messages by completion time.
+    /// Settled messages that did not fail, by completion time.
     pub(super) done: TimeIndex,
     /// Open messages of queues by the time at which they are deleted.
     pub(super) expiring: TimeIndex,
@@ -45,13 +46,13 @@ pub(super) struct ByteTotals {
     pub(super) all: u64,
     /// The size of each account's open messages, by the kind of their targets.
     pub(super) open: BTreeMap<AccountId, BTreeMap<String, u64>>,
-    /// The size of queues' messages, retained deduplication ids included. With a key: those of one
-    /// queue. Without: those of all queues of the account.
+    /// The bytes of queue messages, including retained deduplication ids. An entry with a queue's
+    /// key counts that queue, and an entry with `None` counts all queues of the account.
     pub(super) queues: BTreeMap<(AccountId, Option<Key>), u64>,
 }
 
 impl MessageIndex {
-    /// The index of these messages.
+    /// Builds the index from a group's messages.
     pub(super) fn from_messages<'a>(messages: impl Iterator<Item = &'a Message>) -> Self {
         let mut index = Self::default();
         for message in messages {
@@ -104,8 +105,8 @@ impl MessageIndex {
         }
         match message.phase {
             MessagePhase::Queued { .. } => false,
-            // A queue consumer may delete a message after its lease has expired, so no step ends
-            // the lease.
+            // Leases of queue messages are not indexed, so that they are never ended automatically.
+            // A queue's consumer may still delete the message after its lease has expired.
             MessagePhase::Leased { until, .. } => {
                 message.terms.is_none() && self.leases.insert((until, number))
             }

@@ -1,4 +1,4 @@
-//! One message of a group, and the steps from queued to settled.
+//! A message in the message log, and its state transitions from queued to settled.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,16 +13,19 @@ use crate::store::{JsonBody, Key};
 pub struct Target {
     /// The owner.
     pub account: AccountId,
-    /// The service with the kind, and the name, as in the document store.
+    /// The target's type (`service/kind`) and name, in the same form as a key of the document
+    /// store.
     pub key: Key,
 }
 
 /// A message of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
-    /// Index of the log record that appended it: unique in the group, in order of acceptance.
+    /// The index of the Raft log record that appended the message. Numbers are unique within a Raft
+    /// group, and increase in order of acceptance.
     pub number: u64,
-    /// The sender's id. A repeated id means the same message.
+    /// The id that the sender chose. A second append with the same id is treated as the same
+    /// message.
     pub id: String,
     /// The receiver.
     pub target: Target,
@@ -34,7 +37,8 @@ pub struct Message {
     pub accepted: UnixMs,
     /// Attempts so far.
     pub progress: AttemptProgress,
-    /// Index of the record that created the newest lease; zero before the first.
+    /// The index of the Raft log record that created the newest lease, or zero if the message was
+    /// never leased.
     pub epoch: u64,
     /// The current state.
     pub phase: MessagePhase,
@@ -49,8 +53,8 @@ pub struct Message {
     pub tried: Vec<AttemptRecord>,
 }
 
-/// The number of attempts retained per message, and the bytes of each one's text. Together they use
-/// no more than an entry without them.
+/// The maximum number of attempts recorded per message. `TRIED_MAX_BYTES` limits the text of each.
+/// With both limits, the history uses no more space than a message entry without it.
 const TRIED_MAX: usize = 4;
 const TRIED_MAX_BYTES: usize = 128;
 
@@ -59,10 +63,11 @@ const TRIED_MAX_BYTES: usize = 128;
 pub struct AttemptProgress {
     /// The time from which the message's age is counted: its acceptance, or the last redrive.
     pub counted_from: UnixMs,
-    /// Attempts that count, the current one included. They are counted before the message is handed
-    /// out, so that a message that crashes its consumer eventually fails too.
+    /// The number of counted attempts, including the current one. An attempt is counted before the
+    /// message is handed to the consumer, so that a message that crashes its consumer eventually
+    /// fails too.
     pub attempts: u32,
-    /// Attempts that did not count since the last one that did.
+    /// The number of uncounted attempts since the last counted one.
     #[serde(rename = "setbacks")]
     pub retryable_failures: u32,
 }
@@ -77,8 +82,8 @@ impl AttemptProgress {
         }
     }
 
-    /// Returns the progress after an attempt. Each lease counts one attempt, which is undone if it
-    /// does not count.
+    /// Returns the progress after an attempt has finished. Leasing the message already counted the
+    /// attempt, so that is undone if `counts` is false.
     #[must_use]
     pub fn after(self, counts: bool) -> Self {
         if counts {
@@ -133,7 +138,7 @@ pub struct AttemptRecord {
 /// A message's final outcome, for operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MessageOutcome {
-    /// The sender's service was notified of the outcome, which had this reason.
+    /// The outcome was reported to the sender's service. The string is the reason for the outcome.
     Delivered(String),
     /// The message was settled without a report to any service.
     Dropped,

@@ -51,7 +51,7 @@ mod tests {
 
     pub(super) const KIND: &str = "test/queue";
 
-    /// The target of a short name: `1/f`.
+    /// Builds a target from a short form `account/name`, such as `1/f`.
     pub(super) fn target(name: &str) -> Target {
         let (account, name) = name.split_once('/').expect("account/name");
         Target {
@@ -60,7 +60,7 @@ mod tests {
         }
     }
 
-    /// A group with the index of its next record.
+    /// A message group for tests, with the Raft log index of its next command.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub(super) struct Log {
         pub(super) group: MessageGroupState,
@@ -87,7 +87,7 @@ mod tests {
             self.change(vec![MessageChange { lease, step }], now) == [true]
         }
 
-        /// Leases messages as the leader does, for 30 ms.
+        /// Leases messages for 30 ms, choosing them as the leader does.
         pub(super) fn lease(
             &mut self,
             order: &mut RoundRobin,
@@ -224,7 +224,7 @@ mod tests {
         for step in [hold(99), back(41, false), end(false)] {
             assert_eq!(log.change(late(step), 41), [false]);
         }
-        // Two leaders chose the same message.
+        // Simulate two leaders that chose the same message: the second lease is rejected.
         assert_eq!(log.change(vec![lease(first, 80)], 80), [false]);
         assert_eq!(log.group, before);
         assert!(log.step("a", hold(45), 41), "a lease can be made shorter");
@@ -370,7 +370,8 @@ mod property_tests {
         failed_ms: 2_000,
     };
 
-    /// The next event of a history. Numbers choose among the current messages and leases.
+    /// One event of a randomly generated test history. Its numbers select among the current
+    /// messages and leases.
     #[derive(Clone, Debug)]
     enum HistoryEvent {
         Append(usize),
@@ -412,7 +413,8 @@ mod property_tests {
     #[derive(Default)]
     struct SimulatedLog {
         log: Log,
-        /// The same commands, applied to a group that is serialized and deserialized between them.
+        /// A second group that gets the same commands, but is serialized and deserialized between
+        /// them.
         twin: Log,
         order: RoundRobin,
         now: u64,
@@ -423,7 +425,8 @@ mod property_tests {
         promised: BTreeSet<String>,
     }
 
-    /// Three targets of two accounts, four messages of each.
+    /// Returns the names for the `n`th test message. There are three targets in two accounts, with
+    /// four messages each.
     fn names(n: usize) -> (String, &'static str) {
         (format!("m{n}"), ["1/f", "1/g", "2/f"][n % 3])
     }
@@ -456,7 +459,7 @@ mod property_tests {
                 }
                 HistoryEvent::LeaseAgain(which) => {
                     if let Some((message, _)) = pick(&self.issued_leases, which) {
-                        // The lease before this one.
+                        // Propose the lease again under the message's earlier epoch.
                         let lease = LeaseId {
                             epoch: 0,
                             ..message.lease_id()
@@ -593,8 +596,8 @@ mod property_tests {
             world.check_twin();
         }
 
-        /// For queues of any length, a target with due messages is served within a round of
-        /// accounts, times its account's targets.
+        /// However long the queues are, a target with due messages waits at most one round over all
+        /// accounts for each target of its own account.
         #[test]
         fn no_target_waits_longer_than_a_round(
             queues in prop::collection::vec((0_usize..4, 0_usize..4, 1_u64..30), 1..10),

@@ -1,7 +1,8 @@
-//! The rules for queue messages: their settings, ordering within a group, and counts.
+//! The rules for SQS queue messages: their settings, the ordering within a FIFO message group, and
+//! counts.
 //!
-//! The messages of a group are delivered in order. While a consumer holds some of them, no later
-//! ones are delivered. The group that has waited longest goes first.
+//! The messages of a FIFO group are delivered in order. While a consumer holds some of them, no
+//! later ones are delivered. The FIFO group that has waited longest goes first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,8 @@ const UNIQUE_MS: u64 = 300_000;
 pub struct QueueMessageOptions {
     /// Time at which the message is deleted, if no consumer has deleted it.
     pub expires: UnixMs,
-    /// The group whose messages keep their order. `None`: the queue has no order.
+    /// The FIFO message group, within which messages keep their order. `None` if the queue is
+    /// unordered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
     /// The deduplication id and its expiry time.
@@ -61,9 +63,11 @@ pub(super) struct TargetQueue {
     pub(super) due: TimeIndex,
     /// Leased messages by lease expiry.
     leases: TimeIndex,
-    /// The messages of each group by number, with their ranks.
+    /// For each FIFO message group, its message numbers and their ranks. A rank is the log index of
+    /// the message's newest lease or else of its append.
     groups: BTreeMap<String, BTreeMap<u64, u64>>,
-    /// The groups by the rank of their first message.
+    /// The FIFO message groups, ordered by the rank of their first message. The lowest rank is
+    /// served first.
     heads: BTreeSet<(u64, String)>,
 }
 
@@ -77,7 +81,8 @@ impl TargetQueue {
         if let MessagePhase::Leased { until, .. } = message.phase {
             self.leases.insert((until, number));
         }
-        // A group that was just served goes behind the others.
+        // A lease raises the message's rank, so that a FIFO group that was just served goes behind
+        // the other groups.
         let rank = number.max(message.epoch);
         self.change_group(message, |group| group.insert(number, rank));
     }
@@ -141,7 +146,8 @@ impl MessageGroupState {
         let Some(line) = self.index.target(target) else {
             return Vec::new();
         };
-        // Without this, a queue whose messages are all hidden would be searched group by group.
+        // Return early if no message is due. Otherwise a queue whose messages are all invisible
+        // would be searched one FIFO group at a time.
         if line.due.first().is_none_or(|(due, _)| *due > now) {
             return Vec::new();
         }
@@ -178,8 +184,8 @@ impl MessageGroupState {
         line.is_some_and(|line| line.leases.len() >= count && line.counts(now).leased >= count)
     }
 
-    /// Returns the oldest open messages of a target that were accepted up to a number, at most
-    /// `max`.
+    /// Returns at most `max` of a target's oldest open messages, among those with numbers up to
+    /// `up_to`.
     pub fn open_messages_for(&self, target: &Target, up_to: u64, max: usize) -> Vec<&Message> {
         let line = self.index.target(target).into_iter();
         let numbers = line.flat_map(|line| &line.due).map(|(_, number)| *number);
@@ -215,7 +221,8 @@ mod tests {
     use super::super::{Command, LeaseFilter, MessageChange, MessageStep, Reply, RoundRobin};
     use super::*;
 
-    /// Sends a message to the queue `1/q`, in a group if there is a slash: `group/id`.
+    /// Sends a message to the queue `1/q`. A name of the form `group/id` puts the message into that
+    /// FIFO group.
     fn send(log: &mut Log, name: &str, unique: Option<&str>, now: u64) -> Reply {
         let Command::Append {
             mut message,
@@ -273,7 +280,7 @@ mod tests {
         assert!(delete(&mut log, &first[0], true, 1));
         assert_eq!(ids(&receive(&mut log, 9, 1)), ["b/1", "b/2", "c/1"]);
         assert!(receive(&mut log, 9, 29).is_empty(), "all groups are taken");
-        // An expired lease cannot delete a message that belongs to a group.
+        // A message of a FIFO group cannot be deleted under an expired lease.
         assert!(!delete(&mut log, &first[1], true, 30));
         assert_eq!(ids(&receive(&mut log, 9, 30)), ["a/2", "a/3"]);
         assert_eq!(ids(&receive(&mut log, 1, 31)), ["b/1"]);

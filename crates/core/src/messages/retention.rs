@@ -3,28 +3,32 @@
 use super::capacity::Limits;
 use super::group::MessageTotals;
 
-/// The maximum number of settled messages retained, since each is in every snapshot.
+/// The maximum number of settled messages that are retained. The limit exists because every Raft
+/// snapshot contains all of them.
 const SETTLED_MAX: usize = 20_000;
 
 /// How long settled messages are retained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SettledRetention {
-    /// Retention of successful messages, in milliseconds. During it, the log recognizes their ids
-    /// as duplicates.
+    /// How long successful messages are retained, in milliseconds. During this time, the log
+    /// recognizes an append with the same id as a duplicate.
     pub done_ms: u64,
     /// Retention of failed messages, in milliseconds. During it, they can be redriven.
     pub failed_ms: u64,
 }
 
 impl SettledRetention {
-    /// Returns the retention given the total usage of all groups. Successes are evicted first, then
-    /// failures, before new messages are rejected.
+    /// Returns the retention to apply, given the total usage of all Raft groups. As the log fills
+    /// up, successful messages are evicted first, then failed ones, and only then are new messages
+    /// rejected.
     #[must_use]
     pub fn for_usage(self, totals: &MessageTotals, limits: Limits) -> Self {
-        // The queues of one account may use half.
+        // The threshold is above half of the log, because the queues of one account alone may use
+        // half.
         let forget_done = totals.bytes > limits.bytes / 8 * 5 || totals.done > SETTLED_MAX;
-        // While a quarter is free, no account's messages are rejected for lack of space. Successes
-        // may stay: there are always some wherever messages are being processed.
+        // Evict failed messages once less than a quarter of the log is free, because until then no
+        // account's messages are rejected for lack of space. Do not wait until all successful
+        // messages are gone, because a busy log always has some.
         let forget_failed = totals.bytes > limits.bytes / 4 * 3 || totals.failed > SETTLED_MAX;
         let unless = |forget, keep: u64| if forget { 0 } else { keep };
         Self {
@@ -35,8 +39,8 @@ impl SettledRetention {
 }
 
 impl MessageTotals {
-    /// Whether the log is half empty. Messages that only operators need are not retained beyond
-    /// that, so they do not evict failed events.
+    /// Whether the log is at most half full. Messages that are stored only for operators to inspect
+    /// are retained only while this holds, so that they do not cause failed events to be evicted.
     pub fn is_half_empty(&self, limits: Limits) -> bool {
         self.bytes <= limits.bytes / 2 && self.failed <= SETTLED_MAX / 2
     }

@@ -1,6 +1,7 @@
-//! The order in which a group's leader hands out due messages: one of each account in turn, and
-//! within an account one of each target in turn. So neither a busy account nor a busy target delays
-//! others by more than a round. Within a target the message that has been due longest goes first.
+//! The order in which the leader of a Raft group hands out due messages: round robin over accounts,
+//! and within an account round robin over targets. So neither a busy account nor a busy target
+//! delays others by more than one round. Within a target, the message that has been due longest
+//! goes first.
 
 use std::collections::btree_set::Range;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -13,34 +14,35 @@ use super::message::{Message, Target};
 use crate::ids::{AccountId, UnixMs};
 use crate::store::Key;
 
-/// The messages that a consumer requests.
+/// A filter that selects the messages a consumer wants to lease.
 #[derive(Clone, Debug, Default)]
 pub struct LeaseFilter {
     /// Service and kind of the targets.
     pub kind: String,
     /// Targets with messages that the consumer cannot accept now.
     pub skip: BTreeSet<Target>,
-    /// The only target, regardless of `kind` and `skip`.
+    /// If set, only this target's messages are leased, regardless of `kind` and `skip`.
     pub only: Option<Target>,
-    /// Numbers of messages of the only target that other consumers are getting now.
+    /// The numbers of messages of the target `only` to leave out, because they are being leased to
+    /// other consumers right now.
     pub except: BTreeSet<u64>,
     /// The maximum number of messages.
     pub count: usize,
 }
 
-/// The target that was served last, so that the next consumer continues after it. A new leader
-/// starts over.
+/// The position of the round robin: the account and targets that were served last, so that the next
+/// lease request continues after them. A new leader starts from the beginning.
 #[derive(Clone, Debug, Default)]
 pub struct RoundRobin {
     account: Option<AccountId>,
-    /// The last target of each account that has open messages.
+    /// For each account with open messages, the target that was served last.
     keys: BTreeMap<AccountId, Key>,
 }
 
 /// Due messages of one target.
 type DueMessages<'a> = Peekable<Range<'a, (UnixMs, u64)>>;
 
-/// Returns the whole map, starting after a key.
+/// Iterates over the whole map, starting after `key` and wrapping around.
 fn after<'a, K: Ord, V>(
     map: &'a BTreeMap<K, V>,
     key: Option<&K>,
@@ -76,7 +78,7 @@ impl RoundRobin {
             after(&index.targets, self.account.as_ref()).filter_map(|(account, keys)| {
                 let keys = after(keys, self.keys.get(account));
                 let due = keys.filter_map(|(key, queue)| due(want, account, key, &queue.due, now));
-                // At most as many targets as messages are served.
+                // Stop after `want.count` targets, because each one yields at least one message.
                 let due: VecDeque<_> = due.take(want.count).collect();
                 (!due.is_empty()).then_some((account, due))
             });

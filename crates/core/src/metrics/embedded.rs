@@ -10,10 +10,11 @@ use super::{MINUTE_S, Metric, NO_UNIT, Point, Stats};
 
 /// "A DimensionSet [...] MUST NOT have more than 30" members.
 const DIMENSIONS_MAX: usize = 30;
-/// "MUST NOT contain more than 100" metrics, and no more values of one.
+/// The maximum number of metrics in a directive ("MUST NOT contain more than 100"), and of values
+/// for one metric.
 const VALUES_MAX: usize = 100;
-/// The maximum number of metrics per line. A short line may name many metrics for many sets of
-/// dimensions. The limit is Hearth's own.
+/// The maximum number of metrics per log line. This limit is Hearth's own. It is needed because a
+/// short line can combine many metric names with many sets of dimensions.
 const METRICS_MAX: usize = 1_000;
 
 #[derive(Deserialize)]
@@ -40,8 +41,8 @@ struct MetricDefinition {
     storage_resolution: Option<u64>,
 }
 
-/// Returns the document of a log line that may have metrics. "Lambda may prepend log events with
-/// metadata such as timestamp and request id".
+/// Returns the JSON document in a log line that may have metrics. The JSON need not start the line,
+/// because "Lambda may prepend log events with metadata such as timestamp and request id".
 fn document(line: &[u8]) -> Option<&[u8]> {
     let begin = line.iter().position(|byte| *byte == b'{')?;
     let document = &line[begin..];
@@ -90,7 +91,7 @@ fn stats(value: Option<&Value>) -> Option<Stats> {
 
 impl MetricDirective {
     fn read(&self, members: &Map<String, Value>, at_s: u64, points: &mut Vec<Point>) {
-        // Service namespaces are reserved.
+        // Namespaces that start with `AWS/` are reserved for services.
         if !is_name(&self.namespace, 255) || self.namespace.starts_with("AWS/") {
             return;
         }
@@ -121,7 +122,7 @@ impl MetricDirective {
             } else {
                 at_s - at_s % MINUTE_S
             };
-            // The longest unit is `Gigabytes/Second`.
+            // The limit of 16 is the length of the longest unit, `Gigabytes/Second`.
             let unit = definition.unit.as_ref().filter(|unit| is_name(unit, 16));
             let unit = unit.map_or(NO_UNIT, String::as_str);
             let capacity = METRICS_MAX.saturating_sub(points.len());

@@ -17,7 +17,7 @@ pub use table::{MetricBuffer, SeriesKey};
 
 /// The length of a period of standard resolution, seconds.
 pub const MINUTE_S: u64 = 60;
-/// The unit of values without one.
+/// The unit name that is used for values that have no unit.
 pub const NO_UNIT: &str = "None";
 
 /// The identity of a metric. Two metrics with different dimensions are different metrics.
@@ -59,7 +59,8 @@ pub struct Point {
     pub metric: Metric,
     /// The unit of the values.
     pub unit: String,
-    /// The time in seconds since 1970: a whole minute, or a second of high resolution.
+    /// The timestamp in seconds since 1970. It is a whole minute, except for high-resolution
+    /// metrics.
     pub at_s: u64,
     /// The values.
     pub stats: Stats,
@@ -82,11 +83,12 @@ pub struct RequestedMetric {
 pub struct Query {
     /// The metrics.
     pub wanted: Vec<RequestedMetric>,
-    /// The first second.
+    /// The start of the time range (inclusive), in seconds since 1970.
     pub from_s: u64,
-    /// The second after the last one.
+    /// The end of the time range (exclusive), in seconds since 1970.
     pub to_s: u64,
-    /// The start of any one period. The others are aligned to it.
+    /// A time at which a period starts, in seconds since 1970. All period boundaries are aligned to
+    /// it.
     pub origin_s: u64,
 }
 
@@ -139,9 +141,9 @@ pub struct MetricListQuery {
     pub name: Option<String>,
     /// The dimensions that a metric must have, each with any value or the given one.
     pub dimensions: Vec<(String, Option<String>)>,
-    /// The metrics must have values of this time or later, seconds since 1970.
+    /// Only metrics that have values at or after this time are listed, in seconds since 1970.
     pub since_s: u64,
-    /// The key of the last metric already returned.
+    /// The pagination cursor: the key of the last metric on the previous page.
     pub after: String,
     /// The maximum number of metrics in the response.
     pub limit: usize,

@@ -3,11 +3,11 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The ratio between the bounds of two neighbouring bins. A value differs from its bin by at most
-/// one percent.
+/// The ratio between the bounds of two neighbouring histogram bins. With this ratio, a value
+/// differs from the middle of its bin by at most one percent.
 const RATIO: f64 = 1.02;
-/// The number that is added to the exponents of bins, so that zero stands for the value 0. No
-/// exponent of a finite number is as large.
+/// The offset that is added to a bin's exponent to get its index, so that index zero is free for
+/// the value 0. It is larger than the exponent of any finite number.
 const OFFSET: i32 = 40_000;
 /// The maximum number of bins in a distribution. Beyond that, the lowest bins are merged.
 const BINS_MAX: usize = 512;
@@ -15,13 +15,14 @@ const BINS_MAX: usize = 512;
 /// A histogram bin: the count of values that are close to each other.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Bin {
-    /// A value in the middle of them.
+    /// The value in the middle of the bin.
     pub value: f64,
-    /// Their number.
+    /// The number of values in the bin.
     pub count: f64,
 }
 
-/// The values of a metric in a span of time. The short names are used in storage.
+/// Summary statistics and a histogram of a metric's values in a span of time. The fields are
+/// serialized under short names for storage.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Stats {
     /// The number of values.
@@ -36,12 +37,12 @@ pub struct Stats {
     /// The largest value.
     #[serde(rename = "z")]
     pub max: f64,
-    /// The number of values in each bin. Equal values need no bins.
+    /// The histogram, as pairs of bin index and count. It is empty if all values are equal.
     #[serde(rename = "b", default, skip_serializing_if = "Vec::is_empty")]
     bins: Vec<(i32, f64)>,
 }
 
-/// Returns the bin of a value. Larger values have larger bins.
+/// Returns the index of the bin for a value. The index increases with the value.
 fn bin_of(value: f64) -> i32 {
     if value == 0.0 {
         return 0;
@@ -65,7 +66,7 @@ fn value_of(bin: i32) -> f64 {
 }
 
 impl Stats {
-    /// Returns a value that occurred `count` times.
+    /// Returns the statistics of a single value that occurred `count` times.
     pub fn from_value(value: f64, count: f64) -> Self {
         Self {
             count,
@@ -76,8 +77,8 @@ impl Stats {
         }
     }
 
-    /// Returns a statistic set, whose individual values are unknown. It has no percentiles, unless
-    /// all values are equal.
+    /// Returns the statistics of a CloudWatch statistic set, whose individual values are unknown.
+    /// It has no percentiles, unless all values are equal.
     pub fn from_statistic_set(count: f64, sum: f64, min: f64, max: f64) -> Self {
         Self {
             count,
@@ -92,7 +93,7 @@ impl Stats {
     pub fn is_valid(&self) -> bool {
         let largest = 2_f64.powi(360);
         let all = [self.count, self.sum, self.min, self.max];
-        // Comparisons with NaN are false.
+        // This also rejects NaN, because comparisons with NaN are false.
         all.iter().all(|value| value.abs() <= largest) && self.count >= 0.0 && self.min <= self.max
     }
 
@@ -163,7 +164,7 @@ impl Stats {
     pub fn distribution(&self) -> Option<Vec<Bin>> {
         let bins = self.bin_counts();
         let known: f64 = bins.iter().map(|(_, count)| count).sum();
-        // Sums of fractions are not exact.
+        // Allow a small tolerance, because sums of fractional counts have rounding errors.
         if known < self.count * 0.999 {
             return None;
         }

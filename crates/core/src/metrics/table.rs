@@ -8,7 +8,7 @@ use crate::ids::AccountId;
 /// The account, the metric as text, and the unit of the values.
 pub type SeriesKey = (AccountId, String, String);
 
-/// The approximate memory of a value, besides its metric's text.
+/// The approximate memory that a buffered value uses, in bytes, not counting its metric's key.
 const VALUE_BYTES: usize = 200;
 
 /// The values of metrics by account, metric, unit and time.

@@ -1,7 +1,8 @@
-//! Pools that are carved out of others. A version's provisioned concurrency is carved out of the
-//! function's reserved pool or of the account's unreserved pool. The limits of the remaining whole
-//! and of its parts add up to the former limit of the whole. The granted permits must add up in the
-//! same way: workers may still hold permits of the whole when a part was just created.
+//! Concurrency pools that are carved out of other pools. A version's provisioned concurrency (a
+//! part) is carved out of the function's reserved pool or the account's unreserved pool (the
+//! whole). The limits of the parts and the remaining limit of the whole add up to the whole's
+//! former limit. Granted permits must be checked against that total too, because right after a part
+//! is created, workers may still hold permits under the whole's former limit.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::as_pairs;
 use crate::ids::PoolKey;
 
-/// The pool that each part was carved out of.
+/// A map from each carved-out pool (a part) to the pool that it was carved out of (the whole).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(super) struct CarvedPools {
@@ -48,8 +49,8 @@ impl CarvedPools {
         self.whole_of.iter()
     }
 
-    /// Returns the pool, the whole it was carved out of and all other parts of that whole. Returns
-    /// `None` for a pool that shares with no other.
+    /// Returns the pool's family: the whole and all parts that are carved out of it, including
+    /// `pool` itself. Returns `None` for a pool that is neither a part nor has parts.
     pub(super) fn family<'a>(&'a self, pool: &'a PoolKey) -> Option<Vec<&'a PoolKey>> {
         let whole = self.whole_of.get(pool).unwrap_or(pool);
         let first = PoolKey::unreserved(&whole.account);

@@ -1,16 +1,18 @@
-//! Changes of grants in the log, and their outcomes. Their effects are in `grants`.
+//! The changes to permit grants that are stored in the Raft log, and their outcomes. The module
+//! `grants` applies them.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{GrantSequence, Incarnation, NodeId, PoolKey};
 
-/// A change of grants as it is proposed to the log. Many changes travel in one entry and share its
-/// index. A batch therefore contains a (worker, pool) at most once: a second change of it in the
-/// same entry is rejected.
+/// A change of a worker's share of a pool, as proposed to the Raft log. Many changes are batched
+/// into one log entry and share its index. So a batch may change each (worker, pool) only once, and
+/// a second change in the same entry is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GrantChange {
-    /// The worker's share becomes `n`, which is not less than before. The same `n` gives the share
-    /// a new sequence, which is how a share is reissued to a worker that lost it.
+    /// Raises the worker's share to `n` permits, which must not be fewer than before. An unchanged
+    /// `n` only gives the share a new sequence number, which is how a share is reissued to a worker
+    /// that lost it.
     Grow {
         /// The worker that gets the share.
         worker: NodeId,
@@ -21,7 +23,7 @@ pub enum GrantChange {
         /// The worker incarnation that the proposer planned for.
         incarnation: Incarnation,
     },
-    /// The worker has replied that `n` permits are enough.
+    /// Lowers the worker's share, after the worker has replied that `n` permits are enough.
     Shrink {
         /// The worker that holds the share.
         worker: NodeId,
@@ -29,16 +31,18 @@ pub enum GrantChange {
         pool: PoolKey,
         /// The new total size of the share.
         n: u32,
-        /// The grant that the reply refers to.
+        /// The sequence number of the grant that the worker's reply refers to.
         base: GrantSequence,
     },
-    /// The worker has been silent for longer than it could have kept using its share.
+    /// Takes back the share of a worker that has been silent for so long that it cannot be using
+    /// the share any more.
     Reclaim {
         /// The worker that held the share.
         worker: NodeId,
         /// The pool of the share.
         pool: PoolKey,
-        /// The grant that the silence was measured for.
+        /// The sequence number of the grant that was current while the worker's silence was
+        /// measured.
         base: GrantSequence,
     },
 }
@@ -84,10 +88,10 @@ pub enum GrantError {
     /// The grant has changed since the proposer read it.
     #[error("grant has changed since")]
     StaleBase,
-    /// A grow that would take permits away. Only the worker may agree to that.
+    /// A `Grow` would make the share smaller. A share may shrink only with the worker's agreement.
     #[error("a grow cannot lower a grant")]
     WouldLower,
-    /// A shrink that would add permits.
+    /// A `Shrink` would make the share larger.
     #[error("a shrink cannot raise a grant")]
     WouldRaise,
     /// The pool's total would exceed its limit.

@@ -22,7 +22,7 @@ use crate::ids::{AccountId, GrantSequence, Incarnation, NodeId, PoolKey};
 use crate::name::FunctionName;
 use crate::planted::{self, PlantedBug};
 
-/// A committed share.
+/// The permits of one pool that are granted to one worker, as committed in the Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommittedShare {
     /// Invocations the worker may have in flight; at least 1.
@@ -42,26 +42,26 @@ pub struct RequiredShrink {
     pub pool: PoolKey,
     /// The target size.
     pub n: u32,
-    /// The grant as committed.
+    /// The sequence number of the share's current grant.
     pub base: GrantSequence,
 }
 
-/// A worker as recorded in the log.
+/// A worker's registration, as committed in the Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Registration {
     incarnation: Incarnation,
-    /// Whether the operator declared the worker dead. The record stays, so that a late message from
-    /// the dead incarnation cannot register it again. It takes 24 bytes per dead worker, and node
-    /// ids are not reused.
+    /// Whether the operator declared the worker dead. The record is kept so that a late message
+    /// from the dead incarnation cannot register it again. Such records accumulate, because node
+    /// ids are not reused, but each takes only 24 bytes.
     forgotten: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Pool {
     limit: u32,
-    /// Whether the user removed the pool. It is retained while a worker may still have a ceiling
-    /// for it. A pool of the same name that is created meanwhile then starts from the permits that
-    /// are really in use.
+    /// Whether the user removed the pool. A removed pool is kept while any worker may still hold
+    /// permits of it, so that a pool that is recreated under the same name accounts for the permits
+    /// that are still in use.
     retired: bool,
     grants: BTreeMap<NodeId, CommittedShare>,
 }
@@ -119,8 +119,8 @@ impl GrantTable {
         Ok(())
     }
 
-    /// Records that the operator declared the worker dead. Its grants are freed, and it cannot come
-    /// back with this incarnation.
+    /// Records that the operator declared the worker dead. Its grants are freed, and this
+    /// incarnation cannot register again.
     pub fn forget_worker(
         &mut self,
         worker: NodeId,
@@ -151,7 +151,7 @@ impl GrantTable {
     }
 
     /// Does the same as [`Self::set_limit`] for a pool that is carved out of another. The caller
-    /// lowers the other pool's limit by as much. A repeated call changes nothing.
+    /// must lower the other pool's limit by the same amount. A repeated call changes nothing.
     pub fn set_part(
         &mut self,
         part: &PoolKey,
@@ -166,8 +166,8 @@ impl GrantTable {
         }
     }
 
-    /// Removes a pool. The pool disappears with its last grant. Returns the same as
-    /// [`Self::set_limit`].
+    /// Marks a pool as removed. It is deleted from the table once its last grant is released.
+    /// Returns the shares that must shrink, like [`Self::set_limit`].
     pub fn remove_pool(&mut self, pool: &PoolKey, sequence: GrantSequence) -> Vec<RequiredShrink> {
         self.last_sequence = self.last_sequence.max(sequence);
         if let Some(entry) = self.pools.get_mut(pool) {
@@ -305,9 +305,9 @@ impl GrantTable {
         }
     }
 
-    /// Returns the shares that must shrink for the pool to fit its limit. Each unit is taken from
-    /// the largest share, and among equal shares from the lowest node id. This keeps the remainder
-    /// spread out.
+    /// Returns the shares that must shrink for the pool to fit its limit. Each permit is taken from
+    /// the largest share, and among equal shares from the lowest node id, so that the remaining
+    /// permits stay spread over the workers.
     pub fn excess(&self, pool: &PoolKey) -> Vec<RequiredShrink> {
         let Some(entry) = self.pools.get(pool) else {
             return Vec::new();
@@ -343,8 +343,8 @@ impl GrantTable {
         desired
     }
 
-    /// Returns the pools that disappeared with their last grant since the last call. This list is
-    /// not part of the stored data.
+    /// Returns and clears the list of removed pools that were deleted from the table when their
+    /// last grant was released. The list is not persisted.
     pub fn take_removed(&mut self) -> Vec<PoolKey> {
         std::mem::take(&mut self.removed)
     }
@@ -373,7 +373,7 @@ impl GrantTable {
             .map(|(id, r)| (*id, r.incarnation))
     }
 
-    /// A committed share.
+    /// Returns a worker's committed share of a pool, if it has one.
     pub fn granted(&self, worker: NodeId, pool: &PoolKey) -> Option<CommittedShare> {
         self.pools.get(pool)?.grants.get(&worker).copied()
     }
@@ -389,8 +389,8 @@ impl GrantTable {
         self.pools.iter().map(|(key, pool)| (key, pool.limit))
     }
 
-    /// Returns the pools of provisioned concurrency with free permits. The leader calls this many
-    /// times a second, so each family is summed up only once.
+    /// Returns the provisioned concurrency pools that have free permits. The leader calls this many
+    /// times a second, so each family (a pool and its carved-out parts) is summed only once.
     pub fn unprovisioned(&self) -> Vec<&PoolKey> {
         let has_free = |part: &PoolKey| self.pools.get(part).is_some_and(|p| p.free() > 0);
         let parts = self.carved.pairs().filter(|(part, _)| has_free(part));
@@ -409,8 +409,8 @@ impl GrantTable {
         self.carved.parts()
     }
 
-    /// Returns every pool that others are carved out of. The two numbers are for the pool and its
-    /// parts together: the granted permits, and the total limit.
+    /// Returns every pool that others are carved out of, with the number of granted permits and the
+    /// limit. Both numbers are totals over the pool and its parts.
     pub fn families(&self) -> Vec<(&PoolKey, u64, u64)> {
         let of = |key: &PoolKey| {
             let pool = self.pools.get(key);
@@ -444,11 +444,12 @@ impl GrantTable {
         self.pools.get(pool).map(|p| p.limit)
     }
 
-    /// Returns the free permits of a pool: no worker holds them, in this pool or in a pool that
-    /// shares with it.
+    /// Returns the number of permits of a pool that can still be granted. This accounts for permits
+    /// that workers hold in the pool's family: the pool it was carved out of, and the other parts.
     pub fn free(&self, pool: &PoolKey) -> u32 {
         let own = self.pools.get(pool).map_or(0, Pool::free);
-        // Most pools are fully granted, and their families are large.
+        // Return early to avoid summing the pool's family, which can be large. Most pools are fully
+        // granted, so this is the common case.
         if own == 0 {
             return 0;
         }
@@ -467,8 +468,9 @@ impl GrantTable {
         self.pools.get(pool).map_or(0, Pool::sum)
     }
 
-    /// Returns the index of the newest entry that touched the table. An absent share is absent as
-    /// of this index, and any later share has a higher sequence.
+    /// Returns the index of the newest Raft log entry that changed the table. It serves as the
+    /// sequence number of a share's absence, because any share that is granted later has a higher
+    /// one.
     pub fn last_sequence(&self) -> GrantSequence {
         self.last_sequence
     }
@@ -500,7 +502,7 @@ impl GrantTable {
     }
 }
 
-/// Returns the largest size such that shares capped at it fit the limit.
+/// Returns the largest cap on the size of each share with which the pool's shares fit its limit.
 fn level(pool: &Pool) -> u32 {
     let fits = |level: u32| {
         pool.grants
@@ -523,8 +525,8 @@ fn level(pool: &Pool) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    //! Tests of the replicated table: each rejection once, then random operations against its
-    //! invariants.
+    //! Tests of the replicated grant table: one test for each kind of rejection, and random
+    //! operations that are checked against its invariants.
 
     use proptest::prelude::*;
 
@@ -564,7 +566,8 @@ mod tests {
         }
     }
 
-    /// Pool `f` of 10; worker 1 has 6 as of index 10, worker 2 has 2 as of index 11.
+    /// Returns a table with the pool `f` and a limit of 10. Worker 1 holds 6 permits as of index
+    /// 10, and worker 2 holds 2 as of index 11.
     fn table() -> GrantTable {
         let mut table = GrantTable::default();
         table.register_worker(WORKER, LIFE, at(1)).unwrap();
@@ -748,7 +751,7 @@ mod tests {
             2 => (name.clone(), n.clone()).prop_map(|(p, n)| Op::Limit(p, n)),
             1 => name.clone().prop_map(Op::Remove),
             8 => (worker.clone(), name.clone(), n.clone(), life).prop_map(|(w, p, n, i)| Op::Grow(w, p, n, i)),
-            // The last number is the age of the base, in entries.
+            // The last number says by how many log entries the shrink's base is out of date.
             4 => (worker, name, n, 0_u64..6).prop_map(|(w, p, n, back)| Op::Lower(w, p, n, back)),
         ]
     }

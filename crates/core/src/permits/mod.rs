@@ -65,7 +65,7 @@ pub use worker::{
 use crate::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
 use crate::limits::WORKER_LEASE_MS;
 
-/// Leader to worker: the committed share of a pool.
+/// A message from the leader to a worker with the worker's committed share of a pool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     /// The pool of the share.
@@ -76,39 +76,43 @@ pub struct Grant {
     pub sequence: GrantSequence,
     /// The worker incarnation it was granted to.
     pub incarnation: Incarnation,
-    /// The worker's session it was given in.
+    /// The number of the worker's session in which the grant was sent.
     pub session: u64,
 }
 
-/// Leader to worker: use at most `n` from now on, and reply with the number you need.
+/// A request from the leader to a worker to use at most `n` permits from now on, and to reply with
+/// the number that it still needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShrinkRequest {
     /// The pool of the share.
     pub pool: PoolKey,
     /// The requested ceiling.
     pub n: u32,
-    /// The committed grant that the shrink is about.
+    /// The sequence number of the committed grant that is to shrink.
     pub base: GrantSequence,
     /// The worker incarnation it is sent to.
     pub incarnation: Incarnation,
-    /// The worker's session it is sent in.
+    /// The number of the worker's session in which the request is sent.
     pub session: u64,
 }
 
-/// Worker to leader: my ceiling is at most `n`, and so is my number of invocations in flight.
+/// A worker's reply to a shrink request. It promises that both the worker's ceiling and its number
+/// of invocations in flight are at most `n`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShrinkResponse {
     /// The responding worker.
     pub worker: NodeId,
     /// The pool of the share.
     pub pool: PoolKey,
-    /// max(requested, in flight).
+    /// The permits that the worker still needs: the requested ceiling or the number of invocations
+    /// in flight, whichever is larger.
     pub n: u32,
-    /// The committed grant that the response refers to.
+    /// The sequence number of the committed grant that the response refers to.
     pub base: GrantSequence,
 }
 
-/// Worker to leader: a heartbeat with the reports of the worker's pools.
+/// A worker's heartbeat to the leader. It renews the worker's lease and reports the state of its
+/// pools.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renewal {
     /// The worker that renews.
@@ -119,32 +123,36 @@ pub struct Renewal {
     pub session: u64,
     /// The send time, on the worker's clock. The reply echoes it back.
     pub sent_at: MonotonicMs,
-    /// Every pool the worker knows.
+    /// A report for every pool that the worker knows.
     pub pools: Vec<(PoolKey, PoolReport)>,
 }
 
 /// Leader to worker: the reply to a [`Renewal`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RenewalReply {
-    /// Continue until TTL_w after `sent_at`. Sent only by a confirmed leader (see the module docs).
+    /// The worker's lease is extended until `sent_at` plus the lease duration (TTL_w). Only a
+    /// leader that has confirmed its leadership sends this (see the module docs).
     Renewed {
         /// The renewal's session.
         session: u64,
-        /// The renewal's own send time.
+        /// The `sent_at` of the renewal, echoed back to the worker.
         sent_at: MonotonicMs,
     },
-    /// This incarnation is not, or no longer, a member: stop permanently and register again.
+    /// This worker incarnation is not, or no longer, a cluster member. It must stop permanently,
+    /// and the worker must register again.
     Superseded,
 }
 
-/// The protocol's timeouts. Each time is measured on the clock of the party that waits.
+/// The timeouts of the permit protocol. Each is measured on the clock of the node that waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PermitTiming {
-    /// TTL_w: after this long without an acknowledged renewal, counted from its *sending*, a worker
-    /// accepts nothing from reserved pools. Milliseconds.
+    /// The duration of a worker's lease (TTL_w), in milliseconds. It counts from the *sending* of
+    /// the last acknowledged renewal. After it, the worker accepts no invocations from reserved
+    /// pools.
     pub worker_ttl_ms: u64,
-    /// An addition to the leader's wait for delays that clock rates do not explain: scheduling of
-    /// the kill at a timeout, and suspended threads. Milliseconds.
+    /// A safety margin that the leader adds to its wait before it reclaims a share, in
+    /// milliseconds. It covers delays other than clock drift, such as a late kill of a timed-out
+    /// invocation, or suspended threads.
     pub margin_ms: u64,
     /// A message without effect is sent again after this long. Milliseconds.
     pub resend_ms: u64,
@@ -165,9 +173,9 @@ impl Default for PermitTiming {
 }
 
 impl PermitTiming {
-    /// Returns the time that the leader waits before it reclaims a silent worker's share of a pool.
-    /// The pool's invocations run for at most `longest_timeout_ms`. The wait is both spans plus 5
-    /// %, so that a slow clock on the worker is covered, and the margin.
+    /// Returns how long the leader waits before it reclaims a silent worker's share of a pool whose
+    /// invocations run for at most `longest_timeout_ms`. The wait is the lease duration plus that
+    /// timeout, plus 5 % in case the worker's clock is slow, plus `margin_ms`.
     pub fn reclaim_after_ms(&self, longest_timeout_ms: u64) -> u64 {
         let span = self.worker_ttl_ms.saturating_add(longest_timeout_ms);
         span.saturating_add(span.div_ceil(20))

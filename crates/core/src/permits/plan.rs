@@ -1,5 +1,6 @@
-//! Distributes permits in response to a gateway that found none. The plan is a pure function of the
-//! table, the reports and the candidates. Timers, sessions and messages are in `leader`.
+//! Decides which workers get more permits when a gateway found no free permit. The plan is a pure
+//! function of the grant table, the workers' reports and the candidate workers. Timers, sessions
+//! and messages are in `leader`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -7,23 +8,25 @@ use std::collections::BTreeSet;
 use super::{GrantChange, GrantTable};
 use crate::ids::{Incarnation, NodeId, PoolKey};
 
-/// A growing function takes an eighth of its limit at a time, so that it does not commit per
-/// sandbox.
+/// A function that scales up is granted an eighth of its limit at a time, so that it does not need
+/// a Raft commit for each new sandbox.
 const CHUNKS_PER_LIMIT: u32 = 8;
 
-/// The number of permits that a worker may get at once, however few the others get. A worker starts
-/// a few sandboxes at a time. With a larger number, more starts would wait there while other
-/// workers have nothing to do. A smaller number would cost a commit for every few sandboxes.
+/// The number of permits that a worker may get at once, even if an even split would give it fewer.
+/// A worker starts only a few sandboxes at a time, so with a larger number, starts would queue
+/// there while other workers are idle. A smaller number would cost a Raft commit for every few
+/// sandboxes.
 const SHARE_MIN: u32 = 32;
 
-/// A gateway's `NeedCapacity`, coalesced per pool.
+/// A request for more permits of one pool, coalesced from gateways' `NeedCapacity` messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CapacityNeed {
     /// The pool the waiting invocations draw from.
     pub pool: PoolKey,
     /// The number of waiting invocations.
     pub count: u32,
-    /// Holders of the pool that may not run the function. The function is not spread over them.
+    /// Workers that hold permits of the pool but may not run the function. They do not count when
+    /// the function is spread over several workers.
     pub outside: BTreeSet<NodeId>,
 }
 
@@ -40,8 +43,8 @@ pub struct Candidate {
     pub idle_permits: u32,
     /// Whether the worker has a warm sandbox of the function, or memory for one.
     pub has_capacity: bool,
-    /// Whether the worker has no room, but idle sandboxes of other functions that could be evicted.
-    /// This matters only for spreading a function over workers.
+    /// Whether the worker has no room now, but could make room by evicting idle sandboxes of other
+    /// functions. This is used only to spread a function over a second worker.
     pub can_evict: bool,
 }
 
@@ -50,8 +53,8 @@ pub struct Candidate {
 pub enum GrowPlan {
     /// Commit these changes; the workers learn of them after the commit.
     Commit(Vec<GrantChange>),
-    /// These workers have permits and room already, best first: the gateway's tables are out of
-    /// date.
+    /// These workers, best first, already have idle permits and room. The gateway's view of them is
+    /// out of date.
     UseIdle(Vec<NodeId>),
     /// Idle permits are on workers that cannot use them: ask these holders to shrink to the given
     /// number.
@@ -60,7 +63,8 @@ pub enum GrowPlan {
     Wait,
     /// Permits are free, and no worker has room for a sandbox.
     NoRoom,
-    /// Every permit is in use: the 429, and the only place where it is decided.
+    /// Every permit is in use, so the invocation is throttled with HTTP 429. This is the only place
+    /// where that is decided.
     Throttle,
 }
 
@@ -100,9 +104,10 @@ pub(super) fn plan_grow(
     }
 }
 
-/// Returns the holders to ask for permits, with their new sizes. Each gives up half of its idle
-/// permits, so that one burst elsewhere does not empty a holder with changing load. The holders
-/// with the most idle permits are asked, until the sum is enough.
+/// Returns the workers to take idle permits from, with the new sizes of their shares. Each gives up
+/// only half of its idle permits, so that one burst elsewhere does not empty a worker whose load
+/// fluctuates. The workers with the most idle permits are asked first, until enough permits are
+/// freed.
 fn moves(table: &GrantTable, need: &CapacityNeed, candidates: &[Candidate]) -> Vec<(NodeId, u32)> {
     let mut holders: Vec<&Candidate> = candidates.iter().filter(|c| c.idle_permits > 0).collect();
     holders.sort_by_key(|c| (Reverse(c.idle_permits), c.worker));
@@ -116,7 +121,8 @@ fn moves(table: &GrantTable, need: &CapacityNeed, candidates: &[Candidate]) -> V
             continue;
         };
         let taken = holder.idle_permits.div_ceil(2).min(granted.n);
-        // The plan does not rely on one worker alone: the first may have just gone silent.
+        // Do not count the first worker's permits, so that a second worker is asked too. The first
+        // may have just gone silent.
         if !moves.is_empty() {
             lacking = lacking.saturating_sub(taken);
         }
@@ -141,18 +147,18 @@ fn share_out(
 ) -> Vec<GrantChange> {
     let limit = table.limit(&need.pool).unwrap_or(0);
     let chunk = (limit / CHUNKS_PER_LIMIT).max(1);
-    // "A pool with more than one permit is granted to at least two workers, so that a lost host
-    // never silences a function; a limit of 1 has one holder." A permit that no worker holds serves
-    // as well: the next request grants it to a live worker. So no worker holds all of a pool while
-    // a second worker could use some of it. If there is no other worker, one that would have to
-    // evict idle sandboxes gets the last permit.
+    // No worker gets all permits of a pool while a second worker could use some: "A pool with more
+    // than one permit is granted to at least two workers, so that a lost host never silences a
+    // function; a limit of 1 has one holder." Leaving one permit free is enough for that, because
+    // the next request grants it to a live worker. If no second worker has room, one that would
+    // have to evict idle sandboxes gets the last permit.
     let max = if limit > 1 && usable.len() + crowded.len() > 1 {
         limit - 1
     } else {
         limit
     };
-    // A burst is not concentrated on a few of many workers. Together the workers can take all
-    // waiting invocations in one round.
+    // Cap each worker's share at an even split, so that a burst is not concentrated on a few of
+    // many workers. Together the workers can still take all waiting invocations in one round.
     let count = u32::try_from(usable.len()).unwrap_or(u32::MAX);
     let even = limit.div_ceil(count.max(1)).max(SHARE_MIN);
     let is_inside = |(worker, _): &(NodeId, _)| !need.outside.contains(worker);
@@ -168,8 +174,9 @@ fn share_out(
             .granted(candidate.worker, &need.pool)
             .map_or(0, |g| g.n);
         let kept_for_second = u32::from(!is_spread && has == 0 && holders == 0 && max < limit);
-        // The number is doubled each time. At the limit gateways reject immediately, so few
-        // invocations are seen to wait.
+        // Grant at least as many permits as the worker has, so that its share doubles each time.
+        // `waiting` alone underestimates the demand, because gateways at the limit reject
+        // invocations instead of queueing them.
         let give = chunk
             .max(waiting)
             .max(has)
@@ -375,8 +382,8 @@ mod tests {
         );
     }
 
-    /// An account's 1,000 permits: the first request of a burst, and a request for all waiting
-    /// invocations.
+    /// Uses an account's pool of 1,000 permits, once for the first capacity request of a burst and
+    /// once for a request that covers all waiting invocations.
     #[test]
     fn a_burst_is_spread_over_many_workers_and_needs_one_round_on_few() {
         for (workers, waiting, holders, largest) in [
@@ -432,8 +439,8 @@ mod tests {
     }
 
     proptest! {
-        /// I1 and I6: a plan is always accepted by the table, and with free permits and room there
-        /// is one.
+        /// Invariants I1 and I6: the grant table always accepts a plan, and there is always a plan
+        /// if permits are free and a worker has room.
         #[test]
         fn plans_fit_the_table(
             limit in 1_u32..400, count in 1_u32..400,
@@ -466,9 +473,9 @@ mod tests {
         }
     }
 
-    /// A worker with its memory full of idle sandboxes gets the last permit when there is no other
-    /// second holder. Otherwise the function is served by one host alone. After the loss of that
-    /// host, the function would be unavailable until the host's share is free again.
+    /// A worker whose memory is full of idle sandboxes gets the last permit if no other worker can
+    /// be the second holder. Otherwise one host alone would serve the function, and after the loss
+    /// of that host the function would be unavailable until its share is reclaimed.
     #[test]
     fn a_crowded_worker_is_the_second_holder_for_want_of_a_better_one() {
         let crowded = |id| Candidate {
@@ -482,7 +489,7 @@ mod tests {
             plan(&table(4, &[]), 9, &two),
             GrowPlan::Commit(vec![grow(1, 3), grow(2, 1)])
         );
-        // A worker without any room does not cost the function a permit.
+        // No permit is held back for a second worker that has no room at all.
         let only = [candidate(1, 0, 0), full(2, 0)];
         assert_eq!(plan(&all, 3, &only), GrowPlan::Commit(vec![grow(1, 4)]));
         assert_eq!(

@@ -1,7 +1,7 @@
-//! The distribution of provisioned concurrency. A worker's share of a version's pool is the number
-//! of sandboxes it keeps initialised. The plan is a pure function of the table and the workers'
-//! free memory. The rules of every pool reclaim a share that is too large. They also reclaim an
-//! uneven share once another worker has room for it.
+//! The distribution of provisioned concurrency over workers. A worker's share of a version's pool
+//! is the number of sandboxes it keeps initialised. The plan is a pure function of the grant table
+//! and the workers' free memory. Shares shrink by the same mechanism as in every other pool: when
+//! they are too large, or when they are uneven and another worker has room.
 
 use std::collections::BTreeMap;
 
@@ -19,13 +19,15 @@ pub struct ProvisionHost {
     pub available_mib: u64,
 }
 
-/// Returns each worker's share of a pool. The table is read once, as there may be many more hosts.
+/// Returns the size of each worker's share of a pool. The shares are read from the grant table in
+/// one pass, because there may be far more workers than shares.
 fn sizes(table: &GrantTable, pool: &PoolKey) -> BTreeMap<NodeId, u32> {
     table.shares(pool).map(|(id, g)| (id, g.n)).collect()
 }
 
-/// Gives the free permits of a pool to hosts with room. Each permit goes to the host with the
-/// smallest share, so that a lost host costs little. Permits without room stay free.
+/// Grants the free permits of a pool to workers with room. Each permit goes to the worker with the
+/// smallest share, so that losing a worker loses few sandboxes. Permits for which no worker has
+/// room stay free.
 fn plan_provision(
     table: &GrantTable,
     pool: &PoolKey,
@@ -67,13 +69,13 @@ fn plan_provision(
         .collect()
 }
 
-/// The time after which shares that differ by two or more are rebalanced. A worker that was silent
-/// or offline while they were granted can come back first. Milliseconds.
+/// How long shares must differ by two or more permits before they are rebalanced, in milliseconds.
+/// The delay gives a worker that was silent or offline during the grants time to come back first.
 const UNEVEN_FOR_MS: u64 = 5_000;
 
-/// Returns the largest share of a pool and its new size, when a host with room has at least two
-/// less. An eighth of the difference moves at a time: a moved sandbox is missing until it is
-/// created elsewhere.
+/// Returns the largest share of a pool and its new size, if a worker with room holds at least two
+/// permits fewer. Only an eighth of the difference moves at a time, because each moved sandbox is
+/// unavailable until it has been recreated on the other worker.
 fn plan_rebalance(
     table: &GrantTable,
     pool: &PoolKey,
@@ -122,8 +124,8 @@ impl LeaderPermits {
     }
 
     /// Moves a version's provisioned concurrency away from workers that may not run the version any
-    /// more. Gateways send nothing there, so the move need not be gradual. Permits in use there
-    /// count until their invocations complete.
+    /// more. The move need not be gradual, because gateways send no more invocations to those
+    /// workers. Permits that are in use there still count until their invocations complete.
     pub fn plan_leave(
         &mut self,
         table: &GrantTable,
@@ -257,8 +259,8 @@ mod tests {
         }
     }
 
-    /// The leader's whole procedure: it waits, shrinks one share, and gives the freed permits to
-    /// the other worker.
+    /// Tests the leader's whole rebalancing procedure: it waits, shrinks one share, and grants the
+    /// freed permits to the other worker.
     #[test]
     fn uneven_shares_are_evened_out_after_a_while() {
         let mut table = table(2, 4);
@@ -295,7 +297,7 @@ mod tests {
         assert_eq!(shares(&table), [2, 2], "at {now:?}");
     }
 
-    /// The first worker runs four; then the version may run on the second alone.
+    /// The first worker runs four invocations. Then the version is restricted to the second worker.
     #[test]
     fn permits_leave_an_excluded_worker_as_invocations_end() {
         let (mut table, now) = (table(2, 4), MonotonicMs(1));
@@ -427,7 +429,8 @@ mod tests {
         assert_eq!(table.free(&whole()), 0);
     }
 
-    /// Workers hold 95 of the whole. The rest of the family is the part of its limits beyond that.
+    /// Workers hold 95 permits of the parent pool. The carved-out pool has free permits only if the
+    /// two limits add up to more than 95.
     #[test]
     fn pools_to_be_given_out_are_those_of_which_something_is_free() {
         for (of_whole, of_part, is_free) in [

@@ -1,7 +1,7 @@
-//! The worker's side: a session of acknowledged renewals and, per pool, a gate that admits
-//! invocations. Each gate is independent plain data, meant to sit behind its own lock, so no lock
-//! is shared by all functions. The session is copied out ([`SessionView`]) and passed to a gate
-//! with each call.
+//! The worker's side of the permit protocol: a session of acknowledged renewals and, per pool, a
+//! gate (semaphore) that admits invocations. Each gate is independent plain data, meant to sit
+//! behind its own lock, so that no lock is shared by all functions. The session is copied out
+//! ([`SessionView`]) and passed to a gate with each call.
 //!
 //! Callers must read in this order: the session view first, then the clock, then the gate. A
 //! slightly stale view only makes a gate stricter, as its `until` cannot be later than the true
@@ -15,11 +15,12 @@ use super::{Grant, Renewal, RenewalReply, ShrinkRequest, ShrinkResponse};
 use crate::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
 use crate::planted::{self, PlantedBug};
 
-/// The time that a worker waits for a share from an expired session. The leader reissues the share
-/// within two of its ticks, unless another worker has it. Milliseconds.
+/// How long a worker waits for the leader to reissue a share from an expired session, in
+/// milliseconds. The leader does that within two of its ticks, unless it has given the share to
+/// another worker.
 const REGRANT_WAIT_MS: u64 = 5_000;
 
-/// A copy of the session's data that gates need.
+/// A snapshot of the worker's session state, which is passed to the pool gates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionView {
     /// The session's number.
@@ -31,8 +32,8 @@ pub struct SessionView {
     /// The time when a renewal of the session was first acknowledged. Before that the worker
     /// accepts nothing from reserved pools.
     pub acknowledged_at: Option<MonotonicMs>,
-    /// Whether another incarnation of this worker, or none, is a member of the cluster. Then the
-    /// worker accepts nothing ever again.
+    /// Whether this worker incarnation is no longer a cluster member, because it was replaced or
+    /// removed. If so, it never accepts an invocation again.
     pub superseded: bool,
 }
 
@@ -42,7 +43,8 @@ impl SessionView {
     }
 }
 
-/// The worker's side of its renewals. Session numbers are never reused within an incarnation.
+/// The worker's session with the leader, which lasts while its renewals are acknowledged. Session
+/// numbers are never reused within an incarnation.
 #[derive(Clone, Debug)]
 pub struct WorkerSession {
     worker: NodeId,
@@ -51,7 +53,8 @@ pub struct WorkerSession {
 }
 
 impl WorkerSession {
-    /// Creates the first session of a registered incarnation. `ttl_ms` is TTL_w.
+    /// Creates the first session of a registered incarnation. `ttl_ms` is the lease duration
+    /// (TTL_w).
     pub fn new(worker: NodeId, incarnation: Incarnation, ttl_ms: u64, now: MonotonicMs) -> Self {
         let view = SessionView {
             number: 1,
@@ -68,8 +71,8 @@ impl WorkerSession {
     }
 
     /// Returns the current session, first ending the old one if it has expired. A session that was
-    /// never acknowledged expires too. Otherwise a grant issued in it could last longer than the
-    /// leader waits.
+    /// never acknowledged expires too, because otherwise a grant from it could still be in use
+    /// after the leader has reclaimed the share.
     pub fn view(&mut self, now: MonotonicMs) -> SessionView {
         if self.view.is_over(now) {
             self.view.number += 1;
@@ -90,8 +93,8 @@ impl WorkerSession {
                 self.view.until = self.view.until.max(until);
                 self.view.acknowledged_at = self.view.acknowledged_at.or(Some(now));
             }
-            // A late reply: its session has expired, or belonged to an earlier incarnation on a
-            // machine with another clock.
+            // Ignore a late reply. Its session has expired, or it was meant for an earlier
+            // incarnation, whose machine may have had a different clock.
             RenewalReply::Renewed { .. } => {}
             RenewalReply::Superseded => self.view.superseded = true,
         }
@@ -110,19 +113,20 @@ impl WorkerSession {
     }
 }
 
-/// The report of one pool on a worker.
+/// A worker's report to the leader about its use of one pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolReport {
     /// Invocations that the worker may have in flight now.
     pub ceiling: u32,
     /// Invocations in flight.
     pub in_flight: u32,
-    /// The newest grant that the worker knows of.
+    /// The sequence number of the newest grant that the worker knows of.
     pub sequence: GrantSequence,
 }
 
-/// One unit of a pool in use. The type is not `Clone`: a permit is released exactly once, to its
-/// own gate. The worker wraps it in a value that does so when dropped.
+/// A permit for one running invocation. The type is not `Clone`, so that a permit is released
+/// exactly once, to the gate that issued it. The worker wraps it in a guard that releases it when
+/// dropped.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "a permit that is not given back is lost until the worker restarts"]
 pub struct Permit(());
@@ -141,16 +145,17 @@ pub enum AcquireResult {
 /// A worker's semaphore for one pool.
 #[derive(Clone, Debug)]
 pub struct PoolGate {
-    /// Whether the pool is reserved. A reserved pool is exact, so it is fenced. The unreserved pool
-    /// keeps working while controllers are unreachable.
+    /// Whether the pool is a reserved pool. Its limit must be exact, so its gate closes (is fenced)
+    /// when the worker's lease expires. The unreserved pool keeps working while controllers are
+    /// unreachable.
     reserved: bool,
     ceiling: u32,
     in_flight: u32,
     sequence: GrantSequence,
-    /// Whether `sequence` belongs to this pool. Before that, `sequence` is the floor, which only
-    /// says that nothing older is accepted.
+    /// Whether `sequence` came from a message about this pool. Until then, `sequence` is the floor
+    /// that the gate was created with, which only serves to reject older grants.
     is_known: bool,
-    /// The session in which the ceiling was given.
+    /// The number of the session in which the ceiling was granted.
     session: u64,
 }
 
@@ -185,10 +190,10 @@ impl PoolGate {
         true
     }
 
-    /// Lowers the ceiling immediately and returns the number that the leader may commit. Returns
-    /// `None` if the request refers to a grant older than the current one. A base newer than the
-    /// current grant counts as seen, so that grant, which is still in flight, cannot raise the
-    /// ceiling after the response.
+    /// Lowers the ceiling immediately, and returns the share size that the leader may commit.
+    /// Returns `None` if the request refers to a grant older than the current one. If it refers to
+    /// a newer grant that has not arrived yet, that grant is marked as seen, so that it cannot
+    /// raise the ceiling after the response.
     pub fn on_shrink(
         &mut self,
         shrink: &ShrinkRequest,
@@ -197,9 +202,10 @@ impl PoolGate {
         now: MonotonicMs,
     ) -> Option<ShrinkResponse> {
         let is_old = shrink.base < self.sequence;
-        // A gate that was discarded and recreated has nothing to lower, whatever the request. The
-        // response is committed only if the base is still current. Without this, the leader could
-        // never reclaim a share that this worker has dropped.
+        // A gate that was discarded and recreated responds even to an old request, because
+        // otherwise the leader could never reclaim a share that this worker has dropped. This is
+        // safe because the gate has no permits, and the response is committed only if its base is
+        // still current.
         if !Self::is_current(shrink.incarnation, shrink.session, session, now)
             || (is_old && self.is_known)
         {
@@ -248,8 +254,8 @@ impl PoolGate {
                 || planted::is_planted(PlantedBug::SessionIgnored))
     }
 
-    /// Whether the ceiling is void. It is valid while the session in which it was granted is live
-    /// and acknowledged.
+    /// Whether the gate is fenced, so that its ceiling does not apply. A ceiling applies only while
+    /// the session in which it was granted is live and acknowledged.
     fn is_fenced(&self, session: SessionView, now: MonotonicMs) -> bool {
         session.superseded
             || (self.reserved
@@ -271,10 +277,10 @@ impl PoolGate {
         }
     }
 
-    /// Returns the time before which an invocation with a permit of this session must start. A
-    /// later one does not start at all. The leader expects the invocation to have completed when
-    /// the function's timeout has passed after the session's end. `None` where the pool is not
-    /// exact.
+    /// Returns the deadline for starting an invocation whose permit was acquired in this session.
+    /// An invocation that misses it must not start at all, because the leader assumes that all
+    /// invocations have completed one function timeout after the session's end. Returns `None` if
+    /// the pool's limit is not enforced exactly.
     pub fn start_deadline(&self, session: SessionView) -> Option<MonotonicMs> {
         (self.reserved && !planted::is_planted(PlantedBug::NoSelfFence)).then_some(session.until)
     }
@@ -290,9 +296,9 @@ impl PoolGate {
 
     /// Returns the pool's report for the renewal.
     pub fn report(&self, session: SessionView, now: MonotonicMs) -> PoolReport {
-        // A ceiling from an expired session is permanently void. A fence may also just be waiting
-        // for this session's first acknowledgement. That fence is not reported, since it lifts by
-        // itself.
+        // Report a ceiling of zero only if it is void for good, as after an expired session. A gate
+        // that is fenced only until this session's first acknowledgement reports its real ceiling,
+        // because that fence lifts by itself.
         let is_finished = session.superseded
             || (self.reserved && (self.session != session.number || session.is_over(now)));
         PoolReport {
@@ -302,8 +308,8 @@ impl PoolGate {
         }
     }
 
-    /// Returns the ceiling as it was last granted. A ceiling from an earlier session admits
-    /// nothing. It counts here until the time when the leader would have reissued it.
+    /// Returns the most recently granted ceiling. A ceiling from an earlier session admits no
+    /// invocations, but is still returned until the leader has had time to reissue it.
     pub fn last_ceiling(&self, session: SessionView, now: MonotonicMs) -> u32 {
         if self.is_lost(session, now) {
             0
@@ -312,9 +318,9 @@ impl PoolGate {
         }
     }
 
-    /// Whether the share went to other workers or its pool no longer exists. This is so when the
-    /// session of the share has expired, and the leader has had time to reissue it in the current
-    /// one.
+    /// Whether the share went to other workers or its pool no longer exists. The worker assumes
+    /// this if the share's session has expired and the leader has had time to reissue the share in
+    /// the current session.
     fn is_lost(&self, session: SessionView, now: MonotonicMs) -> bool {
         let had_time = |at| now.since(at) >= REGRANT_WAIT_MS;
         self.reserved
@@ -322,15 +328,16 @@ impl PoolGate {
             && session.acknowledged_at.is_some_and(had_time)
     }
 
-    /// Whether the gate may be discarded: nothing runs and nothing may run. The gate's sequence
-    /// then goes into the floor of later gates.
+    /// Whether the gate may be discarded, because no invocation is running and none can be
+    /// admitted. The caller must then include the gate's sequence number in the floor for later
+    /// gates.
     pub fn is_idle_and_closed(&self, session: SessionView, now: MonotonicMs) -> bool {
         self.in_flight == 0 && self.last_ceiling(session, now) == 0
     }
 }
 
-/// Session and gates together, for an owner with one thread (the simulation, tests, a small
-/// worker).
+/// A worker's session and all its pool gates in one value, for single-threaded callers: the
+/// simulation, tests, or a small worker.
 #[derive(Clone, Debug)]
 pub struct WorkerPermits {
     session: WorkerSession,
@@ -438,8 +445,8 @@ impl WorkerPermits {
 
 #[cfg(test)]
 mod tests {
-    //! Tests of the worker's half, rule by rule. Its behaviour on a bad network is tested in
-    //! `tests/permits_simulation.rs`.
+    //! Tests of the worker's side of the permit protocol, rule by rule. Its behaviour on an
+    //! unreliable network is tested in `tests/permits_simulation.rs`.
 
     use proptest::prelude::*;
 
@@ -487,8 +494,8 @@ mod tests {
         }
     }
 
-    /// Registered at 0, renewed at 0, with 2 permits of `f` and of the unreserved pool as of index
-    /// 10.
+    /// Returns a worker that registered and renewed at time 0. It holds 2 permits each of the pool
+    /// `f` and of the unreserved pool, as of index 10.
     fn worker() -> WorkerPermits {
         let mut worker = WorkerPermits::new(NodeId(1), LIFE, TTL_MS, ms(0));
         worker.on_reply(&renewed(1, 0), ms(1));
@@ -617,8 +624,8 @@ mod tests {
         );
     }
 
-    /// A leader may hold an old reply while the worker starts a new incarnation on another machine.
-    /// That machine's clock may be days behind.
+    /// A reply can be delayed until the worker has started a new incarnation on another machine,
+    /// whose clock may be days behind. The reply's timestamp must not extend the new lease by days.
     #[test]
     fn a_response_to_an_earlier_life_does_not_make_a_lease_for_days() {
         let mut worker = worker();
@@ -670,9 +677,9 @@ mod tests {
         assert!(worker.on_grant(&grant("f", 2, 12, 1), ms(3)));
     }
 
-    /// A worker discards gates that are closed and idle. The leader must still be able to reclaim a
-    /// share that it counts there. The simulation found this: the request was older than the floor
-    /// of the new gate and never got a response.
+    /// A worker discards gates that are closed and idle, but the leader must still be able to
+    /// reclaim the share that it has recorded for them. The simulation found a bug here: the shrink
+    /// request was older than the recreated gate's floor, and never got a response.
     #[test]
     fn a_share_of_which_the_gate_was_forgotten_can_be_taken_back() {
         let mut worker = worker();
@@ -700,8 +707,8 @@ mod tests {
         assert!(worker.on_shrink(&shrink("f", 0, 10, 1), ms(8)).is_none());
     }
 
-    /// A pool that is deleted while a worker is cut off is reclaimed, and the leader never mentions
-    /// it to the worker again.
+    /// If a pool is deleted while a worker is partitioned, the leader reclaims the share and never
+    /// mentions the pool again. The worker must then discard its gate by itself.
     #[test]
     fn a_share_that_is_not_given_again_after_a_silence_is_forgotten() {
         let mut worker = worker();
@@ -760,13 +767,15 @@ mod tests {
     }
 
     proptest! {
-        /// I3: repeating and reordering grants of one session converges on the newest grant.
+        /// Invariant I3: however the grants of one session are repeated and reordered, the worker
+        /// ends up with the newest grant.
         #[test]
         fn newest_grant_wins_in_any_order(
             sent in prop::collection::vec((0_u32..9, 11_u64..40), 1..20).prop_shuffle(),
         ) {
             let mut worker = worker();
-            // One index has one value.
+            // Derive the share size from the sequence number, because grants with the same sequence
+            // number always have the same size.
             let value = |sequence: u64| u32::try_from(sequence % 7).unwrap();
             for (_, sequence) in sent.iter().chain(&sent) {
                 worker.on_grant(&grant("f", value(*sequence), *sequence, 1), ms(2));

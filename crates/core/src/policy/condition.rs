@@ -1,5 +1,5 @@
-//! Conditions of statements: their operators, their comparisons, and their results for keys that a
-//! request does not have.
+//! The `Condition` element of policy statements: its operators, how they compare values, and their
+//! result if the request lacks the condition key.
 
 use core::net::IpAddr;
 
@@ -11,7 +11,7 @@ use super::{PolicyValues, Request};
 
 /// Number of parts of an ARN between its colons.
 const ARN_PARTS: usize = 6;
-/// Length of `2030-06-01T12:00`, bytes.
+/// The length in bytes of an ISO 8601 timestamp up to its minutes, such as `2030-06-01T12:00`.
 const UP_TO_MINUTES: usize = 16;
 
 /// The kind of comparison between two values.
@@ -48,10 +48,10 @@ enum OrderOperator {
     GreaterOrEqual,
 }
 
-/// Selects the values of a key that have to match.
+/// Determines which values of a multivalued condition key must match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SetQualifier {
-    /// The only value that the key has.
+    /// No set qualifier: the key's single value must match.
     One,
     /// All values: `ForAllValues:`.
     All,
@@ -63,7 +63,8 @@ enum SetQualifier {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Operator {
     test: ComparisonKind,
-    /// Whether the condition holds unless the values match.
+    /// Whether this is a negated operator such as `StringNotEquals`, which holds if the values do
+    /// not match.
     is_negated: bool,
     /// Whether the condition holds when the request has no such key: `...IfExists`.
     if_exists: bool,
@@ -197,7 +198,8 @@ impl ComparisonKind {
                 both.is_some_and(|(value, requested)| order.holds(value, requested))
             }
             Self::Ip => is_within(value, requested),
-            // The caller handles this test.
+            // `Null` tests whether the key is present, not its value, so the caller evaluates it
+            // instead.
             Self::Null => false,
         }
     }
@@ -213,8 +215,8 @@ impl OrderedValueKind {
     }
 }
 
-/// Returns a time as seconds since 1970. The text is in the form of W3C's note on ISO 8601: a full
-/// timestamp, a day, or a time without seconds (`2030-06-01T12:00Z`).
+/// Parses a timestamp into seconds since 1970. It accepts the forms of W3C's note on ISO 8601: a
+/// full timestamp, a date, or a time without seconds (`2030-06-01T12:00Z`).
 fn seconds(text: &str) -> Option<f64> {
     let parse = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
     let of_minute = || {
@@ -243,7 +245,8 @@ impl OrderOperator {
     }
 }
 
-/// Whether an address is in a network, `203.0.113.0/24`, or is that address.
+/// Whether an IP address is within `network`, which is a CIDR range such as `203.0.113.0/24` or a
+/// single address.
 fn is_within(address: &str, network: &str) -> bool {
     let (network, prefix) = match network.split_once('/') {
         Some((network, prefix)) => (network, prefix.parse::<u32>().ok()),

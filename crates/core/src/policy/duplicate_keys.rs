@@ -1,6 +1,6 @@
-//! Detects documents with a duplicate key in an element. Parsers keep only the last one: of two
-//! `StringEquals` in a `Condition`, only the second would apply, which would allow more than both
-//! together.
+//! Detects policy documents with a duplicate JSON key. They must be rejected because JSON parsers
+//! keep only the last duplicate. For example, of two `StringEquals` in a `Condition` only the
+//! second would apply, which would allow more than the author intended.
 
 use std::collections::BTreeSet;
 use std::fmt;

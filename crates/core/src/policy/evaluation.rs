@@ -1,6 +1,7 @@
 //! Combined evaluation of all policies that apply to a request. "An explicit deny in any policy
-//! overrides any allow". Identities are limited by their boundary and session. Resources allow the
-//! principals that they name. The rules are those of "Policy evaluation logic" in IAM's guide.
+//! overrides any allow". Identity policies are limited by the permissions boundary and by session
+//! policies. Resource policies allow the principals that they name. The rules are those of "Policy
+//! evaluation logic" in IAM's guide.
 
 use super::{Policy, PolicyResult, Request};
 
@@ -26,9 +27,9 @@ pub enum PolicySource {
     Identity,
     /// The permissions boundary.
     Boundary,
-    /// The session.
+    /// A session policy.
     Session,
-    /// The resource.
+    /// The resource's own policy.
     Resource,
 }
 
@@ -107,9 +108,9 @@ impl Policies<'_> {
                 return rejected(true, by);
             }
         }
-        // "If the resource-based policy allows the principal directly, a single permission is
-        // enough"; an implicit deny in a boundary or a session policy does not limit what is given
-        // to the user or the session itself.
+        // Within one account, "If the resource-based policy allows the principal directly, a single
+        // permission is enough". So an implicit deny in a permissions boundary or session policy
+        // does not limit what the resource policy grants to the user or session itself.
         if self.is_own && resource == PolicyResult::Allow {
             return AccessDecision::Allowed;
         }
@@ -167,8 +168,9 @@ mod tests {
         }
     }
 
-    /// Identity, boundary, session, resource ("effect principal"), own account -> the end of the
-    /// text, or nothing.
+    /// A test case: the identity policy, the boundary, the session policy, the resource policy (as
+    /// "effect principal"), whether the resource is in the caller's account, and the expected end
+    /// of the error message (empty if the request is allowed).
     type Case = (
         &'static str,
         &'static str,
@@ -246,8 +248,8 @@ mod tests {
                 true,
                 "with an explicit deny in a session policy",
             ),
-            // A resource that names the user is enough, even beyond the user's boundary. A resource
-            // that names the account is not.
+            // A resource policy that names the user is enough, even if the user's boundary does not
+            // allow the action. One that names only the account is not.
             ("", "other", "", me, true, ""),
             ("", "", "", "Allow \"*\"", true, ""),
             ("", "", "", account, true, NO_IDENTITY),
@@ -260,7 +262,8 @@ mod tests {
                 "with an explicit deny in a resource-based policy",
             ),
             ("Allow", "", "", r#"Deny {"AWS":"999999999999"}"#, true, ""),
-            // In another account both policies have to allow the request.
+            // For a resource in another account, both the identity policy and the resource policy
+            // must allow the request.
             ("Allow", "", "", "", false, NO_RESOURCE),
             ("", "", "", me, false, NO_IDENTITY),
             ("Allow", "", "", me, false, ""),
@@ -365,7 +368,8 @@ mod tests {
     }
 
     proptest! {
-        /// A deny anywhere wins. An allowed request stays allowed when more is allowed.
+        /// A deny in any policy wins, and adding more allow statements never turns an allowed
+        /// request into a denied one.
         #[test]
         fn denies_win_and_allows_only_add(
             own in effects(), boundary in effects(), session in effects(),
@@ -401,7 +405,8 @@ mod tests {
             }
         }
 
-        /// No text makes a pattern or a document panic, and a text matches itself.
+        /// No input text causes a panic in pattern matching or policy evaluation, and every text
+        /// matches itself as a pattern.
         #[test]
         fn any_text_can_be_asked_for(text in ".{0,40}", other in ".{0,40}") {
             let pattern = super::super::Pattern::exact(&text, &request(&[USER]), false).unwrap();

@@ -43,8 +43,9 @@ impl Statement {
 }
 
 impl Policy {
-    /// Returns the first statement with this effect that applies, or would if unknown keys matched.
-    /// An `Allow` is returned only in the second case.
+    /// Returns the first statement with this effect that explains a denial: a `Deny` that applies,
+    /// or a statement that would apply if its unknown condition keys matched. An `Allow` is
+    /// returned only in the latter case.
     pub fn cause(&self, effect: Effect, request: &Request<'_>) -> Option<DecisiveStatement<'_>> {
         if is_oversized(request) {
             return None;

@@ -7,9 +7,9 @@ use crate::error::{Error, ErrorCode, Result};
 use crate::limits::POLICY_MAX_BYTES;
 use crate::policy::condition::Operator;
 
-/// Versions of the policy language.
+/// The valid values of a policy's `Version` element.
 const LANGUAGES: [&str; 2] = ["2008-10-17", "2012-10-17"];
-/// Kinds of principals.
+/// The valid keys of a `Principal` element.
 const PRINCIPALS: [&str; 4] = ["AWS", "CanonicalUser", "Federated", "Service"];
 
 fn malformed(text: impl Into<String>) -> Error {
@@ -17,7 +17,8 @@ fn malformed(text: impl Into<String>) -> Error {
 }
 
 impl Policy {
-    /// Parses a document that a user wrote for the function, version or alias of this ARN.
+    /// Parses a user-written resource policy for the function, version or alias with the ARN
+    /// `resource`.
     pub fn parse(text: &str, resource: &str) -> Result<Self> {
         let invalid = |why: String| Error::new(ErrorCode::InvalidParameterValue, why);
         let policy: Self = crate::json::from_str(text)
@@ -62,16 +63,16 @@ impl Policy {
         Ok(policy)
     }
 
-    /// Parses a new document of an identity, a boundary or a session. Only new documents are
-    /// rejected for these errors; existing ones may have them. An existing document that could not
-    /// be parsed would deny nothing.
+    /// Parses a newly submitted identity policy, permissions boundary or session policy, with
+    /// stricter checks than for stored documents. Stored documents are exempt because one that
+    /// could not be parsed would lose its `Deny` statements.
     pub fn parse_new_identity(text: &str) -> Result<Self> {
         let policy = Self::parse_identity(text)?;
         policy.check_new(text).map_err(malformed)?;
         Ok(policy)
     }
 
-    /// Parses a document of an identity, a boundary or a session.
+    /// Parses an identity policy, a permissions boundary or a session policy.
     pub fn parse_identity(text: &str) -> Result<Self> {
         let policy = Self::read(text)?;
         for statement in &policy.statement {
@@ -97,8 +98,8 @@ impl Policy {
         Ok(policy)
     }
 
-    /// Parses a new trust policy of a role. Only new policies are rejected for these errors;
-    /// existing ones may have them.
+    /// Parses a newly submitted trust policy of a role, with stricter checks that stored policies
+    /// need not pass.
     pub fn parse_new_trust(text: &str) -> Result<Self> {
         let policy = Self::parse_trust(text)?;
         if policy.statement.iter().any(|s| s.not_principal.is_some()) {
@@ -143,7 +144,7 @@ impl Policy {
         Ok(policy)
     }
 
-    /// Parses a document that a user wrote for the bucket of this ARN and its objects.
+    /// Parses a user-written bucket policy for the bucket with the ARN `bucket` and its objects.
     pub fn parse_bucket(text: &str, bucket: &str) -> Result<Self> {
         let members: serde_json::Map<String, serde_json::Value> = crate::json::from_str(text)
             .map_err(|_| malformed("Policies must be valid JSON and the first byte must be '{'"))?;
@@ -174,7 +175,7 @@ impl Policy {
         Ok(policy)
     }
 
-    /// Parses a document, with the checks that all kinds share.
+    /// Parses a policy document, with the checks that apply to every kind of policy.
     fn read(text: &str) -> Result<Self> {
         let value: serde_json::Value = crate::json::from_str(text)
             .map_err(|_| malformed("This policy contains invalid Json"))?;
@@ -231,8 +232,8 @@ impl Statement {
         Ok(())
     }
 
-    /// Returns a principal that matches no caller, as AWS shows it. A `Deny` for such a principal
-    /// has no effect.
+    /// Returns a principal that can never match any caller, formatted as in AWS's error message. A
+    /// `Deny` for such a principal would have no effect.
     fn unmatchable_principal(&self) -> Option<String> {
         let mut all = self.principal.iter().chain(&self.not_principal);
         all.find_map(Principal::unmatchable_principal)

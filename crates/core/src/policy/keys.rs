@@ -15,21 +15,24 @@ use serde::Deserialize;
 use super::Request;
 use crate::Arn;
 
-/// The context entry that declares a key as evaluated, so that a missing value means "absent" and not
-/// "unknown". Its value is a key in lower case, a prefix such as [`RESOURCE_TAGS`], or `*`.
+/// The name of a pseudo condition key whose values list the keys that Hearth has evaluated for a
+/// request. If a listed key has no value, it counts as "absent" instead of "unknown". Each value is
+/// a key in lower case, a prefix such as [`RESOURCE_TAGS`], or `*`.
 pub const KNOWN: &str = "hearth:known";
 /// The prefix of the keys with the tags of the requested resource.
 pub const RESOURCE_TAGS: &str = "aws:resourcetag/";
 
-/// The keys that AWS sets for any action, and Hearth only where a request has them.
+/// Condition keys that AWS sets for every action, but Hearth only for some requests. In other
+/// requests they count as unknown.
 const GLOBAL: [&str; 2] = ["aws:useragent", "aws:referer"];
 /// The key that AWS sets for the sessions of execution roles.
 const SOURCE_FUNCTION: &str = "lambda:sourcefunctionarn";
-/// The keys about tags, which an action that is newer than `actions.json` may have.
+/// The tag condition keys. They are assumed to exist for any action that is not in `actions.json`
+/// because it is newer than that file.
 const TAGS: [&str; 3] = [RESOURCE_TAGS, "aws:requesttag/", "aws:tagkeys"];
 
-/// The actions that list all resources if the request names none. The reference marks their resource as
-/// required.
+/// Actions that list all resources if the request names none. They are exceptions, because AWS's
+/// Service Authorization Reference marks their resource as required.
 const LISTS: [&str; 3] = [
     "cloudwatch:DescribeAlarmHistory",
     "cloudwatch:DescribeAlarms",
@@ -56,7 +59,7 @@ impl Action {
     }
 }
 
-/// Whether a key, or a prefix of keys, includes `key`.
+/// Whether `entry`, which is a condition key or a prefix of keys, covers `key`.
 fn includes(entry: &str, key: &str) -> bool {
     entry == key || entry == "*" || (entry.ends_with(['/', ':']) && key.starts_with(entry))
 }
@@ -97,7 +100,8 @@ impl Request<'_> {
         keys.find(|key| self.is_unknown(key))
     }
 
-    /// Whether the request targets a resource that it does not name, and that `pattern` may match.
+    /// Whether `pattern` might match the request's real resource, when the request has only `*`
+    /// although its action needs a specific resource.
     pub(super) fn may_target(&self, pattern: &str) -> bool {
         if self.resource != "*" || pattern == "*" {
             return false;

@@ -34,10 +34,10 @@ use crate::Arn;
 use crate::error::{Error, ErrorCode, Result};
 use crate::limits::POLICY_MAX_BYTES;
 
-/// "The language's current version."
+/// The current version of the IAM policy language.
 const LANGUAGE: &str = "2012-10-17";
-/// "If you do not include a Version element, the value defaults to 2008-10-17". In that version
-/// variables are plain text.
+/// The policy language version of a document that names none: "If you do not include a Version
+/// element, the value defaults to 2008-10-17". In that version, policy variables are plain text.
 const UNNAMED_LANGUAGE: &str = "2008-10-17";
 /// Id of the policies that Lambda writes itself.
 const DEFAULT_ID: &str = "default";
@@ -122,20 +122,21 @@ pub struct Statement {
     pub sid: Option<String>,
     /// The statement's effect.
     pub effect: Effect,
-    /// The principals that the statement applies to. Policies of identities and sessions have none:
-    /// they apply to their owner.
+    /// The principals that the statement applies to. Identity and session policies have none,
+    /// because they apply to the identity that they are attached to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub principal: Option<Principal>,
     /// The excluded principals, in place of `principal`. The statement applies to all others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_principal: Option<Principal>,
-    /// Operations, with wildcards.
+    /// The actions that the statement applies to. They may contain wildcards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub action: Option<PolicyValues>,
     /// The excluded operations, in place of `action`. The statement applies to all others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_action: Option<PolicyValues>,
-    /// ARNs, with wildcards and variables.
+    /// The ARNs of the resources that the statement applies to. They may contain wildcards and
+    /// policy variables.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resource: Option<PolicyValues>,
     /// The excluded resources, in place of `resource`. The statement applies to all others.
@@ -150,19 +151,20 @@ pub struct Statement {
     pub condition: Conditions,
 }
 
-/// Writes the conditions in Lambda's order: `StringEquals` before `ArnLike`.
+/// Serializes the conditions in the order in which AWS Lambda returns them: `StringEquals` before
+/// `ArnLike`.
 fn as_lambda<S: serde::Serializer>(conditions: &Conditions, to: S) -> Result<S::Ok, S::Error> {
     to.collect_map(conditions.iter().rev())
 }
 
-/// A policy.
+/// An IAM policy document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct Policy {
     /// The version of the policy language.
     #[serde(default = "unnamed_language")]
     pub version: String,
-    /// Free text.
+    /// The policy's optional `Id` element, which is free text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// The statements in their original order.
@@ -192,11 +194,12 @@ fn one_or_many<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<Statemen
     })
 }
 
-/// A request in the form that policies evaluate.
+/// A request to authorize: the caller, action, resource and condition keys that policies are
+/// evaluated against.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
-    /// ARNs of the caller: its own, then that of the role of its session. For a service, the
-    /// service's name.
+    /// The caller's own ARN, followed by its role's ARN if the caller is a role session. For a
+    /// service, the service's name.
     pub callers: &'a [&'a str],
     /// The operation, for example `lambda:InvokeFunction`.
     pub action: &'a str,
@@ -235,23 +238,24 @@ impl<'a> Request<'a> {
 pub enum PolicyResult {
     /// No statement applies.
     Nothing,
-    /// Allowed for the account, which may delegate it to its identities.
+    /// The request is allowed for the caller's account as a whole, which may delegate the
+    /// permission to its identities.
     ToAccount,
     /// Allowed for the role of the caller's session.
     ToRole,
-    /// Allowed.
+    /// The request is allowed for the caller itself.
     Allow,
-    /// Denied.
+    /// A statement explicitly denies the request.
     Deny,
 }
 
 impl Policy {
-    /// Builds a policy with one statement, as Lambda does.
+    /// Builds a resource policy with one statement, in the form in which Lambda writes it.
     pub fn from_statement(statement: Statement) -> Self {
         Self::from_statements(vec![statement])
     }
 
-    /// Builds such a policy with several statements.
+    /// Builds a resource policy with several statements, in the form in which Lambda writes it.
     pub fn from_statements(statement: Vec<Statement>) -> Self {
         Self {
             version: language(),
@@ -309,13 +313,14 @@ impl Policy {
         )
     }
 
-    /// Whether a service may assume the role that has this trust policy, for a resource of the role's
-    /// own account. `source_arn` names that resource, for services that set `aws:SourceArn`.
+    /// Whether this trust policy lets a service assume the role on behalf of a resource in the
+    /// role's own account. `source_arn` names that resource, for services that set `aws:SourceArn`.
     pub fn trusts_service(&self, service: &str, role_arn: &str, source_arn: Option<&str>) -> bool {
         let account = Arn::parts(role_arn).account;
         let mut context = vec![("aws:sourceaccount", account), (KNOWN, "sts:")];
         context.extend(source_arn.map(|arn| ("aws:sourcearn", arn)));
-        // Firehose's guide has trust policies with this condition.
+        // The trust policies in Firehose's guide require `sts:ExternalId` to be the account id, so
+        // set that key for Firehose.
         if service == "firehose.amazonaws.com" {
             context.push(("sts:externalid", account));
         }
@@ -363,7 +368,7 @@ impl Statement {
             (Some(principal), _) => principal.reach(request.callers),
             // "`NotPrincipal` must be used with `"Effect":"Deny"`."
             (None, Some(_)) if self.effect == Effect::Allow => PolicyResult::Nothing,
-            // An excluded account stands for its root user alone, not for all its identities.
+            // An account in `NotPrincipal` excludes only its root user, not all its identities.
             (None, Some(others)) if others.reach(request.callers) > PolicyResult::ToAccount => {
                 PolicyResult::Nothing
             }
@@ -399,8 +404,9 @@ impl Statement {
         }
     }
 
-    /// Whether the statement excludes a value with an unknown variable. Such a value matches
-    /// nothing, so nothing is excluded and every request passes. That is correct only for a `Deny`.
+    /// Whether a `NotResource` or a negated condition uses a policy variable that has no value in
+    /// this request. Such a pattern matches nothing, so it excludes nothing and the statement would
+    /// apply to every request. That is safe only for a `Deny`.
     fn excludes_unknown(&self, request: &Request<'_>) -> bool {
         let is_unknown = |of: &str| Pattern::exact(of, request, true).is_none();
         let resources = self.not_resource.as_ref();
@@ -414,8 +420,8 @@ impl Statement {
     }
 }
 
-/// Whether one of the listed values matches, or none of the excluded ones does. A trust policy
-/// names no resource: its resource is the policy's role.
+/// Whether one of the listed values matches, or none of the excluded ones does. A trust policy has
+/// neither list for resources, because its resource is implicitly the role.
 fn matches_element(
     expected: Option<&PolicyValues>,
     others: Option<&PolicyValues>,
@@ -450,8 +456,8 @@ impl Principal {
     }
 }
 
-/// Returns how a principal of the kind `AWS` names the caller. An account, or its root, stands for
-/// all its identities.
+/// Returns how an `AWS` principal matches the caller: directly, through its role, through its
+/// account, or not at all. An account id or root ARN stands for all identities of the account.
 fn aws_reach(named: &str, callers: &[&str]) -> PolicyResult {
     let own = callers.first().copied().unwrap_or_default();
     let account = Arn::parts(own).account;
@@ -759,8 +765,8 @@ mod tests {
         let statement = r#"{"Effect":"Allow","Action":"*","Resource":"arn:aws:lambda:*:function:${aws:username}"}"#;
         for (version, expected) in [
             (r#""Version":"2012-10-17","#, true),
-            // The old policy language version has no variables. It applies where a document names
-            // no version.
+            // The 2008 version of the policy language has no variables. It is also the default for
+            // a document without `Version`.
             (r#""Version":"2008-10-17","#, false),
             ("", false),
         ] {

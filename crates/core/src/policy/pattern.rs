@@ -6,12 +6,14 @@ use hearth_bounded::wildcard::{self, Token};
 
 use super::Request;
 
-/// The longest resource or value of a condition key, and the maximum total bytes of all values.
-/// Hearth's own limit: ARNs have at most 2,048 characters. Each pattern of a policy may have to
-/// read all of them.
+/// The maximum length in bytes of a request's resource or of one condition value.
+/// `VALUES_MAX_BYTES` limits the total of all values. These limits are Hearth's own, and exist
+/// because each pattern of a policy may have to scan all values. Real ARNs have at most 2,048
+/// characters.
 const VALUE_MAX_BYTES: usize = 16 << 10;
 const VALUES_MAX_BYTES: usize = 256 << 10;
-/// The bytes that each value counts for besides its text, which limits their number.
+/// The fixed overhead in bytes that each condition value counts for, so that the total size limit
+/// also bounds the number of values.
 const VALUE_BYTES: usize = 32;
 
 /// A pattern after its variables were replaced by their values.
@@ -20,7 +22,8 @@ pub(super) struct Pattern<'a>(Vec<Token<'a>>);
 
 /// Whether a text matches a pattern, in which `*` stands for any text and `?` for any character.
 pub fn is_like(pattern: &str, text: &str) -> bool {
-    // This also limits the tokens of a long pattern by the length of the text.
+    // A pattern that needs more bytes than the text has cannot match. Rejecting it here also bounds
+    // the number of its tokens by the length of the text.
     let mut needed = pattern.bytes().filter(|byte| *byte != b'*');
     if needed.nth(text.len()).is_some() {
         return false;
@@ -51,7 +54,8 @@ impl<'a> Pattern<'a> {
         Self::read(text, request, has_variables, literal)
     }
 
-    /// Builds the pattern for an action, for a comparison in lower case.
+    /// Builds the pattern for an action name. It is in lower case, because actions are compared
+    /// case-insensitively.
     pub(super) fn for_action(text: &'a str) -> Self {
         let mut tokens = Vec::new();
         wildcard::tokenize(text, &mut tokens);
@@ -79,7 +83,9 @@ impl<'a> Pattern<'a> {
             let (name, behind) = after.split_once('}')?;
             tokenize(before, &mut tokens);
             let value = value(name, request)?;
-            // Beyond this length the pattern matches no value, with or without further text.
+            // Stop inserting variable values once they exceed the maximum length of a request's
+            // value. The pattern cannot match anything then, so more text would not change the
+            // result.
             if inserted <= VALUE_MAX_BYTES {
                 inserted += value.len();
                 literal(value, &mut tokens);

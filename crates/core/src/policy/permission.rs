@@ -20,11 +20,11 @@ pub struct Permission {
     pub source_account: Option<String>,
     /// Organization of the caller.
     pub principal_org_id: Option<String>,
-    /// The caller's token.
+    /// The `EventSourceToken` that the caller must supply.
     pub event_source_token: Option<String>,
     /// The authentication of calls through a function's URL: `NONE` or `AWS_IAM`.
     pub url_auth_type: Option<String>,
-    /// Whether calls come through a function's URL.
+    /// Whether the permission is restricted to calls through the function's URL.
     pub invoked_via_url: Option<bool>,
 }
 

@@ -12,13 +12,15 @@ use crate::ids::Digest;
 
 /// A type that is stored as a document.
 pub trait DocumentType: Serialize + DeserializeOwned + Send {
-    /// Service and kind: `ssm/parameter`. The name never changes, as it is stored in the log.
+    /// The document's type as `service/kind`, such as `ssm/parameter`. It must never change,
+    /// because it is stored in the Raft log.
     const KIND: &'static str;
     /// Version of the type's JSON. New optional fields need no new version.
     const SCHEMA: u16 = 1;
-    /// Fields that are stored in the secret part, and not in the body: `settings.password`. A path
-    /// goes through all items of a list. A mirror has no secret part, so the fields of mirrored
-    /// types need defaults.
+    /// The paths of the fields that are stored in the document's encrypted secret part instead of
+    /// its body, such as `settings.password`. A path through a list applies to all its items. A
+    /// node's mirror of watched documents has no secret parts, so in mirrored types these fields
+    /// need defaults.
     const SECRET: &'static [&'static str] = &[];
 
     /// Blobs that the document refers to.
@@ -40,8 +42,8 @@ pub struct Blob {
 /// A document as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Document {
-    /// Log index of the last write of the document. A document that was deleted and recreated never
-    /// gets one of its earlier revisions.
+    /// The Raft log index of the document's last write. So a document that is deleted and recreated
+    /// never reuses an earlier revision.
     pub revision: u64,
     /// The content.
     pub content: DocumentContent,
@@ -84,7 +86,7 @@ impl DocumentContent {
     }
 }
 
-/// JSON that the store does not read.
+/// Raw JSON that the store keeps without interpreting it.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct JsonBody(Arc<RawValue>);
@@ -134,9 +136,10 @@ impl fmt::Debug for JsonBody {
 /// A text that never reaches a disk or a log in plaintext.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Secret {
-    /// The text itself, between a gateway and a controller.
+    /// The plaintext, as it is sent between a gateway and a controller.
     Plain(String),
-    /// The text encrypted with the cluster's key, in the log and in the state.
+    /// The text encrypted with the cluster's key, as it is stored in the Raft log and the
+    /// replicated state.
     Sealed(String),
 }
 

@@ -14,8 +14,9 @@ use crate::planted::{self, PlantedBug};
 
 /// The maximum number of documents in one response, even if a query requests more.
 const PAGE_MAX: usize = 1_000;
-/// The maximum total body bytes in one response: a quarter of the largest gRPC message. A page has
-/// at least one document, even a larger one.
+/// The maximum total size of the document bodies in one response, in bytes: a quarter of the
+/// largest gRPC message. A page always has at least one document, even if that one exceeds the
+/// limit.
 const PAGE_BYTES: usize = 2 << 20;
 
 /// Documents by name.
@@ -86,8 +87,8 @@ impl Documents {
         self.all.is_empty()
     }
 
-    /// Applies a transaction where there are no functions. `revision` is greater than that of all
-    /// earlier transactions.
+    /// Checks and applies a transaction, assuming that no function references any resource.
+    /// `revision` must be greater than that of all earlier transactions.
     ///
     /// # Errors
     /// A check failed. Nothing was changed.
@@ -160,7 +161,8 @@ impl Documents {
             of_kind.insert(name.clone(), Document { revision, content });
             return;
         }
-        // An account and a kind without documents take no memory.
+        // Delete the document, and also the maps of its kind and account if they become empty, so
+        // that they use no memory.
         let Some(of_account) = self.all.get_mut(account) else {
             return;
         };
@@ -218,7 +220,8 @@ impl Documents {
         self.all.get(account)?.get(&key.kind)?.get(&key.name)
     }
 
-    /// Returns a document as it is now, after a change of the document at the log index `index`.
+    /// Returns the change notification for a document that was changed at the log index `index`. It
+    /// has the document's current content.
     pub fn changed(&self, account: &AccountId, key: &Key, index: u64) -> ChangedDocument {
         changed(account, key.clone(), index, self.get(account, key))
     }
@@ -240,7 +243,7 @@ impl Documents {
         })
     }
 
-    /// Returns the documents with a prefix and with names after `after`, by name.
+    /// Returns the documents whose names have the prefix and sort after `after`, in name order.
     pub(crate) fn scan<'a>(
         &'a self,
         account: &AccountId,

@@ -1,9 +1,9 @@
 //! The replicated document store: its types, and the rules for transactions.
 //!
-//! A document is one thing that a service stores for an account: a parameter, a secret, a queue.
-//! Its body is the service's own JSON, which the store does not read. A handler reads documents,
-//! decides, and sends a [`Transaction`]. The writes are applied if all checks pass, and otherwise
-//! none is. So a new service needs no new command in the log.
+//! A document is one resource that a service stores for an account, such as a parameter, a secret
+//! or a queue. Its body is the service's own JSON, which the store does not interpret. A handler
+//! reads documents, computes its changes, and sends a [`Transaction`]. The writes are applied if
+//! all checks pass, and otherwise none is. So a new service needs no new command in the Raft log.
 
 mod document;
 mod documents;
@@ -16,8 +16,8 @@ pub use sizes::DocumentSizes;
 
 use crate::ids::AccountId;
 
-/// The maximum number of checks, and of writes, in one transaction. The limit is ours, and bounds
-/// the work of `apply`.
+/// The maximum number of checks, and of writes, in one transaction. This limit is Hearth's own, and
+/// bounds the time that applying a transaction takes.
 pub const TRANSACTION_MAX: usize = 100;
 
 /// The name of a document within its account.
@@ -102,15 +102,16 @@ pub struct Conflict {
     pub check: usize,
 }
 
-/// A document after a change, as readers of the catalog get it. It never has a secret part.
+/// The notification of a changed document that readers of the catalog receive. It never includes
+/// the document's secret part.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangedDocument {
     /// The owner.
     pub account: AccountId,
     /// The document.
     pub key: Key,
-    /// Revision of the document. For a deleted document, it is the log index of a change at which
-    /// the document was missing.
+    /// The revision of the document. For a deleted document, it is a Raft log index at which the
+    /// document did not exist.
     pub revision: u64,
     /// The content, or `None` for a deleted document.
     pub content: Option<DocumentContent>,
@@ -275,7 +276,8 @@ mod tests {
             ("", Some("/b"), 2, ("a", false)),
             ("/a/", None, 2, ("/a/b /a/c", false)),
             ("/a/", Some("/a/b"), 2, ("/a/c", false)),
-            // A name that was deleted meanwhile, or one before the prefix.
+            // The cursor may be a name that was deleted since the last page, or one that sorts
+            // before the prefix.
             ("/a/", Some("/a/bb"), 2, ("/a/c", false)),
             ("/a/", Some("."), 1, ("/a/b", true)),
             ("/c", None, 9, ("", false)),
@@ -322,7 +324,7 @@ mod tests {
         assert_eq!(text, "\"quoted\" \u{e9}");
     }
 
-    /// Generates names of few letters, so that equal names are frequent.
+    /// Generates names from a small alphabet, so that the same name often occurs twice.
     fn name() -> impl Strategy<Value = String> {
         "[ab]{1,2}"
     }
@@ -338,7 +340,8 @@ mod tests {
         ]
     }
 
-    /// Whether a check holds, found by inspecting each document.
+    /// Whether a transaction check holds in the reference model, determined by inspecting every
+    /// document.
     fn holds(model: &BTreeMap<String, u64>, check: &TransactionCheck) -> bool {
         let with = |prefix: &KeyPrefix| {
             model

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::{DocumentContent, Key};
 use crate::ids::AccountId;
 
-/// Approximate size of a document in a snapshot without its name and content, bytes. It gives empty
-/// documents a cost.
+/// The approximate size of a document in a Raft snapshot without its name and content, in bytes. It
+/// is added to each document's size so that empty documents count too.
 const OVERHEAD_BYTES: usize = 100;
 
 /// Bytes by the kind of documents.

@@ -1,15 +1,17 @@
 //! Fixed-point decimals stored as integers, so that sums are exact.
 
-/// The decimals of a quantity. A megabyte-millisecond has 0.0000009765625 GB-seconds.
+/// The number of decimal places of a usage quantity. With 13, one megabyte-millisecond
+/// (0.0000009765625 GB-seconds) is exact.
 pub const QUANTITY: u32 = 13;
-/// The decimals of a price.
+/// The number of decimal places of a price.
 pub const PRICE: u32 = 12;
-/// The decimals of costs, which are a quantity multiplied by a price.
+/// The number of decimal places of a cost, which is a quantity multiplied by a price.
 pub const COST: u32 = QUANTITY + PRICE;
-/// The decimals of costs that are shown, as AWS does.
+/// The number of decimal places with which costs are shown, the same as AWS uses.
 pub const SHOWN: u32 = 10;
 
-/// Parses a non-negative number. Further decimals are truncated.
+/// Parses a non-negative decimal number into a fixed-point integer with `decimals` places. Further
+/// places are truncated.
 pub fn read(text: &str, decimals: u32) -> Option<u128> {
     let (whole, part) = text.split_once('.').unwrap_or((text, ""));
     let width = usize::try_from(decimals).ok()?;

@@ -1,4 +1,4 @@
-//! The items that accounts pay for, by the names of AWS's bills.
+//! The billable items, named as on AWS's bills.
 
 use super::decimal;
 
@@ -7,21 +7,23 @@ use super::decimal;
 pub struct BillableItem {
     /// The service's code in AWS's price list, such as `AWSLambda`.
     pub code: &'static str,
-    /// The usage type of AWS's bills for `us-east-1`. Other regions have a prefix there.
+    /// The usage type as AWS's bills name it in `us-east-1`. In other regions, AWS adds a region
+    /// prefix.
     pub usage_type: &'static str,
     /// The pricing unit.
     pub unit: &'static str,
-    /// The quantity of one metering unit, with [`decimal::QUANTITY`] decimals.
+    /// The size of one metering unit (such as a megabyte-millisecond) in pricing units, with
+    /// [`decimal::QUANTITY`] decimal places.
     part: u128,
 }
 
 /// The suffix of usage types for functions on ARM.
 const ARM: &str = "-ARM";
-/// The quantity of a whole unit.
+/// One pricing unit as a fixed-point quantity.
 const UNIT: u128 = 10_u128.pow(decimal::QUANTITY);
 /// Megabyte-milliseconds in a gigabyte-second.
 const GB_SECOND: u128 = 1_024 * 1_000;
-/// The size of a message that counts as one: "Every 64 KB chunk of a payload is billed as 1
+/// The payload size that is billed as one message: "Every 64 KB chunk of a payload is billed as 1
 /// request".
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -120,9 +122,9 @@ impl BillableItem {
         all.find(|item| item.code == code && item.usage_type == usage_type)
     }
 
-    /// Returns the item whose free usage this item shares. The free tier is "usable for functions
-    /// powered by both x86, and Graviton2 processors, in aggregate". SQS's free tier covers queues
-    /// of both types.
+    /// Returns the item against whose free tier this item counts. Lambda's free tier is "usable for
+    /// functions powered by both x86, and Graviton2 processors, in aggregate". SQS's free tier
+    /// covers both standard and FIFO queues.
     pub fn free_tier_item(self) -> Self {
         if self == FIFO_MESSAGES {
             return QUEUE_MESSAGES;

@@ -14,11 +14,12 @@ use time::OffsetDateTime;
 
 use crate::ids::AccountId;
 
-/// The length of the shortest span of usage, seconds.
+/// The length of an hour in seconds. Usage is recorded in spans of at least an hour.
 pub const HOUR_S: u64 = 3_600;
 /// The length of a day, seconds.
 pub const DAY_S: u64 = 24 * HOUR_S;
-/// How long workers retain hourly usage. Cost Explorer has 14 days of it.
+/// How long workers retain hourly usage, in seconds. It covers the 14 days of hourly data that AWS
+/// Cost Explorer offers.
 pub const KEEP_HOURS_S: u64 = 15 * DAY_S;
 
 /// The usage of an item by a resource in a span of time.
@@ -65,7 +66,8 @@ pub fn merge(all: impl IntoIterator<Item = UsageRecord>) -> Vec<UsageRecord> {
 pub struct Query {
     /// The account. `None`: all accounts.
     pub account: Option<AccountId>,
-    /// The spans lie between these times, which are sorted whole hours in seconds since 1970.
+    /// The boundaries of the time spans to report, in ascending order. Each is a whole hour, in
+    /// seconds since 1970.
     pub limits_s: Vec<u64>,
 }
 

@@ -112,7 +112,7 @@ impl SubnetDefinition {
     }
 }
 
-/// The VPCs, subnets and security groups of an account, as they were read.
+/// A snapshot of an account's VPCs, subnets and security groups, as read from the document store.
 #[derive(Clone, Debug)]
 pub struct AccountNetworks {
     /// The owner.
@@ -121,14 +121,14 @@ pub struct AccountNetworks {
     pub documents: Vec<(Key, Document)>,
 }
 
-/// A document of [`AccountNetworks`].
+/// One VPC, subnet or security group in [`AccountNetworks`].
 #[derive(Clone, Debug)]
 pub struct NetworkEntry<'a, T> {
     /// The id.
     pub id: &'a str,
     /// The value of the tag `Name`. It is empty without the tag.
     pub name: &'a str,
-    /// The value.
+    /// The parsed body of the document.
     pub value: T,
     document: &'a Document,
 }
@@ -138,15 +138,15 @@ impl<T: DocumentType> NetworkEntry<'_, T> {
         TransactionCheck::Revision(Key::new(T::KIND, self.id), self.document.revision)
     }
 
-    /// Returns a write that only bumps the revision.
+    /// Returns a write that stores the document unchanged, which only bumps its revision.
     fn touch(&self) -> DocumentWrite {
         put(self.id, &self.value, self.document.content.tags.clone())
     }
 }
 
 impl AccountNetworks {
-    /// The kinds of the documents, in the order in which they must be read. Each change of the
-    /// other kinds also rewrites its VPC.
+    /// The document kinds, in the order in which they must be read. VPCs come first, because every
+    /// change of a subnet or security group also rewrites its VPC.
     pub const KINDS: [&str; 3] = [Vpc::KIND, Subnet::KIND, SecurityGroup::KIND];
 
     /// Returns the documents of one kind.
@@ -224,9 +224,9 @@ impl AccountNetworks {
         Ok(self.transaction(checks, writes))
     }
 
-    /// Returns the transaction that removes a subnet with a name or an id. A VPC is deleted with
-    /// its last subnet, along with its security groups. The first check fails if a function
-    /// references the subnet.
+    /// Returns the transaction that removes the subnet with the given name or id. Removing a VPC's
+    /// last subnet also deletes the VPC and its security groups. The transaction's first check
+    /// fails if a function references the subnet.
     ///
     /// # Errors
     /// The operator has created no such subnet.
@@ -282,8 +282,8 @@ fn named(name: &str) -> BTreeMap<String, String> {
     BTreeMap::from([(NAME_TAG.to_owned(), name.to_owned())])
 }
 
-/// Returns the write that creates a VPC's default security group. Its functions reach each other
-/// and all hosts.
+/// Returns the write that creates a VPC's default security group. Functions in that group can reach
+/// each other and all hosts.
 fn default_group(vpc: &str, random: u64) -> DocumentWrite {
     let group_id = id("sg", random);
     let rules = vec![

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Cidr, Interface};
 use crate::store::DocumentType;
 
-/// A security group. The document's name is the id.
+/// A security group. It is stored as a document whose name is the group's id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecurityGroup {
     /// The id of the VPC.
@@ -93,7 +93,7 @@ pub enum Peer {
     Ipv6(String),
 }
 
-/// The connections that the sandboxes of a network interface may have.
+/// The firewall of a network interface: the connections that are allowed to and from its sandboxes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Firewall {
     /// The connections that other hosts and functions may initiate.
@@ -112,7 +112,8 @@ pub struct FirewallRule {
 }
 
 impl Firewall {
-    /// Builds the firewall from some rules. `interfaces` are those of the account.
+    /// Builds the firewall from security group rules. `interfaces` are the account's network
+    /// interfaces, which are needed to resolve security groups to addresses.
     pub(super) fn from_rules(rules: &[Rule], interfaces: &[Interface]) -> Self {
         let permits = |is_egress| {
             let mut peers: BTreeMap<Traffic, Vec<Cidr>> = BTreeMap::new();
@@ -138,7 +139,7 @@ impl Firewall {
     }
 }
 
-/// Returns the addresses of all sandboxes that may have a security group.
+/// Returns all sandbox addresses of the network interfaces that have the security group.
 fn members<'a>(group: &'a str, interfaces: &'a [Interface]) -> impl Iterator<Item = Cidr> + 'a {
     let has_group = move |interface: &&Interface| interface.groups.iter().any(|id| id == group);
     let interfaces = interfaces.iter().filter(has_group);

@@ -1,8 +1,8 @@
 //! The network interfaces of workers: address allocation, and the details that a worker needs about
 //! each.
 //!
-//! A worker chooses the id of an interface, and never uses an id twice. So every request may arrive
-//! late or twice.
+//! A worker chooses the id of each interface, and never reuses an id. So it is harmless if a
+//! request arrives late or twice.
 
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,8 @@ pub const NO_ADDRESS: &str = "Lambda was not able to set up VPC access for the L
 const FIRST_SIZE: usize = 4;
 /// The maximum number of sandbox addresses per interface.
 const SIZE_MAX: usize = 64;
-/// An interface takes at most this fraction of the free addresses, so that others get some too.
+/// A new interface takes at most the subnet's free addresses divided by this number, so that other
+/// workers get addresses too.
 const SHARE_DIVISOR: usize = 4;
 
 /// A request from a worker. An empty request only asks for the current state.
@@ -47,7 +48,8 @@ pub struct InterfaceSpec {
     pub subnets: Vec<String>,
     /// The security groups of the function, in ascending order.
     pub groups: Vec<String>,
-    /// The number of addresses that the worker already has for these groups. It gets as many again.
+    /// The number of addresses that the worker already has for these security groups. The new
+    /// interface gets the same number, which doubles the total.
     pub in_use: usize,
     /// The names of the network devices that the worker has.
     pub devices: Vec<String>,
@@ -96,7 +98,8 @@ fn interfaces(documents: &Documents, account: &AccountId, prefix: &str) -> Vec<I
 pub fn assigned(documents: &Documents, worker: NodeId) -> Vec<AssignedInterface> {
     let mut assigned = Vec::new();
     for account in documents.accounts() {
-        // The interfaces of other workers are read only for rules that name a group.
+        // Load the other workers' interfaces lazily, because only rules that name a security group
+        // need them.
         let mut all = None;
         for interface in interfaces(documents, account, &name(worker, "")) {
             let groups = interface.groups.iter();
@@ -127,9 +130,9 @@ pub fn close(worker: NodeId, account: &AccountId, id: &str) -> Transaction {
 
 /// Returns the transaction that creates an interface, or `None` if the interface exists.
 ///
-/// The transaction rewrites the subnet, so it fails if another worker took addresses since the
-/// documents were read. It also deletes interfaces of workers that are not cluster members, such as
-/// those in a restored backup.
+/// The transaction rewrites the subnet's document, so it fails if another worker took addresses
+/// since the documents were read. It also deletes interfaces of workers that are not cluster
+/// members, such as those in a restored backup.
 ///
 /// # Errors
 /// The message for callers of the function, if no subnet fits.
@@ -202,7 +205,8 @@ fn unusable_reason(
     if !requested.devices.contains(device) {
         return Some(format!("worker {worker} has no network device {device}"));
     }
-    // The operator's command reads the networks of one account only.
+    // Check here that no other account uses the same addresses. `hearth networks` cannot detect
+    // that, because it reads the networks of only one account.
     let uses_them = |account: &AccountId| {
         let used = interfaces(documents, account, "").into_iter();
         let used: BTreeSet<String> = used.map(|interface| interface.subnet).collect();

@@ -1,8 +1,8 @@
 //! Private networks: VPCs, subnets, security groups and network interfaces
 //! (docs/internals/adr/0039).
 //!
-//! This file has the documents. `definition` creates those of an operator's network, `interfaces`
-//! assigns addresses to workers, and `firewall` has the rules of security groups.
+//! This file has their document types. `definition` creates the documents of an operator's network,
+//! `interfaces` assigns addresses to workers, and `firewall` has the rules of security groups.
 
 mod address;
 mod definition;
@@ -33,7 +33,8 @@ pub const NAME_TAG: &str = "Name";
 /// The availability zones of a region. They are names only: every worker serves every zone.
 pub const ZONES: [char; 3] = ['a', 'b', 'c'];
 
-/// A VPC: subnets that share security groups. The document's name is the id.
+/// A VPC: subnets that share security groups. It is stored as a document whose name is the VPC's
+/// id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vpc {
     /// The range of the first subnet. Other subnets may lie outside of it.
@@ -44,7 +45,7 @@ impl DocumentType for Vpc {
     const KIND: &'static str = "ec2/vpc";
 }
 
-/// A subnet. The document's name is the id.
+/// A subnet of a VPC. It is stored as a document whose name is the subnet's id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subnet {
     /// The id of the VPC.
@@ -55,8 +56,8 @@ pub struct Subnet {
     pub addresses: AddressRange,
     /// The last letter of the availability zone.
     pub zone: char,
-    /// How workers connect to the network. The default VPC has none: its functions use the network
-    /// of their worker.
+    /// How workers connect to the network. It is `None` in the default VPC, whose functions use the
+    /// network of their worker.
     pub link: Option<NetworkLink>,
 }
 
@@ -84,8 +85,9 @@ pub struct NetworkLink {
     pub dns: Vec<Ipv4Addr>,
 }
 
-/// A network interface: addresses of a subnet that one worker has for the sandboxes with the same
-/// security groups. It never changes. The document's name is `WORKER/ID`.
+/// A network interface: a set of a subnet's addresses that one worker holds for its sandboxes with
+/// the same security groups. An interface is immutable. It is stored as a document named
+/// `WORKER/ID`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interface {
     /// The id, which the worker chose.
@@ -234,7 +236,8 @@ mod tests {
             }
         }
 
-        /// Plans an interface. Workers from 100 on are dead.
+        /// Returns the transaction that would create an interface. Workers with ids of 100 and
+        /// above count as dead.
         fn plan(
             &self,
             worker: u64,

@@ -1,4 +1,5 @@
-//! The effect of each message where it arrives.
+//! Delivers the simulation's messages: applies each message to the worker or leader that receives
+//! it.
 
 use hearth_core::ids::{GrantSequence, NodeId};
 use hearth_core::permits::{Grant, Renewal, ShrinkRequest};

@@ -1,4 +1,5 @@
-//! The invariants after every step, each checked by a function whose name states it.
+//! The invariants that the permit simulation checks after every step. Each has a function whose
+//! name states it.
 
 use hearth_core::ids::PoolKey;
 
@@ -15,10 +16,10 @@ pub(crate) fn check(world: &SimulatedCluster) -> CheckResult {
     a_pool_and_its_part_are_within_their_limits_together_or_falling(world)
 }
 
-/// I2: on each worker, the events in flight of a reserved pool are covered by the committed grant
-/// of the worker's current incarnation. Hence the sum over all workers never exceeds the sum of
-/// grants. I2 holds because of I3 and I4. The unreserved pool may exceed its grant once a silent
-/// worker's share has been reclaimed.
+/// Invariant I2: on each worker, the invocations in flight of a reserved pool are covered by the
+/// committed grant of the worker's current incarnation. Hence the sum over all workers never
+/// exceeds the sum of grants. I2 follows from invariants I3 and I4. The unreserved pool may exceed
+/// its grant once a silent worker's share has been reclaimed.
 fn in_flight_is_within_the_committed_grant(world: &SimulatedCluster) -> CheckResult {
     for node in &world.nodes {
         for pool in pools() {
@@ -44,7 +45,8 @@ fn table_is_consistent(world: &SimulatedCluster) -> CheckResult {
     Ok(())
 }
 
-/// I1: the sum of grants never rises above the limit. Above a lowered limit the sum only falls.
+/// Invariant I1: the sum of a pool's grants never rises above its limit. If the limit is lowered
+/// below the sum, the sum only falls.
 fn granted_is_within_the_limit_or_falling(world: &SimulatedCluster) -> CheckResult {
     for (pool, before) in &world.seen.sums {
         let (sum, limit) = (
@@ -58,7 +60,8 @@ fn granted_is_within_the_limit_or_falling(world: &SimulatedCluster) -> CheckResu
     Ok(())
 }
 
-/// I7: a pool and the part carved out of it together admit no more than the whole pool did before.
+/// Invariant I7: a pool and the part carved out of it together admit no more invocations than the
+/// pool did before the split.
 fn a_pool_and_its_part_are_within_their_limits_together_or_falling(
     world: &SimulatedCluster,
 ) -> CheckResult {
@@ -75,7 +78,8 @@ fn a_pool_and_its_part_are_within_their_limits_together_or_falling(
     Ok(())
 }
 
-/// I5: after the faults end, every permit is either free or held by a live worker that may use it.
+/// Invariant I5: after the injected faults end, every permit is either free or held by a live
+/// worker that may use it.
 pub(crate) fn nothing_is_stranded(world: &mut SimulatedCluster) -> CheckResult {
     let now = world.now;
     for pool in pools() {
@@ -96,8 +100,8 @@ pub(crate) fn nothing_is_stranded(world: &mut SimulatedCluster) -> CheckResult {
     Ok(())
 }
 
-/// I6, end to end: when all workers are healthy and there is demand, a pool that has permits admits
-/// invocations.
+/// Invariant I6, end to end: when all workers are healthy and there is demand, a pool that has
+/// permits admits invocations.
 pub(crate) fn every_pool_with_a_limit_serves(world: &SimulatedCluster) -> CheckResult {
     for (pool, limit) in world.table.pools() {
         if limit > 0 && !world.seen.accepted.contains_key(pool) {

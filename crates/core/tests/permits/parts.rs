@@ -1,5 +1,5 @@
-//! The pieces of the simulated world: sabotage, randomness, messages, workers and leaders with
-//! their own clocks. Their effects on each other are in `world`.
+//! The components of the permit simulation: disabled safeguards, randomness, messages, and workers
+//! and leaders with their own clocks. Their interactions are in `world`.
 
 use hearth_core::ids::{Incarnation, MonotonicMs, NodeId, PoolKey};
 use hearth_core::permits::{
@@ -11,20 +11,22 @@ use hearth_core::permits::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sabotage {
     None,
-    /// The leader reclaims a silent worker's share after half of TTL_w.
+    /// The leader reclaims a silent worker's share after only half of the worker's lease duration
+    /// (TTL_w).
     ReclaimEarly,
     /// A deposed leader acknowledges renewals without confirming that it leads.
     UnconfirmedLeader,
-    /// The network writes the worker's current session into late grants.
+    /// The simulated network rewrites late grants to carry the worker's current session, which
+    /// defeats the session check.
     ForgetSessions,
-    /// The network makes old grants look new.
+    /// The simulated network makes old grants look new, which defeats the sequence number check.
     ForgetSequences,
     /// Workers reply to a shrink with the requested number, without regard to their running
     /// invocations.
     ShrinkUnderInFlight,
-    /// Workers continue when no renewals arrive.
+    /// Workers keep admitting invocations when their lease is not renewed.
     NoFence,
-    /// A pool that is carved out of another pool counts on its own.
+    /// A carved-out pool is counted on its own, without the pool that it was carved out of.
     ForgetWhole,
 }
 
@@ -36,7 +38,7 @@ pub(crate) fn host(candidate: &Candidate) -> ProvisionHost {
     }
 }
 
-/// The TTL_w of the workers that respect it, in milliseconds.
+/// The lease duration (TTL_w) of correctly behaving workers, in milliseconds.
 pub(crate) const TTL_MS: u64 = 2_000;
 
 pub(crate) fn timing(sabotage: Sabotage) -> PermitTiming {
@@ -58,8 +60,8 @@ pub(crate) fn timing(sabotage: Sabotage) -> PermitTiming {
     }
 }
 
-/// Returns four pools: a reserved pool of one, a reserved pool, the unreserved pool, and a part
-/// carved out of the second.
+/// Returns four pools: a reserved pool with a limit of one, a second reserved pool, the unreserved
+/// pool, and a provisioned pool carved out of the second.
 pub(crate) fn pools() -> [PoolKey; 4] {
     let account = "123456789012".parse().expect("12 digits");
     let name = |name: &str| name.parse().expect("a name");

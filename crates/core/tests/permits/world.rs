@@ -1,6 +1,6 @@
-//! A small world for the admission protocol. Its network has faults, and a deposed leader can no
-//! longer write to its replicated log. Workers run invocations, and there are one leader or two.
-//! The pieces are in `parts`.
+//! The simulated cluster for the permit protocol. It has a network with injected faults, workers
+//! that run invocations, and one or two leaders. A deposed leader can no longer write to the
+//! replicated log. The components are in `parts`.
 
 #[path = "deliver.rs"]
 mod deliver;
@@ -35,7 +35,8 @@ pub(crate) struct SimulatedCluster {
     pub(crate) seen: RunObservations,
     rng: SplitMix64,
     sabotage: Sabotage,
-    /// The leaders. The last one leads, and the one before may not know that it is deposed.
+    /// All leaders so far. The last is the current leader, and the one before it may not know yet
+    /// that it is deposed.
     leaders: Vec<Leader>,
     proposals: Vec<Proposal>,
     network: Vec<(u64, Message)>,
@@ -124,7 +125,8 @@ impl SimulatedCluster {
         }
     }
 
-    /// Elects a new leader. Each open proposal of the old leader is committed now or never.
+    /// Elects a new leader. Each pending proposal of the old leader is either committed now or
+    /// dropped.
     fn elect(&mut self) {
         for proposal in std::mem::take(&mut self.proposals) {
             if self.rng.per_mille(500) {
@@ -222,7 +224,7 @@ impl SimulatedCluster {
         }
     }
 
-    /// Changes the limit of the pool that has a part, and the size of the part.
+    /// Changes the limits of the carved-out pool and of the pool that it was carved out of.
     fn change_limits(&mut self) {
         let [_, whole, _, part] = pools();
         let limit = u32::try_from(self.rng.below(14)).expect("small");
@@ -259,9 +261,9 @@ impl SimulatedCluster {
         Ok(())
     }
 
-    /// Returns the time until which a message to a worker that is cut off is held back. Some of
-    /// these messages are not lost. They wait in a buffer on the way and arrive soon after the cut
-    /// ends. Sessions guard against such old messages.
+    /// Returns the time until which a message to a partitioned worker is delayed instead of lost,
+    /// if it is. Such a message simulates one that waits in a network buffer and arrives soon after
+    /// the partition ends. Sessions exist to guard against these stale messages.
     fn held_until(&mut self, message: &Message) -> Option<u64> {
         let worker = match message {
             Message::Grant(worker, _) | Message::Shrink(worker, _) => *worker,
@@ -291,8 +293,7 @@ impl SimulatedCluster {
     }
 
     fn commit_due(&mut self) {
-        // The proposals are committed in the order of the log: each entry comes after the entries
-        // before it.
+        // Commit the proposals in log order.
         while self
             .proposals
             .first()
@@ -446,7 +447,8 @@ impl SimulatedCluster {
         }
     }
 
-    /// Runs without faults until no permit is stranded, for as long as the slowest timer may take.
+    /// Runs without faults until every permit is free or held by a live worker, for at most as long
+    /// as the protocol's slowest timer.
     pub(crate) fn converge(&mut self) -> Result<(), String> {
         let end = self.now + 15_000;
         let mut last = Err("did not run".to_owned());

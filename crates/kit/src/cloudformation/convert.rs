@@ -8,7 +8,8 @@ use time::format_description::well_known::Rfc3339;
 
 use super::{boolean, text};
 
-/// Converts a value to a shape. Members that the shape does not have are left out.
+/// Converts a template value to a shape (a type in the service's API model). Members that the shape
+/// does not have are left out.
 pub(super) fn to_shape(value: Value, shape: &Shape) -> Value {
     match &shape.kind {
         ShapeKind::Structure { members } => {
@@ -39,7 +40,7 @@ pub(super) fn to_shape(value: Value, shape: &Shape) -> Value {
                     .map(|(name, value)| (name, to_shape(value, item)))
                     .collect()
             }
-            // Tags are lists in templates, and maps in some services.
+            // Templates write tags as a list of pairs, but some services expect a map.
             Value::Array(pairs) => {
                 let pair = |pair: Value| {
                     let key = pair.get("Key").map(text)?;
@@ -52,7 +53,8 @@ pub(super) fn to_shape(value: Value, shape: &Shape) -> Value {
             }
             other => other,
         },
-        // Policies and other documents are strings in the services.
+        // Templates write policies and other documents as objects, but services expect them as
+        // strings.
         ShapeKind::String { .. } | ShapeKind::Blob { .. } => Value::String(text(&value)),
         ShapeKind::Integer { .. }
         | ShapeKind::Long { .. }
@@ -72,7 +74,8 @@ pub(super) fn to_shape(value: Value, shape: &Shape) -> Value {
     }
 }
 
-/// Returns the value that clears a member in an update. Numbers and enums have none.
+/// Returns the empty value that clears a member in an update. Returns `None` for types without an
+/// empty value, such as numbers and enums.
 pub(super) fn empty(shape: &Shape) -> Option<Value> {
     match &shape.kind {
         ShapeKind::Structure { .. } | ShapeKind::Map { .. } => Some(Map::new().into()),

@@ -1,8 +1,10 @@
-//! The differences between the properties of a template and those that a service reports. Source:
+//! Drift detection: the differences between a resource's properties in the template and those that
+//! its service reports. Source:
 //! <https://docs.aws.amazon.com/AWSCloudFormation/latest/UserGuide/using-cfn-stack-drift.html>
 //!
-//! A service reports the same setting in many forms: a number as text, a document as escaped JSON, a
-//! name as an ARN, a list in another order. So its value is first converted to the template's form.
+//! A service may report the same setting in another form: a number as text, a document as escaped
+//! JSON, a name as an ARN, a list in another order. So the service's value is first converted to
+//! the template's form.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -13,7 +15,8 @@ use super::resource_state::{as_tags, document, is_non_empty};
 use super::{ResourceJob, ResourceType, Schema, items, text};
 use crate::CallError;
 
-/// A value that differs. It is null on the side that lacks it.
+/// A property value that differs between the template and the service. It is null on the side that
+/// lacks it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Difference {
     /// The JSON pointer of the value within the properties.
@@ -32,7 +35,7 @@ fn is_unset(value: &Value) -> bool {
     }
 }
 
-/// Whether a string is the name or the id in an ARN or a URL.
+/// Whether `name` is the last segment of an ARN or a URL.
 fn is_name_in(name: &str, arn: &str) -> bool {
     let prefix = arn.strip_suffix(name).filter(|_| !name.is_empty());
     (arn.starts_with("arn:") || arn.contains("://"))
@@ -40,7 +43,8 @@ fn is_name_in(name: &str, arn: &str) -> bool {
 }
 
 fn is_same_scalar(expected: &Value, actual: &Value) -> bool {
-    // Two strings such as `007` and `7` differ.
+    // Compare numerically only if one side is a JSON number, because two strings such as `007` and
+    // `7` must differ.
     let has_number = expected.is_number() || actual.is_number();
     let (expected, actual) = (text(expected), text(actual));
     let number = |text: &str| {
@@ -52,7 +56,7 @@ fn is_same_scalar(expected: &Value, actual: &Value) -> bool {
             .filter(|_| has_number)
             .or(seconds)
     };
-    // The ARN of a log group has two forms.
+    // A log group's ARN is written with or without a trailing `:*`, and both forms are equal.
     let is_log_group = expected.contains(":log-group:");
     expected == actual
         || is_log_group && expected.trim_end_matches(":*") == actual.trim_end_matches(":*")
@@ -61,8 +65,9 @@ fn is_same_scalar(expected: &Value, actual: &Value) -> bool {
         || is_name_in(&actual, &expected)
 }
 
-/// Returns the service's value in the form of the template's. `shape` is that of the schema: the
-/// members of a structure that the template lacks are defaults, and those of a map are additions.
+/// Converts the service's value to the form of the template's value. `shape` is the property's
+/// shape in the resource schema. Extra members of a structure are treated as service defaults, but
+/// extra entries of a map count as additions.
 fn convert(expected: &Value, actual: &Value, shape: &Value) -> Value {
     if is_unset(expected) && is_unset(actual) {
         return expected.clone();
@@ -125,7 +130,8 @@ fn convert_members(
     converted
 }
 
-/// Returns the items in the order of the template, then the additional ones. A missing one is null.
+/// Returns the service's list items in the order of the template's list, followed by any additional
+/// items. An item that the service lacks is null.
 fn convert_items(expected: &[Value], actual: &Value, shape: &Value) -> Value {
     let mut others: Vec<&Value> = items(actual).collect();
     let mut take_equal = |item: &Value| {
@@ -178,8 +184,9 @@ fn collect(path: &str, expected: &Value, actual: &Value, found: &mut Vec<Differe
     }
 }
 
-/// Compares the properties that a template sets with a service's. Returns the service's in the form
-/// of the template, and the differences. The work is at most the product of both sizes.
+/// Compares the properties that a template sets with those that the service reports. Returns the
+/// service's properties converted to the template's form, and the differences. The cost is at most
+/// the product of the two values' sizes.
 pub fn compare(schema: &Schema, expected: &Value, actual: &Value) -> (Value, Vec<Difference>) {
     let mut actual = convert(expected, actual, &schema.properties.clone().into());
     let mut differences = Vec::new();
@@ -200,12 +207,14 @@ fn remove_gaps(value: &mut Value) {
     }
 }
 
-/// Whether a service's value is that of a template, without any additions.
+/// Whether the value that a service reports is equivalent to the template's value, without any
+/// additions.
 pub fn is_equivalent(expected: &Value, actual: &Value) -> bool {
     convert(expected, actual, &Value::Null) == *expected
 }
 
-/// Removes the values at a path of a schema, whose `*` stands for all items of a list.
+/// Removes the values at a property path from a resource schema. A `*` in the path stands for all
+/// items of a list.
 fn remove_path(value: &mut Value, path: &str) {
     match (value, path.split_once('.')) {
         (Value::Object(members), None) => drop(members.remove(path)),
@@ -223,12 +232,14 @@ fn remove_path(value: &mut Value, path: &str) {
 }
 
 impl ResourceType {
-    /// Whether the resources of stacks can be read.
+    /// Whether the current properties of a stack's resource of this type can be read from its
+    /// service.
     pub fn is_readable(&self) -> bool {
         self.reading.is_some() || self.reader.is_some()
     }
 
-    /// Returns the properties of a job that its service should report, with the tags of the stack.
+    /// Returns the properties that the service should report for the job's resource, including the
+    /// stack's tags.
     pub fn expected_state(&self, job: &ResourceJob<'_>) -> Value {
         let mut expected = Value::Object(job.properties.clone());
         let has_tags = self.has_stack_tags() && self.schema.properties.contains_key("Tags");
@@ -248,8 +259,8 @@ impl ResourceType {
             .chain(&self.rules.unreported)
     }
 
-    /// Returns the properties that an update would reset although the resource does not have them.
-    /// The result is empty if the resource cannot be read.
+    /// Returns the properties that were removed from the template but need no reset, because the
+    /// actual resource does not have them. The result is empty if the resource cannot be read.
     pub async fn redundant_resets(&self, job: &ResourceJob<'_>) -> Vec<String> {
         let actual = self.actual_state(job).await.ok().flatten();
         let Some(actual) = actual.filter(|_| self.is_readable()) else {
@@ -266,7 +277,8 @@ impl ResourceType {
             .collect()
     }
 
-    /// Reads the resource of a job, which is the one that its properties name if it has none yet.
+    /// Reads the actual properties of the job's resource from its service. If the job has no
+    /// physical resource yet, reads the one that the job's properties name.
     ///
     /// # Errors
     /// The service's errors. A missing resource is `None`.
@@ -292,7 +304,8 @@ impl ResourceType {
         if let Some(target) = job.before.and_then(|physical| (self.tags)(job, physical)) {
             let mut tags = target.read(job).await?;
             if let Some(tags) = tags.as_object_mut() {
-                // An OpenAPI document declares further tags.
+                // An OpenAPI document in the `Body` property can declare tags too, in addition to
+                // the `Tags` property.
                 let declared = job
                     .property("Body")
                     .map_or(&Value::Null, |body| &body["tags"]);
@@ -304,7 +317,8 @@ impl ResourceType {
             }
             actual.insert("Tags".to_owned(), tags);
         }
-        // The resource exists, so it still has the properties that cannot change.
+        // The resource still exists, so the properties that only a replacement can change must
+        // still have the template's values.
         for (name, value) in job
             .properties
             .iter()

@@ -1,4 +1,5 @@
-//! One change of a resource: its inputs, and the calls to its service.
+//! One create, update or delete of a stack's resource: its inputs, and helpers for calling its
+//! service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -28,10 +29,11 @@ pub struct StackInfo {
     pub lock: Arc<futures::lock::Mutex<()>>,
 }
 
-/// A change of a resource.
+/// The inputs and state of one create, update or delete of a stack's resource.
 #[derive(Debug)]
 pub struct ResourceJob<'a> {
-    /// The context of the caller, or of the role of the stack.
+    /// The context for service calls. It has the identity of the caller, or of the stack's service
+    /// role.
     pub cx: &'a Context,
     /// The stack of the resource.
     pub stack: &'a StackInfo,
@@ -39,25 +41,28 @@ pub struct ResourceJob<'a> {
     pub logical_id: &'a str,
     /// The type as the template names it.
     pub kind: &'a str,
-    /// The string that names and ids are derived from.
+    /// The seed from which generated names and ids are derived, so that a retried job generates the
+    /// same ones.
     pub token: &'a str,
     /// The properties with their secret references unresolved, safe to store in documents.
     pub unresolved: Map<String, Value>,
-    /// The desired state: the properties with the secrets themselves, and the defaults of the
-    /// removed ones.
+    /// The desired state: the properties with their secret references resolved, plus default values
+    /// for properties that were removed from the template.
     pub properties: Map<String, Value>,
     /// The names of the properties that changed.
     pub changed: BTreeSet<String>,
     /// The physical resource that is changed or deleted.
     pub before: Option<&'a PhysicalResource>,
-    /// Whether a gateway that died may have created the resource, under the name from the template.
+    /// Whether an earlier attempt, on a gateway that has since failed, may already have created the
+    /// resource under the name from the template.
     pub may_exist: bool,
     /// The partially created resource. It is deleted if a later call fails.
     pub partial: Mutex<Option<PhysicalResource>>,
 }
 
 impl ResourceJob<'_> {
-    /// Records that the resource exists, before the calls that complete it.
+    /// Records that the resource has been created, before the further calls that configure it, so
+    /// that it is deleted if one of those fails.
     pub fn record_partial(&self, created: &PhysicalResource) {
         *self.partial.lock().unwrap_or_else(PoisonError::into_inner) = Some(created.clone());
     }
@@ -89,7 +94,8 @@ impl ResourceJob<'_> {
         items.map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the physical id of a resource that has none in its service.
+    /// Returns a physical id for a resource to which its service gives no id: the existing one, or
+    /// else a generated name of at most `max` characters.
     pub fn label(&self, max: usize) -> String {
         self.before
             .map_or_else(|| self.name("", max), |before| before.id.clone())
@@ -107,8 +113,8 @@ impl ResourceJob<'_> {
             .map_or_else(|| self.name(property, max), |before| before.id.clone())
     }
 
-    /// Returns the members that an earlier change stored for later calls, as the input of an
-    /// operation.
+    /// Returns the resource's handle (the values that an earlier change stored for later service
+    /// calls) as the input of an operation.
     pub fn handle_as_input(&self) -> Value {
         Value::Object(
             self.before
@@ -117,14 +123,14 @@ impl ResourceJob<'_> {
         )
     }
 
-    /// Whether a resource with this name belongs to the stack, because an earlier attempt created
-    /// it.
+    /// Whether an existing resource with the name in `property` belongs to this stack, because the
+    /// name is generated or an earlier attempt may have created the resource.
     pub fn is_own(&self, property: &str) -> bool {
         let partial = self.partial.lock().unwrap_or_else(PoisonError::into_inner);
         self.may_exist || partial.is_some() || self.text(property).is_none()
     }
 
-    /// Returns the physical resource, for updates that need no call of their own.
+    /// Returns the existing physical resource as it is, for updates that need no service call.
     pub fn unchanged(&self) -> std::future::Ready<Result<PhysicalResource, CallError>> {
         std::future::ready(Ok(self.before.cloned().unwrap_or_default()))
     }
@@ -134,13 +140,15 @@ impl ResourceJob<'_> {
         self.before.map_or("", |before| before.id.as_str())
     }
 
-    /// Returns a member that an earlier change stored for later calls.
+    /// Returns one value of the resource's handle, which an earlier change stored for later service
+    /// calls.
     pub fn handle(&self, name: &str) -> Value {
         let handle = self.before.and_then(|before| before.handle.get(name));
         handle.cloned().unwrap_or_default()
     }
 
-    /// Returns the items of a list in the handle, and in those of the updates that have failed since.
+    /// Returns the items of the list `name` in the resource's handle, and in the handles of any
+    /// updates that have failed since.
     pub fn handle_items(&self, name: &str) -> Vec<Value> {
         let handles = self.before.into_iter().flat_map(PhysicalResource::handles);
         let lists = handles.filter_map(|handle| handle.get(name)?.as_array());
@@ -163,7 +171,9 @@ impl ResourceJob<'_> {
             || self.before.is_none() && self.property(property).is_some()
     }
 
-    /// Whether an update may remove an entry of a list that others add to as well.
+    /// Whether an update may remove an entry from a list that others also add to, such as tags. It
+    /// may if the property changed and the stack set that entry, or if the stack's entries were not
+    /// recorded.
     pub fn owns(&self, property: &str, entry: &str) -> bool {
         let entries = self.before.and_then(|before| before.entries.as_ref());
         let has = |names: &BTreeSet<String>| names.contains(entry);
@@ -190,8 +200,8 @@ impl ResourceJob<'_> {
         tags
     }
 
-    /// Returns the tags by which CloudFormation marks a resource. Most services reject client tags
-    /// that start with `aws:`.
+    /// Returns the system tags by which CloudFormation marks a resource. Their keys start with
+    /// `aws:`, which most services reject in tags from clients.
     pub fn own_tags(&self) -> [(String, String); 3] {
         let tags = [
             ("logical-id", self.logical_id),
@@ -222,8 +232,9 @@ impl ResourceJob<'_> {
             .collect()
     }
 
-    /// Calls an operation. Names and types of the members are adapted to the operation's model:
-    /// templates write numbers as strings, and all names with a capital letter.
+    /// Calls an operation of a service. The input's member names and types are adapted to the
+    /// operation's API model, because templates may write numbers as strings, and capitalize all
+    /// names.
     ///
     /// # Errors
     /// The operation fails.
@@ -236,8 +247,8 @@ impl ResourceJob<'_> {
         call(self.cx, service, operation, input).await
     }
 
-    /// Calls an operation that leaves omitted members unchanged. Each removed property that is a
-    /// member of the operation is sent with its empty value.
+    /// Calls an update operation that leaves omitted members unchanged. To clear a property that
+    /// was removed from the template, its member is sent with an empty value.
     ///
     /// # Errors
     /// The operation fails, or a removed property has neither a default nor an empty value.
@@ -296,10 +307,10 @@ impl ResourceJob<'_> {
         }
     }
 
-    /// Returns the result of a search for the resource.
+    /// Unwraps the result of a lookup of the job's resource.
     ///
     /// # Errors
-    /// "Not found" for `None`.
+    /// A "not found" error if `resource` is `None`.
     pub fn found<T>(&self, resource: Option<T>) -> Result<T, CallError> {
         let text = || format!("The resource {} does not exist.", self.logical_id);
         resource.ok_or_else(|| CallError::new("NotFound", text(), 404))

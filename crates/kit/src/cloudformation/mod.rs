@@ -51,13 +51,13 @@ pub const CUSTOM_RESOURCE: &str = "AWS::CloudFormation::CustomResource";
 /// The future of a call about a resource.
 pub type ResourceFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, CallError>> + Send + 'a>>;
 
-/// A function that returns an object with properties of the job's resource, beyond those of the
-/// type's [`ReadOperations`]. Their names may differ in case from those of templates. It fails with
-/// a "not found" error if the resource does not exist.
+/// A function that reads properties of the job's resource that the type's [`ReadOperations`] do not
+/// return. The names in the returned object may differ in case from those in templates. It fails
+/// with a "not found" error if the resource does not exist.
 pub type ReadPropertiesFn = for<'a> fn(&'a ResourceJob<'a>) -> ResourceFuture<'a, Value>;
 
-/// A function that returns the target for a resource's tag operations, or `None` if its type has no
-/// operations for them.
+/// A function that returns the operations and the input for tagging a resource, or `None` if the
+/// resource's type has no tag operations.
 pub type FindTags = fn(&ResourceJob<'_>, &PhysicalResource) -> Option<TagTarget>;
 
 /// The functions that create, update and delete the resources of a type.
@@ -65,18 +65,19 @@ pub type FindTags = fn(&ResourceJob<'_>, &PhysicalResource) -> Option<TagTarget>
 pub struct ResourceHandlers {
     /// The name in templates, such as `AWS::SQS::Queue`.
     pub name: &'static str,
-    /// The attributes for `Fn::GetAtt`. `*`: any.
+    /// The attributes that `Fn::GetAtt` can read. `*` allows any attribute.
     pub attributes: &'static [&'static str],
     /// Creates a resource with the desired state of the job.
     pub create: for<'a> fn(&'a ResourceJob<'a>) -> ResourceFuture<'a, PhysicalResource>,
-    /// Reconciles a resource with the desired state of the job. The changed properties may be in
-    /// any state, because a rollback also follows an update that failed halfway.
+    /// Updates a resource to the desired state of the job. It must not assume that the changed
+    /// properties have their old values, because it also runs to roll back an update that failed
+    /// halfway.
     pub update: for<'a> fn(&'a ResourceJob<'a>) -> ResourceFuture<'a, PhysicalResource>,
     /// Deletes the physical resource of the job. A missing one is not an error.
     pub delete: for<'a> fn(&'a ResourceJob<'a>) -> ResourceFuture<'a, ()>,
 }
 
-/// A type with everything that its provider knows about it.
+/// A CloudFormation resource type with its handlers, schema and rules.
 #[derive(Debug)]
 pub struct ResourceType {
     /// The name in templates.
@@ -119,7 +120,8 @@ impl fmt::Debug for Provider {
 }
 
 impl Provider {
-    /// Creates a provider from the JSON of its schemas and of its rules, both by the name of the type.
+    /// Creates a provider from the JSON texts of its schemas and its rules. Both are objects keyed
+    /// by the resource type's name.
     pub const fn new(
         types: &'static [&'static [ResourceHandlers]],
         schemas: &'static str,
@@ -165,7 +167,8 @@ impl Provider {
         self.types.iter().copied().flatten().map(|one| one.name)
     }
 
-    /// Returns the types. The files are parsed at the first call.
+    /// Returns the provider's resource types. Their JSON schemas and rules are parsed on the first
+    /// call.
     fn types(&self) -> &[ResourceType] {
         const EMBEDDED: &str = "the file is part of the crate: a test of the gateway reads it";
         self.parsed.get_or_init(|| {

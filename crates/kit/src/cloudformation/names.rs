@@ -1,4 +1,5 @@
-//! The names that CloudFormation gives to resources without one: `stack-Logical-1A2B3C4D5E6F`.
+//! Generates names for resources that have none in the template, such as
+//! `stack-Logical-1A2B3C4D5E6F`.
 
 use sha2::{Digest as _, Sha256};
 
@@ -15,7 +16,8 @@ pub(super) fn physical(stack: &str, logical: &str, token: &str, max: usize) -> S
         .map(|byte| char::from(LETTERS[usize::from(*byte) % LETTERS.len()]))
         .collect();
     let available = max.saturating_sub(RANDOM_LENGTH + 2);
-    // Both names are truncated to a prefix.
+    // If the stack name and the logical id do not both fit, truncate them so that each keeps a
+    // share of the available length.
     let of_logical = logical
         .len()
         .min(available.saturating_sub(stack.len().min(available / 2)));

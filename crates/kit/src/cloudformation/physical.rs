@@ -5,15 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// The digest of a property whose state in the service is not known. It never matches a real
-/// digest.
+/// The placeholder digest of a property whose state in the service is not known. It never matches a
+/// real digest, so the next update sets the property.
 const UNKNOWN: &str = "?";
-/// The member of a handle with the id of the resource whose settings this one has overwritten.
+/// The key in a resource's handle that holds the id of an earlier resource whose settings this
+/// resource has overwritten.
 pub const PREDECESSOR: &str = "Predecessor";
 /// The maximum number of consecutive failed updates that a record remembers.
 const ATTEMPTS_MAX: usize = 4;
 
-/// The names of the entries of shared lists, by property.
+/// For each list property that others also add to, such as tags, the names of the entries that the
+/// stack has set.
 pub type SharedListEntries = BTreeMap<String, BTreeSet<String>>;
 
 /// A physical resource, as it exists in its service.
@@ -24,14 +26,14 @@ pub struct PhysicalResource {
     /// The values of `Fn::GetAtt`.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub attributes: Map<String, Value>,
-    /// The members that later calls to the service need.
+    /// The resource's handle: the input members, such as ids, that later calls to the service need.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub handle: Map<String, Value>,
     /// The digest of each property, to find changes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub digests: BTreeMap<String, String>,
-    /// The entries that the stack has set in the lists that others add to as well, such as tags.
-    /// `None`: the record does not know them.
+    /// The entries that the stack has set in lists that others also add to, such as tags. `None` if
+    /// they were not recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entries: Option<SharedListEntries>,
     /// The handles of the updates that have failed since the last complete one.

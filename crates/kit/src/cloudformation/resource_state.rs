@@ -1,5 +1,5 @@
-//! The state of resources as their services have it. Imports and the Cloud Control API read
-//! resources that no stack created.
+//! Reads the actual state of resources from their services. Resource imports and the Cloud Control
+//! API use this for resources that no stack created.
 
 use hearth_aws_protocol::shape::{Shape, ShapeKind};
 use serde_json::{Map, Value, json};
@@ -14,22 +14,25 @@ use crate::{CallError, Context};
 pub struct ReadOperations {
     pub(super) kind: &'static str,
     service: &'static str,
-    /// The operation that reads one resource. If empty, the list is searched.
+    /// The operation that reads one resource. If it is empty, the resource is searched for in the
+    /// results of the list operation.
     get: &'static str,
     list: &'static str,
-    /// The members of the response that have the properties. Nested members use dot notation.
+    /// The members of the response that contain the resource's properties. Nested members use dot
+    /// notation.
     inside: &'static [&'static str],
-    /// The parts of the identifier that have other names in inputs. Two names with a colon are the
-    /// parts of an ARN before and after its last colon.
+    /// Identifier properties whose names differ in operation inputs, as pairs of property and
+    /// member name. Two member names joined by a colon receive the parts of an ARN before and after
+    /// its last colon.
     input: &'static [(&'static str, &'static str)],
     /// The properties that have other names in responses.
     output: &'static [(&'static str, &'static str)],
-    /// The operation that lists tags, the member that names the resource, and the property with its
-    /// value.
+    /// How to read the resource's tags: the operation that lists them, its input member that names
+    /// the resource, and the property that supplies that member's value.
     tags: Option<(&'static str, &'static str, &'static str)>,
     /// Adds the properties that need other calls.
     complete: Option<CompletePropertiesFn>,
-    /// Lists the resources, if no operation does.
+    /// A function that lists the resources, for types without a list operation.
     list_all: Option<ListAll>,
 }
 
@@ -48,7 +51,8 @@ const TOKENS: [(&str, &str); 4] = [
     ("Marker", "Marker"),
     ("LastEvaluatedTableName", "ExclusiveStartTableName"),
 ];
-/// The name suffixes of properties that are documents. Responses have them as strings.
+/// The name suffixes of properties that are JSON documents. Responses return them as strings, which
+/// must be parsed.
 const DOCUMENTS: [&str; 3] = ["Document", "Pattern", "Policy"];
 /// The maximum number of pages that are searched for one resource.
 const PAGES_MAX: usize = 1_000;
@@ -83,8 +87,8 @@ impl ResourceType {
         }
     }
 
-    /// Lists resources, and returns the token of the next page too. `model` has the properties that
-    /// locate them, such as the id of an API.
+    /// Lists one page of resources, and returns the token of the next page too. `model` has the
+    /// properties that scope the listing, such as the id of the parent API.
     ///
     /// # Errors
     /// The service's errors.
@@ -109,7 +113,8 @@ async fn read(
 ) -> Result<Option<ResourceState>, CallError> {
     let input = reading.input(identifier);
     let mut properties = if reading.list.is_empty() {
-        // The function that completes them reads all properties.
+        // This type has no read operations, so start empty. Its `complete` function reads all
+        // properties.
         Map::new()
     } else if reading.get.is_empty() {
         match search(cx, schema, reading, identifier).await? {
@@ -252,8 +257,9 @@ pub(super) fn member_of(shape: &'static Shape, name: &str) -> Option<&'static Sh
 }
 
 impl ReadOperations {
-    /// Creates the read operations of a type whose members have the names of the properties.
-    /// Without `get`, the list is searched.
+    /// Creates the read operations of a type whose API members have the same names as its
+    /// properties. If `get` is empty, a resource is searched for in the results of the list
+    /// operation.
     pub const fn new(
         kind: &'static str,
         service: &'static str,
@@ -288,7 +294,8 @@ impl ReadOperations {
         self
     }
 
-    /// Sets the operation that lists tags, its member for the resource, and the property with that value.
+    /// Sets how tags are read: the operation that lists them, its input member that names the
+    /// resource, and the property that supplies that member's value.
     #[must_use]
     pub const fn with_tag_operation(
         mut self,
@@ -330,7 +337,8 @@ impl ReadOperations {
                 }
             }
         }
-        // Queues return only the attributes that a request names.
+        // Request all attributes, because SQS returns only the queue attributes that a request
+        // names.
         if self.inside.contains(&"Attributes") {
             input.insert("AttributeNames".to_owned(), json!(["All"]));
         }
@@ -433,7 +441,8 @@ fn as_property(name: &str, value: &Value, shape: Option<&'static Shape>) -> Valu
     }
 }
 
-/// Returns a document as an object. IAM's documents are URL-encoded.
+/// Parses a JSON document that a response returns as a string. IAM's documents are also
+/// URL-encoded.
 pub fn document(escaped: &str) -> Value {
     let plain = percent_encoding::percent_decode_str(escaped).decode_utf8_lossy();
     let parsed = hearth_core::json::from_str::<Value>(&plain).ok();
@@ -442,7 +451,8 @@ pub fn document(escaped: &str) -> Value {
         .unwrap_or_else(|| escaped.into())
 }
 
-/// Returns an attribute with its own type. Those of queues and topics are strings in responses.
+/// Converts a string attribute to a number or boolean if it parses as one, because SQS and SNS
+/// return all attributes as strings. Attributes whose name ends in `Name` stay strings.
 fn typed(name: &str, value: Value) -> Value {
     let text = value.as_str().filter(|_| !name.ends_with("Name"));
     let parsed = text.and_then(|text| hearth_core::json::from_str::<Value>(text).ok());
@@ -457,7 +467,7 @@ pub(super) fn as_tags(tags: &Value, is_map: bool) -> Value {
         Value::Array(tags) => {
             let pair = |tag: &Value| {
                 let tag = tag.as_object()?;
-                // KMS has other names.
+                // KMS names the members `TagKey` and `TagValue` instead of `Key` and `Value`.
                 let part = |name: &str| member(tag, name) + &member(tag, &format!("Tag{name}"));
                 Some((part("Key"), part("Value").into()))
             };
@@ -481,7 +491,8 @@ fn physical(
     properties: &Map<String, Value>,
 ) -> PhysicalResource {
     let is_set_by_service = |name: &&String| Schema::lists(&schema.read_only, name);
-    // The other parts of the identifier locate the resource, such as the id of its API.
+    // The physical id is the part of the identifier that the service sets, or else the last part.
+    // The other parts only scope the resource, such as the id of its parent API.
     let own = schema.identifier.iter().find(is_set_by_service);
     let own = own.or_else(|| schema.identifier.last());
     let id = own.and_then(|name| properties.get(name)).map(text);

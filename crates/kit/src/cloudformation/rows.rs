@@ -11,15 +11,15 @@ use crate::CallError;
 /// `UpdateRoute`, `DeleteRoute`.
 #[derive(Clone, Copy, Debug)]
 pub struct CrudResource {
-    /// The name of the service in credential scopes.
+    /// The service's signing name, as in SigV4 credential scopes.
     pub service: &'static str,
-    /// The noun: `Route`.
+    /// The resource's noun in the operation names, such as `Route`.
     pub noun: &'static str,
     /// The request member that holds the id in later calls: `RouteId`.
     pub id: &'static str,
     /// The member of the create response that holds the id. It may be nested: `Model.Id`.
     pub id_member: &'static str,
-    /// The properties that locate the resource: `ApiId`.
+    /// The properties that identify the resource's parent, such as `ApiId`.
     pub path: &'static [&'static str],
 }
 
@@ -103,8 +103,9 @@ impl CrudResource {
     }
 }
 
-/// Builds the [`ResourceHandlers`](crate::cloudformation::ResourceHandlers) of a
-/// [`CrudResource`]: name, row, attributes.
+/// Builds the [`ResourceHandlers`](crate::cloudformation::ResourceHandlers) of a [`CrudResource`].
+/// The arguments are the type's name in templates, the `CrudResource`, and the attributes for
+/// `Fn::GetAtt`.
 #[macro_export]
 macro_rules! row_type {
     ($name:literal, $row:expr, $attributes:expr) => {{

@@ -1,5 +1,6 @@
-//! The desired state of a resource, and the effect of a changed property. AWS's schema of the type
-//! decides. `resource-rules.json` has the facts that the schemas lack, such as most default values.
+//! Computes the desired state of a resource, and whether a changed property updates or replaces it.
+//! Both follow from AWS's schema of the resource type, and from `resource-rules.json`, which has
+//! the facts that the schemas lack, such as most default values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,13 +20,16 @@ pub type Digests = BTreeMap<String, String>;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ResourceRules {
-    /// The values that removed properties return to, where that is not the empty value.
+    /// The default value to which each property is reset when it is removed from the template.
+    /// Properties that reset to an empty value are not listed.
     defaults: Map<String, Value>,
-    /// The properties besides the create-only ones whose change needs a new resource.
+    /// The properties whose change replaces the resource, in addition to the schema's create-only
+    /// properties.
     replacing: Vec<String>,
-    /// The properties that need a new resource only if they are added or removed.
+    /// The properties that replace the resource only when they are added or removed.
     replacing_on_presence: Vec<String>,
-    /// The conditional create-only properties that the type's update handles.
+    /// The schema's conditional create-only properties that this type's update handler changes in
+    /// place.
     in_place: Vec<String>,
     /// The properties whose change fails the update.
     immutable: Vec<String>,
@@ -33,7 +37,8 @@ pub struct ResourceRules {
     pub(super) scope: Vec<String>,
     /// The properties that restrict access or protect data, and that Hearth cannot enforce.
     unsupported: Vec<String>,
-    /// The properties that have no effect in Hearth. The event about the resource names them.
+    /// The properties that have no effect in Hearth. The stack event for the resource lists them in
+    /// a warning.
     pub(super) ignored: Vec<String>,
     /// The properties besides the write-only ones that the service does not report. Nested
     /// properties use dot notation.
@@ -41,7 +46,8 @@ pub struct ResourceRules {
     /// Whether the service would overwrite an existing resource of the same name, so that a stack
     /// must check that there is none.
     pub is_exclusive: bool,
-    /// Whether the physical id is only a label, and the handle names the resources that are changed.
+    /// Whether the resource only attaches settings to other resources. Its physical id is then just
+    /// a label, and its handle names the resources that it changes.
     pub is_attachment: bool,
 }
 
@@ -50,8 +56,8 @@ fn digest(text: &str) -> String {
     hex::encode(&Sha256::digest(text.as_bytes())[..8])
 }
 
-/// Returns a digest under which numbers and booleans equal their string forms, since parameters are
-/// strings.
+/// Returns a loose digest, in which numbers and booleans equal their string forms, because template
+/// parameters are always strings.
 fn loose_digest(value: &Value) -> String {
     fn with_texts(value: &Value) -> Value {
         match value {
@@ -73,7 +79,7 @@ fn is_in_use(properties: &Map<String, Value>, name: &str) -> bool {
 }
 
 impl ResourceType {
-    /// Whether the user defines the properties and the meaning of the physical id.
+    /// Whether this is the custom resource type, whose properties and physical id the user defines.
     pub fn is_custom(&self) -> bool {
         self.name == CUSTOM_RESOURCE
     }
@@ -148,12 +154,13 @@ impl ResourceType {
         digests
     }
 
-    /// Whether a property has the same value in both, in any type, if a missing one has its default.
+    /// Whether a property has the same value in `old` and `new`. Differences of type, such as `1`
+    /// and `"1"`, are ignored, and a missing property counts as its default.
     fn is_equal(&self, property: &str, old: &Digests, new: &Digests) -> bool {
         let default = self.default(property);
         let exact = default.map(|value| digest(&value.to_string()));
         let loose = loose_digest(default.unwrap_or(&Value::Bool(false)));
-        // The records of earlier releases have no loose digests.
+        // A loose digest may be missing, because resource records from earlier releases have none.
         let of = |digests: &Digests| {
             if digests.contains_key(property) {
                 digests.get(&format!("/={property}")).cloned()
@@ -168,7 +175,8 @@ impl ResourceType {
     /// Returns the names of the properties that differ.
     pub fn changed(&self, old: &Digests, new: &Digests) -> BTreeSet<String> {
         let is_changed = |name: &&String| {
-            // Earlier releases counted the stack's tags for all types.
+            // Earlier releases included the stack's tags in the `Tags` digest of every type. Ignore
+            // that stale digest for types without tags.
             let has_no_tags = !self.has_stack_tags() && !self.is_custom();
             if name.starts_with('/') || *name == "Tags" && has_no_tags && !new.contains_key(*name) {
                 return false;
@@ -191,7 +199,7 @@ impl ResourceType {
     /// Whether this change of a property needs a new physical resource.
     pub fn needs_replacement(&self, property: &str, old: &Digests, new: &Digests) -> bool {
         let prefix = format!("/{property}.");
-        // The records of earlier releases have no digests of nested properties.
+        // Resource records from earlier releases have no digests of nested properties.
         let is_nested_change = |(path, digest): (&String, &String)| {
             path.starts_with(&prefix) && old.get(path).is_some_and(|old| old != digest)
         };
@@ -201,12 +209,14 @@ impl ResourceType {
                 && old.contains_key(property) != new.contains_key(property)
     }
 
-    /// Whether a property can neither be changed nor replace the resource.
+    /// Whether changing a property fails the update, because it can be neither updated in place nor
+    /// applied by replacement.
     pub fn is_immutable(&self, property: &str) -> bool {
         Schema::lists(&self.rules.immutable, property)
     }
 
-    /// Whether the template names both resources, and gives them the same name.
+    /// Whether two sets of properties give the resource the same explicit name, so that both
+    /// identify the same physical resource.
     pub fn has_same_name(&self, one: &Digests, other: &Digests) -> bool {
         let schema = &self.schema;
         let is_provided = |name: &String| one.contains_key(name) || self.default(name).is_some();

@@ -37,7 +37,7 @@ impl Schema {
         list.iter().any(|one| one == name)
     }
 
-    /// Reads an identifier: its parts with `|` between them, or a JSON object.
+    /// Parses a resource identifier, which is either its parts separated by `|`, or a JSON object.
     pub fn read_identifier(&self, provided: &str) -> Option<Map<String, Value>> {
         if let Ok(Value::Object(parts)) = hearth_core::json::from_str(provided) {
             let is_whole = self.identifier.iter().all(|name| parts.contains_key(name));
@@ -60,8 +60,8 @@ impl Schema {
     }
 }
 
-/// Checks a value against its shape, and converts booleans that are written as strings. A single
-/// value in place of a list is a list of one.
+/// Validates a value against its shape. It also converts booleans that are written as strings, and
+/// accepts a single value as a list of one.
 ///
 /// # Errors
 /// The first mismatch, in the words of AWS's validation. It never quotes a value.

@@ -1,4 +1,5 @@
-//! The tags of all types. One step after each creation and update reconciles them.
+//! Tagging for all resource types. After each create or update, one shared step reconciles the
+//! resource's tags.
 
 use serde_json::{Value, json};
 
@@ -11,7 +12,8 @@ use crate::CallError;
 pub enum TagFormat {
     /// A list with `Key` and `Value`. The service's model converts it to a map if necessary.
     List,
-    /// A map, for services that may be external servers without a model here.
+    /// A map from key to value. It is used for services that may run on external servers, for which
+    /// Hearth has no API model to convert a list.
     Map,
     /// A list with `TagKey` and `TagValue`.
     PrefixedList,
@@ -20,7 +22,7 @@ pub enum TagFormat {
 /// The operations that list, add and remove the tags of a service's resources.
 #[derive(Clone, Copy, Debug)]
 pub struct TagOperations {
-    /// The name of the service in credential scopes.
+    /// The service's signing name, as in SigV4 credential scopes.
     pub service: &'static str,
     /// The operation that lists tags.
     pub list: &'static str,
@@ -44,7 +46,8 @@ impl TagOperations {
         Self::listed_by(service, "ListTagsForResource", "ResourceArn")
     }
 
-    /// Returns the standard operations with a different list operation and member.
+    /// Returns the standard tag operations, but with the given list operation and the given input
+    /// member that names the resource.
     pub const fn listed_by(
         service: &'static str,
         list: &'static str,
@@ -53,7 +56,7 @@ impl TagOperations {
         Self::named(service, [list, "TagResource", "UntagResource"], member)
     }
 
-    /// Returns operations with other names: those that list, add and remove.
+    /// Returns tag operations with custom names, in the order list, add, remove.
     pub const fn named(
         service: &'static str,
         names: [&'static str; 3],
@@ -84,7 +87,7 @@ impl TagOperations {
     }
 }
 
-/// The tags of one resource.
+/// The tag operations of one resource, with the input that names the resource.
 #[derive(Clone, Debug)]
 pub struct TagTarget {
     operations: TagOperations,
@@ -104,8 +107,8 @@ impl TagTarget {
     }
 }
 
-/// Gives a resource the tags of the template and the stack, and removes those that they no longer
-/// have. Tags that others have added stay.
+/// Gives a resource the tags of the template and the stack, and removes the tags that were dropped
+/// from those. Tags that others have added are kept.
 ///
 /// # Errors
 /// The service's errors.

@@ -6,7 +6,7 @@ use core::net::IpAddr;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CidrBlock {
     network: IpAddr,
-    /// The number of bits that all addresses of the block share.
+    /// The prefix length: the number of leading bits that all addresses of the block share.
     bits: u32,
 }
 

@@ -7,10 +7,12 @@ use serde_json::Value;
 
 use super::{Condition, NormalizedEvent, Pattern, ValueMatcher};
 
-/// An event field's path and its string value. The value is absent if any value matches.
+/// The path of an event field and the string that it must have. The string is `None` if any value
+/// of the field matches.
 type IndexKey = (String, Option<String>);
 
-/// Patterns by the index keys of the events that they may match. Each pattern has a number.
+/// An index from keys to the patterns that may match an event with that key. Patterns are
+/// identified by number.
 #[derive(Debug, Default)]
 pub struct PatternIndex {
     by_sign: BTreeMap<IndexKey, Vec<usize>>,
@@ -21,7 +23,7 @@ pub struct PatternIndex {
 }
 
 impl PatternIndex {
-    /// Builds the index for some patterns. A pattern's number is its position.
+    /// Builds the index. A pattern's number is its position in `patterns`.
     pub fn new<'a>(patterns: impl IntoIterator<Item = &'a Pattern>) -> Self {
         let all: Vec<_> = patterns
             .into_iter()
@@ -33,7 +35,8 @@ impl PatternIndex {
         }
         let mut index = Self::default();
         for (number, sets) in all.iter().enumerate() {
-            // The rarest keys exclude the most patterns.
+            // Index each pattern under its rarest set of keys, so that an event has as few
+            // candidate patterns as possible.
             let cost =
                 |set: &&Vec<IndexKey>| -> usize { set.iter().map(|sign| counts[sign]).sum() };
             let Some(best) = sets.iter().min_by_key(cost) else {
@@ -60,9 +63,11 @@ impl PatternIndex {
         found
     }
 
-    /// Collects the indexed keys of a value. A set, because a list may repeat a key many times.
+    /// Collects the keys of the index that occur in an event's value. `found` is a set, because a
+    /// JSON array may repeat a key many times.
     fn find<'s>(&'s self, value: &Value, path: &mut String, found: &mut BTreeSet<&'s IndexKey>) {
-        // Copies of a very long path for each of its values would take seconds.
+        // Skip paths that are longer than any key in the index. They cannot match, and copying a
+        // very long path for each of its values would take seconds.
         if path.len() > self.longest {
             return;
         }

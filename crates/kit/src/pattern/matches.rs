@@ -7,22 +7,23 @@ use serde_json::{Map, Value};
 
 use super::{Condition, NumericOperator, Pattern, StringMatcher, ValueMatcher};
 
-/// The maximum number of dots expanded into objects on the path to a value. Patterns have fewer.
-/// The limit is ours, and bounds the recursion.
+/// The maximum number of dots in field names that are expanded into nested objects along one path
+/// of an event. No pattern is nested deeper. The limit is Hearth's own, and bounds the recursion.
 const DOTS_MAX: usize = 64;
-/// The maximum number of objects created from dots in a whole event. Each takes 700 bytes. The
-/// limit is ours.
+/// The maximum number of nested objects that dotted field names may expand to in a whole event.
+/// Each object takes 700 bytes of memory. The limit is Hearth's own.
 const DOTTED_OBJECTS_MAX: usize = 8_192;
-/// The maximum number of steps of one pattern for an event, and of all patterns. A step compares a
-/// value or 16 bytes of a text. The limits are ours.
+/// The maximum number of steps spent on matching an event against one pattern and, in the next
+/// constant, against all patterns. A step compares one value or 16 bytes of a string. The limits
+/// are Hearth's own.
 const PATTERN_WORK_MAX: usize = 2_000_000;
 const EVENT_WORK_MAX: usize = 20_000_000;
 const STEP_BYTES: usize = 16;
 
 type MatchResult = Result<bool, LimitExceeded>;
 
-/// An event in the form that patterns compare. A dot in the name of a field stands for an object
-/// inside an object, as in patterns.
+/// An event prepared for matching: dotted field names are expanded into nested objects, as they are
+/// in patterns.
 #[derive(Debug)]
 pub struct NormalizedEvent<'a> {
     pub(super) value: Cow<'a, Value>,
@@ -52,9 +53,9 @@ fn has_dots(value: &Value) -> bool {
     }
 }
 
-/// Expands dotted names into nested objects. `left` is the number of dots that may become objects.
-/// A name with more dots stays as it is, and no pattern contains it. `objects` is the same for the
-/// whole event.
+/// Expands dotted field names into nested objects. `left` is the number of dots that may still be
+/// expanded on this path, and `objects` the number for the whole event. A name with more dots stays
+/// unexpanded, so no pattern matches it.
 fn without_dots(value: &Value, left: usize, objects: &mut usize) -> Value {
     match value {
         Value::Object(fields) => {
@@ -103,8 +104,9 @@ impl Pattern {
         self.matches_with_text(event, None)
     }
 
-    /// Whether an event matches, given that its field `text` is plain text. A condition for fields
-    /// inside of that text never matches, even if it asks for a missing field.
+    /// Whether an event matches, when the field named by `text` holds plain text instead of JSON. A
+    /// condition on fields nested in that field never matches, not even one that asks for a missing
+    /// field.
     ///
     /// # Errors
     /// As [`Self::matches`].
@@ -121,7 +123,7 @@ impl Pattern {
     }
 }
 
-/// Whether any item passes a test that may exceed the limit.
+/// Whether any item passes a test. The test fails with an error if it exceeds the step limit.
 fn any<T>(items: &[T], passes: impl Fn(&T) -> MatchResult) -> MatchResult {
     let mut results = items.iter().map(passes);
     results.find(|one| *one != Ok(false)).unwrap_or(Ok(false))
@@ -144,7 +146,8 @@ fn all(
             Condition::Inside(name, _) if text == Some(name.as_str()) => Ok(false),
             Condition::Inside(name, inner) => match event.get(name) {
                 Some(field @ Value::Array(_)) => any_item(inner, field, work),
-                // A missing field has no fields inside. A pattern may ask for exactly that.
+                // Evaluate the nested conditions even if the field is missing, because they may
+                // require that a nested field does not exist.
                 field => all(inner, field.unwrap_or(&Value::Null), None, work),
             },
         }
@@ -162,7 +165,7 @@ fn any_item(conditions: &[Condition], value: &Value, work: &Allowance) -> MatchR
     }
 }
 
-/// Whether a field passes a test. For a list, one value is enough.
+/// Whether a field passes a test. If the field is an array, it is enough that one element passes.
 fn passes(field: Option<&Value>, test: &ValueMatcher, work: &Allowance) -> MatchResult {
     work.spend(1)?;
     match (field, test) {
@@ -182,7 +185,7 @@ fn passes(field: Option<&Value>, test: &ValueMatcher, work: &Allowance) -> Match
     }
 }
 
-/// Whether a field has a value. Objects and empty lists have none.
+/// Whether a field has a leaf value. Objects and empty arrays do not count as leaf values.
 fn is_leaf(value: &Value, work: &Allowance) -> MatchResult {
     work.spend(1)?;
     match value {
@@ -213,8 +216,8 @@ fn is(value: &Value, test: &ValueMatcher) -> bool {
     }
 }
 
-/// Whether two values are equal. Numbers are compared by value, in any notation. Integers are
-/// compared to the last digit, since long ids are integers.
+/// Whether two values are equal. Numbers are compared by value, regardless of notation. Integers
+/// are compared exactly, so that long numeric ids are told apart.
 fn is_same(value: &Value, expected: &Value) -> bool {
     let are_whole = [value, expected].iter().all(|n| n.is_i64() || n.is_u64());
     match (value.as_f64(), expected.as_f64()) {
@@ -236,7 +239,8 @@ impl NumericOperator {
 }
 
 impl StringMatcher {
-    /// Returns the steps of this test, given the steps of reading the whole text.
+    /// Returns the number of steps that this test costs. `reading` is the cost of reading the whole
+    /// string.
     fn work(&self, reading: usize) -> usize {
         match self {
             Self::Prefix(_) | Self::Suffix(_) => 1,

@@ -34,16 +34,16 @@ enum Condition {
 /// A test of a field's value.
 #[derive(Clone, Debug, PartialEq)]
 enum ValueMatcher {
-    /// The value is this one.
+    /// The field's value equals the given value.
     Is(Value),
     Exists(bool),
     Text(StringMatcher),
-    /// All of the comparisons hold for the number.
+    /// The field's value is a number that satisfies all of the comparisons.
     Number(Vec<(NumericOperator, f64)>),
     Address(CidrBlock),
-    /// The value is none of these.
+    /// The field's value equals none of the given values.
     NoneOf(Vec<Value>),
-    /// The value is not a string that passes one of the tests.
+    /// The field's value matches none of the string tests.
     NoText(Vec<StringMatcher>),
 }
 
@@ -278,7 +278,7 @@ mod tests {
             let matches = read.is_ok_and(|read| read.matches(&event).unwrap());
             assert_eq!(matches, is_read, "{dots}");
         }
-        // Names inside of objects share the limit.
+        // The limit on dots applies to a whole path, so the names of nested objects share it.
         let mut event = json!(1);
         for _ in 0..100 {
             event = json!({ name(60): event });

@@ -8,11 +8,11 @@ use super::{
     CidrBlock, Condition, NumericOperator, Pattern, StringMatcher, ValueMatcher, Wildcard,
 };
 
-/// Maximum depth of a pattern. The limit is ours, and bounds the recursion.
+/// Maximum nesting depth of a pattern. The limit is Hearth's own, and bounds the recursion.
 const DEPTH_MAX: usize = 64;
 
-/// The maximum number of dots in a pattern, each of which may stand for an object. The limit is
-/// ours.
+/// The maximum number of dots in a pattern. It is limited because each dot in a field name creates
+/// a nested object. The limit is Hearth's own.
 const DOTS_MAX: usize = 32_768;
 
 /// Why a text is not a valid pattern.
@@ -48,7 +48,7 @@ fn conditions(fields: &Map<String, Value>, depth: usize) -> ParseResult<Vec<Cond
         return wrong("Empty objects are not allowed");
     }
     let condition = |(name, value): (&String, &Value)| {
-        // A dot in a name is a level, too.
+        // Each dot in a field name adds a level of nesting.
         let levels = 1 + name.matches('.').count();
         let Some(depth) = depth.checked_sub(levels) else {
             return wrong("The pattern has too many levels");

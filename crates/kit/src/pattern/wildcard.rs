@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use hearth_core::bounded::wildcard::{self, Token};
 
-/// The number of wildcards before the same character at which AWS rejects a pattern as too complex.
-/// AWS does not publish its rule.
+/// The maximum number of wildcards that may be followed by the same character. A pattern with more
+/// is rejected as too complex, as on AWS, which does not publish its exact rule.
 const ALIKE_MAX: usize = 4;
 
 /// A wildcard pattern.
@@ -21,7 +21,7 @@ impl Wildcard {
         let mut parts = vec![String::new()];
         let mut characters = text.char_indices().peekable();
         while let Some((place, character)) = characters.next() {
-            // AWS counts from the quotation mark before the text.
+            // AWS's error messages count positions from the opening quotation mark, so add one.
             let place = place + 1;
             let part = match character {
                 '*' if characters.peek().is_some_and(|(_, next)| *next == '*') => {

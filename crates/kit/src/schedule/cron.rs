@@ -10,8 +10,8 @@ const MONTHS: [&str; 12] = [
     "JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC",
 ];
 const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
-/// The number of days searched for the next match. The longest gap is between two February 29ths
-/// that are Mondays, around the year 2100.
+/// The maximum number of days searched for the next match. It covers the longest possible gap
+/// between two matches: that between two February 29ths that are Mondays, around the year 2100.
 const SEARCHED_DAYS: usize = 41 * 366;
 
 /// A cron expression.
@@ -24,7 +24,7 @@ pub struct Cron {
     years: BTreeSet<u8>,
 }
 
-/// The years are stored as an offset from this one.
+/// The earliest supported year. Years are stored as offsets from it.
 const FIRST_YEAR: i32 = 1970;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ enum DaySelector {
     /// The working day nearest to a day of the month: `15W`.
     Workday(u8),
     LastWorkday,
-    /// Sunday is 1.
+    /// A set of days of the week, where Sunday is 1.
     OfWeek(BTreeSet<u8>),
     /// A day of the week, and its occurrence in the month: `SUN#1`.
     Nth(u8, u8),
@@ -104,15 +104,15 @@ fn days_of_week(field: &str) -> Option<DaySelector> {
         ));
     }
     match field.strip_suffix('L') {
-        // The last day of the week is Saturday.
+        // A bare `L` means the last day of the week, which is Saturday.
         Some("") => Some(DaySelector::OfWeek(BTreeSet::from([7]))),
         Some(text) => day(text).map(DaySelector::LastOfWeek),
         None => numbers(field, 1..=7, &WEEKDAYS).map(DaySelector::OfWeek),
     }
 }
 
-/// Parses one number of a range or its name. `names` are the names of the numbers from 1. A year is
-/// returned as an offset from 1970.
+/// Parses one value of a cron field, given as a number within `range` or as a name. `names` lists
+/// the names of the values 1, 2, 3 and so on. A year is returned as an offset from 1970.
 fn parse_number(text: &str, range: RangeInclusive<u16>, names: &[&str]) -> Option<u8> {
     let mut all = names.iter();
     let named = all.position(|name| name.eq_ignore_ascii_case(text));

@@ -8,8 +8,9 @@ pub use cron::Cron;
 use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
 
 const MINUTE_MS: u64 = 60 * 1_000;
-/// The maximum number of consecutive local times that a zone may skip. Clocks are set forward by a
-/// few hours at most.
+/// The maximum number of consecutive matches that are passed over because their local time does not
+/// exist in the time zone. A day of minutes is enough, since clocks are set forward by a few hours
+/// at most.
 const SKIPPED_MAX: usize = 24 * 60;
 
 /// When a scheduled event fires.
@@ -86,7 +87,8 @@ impl Schedule {
     }
 }
 
-/// Parses `5 minutes`. One is `1 minute`, and all other numbers have the plural.
+/// Parses the argument of `rate(...)`, such as `5 minutes`. The unit must be singular for 1 (`1
+/// minute`), and plural for all other numbers.
 fn rate(text: &str) -> Option<u64> {
     let (count, unit) = text.split_once(' ')?;
     let is_number = count.bytes().all(|byte| byte.is_ascii_digit());
@@ -132,7 +134,7 @@ mod tests {
         u64::try_from(at.unix_timestamp()).unwrap() * 1_000
     }
 
-    /// Checks the first time after a Thursday morning.
+    /// Checks, for each expression in the table, the first time at which it fires after `after`.
     fn check(zone: &impl Zone, after: &str, table: &[(&str, &str)]) {
         for (expression, expected) in table {
             let schedule = Schedule::parse(expression);

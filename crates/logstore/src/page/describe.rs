@@ -82,10 +82,11 @@ pub struct DescribeRequest<'a> {
     pub limit: Option<i64>,
 }
 
-/// The sort key: the time, if sorting by time, and the name.
+/// The sort key of an entry: its last event time, which is used only when sorting by time, and its
+/// name.
 type SortKey = (u64, String);
 
-/// A validated request.
+/// A validated DescribeLogGroups or DescribeLogStreams request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribeQuery {
     scope: TokenScope,
@@ -97,7 +98,7 @@ pub struct DescribeQuery {
     limit: usize,
 }
 
-/// A page.
+/// One page of log groups or log streams.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribePage<'d, D> {
     /// The entries in the requested order.

@@ -27,7 +27,7 @@ pub struct FilterRequest<'a> {
     pub start_from_head: Option<bool>,
 }
 
-/// A validated request.
+/// A validated FilterLogEvents request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilterQuery {
     scope: TokenScope,
@@ -36,7 +36,7 @@ pub struct FilterQuery {
     limit: usize,
 }
 
-/// A page.
+/// One page of a FilterLogEvents response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilterPage<E> {
     /// The matching events in the requested order. "A returned page might only be partially full,
@@ -80,9 +80,9 @@ impl FilterQuery {
         })
     }
 
-    /// Returns the same query without events after a time, if the order is ascending. The next page
-    /// starts after the last event of this one. An event that arrives later with an earlier
-    /// timestamp would be missed.
+    /// Excludes events with a timestamp after `now_ms`, if the order is ascending. Otherwise an
+    /// event with a future timestamp would move the next page's start past events that have yet to
+    /// arrive, and those would be missed.
     #[must_use]
     pub fn until(mut self, now_ms: u64) -> Self {
         if self.is_ascending {
@@ -102,11 +102,12 @@ impl FilterQuery {
         self.is_ascending
     }
 
-    /// Returns the page. `events` are those within the bounds, of all streams in the requested
-    /// order: "The response from this operation always interleaves events from multiple log streams
-    /// within a log group." The page scans no more than `looked_at` events, but at least one, so a
-    /// pattern with few matches does not make a request more expensive. The rest is left for the
-    /// next page.
+    /// Builds the page. `events` must be the events of all streams within the bounds, in the
+    /// requested order: "The response from this operation always interleaves events from multiple
+    /// log streams within a log group."
+    ///
+    /// At least one and at most `looked_at` events are scanned, so that a pattern with few matches
+    /// does not make a request more expensive. The rest is left for the next page.
     pub fn page<E: PageEvent>(
         &self,
         events: impl IntoIterator<Item = E>,

@@ -25,10 +25,11 @@ use crate::size::counted_bytes;
 
 /// "Each page returned can contain up to 1 MB of log events or up to 10,000 log events."
 pub const PAGE_MAX_EVENTS: usize = 10_000;
-/// The maximum page size; see [`PAGE_MAX_EVENTS`]. Each event counts 26 bytes besides its message,
-/// as in a batch of PutLogEvents.
+/// The maximum page size in bytes; see [`PAGE_MAX_EVENTS`]. Each event counts as its message plus
+/// 26 bytes, as in a batch of PutLogEvents.
 pub const PAGE_MAX_BYTES: usize = 1_048_576;
-/// `DescribeLimit` of the service model, and "If you don't specify a value, the default is up to 50
+/// The maximum and default number of groups or streams on a page. Sources: the shape
+/// `DescribeLimit` of the API model, and "If you don't specify a value, the default is up to 50
 /// items."
 pub const DESCRIBE_MAX: usize = 50;
 
@@ -340,7 +341,8 @@ mod tests {
         assert_eq!(end(false, None), EventPosition::LAST);
     }
 
-    /// Streams with few different timestamps, so that all parts of a position decide the order.
+    /// Generates streams with few distinct timestamps, so that the ingestion time and the source
+    /// also decide the order of events.
     fn streams() -> impl Strategy<Value = Vec<Vec<Line>>> {
         let event = (0..6_u64, 0..4_usize, 1..400_000_usize);
         prop::collection::vec(event, 0..60).prop_map(|events| {
@@ -393,7 +395,8 @@ mod tests {
                 } else {
                     seen.splice(..0, page.events.iter().copied());
                 }
-                // Only receiving the same token again signals the end.
+                // GetLogEvents signals the end of a stream only by returning the token that it was
+                // given.
                 let is_end = token.as_ref() == Some(&next);
                 prop_assert_eq!(is_end, page.events.is_empty() && token.is_some());
                 if is_end || page.events.is_empty() {

@@ -1,7 +1,8 @@
 //! The position of an event among all events of its group.
 
-/// "The returned log events are sorted by event timestamp, the timestamp when the event was
-/// ingested by CloudWatch Logs, and the ID of the PutLogEvents request."
+/// The sort key of an event within its log group. It follows AWS's order: "The returned log events
+/// are sorted by event timestamp, the timestamp when the event was ingested by CloudWatch Logs, and
+/// the ID of the PutLogEvents request."
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EventPosition {
     timestamp_ms: u64,
@@ -26,9 +27,9 @@ impl EventPosition {
         source: u32::MAX,
     };
 
-    /// Builds the position of an event from its timestamp, its ingestion time and its source.
-    /// `ingested` may have any unit that grows with each event of a source. The source
-    /// distinguishes events that were ingested elsewhere at the same time.
+    /// Builds the position of an event from its timestamp, its ingestion time and its source node.
+    /// `ingested` may have any unit, as long as it increases with each event of a source. `source`
+    /// breaks ties between events that different nodes ingested at the same time.
     pub fn new(timestamp_ms: u64, ingested: u64, source: u32) -> Self {
         Self {
             timestamp_ms: timestamp_ms.min(TIMESTAMP_END - 1),
@@ -37,7 +38,7 @@ impl EventPosition {
         }
     }
 
-    /// Returns the first position of a time: no event of this time or later is before it.
+    /// Returns the smallest position that an event with this timestamp can have.
     pub fn start_of(timestamp_ms: u64) -> Self {
         if timestamp_ms < TIMESTAMP_END {
             Self::new(timestamp_ms, 0, 0)
@@ -70,7 +71,7 @@ impl EventPosition {
         }
     }
 
-    /// Returns the position as bytes, which have the same order as positions.
+    /// Encodes the position as bytes that sort in the same order as positions.
     pub fn to_bytes(self) -> [u8; 18] {
         let mut bytes = [0; 18];
         bytes[..6].copy_from_slice(&self.timestamp_ms.to_be_bytes()[2..]);

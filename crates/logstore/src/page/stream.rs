@@ -24,7 +24,7 @@ pub struct StreamRequest<'a> {
     pub start_from_head: bool,
 }
 
-/// A validated request.
+/// A validated GetLogEvents request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamQuery {
     scope: TokenScope,
@@ -34,7 +34,7 @@ pub struct StreamQuery {
     limit: usize,
 }
 
-/// A page.
+/// One page of a GetLogEvents response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamPage<'e, E> {
     /// The events, the oldest first.
@@ -85,7 +85,7 @@ impl StreamQuery {
         self.bounds.clone()
     }
 
-    /// Whether the page is at the lower end of the bounds.
+    /// Whether the page takes the earliest events within the bounds, rather than the latest.
     pub fn is_forward(&self) -> bool {
         self.is_forward
     }

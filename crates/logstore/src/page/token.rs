@@ -1,8 +1,9 @@
-//! Tokens and event ids: 56-digit decimal numbers, as in AWS. The timestamp comes first, so that
-//! ids sort in event order. A checksum comes last. A number that was not generated here, or was
-//! generated for another purpose, is rejected. The checksum detects mistakes but does not stop an
-//! attacker. That is safe, since a token gives access to nothing that the request could not name
-//! itself.
+//! Pagination tokens and event ids. Both are 56-digit decimal numbers, as in AWS. The timestamp
+//! comes first, so that ids sort in event order.
+//!
+//! A checksum comes last, so that a number is rejected if it was not generated here or was
+//! generated for another purpose. The checksum detects mistakes but does not stop an attacker. That
+//! is safe, since a token gives access to nothing that the request could not name itself.
 
 use std::fmt::Write;
 
@@ -41,7 +42,8 @@ pub struct TokenScope(u64);
 impl TokenScope {
     /// Returns the scope of the events of one stream.
     pub fn stream(group: &GroupName, stream: &StreamName) -> Self {
-        // Neither name has a colon.
+        // Group and stream names cannot contain a colon, so joining them with colons is
+        // unambiguous.
         Self::of(&["stream", group.as_str(), stream.as_str()])
     }
 
@@ -65,7 +67,8 @@ impl TokenScope {
     }
 }
 
-/// Returns a hash: FNV-1a with splitmix64 at the end, which spreads the last bytes over all bits.
+/// Hashes bytes with FNV-1a, followed by a splitmix64 step so that the last input bytes affect all
+/// output bits.
 fn digest(seed: u64, bytes: &[u8]) -> u64 {
     let start = seed ^ 0xcbf2_9ce4_8422_2325;
     let hash = bytes.iter().fold(start, |hash, byte| {
@@ -103,7 +106,8 @@ pub(super) fn read(
     let mut key = [0; 18];
     key.copy_from_slice(&bytes[..18]);
     let at = EventPosition::from_bytes(key);
-    // A number with other leading zeros or another checksum was not generated here.
+    // Encode the token again and compare. This rejects a wrong checksum as well as a different
+    // number of leading zeros.
     if write(mark, scope, at) != text {
         return Err(PageError::Token);
     }
@@ -119,7 +123,7 @@ fn numbered(kind: &str, scope: TokenScope, at: EventPosition) -> String {
     to_decimal(bytes)
 }
 
-/// The base of the conversion: nine digits at a time.
+/// The base in which tokens are converted to and from decimal, nine digits at a time.
 const CHUNK: u64 = 1_000_000_000;
 /// The number of digits of an id with a present-day timestamp.
 const DIGITS: usize = 56;
@@ -135,7 +139,7 @@ fn limbs(bytes: [u8; 24]) -> [u32; 6] {
     limbs
 }
 
-/// Returns the lower half of a number.
+/// Returns the low 32 bits of a number.
 fn low(n: u64) -> u32 {
     let [.., a, b, c, d] = n.to_be_bytes();
     u32::from_be_bytes([a, b, c, d])
@@ -232,7 +236,8 @@ mod tests {
 
         #[test]
         fn ids_are_ordered_as_events(a in any::<(u32, u64, u32)>(), b in any::<(u32, u64, u32)>()) {
-            // Present-day timestamps, in milliseconds: their ids all have the same length.
+            // Use present-day timestamps, in milliseconds, because their ids all have the same
+            // length.
             let at = |(t, i, s): (u32, u64, u32)| EventPosition::new(1_700_000_000_000 + u64::from(t % 3), i, s);
             let id = |x| event_id(scope("s"), at(x));
             prop_assert_eq!(id(a).len(), 56);

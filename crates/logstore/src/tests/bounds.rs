@@ -14,7 +14,7 @@ fn a_flood_is_dropped_counted_and_said() {
     let mut fixture = Fixture::new(small());
     let mut accepted = 0;
     let mut dropped = 0;
-    // No writer runs, and each call still returns.
+    // Appending must not block, even though no writer drains the queue.
     for n in 0..5_000 {
         let appended = fixture.append("g", "flood", &[(n, &"x".repeat(1_000))]);
         accepted += appended.accepted;
@@ -25,7 +25,7 @@ fn a_flood_is_dropped_counted_and_said() {
     assert_eq!(stats.dropped, dropped as u64);
     assert!(stats.queued_bytes <= fixture.options.queue_bytes);
     fixture.append("g", "quiet", &[(1, &"y".repeat(5_000))]);
-    // Another function has its own share.
+    // Another function can still append, because it has its own share of the queue.
     let other = fixture.append("other", "s", &[(1, &"y".repeat(5_000))]);
     assert_eq!((other.accepted, other.dropped), (1, 0));
     fixture.writer.step();
@@ -63,7 +63,7 @@ fn the_store_is_never_larger_than_it_may_be() {
         }
     }
     fixture.writer.step();
-    // The disk was full, and the index was not.
+    // Only the disk limit was reached, so no message about a full index was logged.
     assert_eq!(fixture.writer.index_logged_ms(), None);
     // The largest group has lost its oldest events.
     assert_eq!(fixture.messages("small"), ["kept"]);
@@ -133,7 +133,8 @@ fn the_index_of_many_streams_is_limited() {
         }
     }
     fixture.writer.step();
-    // The disk has space, so the log gave the reason for the deletion.
+    // Segments were deleted because the index was full although the disk had space, so the writer
+    // logged that reason.
     assert_eq!(fixture.writer.index_logged_ms(), Some(0));
     assert_eq!(fixture.store.stats().dropped, 0);
     let streams = fixture.store.streams(&account(), &group("g"));
@@ -206,7 +207,7 @@ fn hostile_names_stay_in_the_directory_and_are_read_again() {
     }
 }
 
-/// A clock that is 50 ms later at each reading.
+/// A clock that advances by 50 ms each time it is read.
 #[derive(Debug)]
 struct FastClock(AtomicU64);
 
@@ -220,8 +221,8 @@ impl Clock for FastClock {
     }
 }
 
-/// The disk needs time for each group. The events that arrive meanwhile are written before the next
-/// groups are made durable.
+/// On a slow disk, each step syncs only a few groups. Events that arrive meanwhile are written
+/// before the next groups are synced.
 #[test]
 fn a_slow_disk_makes_a_few_groups_durable_in_each_step() {
     let dir = tempfile::tempdir().unwrap();

@@ -26,7 +26,7 @@ fn deleted_events_disappear_at_once_and_their_segments_soon() {
     assert_eq!(fixture.files().len(), 2);
     fixture.writer.step();
     assert_eq!(fixture.files().len(), 1);
-    // Later events are visible, even if their own time is earlier.
+    // Events ingested after the deletion are visible, even if their timestamp is earlier.
     fixture.append_and_write("g", "new", &[(2, "c")]);
     assert_eq!(fixture.messages("g"), ["c"]);
     assert_eq!(names(&fixture), ["g", "h"]);
@@ -51,8 +51,8 @@ fn of_a_segment_with_both_the_deleted_ones_are_passed_over() {
         assert_eq!(groups[0].created_ms, NOW_MS + 50);
         fixture.writer.step();
     }
-    // No events are appended to this segment any more. It is deleted when the rest of its events
-    // are.
+    // The new event goes to a new segment. The partly deleted segment is removed once the rest of
+    // its events are deleted.
     fixture.append_and_write("g", "both", &[(NOW_MS + 101, "d")]);
     assert_eq!(fixture.files().len(), 2);
     fixture.clock.advance_ms(100);

@@ -24,7 +24,8 @@ fn everything_is_there_after_an_end_and_after_a_crash() {
     }
 }
 
-/// The events need more than one write call, and their streams alternate.
+/// The test appends so many events that they need several write calls, and alternates between
+/// streams.
 #[test]
 fn a_lot_that_came_together_is_in_one_segment() {
     let mut fixture = Fixture::new(StoreOptions::default());
@@ -82,13 +83,13 @@ fn foreign_files_are_left_alone() {
     fixture.reopen(true);
     assert_eq!(fixture.messages("g"), ["a"]);
     assert!(foreign.iter().all(|path| root.join(path).exists()));
-    // Each number is used only once.
+    // A new segment must not reuse the number of an existing file.
     fixture.append_and_write("g", "s", &[(2, "b")]);
     assert!(root.join("123456789012/g/00000000000000ab.log").exists());
 }
 
-/// Returns the times of the events that end before `cut`. Each event of these tests has its own
-/// time.
+/// Returns the timestamps of the events whose records end before the file offset `cut`. In these
+/// tests, a timestamp identifies an event.
 fn whole_before(path: &Path, cut: u64) -> Vec<u64> {
     let file = std::fs::File::open(path).unwrap();
     let length = file.metadata().unwrap().len();
@@ -132,8 +133,8 @@ fn step() -> impl Strategy<Value = StoreAction> {
 
 const GROUPS: [&str; 3] = ["g", "/aws/lambda/f", ".."];
 
-/// The expected events of each group: time, stream and message. They are in the order of time,
-/// which is also the order of arrival.
+/// The reference model: the expected events of each group, as time, stream and message. They are in
+/// the order of time, which is also the order of arrival.
 #[derive(Default)]
 struct Model {
     waiting: Vec<(usize, u64, String, String)>,
@@ -241,7 +242,7 @@ proptest! {
                     model.write();
                 }
                 StoreAction::Reopen { is_crash: true } => {
-                    // The waiting events were not on disk.
+                    // Events that were still queued never reached the disk, so they are lost.
                     model.waiting.clear();
                     fixture.reopen(true);
                 }

@@ -23,7 +23,7 @@ use crate::{LogStore, NewEvent, ReadQuery, StoreOptions, StoredEvent, Writer};
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
-/// Returns options that are so small that a test fills the store.
+/// Returns options with limits so small that a test can fill the store.
 fn small() -> StoreOptions {
     StoreOptions {
         source: 7,
@@ -43,7 +43,7 @@ fn group(name: &str) -> GroupName {
     name.parse().unwrap()
 }
 
-/// A store without a running writer. The test calls each step of it.
+/// A store whose writer does not run by itself. The test calls each step of the writer.
 struct Fixture {
     dir: TempDir,
     clock: Arc<ManualClock>,

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// Returns the new messages of two groups, and the number up to which they are known now.
+/// Polls two groups. Returns their new messages, and the ingestion number after which the next poll
+/// continues.
 fn new_events(at: &Fixture, after: u64, since_ms: u64) -> (Vec<String>, u64) {
     let groups = [group("a"), group("b")];
     let new_events = at.store.new_events(&account(), &groups, after, since_ms);
@@ -30,7 +31,7 @@ fn each_event_is_new_once() {
     let (found, second) = new_events(&at, first, 0);
     assert_eq!(found, ["a 4"]);
     assert_eq!(new_events(&at, 0, NOW_MS + 1_000).0, ["a 4"]);
-    // The numbers continue after a crash.
+    // Ingestion numbers keep increasing after a crash.
     at.reopen(true);
     at.append_and_write("b", "s", &[(5, "5")]);
     assert_eq!(new_events(&at, second, 0).0, ["b 5"]);

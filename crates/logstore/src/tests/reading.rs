@@ -169,7 +169,7 @@ fn a_reader_has_what_there_was_and_goes_on_without_what_is_deleted() {
 #[test]
 fn readers_and_the_writer_do_not_disturb_each_other() {
     const EVENTS: u64 = 2_000;
-    // All events may wait at the same time, because a busy host may run the writer late.
+    // The queue must be able to hold all events, because a busy host may run the writer late.
     let fixture = Fixture::new(StoreOptions {
         queue_bytes: 4 << 20,
         max_bytes: 16 << 20,

@@ -24,8 +24,8 @@ pub const IDENTITY_ALGORITHM: &str = "ES256";
 
 /// The bytes of one coordinate on the curve.
 const COORDINATE_BYTES: usize = 32;
-/// The maximum number of candidates that are tried as a private key. One number in 2^32 is not a
-/// valid key, so this many in a row do not occur.
+/// The maximum number of derived values that are tried as the P-256 private key. Only one value in
+/// 2^32 is not a valid key, so in practice the limit is never reached.
 const CANDIDATES: u32 = 8;
 
 /// A key that signs identity tokens.

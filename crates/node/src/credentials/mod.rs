@@ -2,10 +2,10 @@
 //! the credentials of AssumeRole, and controllers issue those of functions' roles. Gateways read
 //! both.
 //!
-//! The keys of identity tokens are here, too. With such a token a controller proves a function's
-//! identity to services outside the cluster.
+//! This module also has the keys that sign identity tokens, with which a controller proves a
+//! function's identity to services outside the cluster.
 //!
-//! The rules of access are elsewhere: which caller gets which credentials, and what they allow.
+//! It does not decide which caller gets which credentials, or what they allow.
 
 mod identity;
 mod session;

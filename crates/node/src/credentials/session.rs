@@ -12,9 +12,10 @@ use serde_json::Value;
 use super::vault::Vault;
 use crate::random::SharedRandom;
 
-/// The number of letters and digits of an id after its prefix.
+/// The number of letters and digits in an access key id after its prefix.
 const KEY_ID_CHARS: usize = 16;
-/// The bytes of a secret. They encode to 40 characters, as AWS's secrets have.
+/// The number of random bytes in a secret access key. They encode to 40 characters, the length of
+/// AWS's secret keys.
 const SECRET_BYTES: usize = 30;
 
 /// The content of a session token.
@@ -42,33 +43,33 @@ impl fmt::Debug for Session {
     }
 }
 
-/// The owner of a session. It has the unique id, because a new user or role with an old name is not
-/// the old one.
+/// The identity that a session belongs to. Users and roles are recorded with their unique id, so
+/// that the session is not valid for a new user or role with the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionOwner {
-    /// The account itself.
+    /// The account's root user.
     Root,
-    /// A user.
+    /// An IAM user.
     User {
         /// The user's name.
         name: String,
         /// The user's unique id.
         id: String,
     },
-    /// A role.
+    /// An assumed IAM role.
     Role {
         /// The role's name.
         name: String,
         /// The role's unique id.
         id: String,
-        /// `RoleSessionName`.
+        /// The session's name, from the parameter `RoleSessionName`.
         session: String,
         /// The policy document that the session was created with.
         policy: Option<String>,
         /// The ARNs of the policies that the session was created with.
         arns: Vec<String>,
-        /// The session's tags and its source identity, in the gateways' format. Null if there are
-        /// none.
+        /// The session's tags and source identity, as JSON that only gateways interpret. Null if
+        /// there are none.
         #[serde(default, skip_serializing_if = "Value::is_null")]
         attributes: Value,
     },
@@ -76,14 +77,14 @@ pub enum SessionOwner {
     Federated {
         /// The federated user's name.
         name: String,
-        /// The name and the unique id of the user who created the session. `None`: the account
-        /// itself.
+        /// The name and the unique id of the user who created the session, or `None` if the
+        /// account's root user created it.
         user: Option<(String, String)>,
         /// The policy document that the session was created with.
         policy: Option<String>,
         /// The ARNs of the policies that the session was created with.
         arns: Vec<String>,
-        /// The session's tags, in the gateways' format.
+        /// The session's tags, as JSON that only gateways interpret.
         attributes: Value,
     },
 }
@@ -109,7 +110,7 @@ impl fmt::Debug for TemporaryCredentials {
     }
 }
 
-/// Returns a new id of an access key. The prefix is `AKIA` for users and `ASIA` for sessions.
+/// Generates an access key id. The prefix is `AKIA` for users and `ASIA` for sessions.
 pub fn new_key_id(prefix: &str, random: &SharedRandom) -> String {
     const BASE32: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
     let drawn = random.bytes(KEY_ID_CHARS);
@@ -119,7 +120,7 @@ pub fn new_key_id(prefix: &str, random: &SharedRandom) -> String {
     format!("{prefix}{}", letters.collect::<String>())
 }
 
-/// Returns a new secret.
+/// Generates a random secret access key.
 pub fn new_secret(random: &SharedRandom) -> String {
     STANDARD_NO_PAD.encode(random.bytes(SECRET_BYTES))
 }
@@ -157,7 +158,7 @@ impl Session {
         })
     }
 
-    /// Returns the session of a token, even if the session has expired.
+    /// Decrypts a session token and returns its session, even if the session has expired.
     pub fn open(access_key_id: &str, token: &str, vault: &Vault) -> Option<Self> {
         let plain = vault.open(&purpose(access_key_id), token)?;
         serde_json::from_slice(&plain).ok()

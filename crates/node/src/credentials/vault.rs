@@ -1,5 +1,5 @@
-//! Encryption with a key that some nodes share: AES-256-GCM, with the purpose authenticated. The
-//! ciphertext may be stored on any disk.
+//! Authenticated encryption (AES-256-GCM) with keys that several nodes share. Each ciphertext is
+//! bound to a purpose string, and may be stored on any disk.
 
 use std::fmt;
 
@@ -19,7 +19,7 @@ struct VaultKey {
     key: LessSafeKey,
 }
 
-/// A list of keys. The first key encrypts, and every key decrypts.
+/// A list of encryption keys. The first key is used to encrypt, and any of them can decrypt.
 pub struct Vault(Vec<VaultKey>);
 
 impl fmt::Debug for Vault {
@@ -35,9 +35,8 @@ pub(super) fn derived(secret: &str, cluster_id: &str, what: &str) -> [u8; 32] {
     mac.finalize().into_bytes().into()
 }
 
-/// Returns the key that encrypts sessions if the configuration gives no other. It is derived from
-/// the gateways' secret. So a controller, which needs the session key, need not have the gateways'
-/// secret.
+/// Derives the default key for encrypting session tokens from the gateways' secret. A controller
+/// can then be given only this key, without learning the gateways' secret.
 pub fn session_key(secret: &str) -> String {
     hex::encode(derived(secret, "", "session key"))
 }
@@ -66,8 +65,8 @@ impl Vault {
         self
     }
 
-    /// Encrypts a value. Only `open` with the same `purpose` returns it. Returns `None` if the
-    /// vault has no key.
+    /// Encrypts a value for a purpose. `open` decrypts it only if given the same `purpose`. Returns
+    /// `None` if the vault has no key.
     pub fn encrypt(&self, purpose: &str, plain: &[u8], random: &SharedRandom) -> Option<String> {
         let mut nonce = [0; NONCE_LEN];
         random.fill(&mut nonce);

@@ -5,9 +5,10 @@ use std::task::{Context, Poll};
 
 use futures::{Stream, StreamExt as _};
 
-/// A stream that lets all other ready tasks run before it yields its first message after a pause.
-/// Their messages are then sent in the same write. No timer is used, so a node without other work
-/// sends at once. `make bench NAME=compare` measures the gain.
+/// A stream adapter that batches messages when the node is busy. After the stream was empty, it
+/// holds back the first new message until all other ready tasks have run, so that their messages
+/// are sent in the same write. No timer is used, so an idle node sends at once. `make bench
+/// NAME=compare` measures the gain.
 #[derive(Debug)]
 pub struct BatchingStream<S: Stream> {
     inner: S,
@@ -65,7 +66,8 @@ mod tests {
         tokio::spawn(async move {
             let (mut first, mut second) = (sender.clone(), sender);
             first.send(1).await.unwrap();
-            // This task is ready after the reader, which the first message has woken.
+            // The second sender is scheduled after the reader, which the first message has already
+            // woken.
             tokio::spawn(async move { second.send(2).await.unwrap() });
         });
         assert_eq!(batches.await.unwrap(), [[1, 2]]);

@@ -19,9 +19,9 @@ use super::{AddClusterId, ClusterIdentity, FRAME_MAX_BYTES, window};
 use crate::config::{DocumentedOptions, HumanDuration, HumanSize};
 use crate::net::SharedNet;
 
-/// The time for which a channel does not retry after it could not connect. Its calls fail at once
-/// meanwhile. Otherwise each of a thousand callers that retry their calls to a failed node would
-/// open connections of its own.
+/// How long a channel waits after a failed connect before it tries again. Its calls fail at once
+/// meanwhile. Without this pause, a thousand callers retrying against a failed node would each
+/// start their own connection attempts.
 const CONNECT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The channel that generated clients are built on: `FooClient::new(channel)`. Clones share the
@@ -103,7 +103,7 @@ struct ConnectFailure {
 }
 
 impl LastFailure {
-    /// Returns the last error again if it is too early for another attempt.
+    /// Fails with the last connect error if the pause before the next attempt has not passed yet.
     fn check(&self) -> io::Result<()> {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(last) = &mut *last

@@ -6,8 +6,9 @@ use tracing::warn;
 use crate::net::Peer;
 use crate::tls::{NodeRole, access};
 
-/// Checks that the caller is the node of this role and id. The caller is in the request's
-/// extensions. Where TLS is off, every caller passes.
+/// Checks that the caller is the node with this role and id, which its message claims to be from.
+/// The authenticated caller is read from the request's extensions. If TLS is off, every caller
+/// passes.
 pub fn check_claim(extensions: &Extensions, role: NodeRole, id: u64) -> Result<(), Status> {
     let Some(peer) = extensions.get::<Peer>() else {
         return Ok(());

@@ -51,8 +51,8 @@ pub enum ClusterIdError {
 }
 
 impl ClusterIdentity {
-    /// Returns an identity without a cluster. Until [`ClusterIdentity::set`] the node sends no id
-    /// and rejects no peer.
+    /// Returns the identity of a node that has no cluster yet. Until [`ClusterIdentity::set`] is
+    /// called, the node sends no cluster id and rejects no peer.
     pub fn unknown() -> Self {
         Self::default()
     }

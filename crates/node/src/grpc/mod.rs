@@ -26,8 +26,8 @@ pub use retry::{Backoff, retry};
 pub use server::{ClusterRouter, ClusterServer, ServeError, ServerOptions, serve, server};
 use tonic::Status;
 
-/// The largest HTTP/2 frame, in bytes. Each frame is one write, and a chunk of a payload fits into
-/// one. The default is 16 KiB.
+/// The maximum HTTP/2 frame size, in bytes. It is larger than HTTP/2's default of 16 KiB so that a
+/// payload chunk fits into one frame, and thus into one write.
 pub(crate) const FRAME_MAX_BYTES: u32 = 128 << 10;
 
 /// Cancels a call that takes longer than `limit`. The caller does not learn how much of the work
@@ -65,7 +65,7 @@ pub fn with_root_cause(status: Status) -> Status {
     }
 }
 
-/// Returns the size of a window or frame in HTTP/2's type.
+/// Converts a window or frame size to the `u32` that HTTP/2 settings use.
 fn window(size: crate::config::HumanSize) -> u32 {
     // RFC 9113, 6.9.1: a window must not exceed 2^31-1.
     const MAX: u32 = (1 << 31) - 1;
@@ -197,7 +197,8 @@ mod tests {
         tokio::spawn(
             async move { serve(router, listener, &ServerOptions::default(), token).await },
         );
-        // The channel does not connect at once, because it has just failed to connect.
+        // Retry in a loop, because the channel pauses after a failed connect and does not reconnect
+        // at once.
         let mut tries = 0;
         while client.check(HealthCheckRequest::default()).await.is_err() {
             tries += 1;

@@ -1,6 +1,6 @@
-//! Bounded retry: a pure schedule, and a loop that follows it.
+//! Bounded retries: a backoff schedule, and a loop that follows it.
 //!
-//! The owner of a call decides whether it may be retried.
+//! The caller decides which errors may be retried.
 
 use std::future::Future;
 use std::time::Duration;

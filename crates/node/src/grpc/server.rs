@@ -1,4 +1,4 @@
-//! The gRPC server on a port of this node. The services are elsewhere.
+//! The gRPC server that serves calls from other nodes. Its services are implemented elsewhere.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub type ClusterRouter = Router<Stack<CheckClusterIdLayer, Identity>>;
 /// cause is a lack of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The settings of other nodes' calls to this node.
+/// The settings of the gRPC server that other nodes call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ServerOptions {
@@ -101,9 +101,9 @@ pub fn server(options: &ServerOptions, identity: &ClusterIdentity) -> ClusterSer
         .layer(CheckClusterIdLayer::new(identity.clone()))
 }
 
-/// Serves until `token` is cancelled. Then the server accepts no more calls and waits for the
-/// running ones. A service with endless streams must end them on the same token. The caller sets
-/// the deadline (`Shutdown::wait_with_deadline`).
+/// Serves until `token` is cancelled. The server then accepts no more calls and waits for the
+/// running ones, so a service with endless streams must close them when the same token is
+/// cancelled. The caller limits that wait (`Shutdown::wait_with_deadline`).
 pub async fn serve(
     router: ClusterRouter,
     listener: Box<dyn NetListener>,

@@ -1,8 +1,8 @@
-//! The permissions between nodes: one table for all gRPC services. A call that is not in the table
-//! is denied.
+//! Authorization of gRPC calls between nodes. One table lists which roles may call each method, and
+//! a call that is not in the table is denied.
 //!
-//! The check that a caller may act as the node that its message names is here, too. The services
-//! know which messages name a node.
+//! This module also checks that a caller is the node that its message names as the sender. The
+//! services call that check, because they know which messages name a node.
 //!
 //! The identity in the caller's certificate is checked in `verify.rs`.
 
@@ -27,8 +27,8 @@ const WORKER: CallerKind = CallerKind::Role(NodeRole::Worker);
 const GATEWAY: CallerKind = CallerKind::Role(NodeRole::Gateway);
 const OPERATOR: CallerKind = CallerKind::Role(NodeRole::Operator);
 
-/// The table of permissions. Controllers have some rows because they forward other callers'
-/// requests to the leader.
+/// The callers that may call each gRPC method. Controllers are listed in some rows only because
+/// they forward other callers' requests to the leader.
 const TABLE: &[AccessRule] = &[
     ("RaftPeer", "*", &[CONTROLLER]),
     // Workers read code from any controller that has it.
@@ -61,11 +61,11 @@ const TABLE: &[AccessRule] = &[
     ("Trust", "CreateToken", &[OPERATOR]),
 ];
 
-/// The package of all services between nodes.
+/// The path prefix of all internal gRPC services: their protobuf package.
 const PACKAGE: &str = "/hearth.internal.v1.";
 
-/// The path prefix of the message log's groups. The group's number and the path of the service
-/// follow it.
+/// The path prefix of calls to a group of the message log. It is followed by the group's number and
+/// the usual gRPC path.
 const MESSAGES: &str = "/messages/";
 
 /// Checks that `caller` may call `path` (`/package.Service/Method`). Where TLS is off, every caller
@@ -201,7 +201,8 @@ mod tests {
         );
     }
 
-    /// A new service is denied everywhere until it has a row.
+    /// A new gRPC service is denied to all callers until it has a row in the access table, so this
+    /// test catches a missing row.
     #[test]
     fn every_service_between_nodes_has_a_row_and_every_row_a_service() {
         let dir =

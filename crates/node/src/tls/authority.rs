@@ -20,28 +20,29 @@ use super::credentials::{CaBundle, Credentials, CredentialsError, KeyPem};
 use super::name::NodeName;
 use super::rejection::fingerprint;
 
-/// The time between the start of a certificate's validity and its signing. The clocks of machines
-/// differ.
+/// How far a certificate's validity is backdated, to tolerate clock skew between machines.
 const SKEW: Duration = Duration::from_secs(300);
-/// The lifetime of a CA that is generated here: ten years. An operator has to replace it.
+/// The lifetime of a CA that Hearth generates: ten years. After that, an operator has to replace
+/// the CA.
 const CA_LIFE: Duration = Duration::from_secs(3_653 * 86_400);
 
-/// The reason why nothing was signed. The text never contains a key.
+/// The reason why the CA could not be loaded or could not sign. The message never contains a
+/// private key.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
     /// The CA's files cannot be read.
     #[error("the CA cannot be read")]
     Read(#[source] CredentialsError),
-    /// The key matches none of the certificates.
+    /// The private key belongs to none of the CA certificates in the bundle.
     #[error("the CA's private key belongs to none of the CA certificates beside it")]
     Foreign,
     /// The text is not a private key that can sign.
     #[error("the CA's private key cannot be used: {0}")]
     Key(String),
-    /// The bytes are not a request for a certificate.
+    /// The bytes are not a valid certificate signing request.
     #[error("the request for a certificate cannot be read: {0}")]
     Request(String),
-    /// The library returned an error.
+    /// The certificate library failed to create the certificate.
     #[error("the certificate cannot be created: {0}")]
     Sign(String),
 }
@@ -86,7 +87,8 @@ impl CertificateAuthority {
         params
             .distinguished_name
             .push(DnType::OrganizationName, "Hearth");
-        // Two CAs of a cluster have different names, because a verifier chooses the CA by its name.
+        // Put the key's fingerprint into the CA's name. Verifiers choose a CA by name, so two CAs
+        // of one cluster need different names.
         let short = &fingerprint(key.public_key_raw())[..16];
         let common = format!("{cluster} CA {short}");
         params.distinguished_name.push(DnType::CommonName, common);
@@ -137,9 +139,10 @@ impl CertificateAuthority {
         KeyPem::new(self.issuer.key().serialize_pem())
     }
 
-    /// Signs a node's request (DER). The CA decides on the name and the lifetime, not the request.
-    /// The result is the chain as PEM: the node's certificate, then the CA's. So a node that knows
-    /// only the hash of the CA can check it.
+    /// Signs a node's certificate signing request (DER). The CA sets the name and the lifetime,
+    /// regardless of the request. Returns the chain as PEM: the node's certificate, then the CA's.
+    /// The CA's certificate is included so that a node that knows only the CA's hash can verify the
+    /// chain.
     pub fn sign(
         &self,
         request: &[u8],
@@ -159,7 +162,7 @@ impl CertificateAuthority {
         Ok(format!("{}{own}", signed.pem()))
     }
 
-    /// Generates a key and its certificate, without a request.
+    /// Generates a private key and a certificate for it, without a certificate signing request.
     pub fn issue(
         &self,
         bundle: &CaBundle,
@@ -192,7 +195,7 @@ fn node_params(name: &NodeName) -> Result<CertificateParams, AuthorityError> {
 /// A new key of a node, and the request for its certificate.
 #[derive(Debug)]
 pub struct CertificateSigningRequest {
-    /// The request that is sent, DER (PKCS #10).
+    /// The signing request to send to the CA, DER-encoded (PKCS #10).
     pub der: Vec<u8>,
     /// The private key. It stays on this machine.
     pub key: KeyPem,
@@ -203,8 +206,8 @@ impl CertificateSigningRequest {
     pub fn new(name: &NodeName) -> Result<Self, AuthorityError> {
         let key = KeyPair::generate().map_err(sign_error)?;
         let mut params = node_params(name)?;
-        // The request leaves out the fields that the CA decides on. Some of them cannot even be
-        // written into a request.
+        // Clear the fields that the CA sets when it signs. Some of them cannot even be encoded in a
+        // signing request.
         params.use_authority_key_identifier_extension = false;
         params.key_usages.clear();
         params.extended_key_usages.clear();

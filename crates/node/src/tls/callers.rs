@@ -15,20 +15,21 @@ use tokio::time::Sleep;
 
 use crate::net::{Caller, Io, NetStream};
 
-/// The maximum number of concurrent handshakes. All nodes of one machine together start fewer at
-/// once.
+/// The maximum number of concurrent TLS handshakes. It is more than all nodes of one machine start
+/// at once.
 const HANDSHAKES_MAX: usize = 512;
-/// The handshakes that an address may keep when the table is full. An address with more of them
-/// loses one to a new caller. Many nodes that return together have fewer handshakes each.
+/// The number of handshakes that one IP address may keep when the maximum is reached. If an address
+/// has more, one of them is aborted to make room for a new caller. Legitimate addresses stay below
+/// this number, even when many nodes reconnect at once.
 const SHARE: usize = 64;
-/// The maximum number of concurrent connections from joining nodes. A server's other connections
-/// are for nodes that have joined.
+/// The maximum number of concurrent connections from joining nodes. The rest of a server's
+/// connections are reserved for nodes that have joined.
 pub(super) const GUESTS_MAX: usize = 256;
 /// The maximum lifetime of a joining node's connection: three times as long as a node waits for its
 /// certificate.
 pub(super) const GUEST_LIMIT: Duration = Duration::from_secs(30);
-/// The maximum number of bytes that a joining node may send on its connection. Joining takes one or
-/// two thousand.
+/// The maximum number of bytes that a joining node may send on its connection. A join needs only 1
+/// to 2 KB.
 const GUEST_BYTES: u64 = 16 * 1024;
 
 /// The handshakes in progress with their callers' addresses, the oldest first.
@@ -36,7 +37,8 @@ const GUEST_BYTES: u64 = 16 * 1024;
 pub(super) struct Handshakes(Vec<(IpAddr, AbortHandle)>);
 
 impl Handshakes {
-    /// Whether another handshake may start. If not, the caller waits in the kernel's queue.
+    /// Whether another handshake may start. If not, new connections wait in the kernel's accept
+    /// queue.
     pub(super) fn has_capacity(&mut self) -> bool {
         if self.0.len() >= HANDSHAKES_MAX {
             self.0.retain(|(_, task)| !task.is_finished());
@@ -70,8 +72,8 @@ fn eviction_candidate<T>(handshakes: &[(IpAddr, T)]) -> Option<usize> {
         .filter(|_| count > SHARE)
 }
 
-/// Returns the connection of a caller without a certificate. The connection closes after `limit`
-/// and holds `place` until it is dropped.
+/// Wraps the connection of a joining node, which has no certificate yet. The connection closes
+/// after `limit`, and holds the semaphore permit `place` until it is dropped.
 pub(super) fn joining_connection(
     stream: impl Io,
     addr: SocketAddr,
@@ -84,7 +86,8 @@ pub(super) fn joining_connection(
         end: Box::pin(tokio::time::sleep(limit)),
     };
     let held = NetStream::new(tokio::io::join(reader, writer), addr).with_permit(place);
-    // The connection is wrapped twice, because the server gives it a slot of its own, too.
+    // Wrap the stream a second time, because a `NetStream` holds only one permit and the server
+    // attaches its own.
     NetStream::new(held, addr).with_caller(Caller::Joining)
 }
 

@@ -18,12 +18,13 @@ use super::name::NodeRole;
 use super::verify::{Trust, Verifier};
 use crate::clock::SharedClock;
 
-/// The protocol of calls between nodes.
+/// The ALPN protocol of gRPC calls between nodes.
 const ALPN_GRPC: &[u8] = b"h2";
-/// The protocol that a node without a certificate asks for. Only controllers accept it.
+/// The ALPN protocol that a joining node requests because it has no certificate yet. Only
+/// controllers accept it.
 pub(super) const ALPN_JOIN: &[u8] = b"hearth-join";
 
-/// A node's configurations. They are rebuilt when its credentials change.
+/// A node's rustls client and server configurations. They are rebuilt when its credentials change.
 pub(super) struct RustlsConfigs {
     /// The configuration for callers with a certificate: all callers except joining nodes.
     pub(super) server: Arc<ServerConfig>,
@@ -77,7 +78,7 @@ impl RustlsConfigs {
         let config = match role {
             NodeRole::Worker => &self.workers,
             NodeRole::Gateway => &self.gateways,
-            // Operators do not listen, so this role has no configuration of its own.
+            // Operators are never called, so there is no client configuration for that role.
             NodeRole::Controller | NodeRole::Operator => &self.controllers,
         };
         Arc::clone(config)
@@ -105,14 +106,15 @@ fn server(
         .with_single_cert(credentials.chain.clone(), key)
         .map_err(library)?;
     config.alpn_protocols = vec![alpn.to_vec()];
-    // A resumed session would skip the check of the certificate, which may have expired. Its CA may
-    // also not be trusted any more.
+    // Disable session resumption, because it would skip the check of the peer's certificate, which
+    // may have expired or lost its trusted CA since.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))
 }
 
-/// Returns a configuration for calls. A joining node has no credentials.
+/// Builds a rustls client configuration. A joining node passes no credentials, because it has none
+/// yet.
 pub(super) fn client(
     verifier: Arc<Verifier>,
     credentials: Option<&Credentials>,

@@ -16,8 +16,8 @@ use super::rejection::fingerprint;
 use super::validity::Validity;
 use crate::data_dir::write_atomic;
 
-/// The maximum number of CAs that are trusted at a time: two while one is rotated, and some more
-/// for mistakes.
+/// The maximum number of CAs in a trust bundle. A CA rotation needs two, and the rest is a margin
+/// for operator mistakes.
 const BUNDLE_MAX: usize = 16;
 /// The maximum number of certificates in the chain of a node.
 const CHAIN_MAX: usize = 8;
@@ -87,7 +87,7 @@ impl KeyPem {
     }
 
     pub(super) fn der(&self, path: &Path) -> Result<PrivateKeyDer<'static>, CredentialsError> {
-        // The library's error text is not used, because it might quote the key.
+        // Discard the PEM parser's error message, because it might quote the private key.
         PrivateKeyDer::from_pem_slice(self.0.as_bytes()).map_err(|_| CredentialsError::Pem {
             path: path.to_owned(),
             problem: "no private key in it".to_owned(),
@@ -152,7 +152,7 @@ impl CaBundle {
 pub struct Credentials {
     /// The CAs that the node trusts.
     pub bundle: CaBundle,
-    /// The node's certificate and those up to the CA's.
+    /// The certificate chain, from the node's own certificate up to the CA's.
     pub chain: Vec<CertificateDer<'static>>,
     /// The node's private key.
     pub key: KeyPem,
@@ -160,7 +160,8 @@ pub struct Credentials {
     pub name: NodeName,
     /// The period in which the node's certificate is valid.
     pub validity: Validity,
-    /// The fingerprint of the bundle's CA that the chain ends in. Empty if there is none.
+    /// The fingerprint of the trusted CA at the root of the chain. Empty if the bundle has no such
+    /// CA.
     pub issuer: String,
 }
 
@@ -205,8 +206,8 @@ impl Credentials {
         })
     }
 
-    /// Whether the bundle has a CA that issued a certificate of the chain. The CA is compared by
-    /// name. If it is there, a peer that trusts only this bundle can trust this node.
+    /// Whether a CA of the bundle issued a certificate of this node's chain, judged by the issuer
+    /// name only. If so, a peer that trusts only this bundle can trust this node.
     pub(super) fn is_issued_by_bundle(&self) -> bool {
         let cas = self.bundle.certificates();
         self.chain
@@ -332,7 +333,8 @@ pub(super) fn public_key(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
     Some(parsed.public_key().raw.to_vec())
 }
 
-/// Whether the CA's name is the certificate's issuer. The verifier checks the signature.
+/// Whether the certificate names this CA as its issuer. The signature is not checked here, but by
+/// the verifier.
 fn is_issued_by(certificate: &CertificateDer<'_>, ca: &CertificateDer<'_>) -> bool {
     let (Ok((_, certificate)), Ok((_, ca))) = (
         X509Certificate::from_der(certificate),

@@ -37,7 +37,7 @@ impl LoopbackTls {
     /// Generates a key and its certificate. `subject` is the common name in the certificate.
     ///
     /// # Errors
-    /// The library has no randomness or rejects the certificate.
+    /// The key cannot be generated, or rustls rejects the certificate.
     pub fn generate(subject: &str) -> io::Result<Self> {
         let key = KeyPair::generate().map_err(io::Error::other)?;
         let names = ["127.0.0.1", "localhost"].map(str::to_owned);

@@ -66,7 +66,7 @@ pub enum TlsError {
     /// The node's name cannot be written into a certificate.
     #[error("the node cannot be named in a certificate")]
     Name(#[source] NameError),
-    /// The files cannot be used.
+    /// The certificate, key or CA file cannot be used.
     #[error(
         "the node's certificate cannot be used; join with a token, or have one issued (`hearth ca issue`)"
     )]
@@ -85,12 +85,13 @@ pub enum TlsError {
         "the CAs to trust do not have the one that signed this node's certificate: put it back into the file until every node is renewed"
     )]
     OwnCa,
-    /// The library returned an error. Its text contains no secret.
+    /// The TLS library rejected the certificate and key. The message contains no secret.
     #[error("certificate and key cannot be used together: {0}")]
     Library(String),
 }
 
-/// The TLS of a node. It may be off. Clones share it.
+/// A handle to a node's TLS credentials and settings, or to none if TLS is off. Clones share the
+/// same state.
 #[derive(Clone, Default)]
 pub struct Tls {
     inner: Option<Arc<TlsInner>>,
@@ -107,7 +108,7 @@ impl fmt::Debug for Tls {
 struct TlsInner {
     name: NodeName,
     clock: SharedClock,
-    /// The files that the credentials are read from again. `None` if the credentials are only in
+    /// The files from which the credentials are reloaded. `None` if the credentials are only in
     /// memory.
     files: Option<TlsFiles>,
     check_every: Duration,
@@ -130,7 +131,8 @@ struct LoadedCredentials {
     stamp: FileStamps,
 }
 
-/// The size and time of each file. A change of them shows that a file was replaced.
+/// The size and modification time of the three credential files, used to detect that one was
+/// replaced.
 type FileStamps = [Option<(u64, SystemTime)>; 3];
 
 impl TlsFiles {
@@ -178,7 +180,7 @@ impl Tls {
         })
     }
 
-    /// Sets up TLS with credentials that are in no file.
+    /// Sets up TLS with credentials that exist only in memory.
     pub fn from_credentials(
         credentials: Credentials,
         clock: &SharedClock,
@@ -206,8 +208,8 @@ impl Tls {
     }
 
     /// Returns a network with TLS on top of `plain`. Callers must present a certificate of the
-    /// cluster, and a called node must have the role `callee`. If TLS is off, the network is
-    /// `plain`, which then reports peers that speak TLS.
+    /// cluster, and a called node must have the role `callee`. If TLS is off, the returned network
+    /// is plaintext, and reports an error for peers that speak TLS.
     pub fn net(&self, plain: &SharedNet, callee: NodeRole) -> SharedNet {
         match &self.inner {
             None => Arc::new(PlainNet(SharedNet::clone(plain))),
@@ -251,7 +253,7 @@ impl Tls {
                 () = tokio::time::sleep(inner.check_every) => {}
             }
             let (inner, reloading) = (Arc::clone(&inner), tokio::runtime::Handle::current());
-            // The files are small and on a local disk, but the disk may still be slow.
+            // Reload on a blocking thread, because even small local files can be slow to read.
             drop(reloading.spawn_blocking(move || inner.reload()).await);
         }
     }
@@ -272,8 +274,8 @@ impl TlsInner {
         if files.stamp() == self.now.load().stamp {
             return;
         }
-        // The three files cannot be replaced in one step. Between two steps they may not match, and
-        // the next check will read them again.
+        // The three files cannot be replaced atomically, so they may be inconsistent for a moment.
+        // If loading fails, the next check reads them again.
         let loaded = LoadedCredentials::from_files(files, &self.name, &self.clock);
         match loaded.and_then(|loaded| self.check_trust(loaded)) {
             Ok(loaded) => {
@@ -292,9 +294,9 @@ impl TlsInner {
         }
     }
 
-    /// Rejects a bundle without the CA of this node's own certificate. With such a bundle a node
-    /// rejects all nodes that are not renewed yet, and also itself. Then no node could renew its
-    /// certificate there any more.
+    /// Rejects new credentials whose trust bundle lacks the CA of this node's own certificate. With
+    /// such a bundle, the node would reject itself and all nodes that still have certificates of
+    /// that CA, so they could not renew their certificates through it.
     fn check_trust(&self, loaded: LoadedCredentials) -> Result<LoadedCredentials, TlsError> {
         if self.now.load().credentials.is_issued_by_bundle()
             && !loaded.credentials.is_issued_by_bundle()
@@ -336,8 +338,8 @@ impl LoadedCredentials {
         name: &NodeName,
         clock: &SharedClock,
     ) -> Result<Self, TlsError> {
-        // The stamp is taken before the files are read. So a file that is written meanwhile is read
-        // again.
+        // Record the files' sizes and modification times before reading them, so that a file that
+        // changes during the read is reloaded at the next check.
         let stamp = files.stamp();
         let credentials = Credentials::load(files).map_err(TlsError::Credentials)?;
         if credentials.name != *name {
@@ -350,9 +352,9 @@ impl LoadedCredentials {
     }
 }
 
-/// Returns the instructions for a new certificate, for a node that cannot renew its certificate
-/// with the one it has. A join token needs a controller leader, so controllers get theirs from
-/// `hearth ca issue`.
+/// Returns instructions for the operator on how to get a new certificate, for a node that cannot
+/// renew its current one. Controllers are told to use `hearth ca issue`, because a join token needs
+/// a controller leader.
 fn recovery_instructions(name: &NodeName) -> String {
     let (role, id) = (name.role, name.id);
     match role {
@@ -448,8 +450,8 @@ mod tests {
         files.ca.parent().unwrap()
     }
 
-    /// Starts a server on TLS. tonic's health service is not in the table of permissions. So a call
-    /// that passes TLS is denied by name.
+    /// Starts a TLS server with tonic's health service. That service is not in the access table, so
+    /// a call that passes the TLS handshake is denied with an error that names the caller.
     async fn serve(tls: &Tls) -> (SocketAddr, JoinHandle<()>) {
         let net = tls.net(&TcpNet::shared(), NodeRole::Controller);
         let any = "127.0.0.1:0".parse().unwrap();
@@ -560,7 +562,7 @@ mod tests {
         let (plain, _served) = serve(&Tls::off()).await;
         let status = call(&calling(&world.tls(NodeRole::Worker)), plain).await;
         assert!(status.message().contains("TLS"), "{status}");
-        // A plaintext client of any kind gets only an alert.
+        // A plaintext client gets only a TLS alert in response.
         let mut raw = tokio::net::TcpStream::connect(secure).await.unwrap();
         raw.write_all(b"GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n")
             .await
@@ -686,8 +688,8 @@ mod tests {
         let world = TlsFixture::new();
         let (tls, files) = world.tls_with_files(NodeRole::Controller);
         let other = CertificateAuthority::generate("c", NOW).unwrap();
-        // The certificate is there twice, so that the file has a different length. The file
-        // system's clock does not matter then.
+        // Write the certificate twice so that the file's length changes. The change is then
+        // detected even if the modification time is the same.
         let bundle = CaBundle::from_certificates(&[other.certificate(), other.certificate()]);
         bundle.save(&files.ca).unwrap();
         tls.reload();

@@ -125,7 +125,8 @@ impl FromStr for NodeName {
         };
         let number: u64 = id.parse().map_err(|_| wrong())?;
         let name = Self::new(cluster, role.parse()?, number)?;
-        // One node has exactly one name: no signs and no leading zeros.
+        // Accept only the canonical form, without a sign or leading zeros in the id, so that each
+        // node has exactly one name.
         if name.to_string() == uri {
             Ok(name)
         } else {

@@ -31,8 +31,8 @@ use crate::net::{Caller, Net, NetListener, NetStream, SharedNet};
 
 /// The handshake timeout. A caller that has not finished by then is disconnected.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
-/// The time that a rejected caller has to read the reason. If the connection were closed at once,
-/// the alert could be lost.
+/// The time that a rejected caller gets to read the TLS alert. If the connection were closed at
+/// once, the alert could be lost.
 const REJECTION_LIMIT: Duration = Duration::from_secs(1);
 /// The shortest time between two log lines about the same peer with the same reason.
 const COMPLAINT_EVERY_MS: u64 = 30_000;
@@ -41,11 +41,12 @@ const COMPLAINTS_MAX: usize = 64;
 
 /// The maximum bytes of one read on a connection to a worker.
 const READ_BYTES: usize = 64 << 10;
-/// The maximum bytes of one write. A whole HTTP/2 frame fits; rustls's own limit is smaller.
+/// The size limit of rustls's write buffer, in bytes. It is raised from the default so that a whole
+/// HTTP/2 frame fits.
 const WRITE_BYTES: Option<usize> = Some(FRAME_MAX_BYTES as usize);
 
-/// The server name that rustls needs. It is never sent (no SNI), because the names are in the
-/// certificates' URIs.
+/// A dummy server name, which the rustls API requires. It is never sent (no SNI), because nodes are
+/// identified by the URIs in their certificates.
 const SERVER_NAME: &str = "node.hearth.invalid";
 
 /// TLS on top of another network.
@@ -81,8 +82,9 @@ impl Net for TlsNet {
     }
 }
 
-/// Adds a buffer to a connection that a worker serves, because it carries payloads of megabytes.
-/// rustls reads 4 KiB at a time. Other connections stay without one: a controller has thousands.
+/// Adds a read buffer to connections to workers, because they carry payloads of megabytes and
+/// rustls reads only 4 KiB at a time. Other connections get no buffer, to save memory: a controller
+/// has thousands of them.
 fn read_ahead(stream: NetStream, callee: NodeRole) -> NetStream {
     if callee != NodeRole::Worker {
         return stream;
@@ -139,8 +141,8 @@ impl Net for JoiningNet {
 struct PeerContext {
     own: String,
     addr: String,
-    /// The TLS that rate-limits repeated error logs. `None` for a joining node: its errors go
-    /// straight to the user.
+    /// The node's TLS state, which rate-limits repeated error logs. `None` for a joining node,
+    /// whose errors go straight to the user.
     tls: Option<Arc<TlsInner>>,
 }
 
@@ -171,8 +173,9 @@ async fn connect(
     }
 }
 
-/// A connection that this node opened. In TLS 1.3 the caller is done before the callee has checked
-/// its certificate. So a rejection arrives with the first read.
+/// A TLS connection that this node opened. In TLS 1.3 the client finishes its handshake before the
+/// server has checked the client's certificate, so a rejection shows up as an error of the first
+/// read.
 struct OutboundTlsStream {
     stream: client::TlsStream<NetStream>,
     peer: PeerContext,
@@ -186,7 +189,7 @@ impl AsyncRead for OutboundTlsStream {
     ) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
         read.map_err(|error| match error.kind() {
-            // TLS itself reports its errors with this kind.
+            // rustls reports TLS errors as `InvalidData`.
             io::ErrorKind::InvalidData => self.peer.explain_error(&error),
             _ => error,
         })
@@ -230,7 +233,8 @@ struct TlsListener {
     tls: Arc<TlsInner>,
     /// The handshakes in progress. They are aborted with the listener.
     handshakes: JoinSet<Option<NetStream>>,
-    /// The callers of these handshakes.
+    /// The callers' IP addresses for the handshakes in progress, used to limit handshakes per
+    /// address.
     callers: Handshakes,
     /// The connection slots for joining nodes.
     guests: Arc<Semaphore>,
@@ -242,7 +246,7 @@ impl NetListener for TlsListener {
         loop {
             let has_place = self.callers.has_capacity();
             tokio::select! {
-                // Finished handshakes come before new connections.
+                // Return finished handshakes before accepting new connections.
                 biased;
                 Some(done) = self.handshakes.join_next() => {
                     if let Ok(Some(stream)) = done {
@@ -317,8 +321,8 @@ fn caller(stream: &server::TlsStream<NetStream>) -> Option<Caller> {
     Some(Caller::Node(Arc::new(name)))
 }
 
-/// Reads the remaining data of a rejected caller. If the connection were closed before, the caller
-/// could lose the alert.
+/// Reads and discards a rejected caller's remaining data before the connection is closed. Closing
+/// earlier could make the caller lose the TLS alert.
 async fn linger(mut stream: NetStream) {
     let mut scrap = [0u8; 1024];
     let reading = async {
@@ -371,8 +375,8 @@ impl TlsInner {
     }
 }
 
-/// Whether a connection was closed before any data was sent. Such a connection only checks that the
-/// port is open.
+/// Whether a connection was closed before any data was sent, as a probe does that only checks that
+/// the port is open.
 fn is_probe(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::UnexpectedEof
 }

@@ -10,8 +10,8 @@ use crate::config::{DocumentedOptions, HumanDuration};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TlsMode {
-    /// TLS if the node has a certificate or a join token. Otherwise plaintext, which the executable
-    /// rejects beyond loopback.
+    /// TLS if the node has a certificate or a join token, and plaintext otherwise. The `hearth`
+    /// executable allows this plaintext fallback only on loopback addresses.
     #[default]
     Auto,
     /// TLS. Without credentials the node does not start.
@@ -82,8 +82,9 @@ pub struct TlsFiles {
 }
 
 impl TlsFiles {
-    /// Returns the paths in Hearth's own directory. Certificate and key are in one file. The file
-    /// is replaced atomically, so that a crash never leaves one without the other.
+    /// Returns the paths of the credential files in a directory that Hearth manages. The
+    /// certificate and the key share one file that is replaced atomically, so that a crash never
+    /// leaves one without the other.
     pub fn in_dir(dir: &Path) -> Self {
         Self {
             ca: dir.join("ca.pem"),
@@ -149,7 +150,8 @@ impl TlsOptions {
     }
 }
 
-/// A macro with the sample of [`TlsOptions`], as a part of a role's documented file, for `concat!`.
+/// Expands to the sample text of [`TlsOptions`]. It is a macro so that each role can include it in
+/// its own sample file with `concat!`.
 #[macro_export]
 macro_rules! tls_sample {
     () => {

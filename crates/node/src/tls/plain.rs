@@ -1,5 +1,5 @@
-//! Plaintext between nodes, with a check for TLS at the other end. The two cannot talk to each
-//! other, and the error message gives the operator the reason.
+//! Plaintext connections between nodes, which detect a peer that speaks TLS. A plaintext node and a
+//! TLS node cannot communicate, so the error message tells the operator about the mismatch.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ const ALERT: u8 = 21;
 /// with `P`.
 const HANDSHAKE: u8 = 22;
 
-/// Returns the error for the first byte from the other end, if that byte is one of TLS.
+/// Returns an error if the first byte from the peer starts a TLS record.
 pub(crate) fn is_tls(first: u8) -> Option<io::Error> {
     let text = match first {
         ALERT => {

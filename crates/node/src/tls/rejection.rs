@@ -73,7 +73,8 @@ impl CertificateRejection {
             webpki::Error::CertNotValidYet { not_before, .. } => {
                 Self::NotYetValid(not_before.as_secs() * 1000)
             }
-            // A CA of the same name with another key gives the errors below.
+            // A CA with a trusted name but a different key causes some of these errors, so they all
+            // count as an unknown CA.
             webpki::Error::UnknownIssuer
             | webpki::Error::InvalidSignatureForPublicKey
             | webpki::Error::CaUsedAsEndEntity => Self::UnknownCa,
@@ -81,8 +82,8 @@ impl CertificateRejection {
         }
     }
 
-    /// Returns the rejection as an error of rustls. The error's kind determines the alert that the
-    /// peer gets. From the alert the peer builds the message for its operator: see
+    /// Converts the rejection to a rustls error. The error's kind determines the TLS alert that the
+    /// peer gets, and the peer turns that alert into a message for its operator: see
     /// [`describe_alert`].
     pub(super) fn into_tls(self) -> rustls::Error {
         let at = |ms: u64| UnixTime::since_unix_epoch(Duration::from_millis(ms));
@@ -120,8 +121,8 @@ fn of_certificate_error(error: &CertificateError) -> String {
     rejection.to_string()
 }
 
-/// Returns the meaning of the peer's alert between nodes of Hearth. `own` is the name that this
-/// node presented.
+/// Returns a message that explains a TLS alert received from another Hearth node. `own` is the name
+/// that this node presented.
 fn describe_alert(alert: AlertDescription, own: &str) -> String {
     match alert {
         AlertDescription::CertificateExpired => {

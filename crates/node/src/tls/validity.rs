@@ -10,8 +10,8 @@ pub struct Validity {
     pub not_after_ms: u64,
 }
 
-/// The share of its lifetime after which a certificate is renewed, as a fraction. In the rest of
-/// the time an operator can notice that renewals fail.
+/// The fraction of a certificate's lifetime after which it is renewed, as numerator and
+/// denominator. The rest of the lifetime gives an operator time to notice failing renewals.
 const RENEW_AFTER: (u64, u64) = (2, 3);
 
 impl Validity {

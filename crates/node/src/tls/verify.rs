@@ -23,8 +23,8 @@ use super::rejection::{CertificateRejection, fingerprint};
 pub enum Trust {
     /// A list of CAs.
     Bundle(CaBundle),
-    /// The CA with this fingerprint (SHA-256, hex). The peer presents that CA's certificate. This
-    /// is for a joining node, which has the hash from its token.
+    /// Only the CA with this fingerprint (SHA-256, hex), whose certificate the peer must present. A
+    /// joining node uses this, because its join token contains the fingerprint.
     Pinned(String),
 }
 
@@ -33,8 +33,8 @@ pub enum Trust {
 pub struct Verifier {
     trust: Trust,
     cluster: String,
-    /// The role of the nodes that this node calls. `None` for callers, because their roles are
-    /// checked at each call.
+    /// The role that the peer must have, when this node is the client. `None` when this node is the
+    /// server, because callers' roles are checked at each call.
     role: Option<NodeRole>,
     provider: Arc<CryptoProvider>,
 }
@@ -148,7 +148,8 @@ fn millis(now: UnixTime) -> u64 {
     now.as_secs().saturating_mul(1000)
 }
 
-/// Returns the error for TLS 1.2, because both sides speak only TLS 1.3.
+/// Returns the error for TLS 1.2 signature checks, which are never needed because nodes speak only
+/// TLS 1.3.
 fn too_old<T>() -> Result<T, rustls::Error> {
     Err(rustls::Error::General("TLS 1.2 is not spoken here".into()))
 }
@@ -192,7 +193,7 @@ impl ServerCertVerifier for Verifier {
 
 impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // A node has only one certificate, so it needs no hints to choose one.
+        // Send no CA hints, because a client node has only one certificate to choose from.
         &[]
     }
 
@@ -340,7 +341,8 @@ mod tests {
         let certificate = params.self_signed(&key).unwrap();
         let rejected = own.verifier(None).check(certificate.der(), &[], false, NOW);
         assert_eq!(rejected, Err(CertificateRejection::UnknownCa));
-        // A CA's own certificate is not a node's, although the CA is trusted.
+        // A CA's own certificate is not accepted as a node's certificate, although the CA is
+        // trusted.
         let ca = own.ca.certificate();
         assert!(own.verifier(None).check(ca, &[], false, NOW).is_err());
     }
@@ -395,7 +397,8 @@ mod tests {
             check(&pinned, &foreign),
             Err(CertificateRejection::UnknownCa)
         );
-        // A foreign certificate is rejected, even with the right CA's certificate beside it.
+        // A certificate from an untrusted CA is rejected, even if the chain also includes the
+        // trusted CA's certificate.
         let mut mixed = foreign;
         mixed.chain.push(own.ca.certificate().clone());
         assert_eq!(check(&pinned, &mixed), Err(CertificateRejection::UnknownCa));

@@ -1,9 +1,12 @@
-//! Looks up functions that are not in the catalog. A controller is queried before responding with
-//! 404, because the function's push may still be in flight. There is at most one query per function
-//! at a time, however many requests wait for it. A "no such function" result is cached briefly.
-//! Both tables are bounded. Events bypass this negative cache, because they would be lost. Pending
-//! functions are looked up too: a client that waited for one at another gateway may invoke it here
-//! before the push arrives.
+//! Looks up functions at the controllers when the catalog's copy may be out of date.
+//!
+//! A function that is not in the catalog is looked up before responding with 404, because its
+//! catalog update may still be in flight. A pending function is looked up too, because a client may
+//! have seen it become active at another gateway.
+//!
+//! There is at most one query per function at a time, however many requests wait for it. A "no such
+//! function" result is cached briefly. Asynchronous events bypass that negative cache, because a
+//! stale result would lose them. The number of tracked queries and cached results is bounded.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,13 +25,13 @@ use crate::controllers::ControllerClient;
 
 /// How long a "no such function" result is cached.
 const MISSING_TTL_MS: u64 = 200;
-/// The pause before a function that exists is queried again. A request that needs the state waits
-/// for the next response. So a flood of invocations of one function that is pending for minutes
-/// costs the controllers 20 reads a second.
+/// The minimum pause between two queries for a function that exists. Requests wait for the next
+/// query's response. So a flood of invocations of a function that stays pending for minutes costs
+/// the controllers only 20 reads a second.
 const REQUERY_PAUSE_MS: u64 = 50;
-/// How long an invocation waits to learn whether a function is still pending. After that the
-/// catalog's state applies, so such invocations do not crowd out others while the controllers are
-/// unavailable.
+/// How long an invocation waits for a controller to say whether a function is still pending. After
+/// that the catalog's state is used, so that these invocations do not crowd out others while the
+/// controllers are unavailable.
 const PENDING_WAIT: Duration = Duration::from_secs(2);
 /// The maximum number of functions tracked as missing, recently queried or being queried. Beyond
 /// that, a flood of made-up names is handled without caching.
@@ -42,7 +45,7 @@ enum LookupState {
     Missing {
         until: MonotonicMs,
     },
-    /// The function existed, and is not queried again before this time.
+    /// The last query found the function. The next query is delayed until the given time.
     Completed {
         until: MonotonicMs,
     },
@@ -86,8 +89,8 @@ impl FunctionLookup {
     ) -> Result<Arc<FunctionRecord>, Error> {
         let key = FunctionKey::new(&function.account, &function.name);
         match self.find_in_catalog(&key, function) {
-            // The futures are boxed: few functions are pending or unknown, and the queries would
-            // enlarge the state of all invocations.
+            // Box the futures of the rare lookups, for pending or unknown functions. Otherwise they
+            // would enlarge the future of every invocation.
             Some(record) if record.is_pending(function.qualifier.as_ref()) => {
                 Box::pin(self.refresh_pending(function, &key, record, now)).await
             }
@@ -96,7 +99,8 @@ impl FunctionLookup {
         }
     }
 
-    /// Returns the current state of a function that is pending in the copy `known` here.
+    /// Asks a controller for the current state of a function whose catalog record, `known`, is
+    /// still pending.
     async fn refresh_pending(
         &self,
         function: &FunctionRef,
@@ -112,7 +116,7 @@ impl FunctionLookup {
         }
     }
 
-    /// Returns the function as a controller has it. For `is_known` see [`Self::shared_query`].
+    /// Queries a controller for the function. For `is_known` see [`Self::shared_query`].
     async fn query_controller(
         &self,
         function: &FunctionRef,
@@ -138,8 +142,9 @@ impl FunctionLookup {
         })
     }
 
-    /// Returns the query in flight, or else a new one. Returns `None` for a function that is cached
-    /// as missing, unless `is_known` says that the function was created since.
+    /// Returns the function's query in flight, or starts a new one. Returns `None` if the function
+    /// is cached as missing. `is_known` bypasses that negative cache, for a function that is known
+    /// to have been created since.
     fn shared_query(
         &self,
         key: &FunctionKey,
@@ -161,9 +166,9 @@ impl FunctionLookup {
         Some(pending_query)
     }
 
-    /// Finds the function of an event, like [`Self::find`]. The event was accepted because the
-    /// function existed. The function may be newer than the last "no such function" result here. So
-    /// only a fresh query may say that the function does not exist.
+    /// Finds the function of an asynchronous event, like [`Self::find`], but bypasses the negative
+    /// cache. The function existed when the event was accepted, and may be newer than a cached "no
+    /// such function" result. So only a fresh query may declare it missing.
     pub async fn find_for_event(
         &self,
         function: &FunctionRef,
@@ -178,7 +183,8 @@ impl FunctionLookup {
     /// Asks a controller for the function even if the catalog has it, so that the catalog gets its
     /// current state.
     pub async fn refresh(&self, key: &FunctionKey) {
-        // If there is no response, the next catalog update delivers the state.
+        // Ignore a failed query, because the next catalog update delivers the function's state
+        // anyway.
         drop(self.start_query(key).await);
     }
 
@@ -222,8 +228,9 @@ impl FunctionLookup {
             match controllers.execute(&request).await? {
                 ControlReply::Function(function) => {
                     catalog.merge_response(&function, before.as_ref());
-                    // The catalog may have received a newer state or a deletion meanwhile. The next
-                    // response shows whether that concerns this function.
+                    // The catalog may have rejected the response because it received a deletion or
+                    // a newer state meanwhile. If the function is missing now, make the caller
+                    // retry, so that a new query decides.
                     catalog.find(&key).ok_or_else(|| {
                         let text = "The function was deleted or recreated just now. Try again.";
                         Error::new(ErrorCode::Unavailable, text)
@@ -242,12 +249,12 @@ impl FunctionLookup {
     }
 }
 
-/// A request waiting for a lookup result. Only waiting requests poll the query, so the last one to
-/// leave removes it, and a later request gets a fresh result.
+/// A guard for a request that waits for a lookup. Only waiting requests poll the shared query, so
+/// the last waiter to leave removes it. A later request then starts a fresh query.
 struct LookupWaiter<'a> {
     lookups: &'a FunctionLookup,
     key: &'a FunctionKey,
-    /// The query. Present until drop.
+    /// The shared query. It is `None` only during drop.
     pending_query: Option<SharedLookup>,
 }
 
@@ -282,8 +289,8 @@ impl LookupWaiter<'_> {
 impl Drop for LookupWaiter<'_> {
     fn drop(&mut self) {
         let mut slots = self.lookups.slots();
-        // This happens under the lock, so that exactly one of two requests that leave at the same
-        // time is the last.
+        // Release this reference while holding the lock, so that exactly one of two waiters that
+        // leave at the same time sees that it is the last.
         self.pending_query = None;
         let is_left = match slots.get(self.key) {
             Some(LookupState::InFlight(pending_query)) => pending_query.strong_count() == Some(1),

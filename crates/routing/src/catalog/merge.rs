@@ -1,6 +1,6 @@
-//! Rules for which update of a function wins. A controller's stream arrives in log order. Responses
-//! to this gateway's queries and changes may be late. A late response never overwrites a newer
-//! update.
+//! Rules for merging updates of a function into the catalog. Updates from a controller's stream
+//! arrive in log order, but responses to this gateway's own requests may arrive late. A late
+//! response never overwrites a newer update.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -10,12 +10,13 @@ use hearth_core::function::Function;
 
 use super::{Catalog, FunctionKey, FunctionRecord};
 
-/// The version of a document: a larger value is newer.
+/// The version of a function's document in the catalog. A larger value is newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct DocumentVersion {
     /// Log index of the newest change in the document.
     pub(super) generation: u64,
-    /// Whether the last creation or update has finished. Finishing does not advance the index.
+    /// Whether the function's last creation or update has finished. It breaks ties, because
+    /// finishing does not change `generation`.
     is_settled: bool,
 }
 
@@ -28,11 +29,12 @@ impl DocumentVersion {
     }
 }
 
-/// How a document arrived.
+/// The way in which a function's document reached this gateway.
 #[derive(Clone, Copy, Debug)]
 enum UpdateSource<'a> {
     Stream,
-    /// A response, with the record that was known when the query was sent.
+    /// A response to a request of this gateway, with the catalog record from the time when the
+    /// request was sent.
     Response(Option<&'a Arc<FunctionRecord>>),
 }
 
@@ -54,8 +56,8 @@ impl CatalogSlot {
         };
         match (edition.cmp(&known.edition), heard) {
             (Ordering::Greater, _) | (Ordering::Equal, UpdateSource::Stream) => true,
-            // A response contains all that was known when the query was sent. It may lack newer
-            // changes.
+            // A response with the same version wins only if the record has not changed since the
+            // request was sent. Otherwise the response may lack the newer changes.
             (Ordering::Equal, UpdateSource::Response(before)) => {
                 before.is_some_and(|before| Arc::ptr_eq(before, known))
             }
@@ -107,8 +109,9 @@ impl Catalog {
         is_taken
     }
 
-    /// Applies a document if it wins, and returns the function's old and new URLs. The record is
-    /// built only in that case, because building it also sets the function's limits.
+    /// Stores a function's document if it is newer than the catalog's record, and returns the
+    /// function's old and new URLs. The new record is built only after that check, because building
+    /// it also sets the function's rate limits.
     fn apply_if_newer(
         &self,
         map: &mut HashMap<FunctionKey, CatalogSlot>,
@@ -131,8 +134,8 @@ impl Catalog {
     }
 
     /// Records that this gateway deleted the function. `before` is the result of [`Self::find`]
-    /// before the deletion was requested. A newer record may be a new function, so the stream
-    /// determines its fate.
+    /// before the deletion was requested. A record newer than `before` is left for the catalog
+    /// stream to update, because it may be a new function with the same name.
     pub fn mark_deleted(&self, key: &FunctionKey, before: Option<&Arc<FunctionRecord>>) {
         let Some(before) = before else { return };
         let touched = self.functions.update(key, |map| {
@@ -150,8 +153,9 @@ impl Catalog {
         self.index_urls(touched);
     }
 
-    /// Removes the functions that a controller reports as deleted as of `index`. Older responses
-    /// with these functions may still be in flight.
+    /// Removes the functions that a controller reports as deleted as of log index `index`.
+    /// Tombstones are kept, because older responses that contain these functions may still be in
+    /// flight.
     pub(super) fn remove_deleted(&self, keys: Vec<FunctionKey>, index: u64) {
         for key in &keys {
             self.tombstones.record_deletion(key.clone(), index);
@@ -177,7 +181,7 @@ impl Catalog {
             stays
         });
         self.index_urls(touched);
-        // Later snapshots find the value set.
+        // `set` fails after the first snapshot because the value is already set, which is harmless.
         let _ = self.first_snapshot.set(());
     }
 }
@@ -261,7 +265,8 @@ mod tests {
         assert!(is_invocable(&catalog));
     }
 
-    /// All records of a function share the limit.
+    /// All records of a function share one concurrency limit, so even a rejected response could
+    /// change it by mistake.
     #[test]
     fn a_late_response_with_an_old_limit_leaves_the_newer_one() {
         let catalog = Catalog::new("us-east-1".into());

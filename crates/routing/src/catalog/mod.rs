@@ -34,9 +34,8 @@ use crate::sharded::ShardedMap;
 /// The account and name of a function.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct FunctionKey {
-    /// The owner.
+    /// The account that owns the function.
     pub account: AccountId,
-    /// The name.
     pub name: FunctionName,
 }
 
@@ -53,15 +52,16 @@ impl FunctionKey {
 /// A version, with the values that each invocation needs already computed.
 #[derive(Debug)]
 pub struct VersionEntry {
-    /// The key of the version. For `$LATEST` this is the version that serves now.
+    /// The key of the version. For `$LATEST`, it identifies the revision that currently serves
+    /// invocations.
     pub key: VersionKey,
-    /// Pools and memory.
+    /// The settings that the version's queue needs, such as its concurrency pools and memory size.
     pub(crate) terms: VersionSettings,
     /// Timeout of an invocation, seconds.
     pub timeout_s: u32,
     /// ARN of the function, without a qualifier.
     pub arn: String,
-    /// ARN of its role.
+    /// The ARN of the function's execution role.
     pub role: String,
     /// ARN of the queue or topic for events that failed.
     pub dead_letter: Option<String>,
@@ -69,11 +69,13 @@ pub struct VersionEntry {
     pub isolates_tenants: bool,
     /// The limits of the function's durable executions. `None`: the function is not durable.
     pub durable: Option<DurableLimits>,
-    /// The function's marker in the request lineage.
+    /// The hash that identifies the function in the `Lineage` of trace headers, for detecting
+    /// recursive loops.
     pub mark: LineageId,
     /// Whether the function may continue a recursive loop.
     pub may_loop: bool,
-    /// The keys of the metric `Throttles`, from the first throttle on.
+    /// The cached series keys of the CloudWatch metric `Throttles`. They are computed at the first
+    /// throttle.
     pub(crate) throttles: OnceLock<Vec<metrics::SeriesKey>>,
     state: State,
 }
@@ -183,8 +185,8 @@ impl FunctionRecord {
         }
     }
 
-    /// Returns the version that a qualifier names. The weights of an alias decide between its
-    /// versions. `chance` is a uniformly distributed random value.
+    /// Returns the version that a qualifier names. For a weighted alias, `chance`, a uniformly
+    /// distributed random value, picks one of its versions.
     pub fn find(&self, qualifier: Option<&Qualifier>, chance: u64) -> Option<Arc<VersionEntry>> {
         self.entry(qualifier, chance).cloned()
     }
@@ -198,10 +200,11 @@ impl FunctionRecord {
         self.version(version)
     }
 
-    /// Whether a version that the qualifier may lead to is still pending, as far as this gateway
-    /// knows.
+    /// Whether any version that the qualifier may resolve to is still pending in this gateway's
+    /// catalog.
     fn is_pending(&self, qualifier: Option<&Qualifier>) -> bool {
-        // An alias has two versions at most: the lowest random value and the highest cover both.
+        // An alias routes to at most two versions, so the lowest and the highest random value reach
+        // both.
         [0, u64::MAX]
             .into_iter()
             .filter_map(|chance| self.entry(qualifier, chance))
@@ -219,7 +222,7 @@ impl FunctionRecord {
         self.policies.get(qualifier.unwrap_or(&LATEST))
     }
 
-    /// Whether the policy of a version or alias allows this.
+    /// Whether the resource policy of a version or alias allows the request.
     pub fn allows(&self, qualifier: Option<&Qualifier>, request: &policy::Request<'_>) -> bool {
         self.policy(qualifier)
             .is_some_and(|policy| policy.allows(request))
@@ -251,7 +254,7 @@ pub struct Catalog {
     functions: ShardedMap<FunctionKey, CatalogSlot>,
     tombstones: tombstones::Tombstones,
     urls: urls::Index,
-    /// Set when a controller has sent a complete snapshot once.
+    /// Set once the first complete snapshot has arrived from a controller.
     first_snapshot: SetOnce<()>,
 }
 
@@ -268,8 +271,8 @@ impl Catalog {
         }
     }
 
-    /// Whether the catalog is complete. Then a function, URL or worker that is not in it does not
-    /// exist. Before that, the update may not have arrived yet.
+    /// Whether the catalog has received a complete snapshot. If so, a function, URL or worker that
+    /// is not in the catalog does not exist. If not, it may exist and not have arrived yet.
     pub fn is_complete(&self) -> bool {
         self.first_snapshot.initialized()
     }
@@ -287,8 +290,9 @@ impl Catalog {
         }
     }
 
-    /// Returns the entry that serves under a version's name now, or `None` when the version does
-    /// not exist any more.
+    /// Returns the current entry for the same function and version name as `version`. For
+    /// `$LATEST`, that may be a newer revision. Returns `None` if the version does not exist any
+    /// more.
     pub(crate) fn serving(&self, version: &VersionKey) -> Option<Arc<VersionEntry>> {
         let function = FunctionKey::new(&version.account, &version.function);
         self.find(&function)?.version(version.version).cloned()

@@ -7,8 +7,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::FunctionKey;
 
-/// The maximum number of tombstones in each of the two generations. Far fewer functions are deleted
-/// in the seconds by which a response may be late.
+/// The maximum number of tombstones in each of the two maps, the newer and the older one. A
+/// tombstone is only needed for the few seconds by which a response may be late, and far fewer
+/// functions are deleted in that time.
 const MARKS_MAX: usize = 4_096;
 
 /// The deleted functions, each with the log index as of which the function does not exist.
@@ -39,7 +40,8 @@ impl Tombstones {
         ages.newer.insert(key, index);
     }
 
-    /// Whether a document of this generation is older than the deletion of the function.
+    /// Whether a function's document with the log index `generation` is older than the function's
+    /// deletion.
     pub(super) fn predates_deletion(&self, key: &FunctionKey, generation: u64) -> bool {
         let ages = self.ages();
         let marks = [&ages.newer, &ages.older];
@@ -54,7 +56,8 @@ impl Tombstones {
         ages.older.remove(key);
     }
 
-    /// Removes all tombstones. The log is restarting, so its old indexes have no meaning.
+    /// Removes all tombstones. This is needed when the controllers' log restarts, because the old
+    /// log indexes then have no meaning.
     pub(super) fn clear(&self) {
         *self.ages() = TombstoneGenerations::default();
     }

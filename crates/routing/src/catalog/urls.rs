@@ -1,5 +1,5 @@
-//! The index of functions by the ids of their URLs. The records of the functions contain the URLs.
-//! The index is updated after each change of a function.
+//! The index from function URL ids to functions. It is derived from the function records, and
+//! updated after each change of a function.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -54,8 +54,8 @@ impl Catalog {
     /// Updates the index for the old and new URLs of changed functions.
     pub(super) fn index_urls(&self, touched: Vec<(String, FunctionKey)>) {
         let change = |map: &mut HashMap<String, FunctionKey>, id: String, key: FunctionKey| {
-            // The catalog is read under the lock of the index. So the later of two simultaneous
-            // changes decides the final state.
+            // Read the function's current record while holding the URL index's lock, so that the
+            // later of two concurrent changes determines the final state.
             if self.find(&key).is_some_and(|of| of.url(&id).is_some()) {
                 drop(map.insert(id, key))
             } else {

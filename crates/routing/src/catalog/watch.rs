@@ -1,6 +1,6 @@
-//! The watch that keeps the catalog current. The gateway watches one controller, and switches to
-//! the next one when the first is silent or stops sending changes. Functions go to the catalog,
-//! workers to the invoker.
+//! The watch stream that keeps the catalog current. The gateway watches one controller, and
+//! switches to the next if that one is silent or stops sending changes. Function updates are
+//! applied to the catalog, and worker updates to the invoker.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -22,16 +22,17 @@ use crate::controllers::ControllerClient;
 use crate::drain::DrainHandle;
 use crate::invoke::{Invoker, WorkerAddress};
 
-/// How much silence marks a watch as lost: three missed updates, given "an update without content
-/// every second so that silence means loss".
+/// The time without an update after which a watch counts as lost. That is three missed updates,
+/// since controllers send "an update without content every second so that silence means loss".
 const SILENCE: Duration = Duration::from_millis(3_500);
 /// Bounds of the pause before another controller is watched.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// How long a snapshot older than the known state is rejected, in milliseconds. In that time a
-/// lagging controller catches up, or another one is watched. After that, no newer snapshot exists,
-/// so the cluster must have been started afresh.
+/// How long snapshots that are older than the catalog's state are rejected, in milliseconds. That
+/// is enough for a lagging controller to catch up, or for the watch to move to another. If there is
+/// still no newer snapshot, the cluster must have been started afresh, and the older one is
+/// accepted.
 const OLDER_REJECTED_MS: u64 = 10_000;
 
 /// Tracks how recent the catalog's state is.
@@ -57,9 +58,9 @@ impl CatalogFreshness {
         true
     }
 
-    /// Records the index of an update with changes. An update without changes may have a higher
-    /// index than every snapshot. A snapshot has the index of the last command, but the log has
-    /// other entries too.
+    /// Advances the known log index, but only for an update that has changes. An empty update may
+    /// have the index of a log entry that is not a command. Snapshots have the index of the last
+    /// command, so they would all seem too old.
     fn on_update(&mut self, update: &pb::CatalogUpdate) {
         let has_changes = !update.functions.is_empty()
             || !update.deleted_functions.is_empty()
@@ -72,7 +73,7 @@ impl CatalogFreshness {
     }
 }
 
-/// The names that a complete snapshot has contained so far.
+/// The names received so far in the current snapshot.
 #[derive(Debug, Default)]
 struct SnapshotProgress {
     functions: HashSet<FunctionKey>,
@@ -83,13 +84,14 @@ struct SnapshotProgress {
 #[derive(Debug)]
 pub(crate) struct CatalogWatcher {
     pub(crate) catalog: Arc<Catalog>,
-    /// The services' documents.
+    /// The mirror of the services' watched documents, which the watch updates too.
     pub(crate) mirror: Arc<Mirror>,
     pub(crate) controllers: Arc<ControllerClient>,
     pub(crate) invoker: Arc<Invoker>,
     pub(crate) health: Health,
     pub(crate) drain: DrainHandle,
-    /// The address at which clients reach this gateway, for operators.
+    /// The address at which clients reach this gateway. It is reported to the controllers, so that
+    /// operators can see it.
     pub(crate) addr: String,
 }
 
@@ -115,7 +117,8 @@ pub(crate) async fn run(watching: CatalogWatcher, token: CancellationToken) {
             }
         }
         if is_known {
-            // Invocations continue without controllers.
+            // Stay ready without a controller, because invocations can use the catalog as last
+            // received.
             let reason = "no controller; as last received";
             watching.health.set_ready("catalog", true, reason);
         }
@@ -128,7 +131,7 @@ pub(crate) async fn run(watching: CatalogWatcher, token: CancellationToken) {
 
 impl CatalogWatcher {
     /// Watches the next controller until it is lost or falls behind. Returns `Ok` if the controller
-    /// sent a complete snapshot before.
+    /// had sent a complete snapshot by then.
     async fn watch_one(
         &self,
         last: &mut Option<usize>,
@@ -147,7 +150,8 @@ impl CatalogWatcher {
         let mut updates = opened.map_err(silent)??.into_inner();
         let mut snapshot = SnapshotProgress::default();
         let mut was_complete = false;
-        // The first snapshot of a controller mentions draining only if this gateway must drain.
+        // Assume that no drain is requested, because a controller's first snapshot mentions
+        // draining only if this gateway must drain.
         let mut drain = false;
         loop {
             let next = tokio::time::timeout(SILENCE, updates.message()).await;
@@ -268,8 +272,9 @@ fn take(
     }
 }
 
-/// Applies the functions in an update. A watch sends them in log order. A function that appears
-/// after its deletion exists again, possibly restored from a backup and with an old number.
+/// Applies the functions in an update. Their tombstones are removed: updates arrive in log order,
+/// so a function that appears after its deletion exists again. It may even have an old generation,
+/// if it was restored from a backup.
 fn apply_functions(catalog: &Catalog, snapshot: &mut SnapshotProgress, functions: &[Function]) {
     for function in functions {
         let key = FunctionKey::new(&function.account, &function.name);
@@ -321,7 +326,7 @@ mod tests {
             deleted_workers: vec![1],
             ..pb::CatalogUpdate::default()
         });
-        // The first log entry of a new leader is not a command.
+        // An empty update for a new leader's first log entry, which is not a command.
         newest.on_update(&pb::CatalogUpdate {
             index: 8,
             ..pb::CatalogUpdate::default()

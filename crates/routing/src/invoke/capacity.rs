@@ -1,7 +1,7 @@
-//! Requests to the leader for permits. Each version has at most one request at a time, however many
-//! invocations wait. The fact that a pool is at its limit is cached briefly, so that a flood of
-//! throttled requests costs the controllers nothing. The response to a rejected invocation is
-//! decided elsewhere.
+//! Requests concurrency permits from the leader. Each version has at most one request in flight,
+//! however many invocations wait. A "limit reached" response is cached briefly, so that a flood of
+//! throttled invocations does not load the controllers. This module does not decide what a rejected
+//! invocation's client gets.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,7 +21,7 @@ pub(super) const REJECTION_TTL_MS: u64 = 100;
 /// The number of cached rejections at which the expired ones are removed.
 const POOLS_MAX: usize = 4_096;
 
-/// The leader's response.
+/// The result of a permit request to the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CapacityOutcome {
     /// The workers that have permits now.
@@ -38,11 +38,13 @@ pub(crate) enum CapacityOutcome {
 
 type SharedCapacityQuery = Shared<BoxFuture<'static, CapacityOutcome>>;
 
-/// A pool, with the ARN of the capacity provider if only that provider's workers are useful.
+/// A concurrency pool, with the ARN of a capacity provider if the permits must go to that
+/// provider's workers.
 type PoolScope = (PoolKey, Option<String>);
 
-/// The data on which the leader's response depends: whether the function exists, and whether a
-/// worker has the memory.
+/// The key under which identical permit requests are merged. Besides the pool, it has the version
+/// and its memory size, because the leader also checks that the function exists and that a worker
+/// has the memory.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct CapacityQuery {
     /// The version, without the tenant.
@@ -61,7 +63,8 @@ struct CachedRejection {
 struct CapacityQueries {
     /// The queries in flight, at most one for each queue with waiting invocations.
     questions: HashMap<CapacityQuery, SharedCapacityQuery>,
-    /// The limits known to be reached, regardless of which function asked.
+    /// The cached "limit reached" responses by pool. They apply to all functions of the pool,
+    /// whichever function asked.
     rejections: HashMap<PoolScope, CachedRejection>,
 }
 
@@ -83,8 +86,8 @@ impl CapacityQueries {
         Ok(requesting.or_insert_with(begin).clone())
     }
 
-    /// Applies the leader's response. Only the first of the requests that share a query has an
-    /// effect.
+    /// Applies the leader's response to a shared query. Every waiter calls this, but only the first
+    /// call has an effect.
     fn on_response(
         &mut self,
         question: CapacityQuery,
@@ -154,8 +157,8 @@ impl CapacityClient {
             Err(reason) => return CapacityOutcome::AtLimit { reason },
         };
         let outcome = requesting.clone().await;
-        // Uses the time of the response, not of the query, so a slow leader's response is cached as
-        // long as a fast one's.
+        // Start the cache time at the response, not at the query, so that a slow leader's response
+        // is cached as long as a fast one's.
         let now = self.now();
         self.queries()
             .on_response(question, &requesting, &outcome, now);

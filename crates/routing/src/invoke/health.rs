@@ -1,6 +1,6 @@
-//! Worker health: this module finds workers that do not keep up, by their response latency, and
-//! recalls the invocations that they have not started. The rules are in `core::worker_health`.
-//! `crate::rules::choice` decides what the health means for an invocation.
+//! Finds workers that do not keep up, by their response latency, and recalls the invocations that
+//! they have not started. The health rules are in `core::worker_health`. `crate::rules::choice`
+//! decides how a worker's health affects the choice of a worker.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,9 +17,9 @@ use super::worker::Worker;
 
 /// The interval between checks of all workers.
 const EVERY: Duration = Duration::from_millis(50);
-/// A check delayed by this many milliseconds shows that this gateway itself was paused or starved.
-/// Worker responses are then waiting in the gateway's own queues, so it evaluates no worker until
-/// it has read them.
+/// If a health check runs this many milliseconds late, this gateway itself was paused or starved.
+/// Workers would then seem slow only because their responses are still unread, so no worker is
+/// evaluated until the gateway has caught up.
 const LOCAL_STALL_MS: u64 = 150;
 
 impl Invoker {

@@ -10,8 +10,9 @@ use hearth_core::versions::Pools;
 
 use super::worker::Worker;
 
-/// The maximum number of permit holders, and of other workers, that a queue considers at a time. A
-/// cold start needs far fewer to find a good worker. A different subset is considered each time.
+/// The maximum number of permit holders, and separately of other workers, that a queue considers at
+/// a time. The subset changes each time. Far fewer are enough to find a good worker for a cold
+/// start.
 const HOLDERS_EXAMINED: usize = 48;
 const OTHERS_EXAMINED: usize = 24;
 
@@ -42,7 +43,8 @@ impl PermitHolders {
             let Some(holders) = pools.get_mut(&pool) else {
                 continue;
             };
-            // Another incarnation of the worker may hold permits.
+            // Remove the entry only if it belongs to this incarnation of the worker, because
+            // another incarnation may hold permits.
             if holders
                 .get(&worker.id)
                 .is_some_and(|w| std::ptr::eq(&**w, worker))
@@ -66,9 +68,9 @@ impl PermitHolders {
         all.into_values().collect()
     }
 
-    /// Returns the workers to consider for an invocation that draws from `pools`: some that hold
-    /// permits, and some of all workers. If there are few workers, all are returned. `turn` says
-    /// where to start.
+    /// Returns the workers to consider for an invocation that draws from `pools`: a sample of the
+    /// permit holders and a sample of all workers. If there are few workers, all are returned.
+    /// `turn` selects where the samples start.
     pub(crate) fn candidates(
         &self,
         pools: &Pools,
@@ -94,7 +96,7 @@ impl PermitHolders {
     }
 }
 
-/// Returns an index below `count`, uniform enough.
+/// Maps `turn` to an index below `count`. The slight modulo bias does not matter.
 pub(super) fn index_for_turn(turn: u64, count: usize) -> usize {
     usize::try_from(turn % (count.max(1) as u64)).unwrap_or(0)
 }

@@ -56,8 +56,8 @@ use crate::rules::retry::{
 };
 use crate::sharded::ShardedMap;
 
-/// A worker gets no invocations once its last sign of life is this old. The keep-alive keeps
-/// connected workers fresh.
+/// A worker gets no invocations if nothing was heard from it for this long. Connected workers do
+/// not become stale, because the keep-alive shows that they are alive.
 const STALE_AFTER_MS: u64 = 30_000;
 
 /// The platform's time allowance in addition to a function's own timeout, before an invocation is
@@ -65,11 +65,12 @@ const STALE_AFTER_MS: u64 = 30_000;
 /// transfer in both directions.
 const ALLOWANCE_MS: u64 = INIT_TIMEOUT_MS + 5_000;
 
-/// The maximum number of times that a waiting invocation follows its function to a newer version.
-/// This limit is Hearth's own. It prevents an infinite loop, and no normal wait reaches it.
+/// The maximum number of times that a waiting invocation is moved to a newer version of its
+/// function. The limit is Hearth's own. It only prevents an infinite loop, and no normal wait
+/// reaches it.
 const MOVES_MAX: u32 = 100;
 
-/// One invocation.
+/// The parameters of one invocation.
 #[derive(Clone, Debug)]
 pub struct InvokeCall {
     /// The version to run.
@@ -78,7 +79,6 @@ pub struct InvokeCall {
     pub tenant: Option<TenantId>,
     /// The id that the function and the caller see.
     pub request_id: String,
-    /// The event.
     pub payload: Bytes,
     /// Context that the client sent, in Base64, or empty.
     pub client_context: String,
@@ -115,8 +115,8 @@ pub enum InvokeError {
     /// The leader's rejection, with AWS's reason.
     #[error("throttled: {reason}")]
     Throttled { reason: String },
-    /// The request exceeds a rate, or too many invocations wait already. The fields have AWS's
-    /// reason and the delay before the next try.
+    /// The request exceeds a rate limit, or too many invocations are already waiting. The fields
+    /// have AWS's throttle reason and the delay before the next try.
     #[error("limited: {reason}")]
     Limited {
         reason: &'static str,
@@ -137,7 +137,7 @@ pub enum InvokeError {
     /// The function does not exist any more.
     #[error("the function does not exist any more")]
     Deleted,
-    /// The version that was waited for does not serve any more. The invoker continues with the
+    /// The version that the invocation waited for was replaced. The invoker retries with the
     /// version that serves now.
     #[error("the function was changed meanwhile")]
     Superseded,
@@ -154,15 +154,16 @@ pub enum InvokeError {
 #[derive(Debug)]
 pub struct Invoker {
     pub(crate) parts: InvokerDeps,
-    /// The address at which clients reach this gateway. Workers get it, for their functions.
+    /// The address at which clients reach this gateway. It is sent to workers, so that their
+    /// functions can call the gateway.
     pub(crate) client_address: OnceLock<String>,
     queues: ShardedMap<VersionKey, Arc<VersionQueue>>,
     workers: ArcSwap<Vec<Arc<Worker>>>,
     holders: PermitHolders,
     /// The tokens that cancel the stream task of each worker.
     streams: Mutex<HashMap<NodeId, tokio_util::sync::CancellationToken>>,
-    /// The queues with waiting invocations. An invocation that finds a sandbox at once does not use
-    /// this table.
+    /// The queues that have waiting invocations. An invocation that finds a sandbox at once does
+    /// not lock this map.
     active: Mutex<HashMap<VersionKey, Arc<VersionQueue>>>,
     /// The time at which the queues were last woken by a change on a worker, in milliseconds of
     /// this gateway's clock.
@@ -251,7 +252,8 @@ impl Invoker {
         }
     }
 
-    /// Runs one invocation of any function.
+    /// Runs exactly one invocation, without starting a durable execution even if the function is
+    /// durable.
     pub async fn invoke_once(
         self: &Arc<Self>,
         mut call: InvokeCall,
@@ -308,7 +310,8 @@ impl Invoker {
             attempts.workers_tried += 1;
             tried.push(worker);
             if self.now() >= deadline {
-                // No invocation waits for permits after its deadline.
+                // The deadline has passed, so mark all leader requests as used up to stop the
+                // invocation from waiting for permits.
                 attempts.leader_requests = NEED_CAPACITY_MAX;
             }
             let other = queue.acquire_elsewhere(&tried, self.now(), self.draws());
@@ -330,7 +333,8 @@ impl Invoker {
                 RetryDecision::NeedCapacity => {
                     tried.clear();
                     drop(other);
-                    // The queue asks the leader, unless a sandbox with a permit is known.
+                    // Go back to the queue, which asks the leader for permits unless it knows a
+                    // sandbox that has one. The response counter shows whether it asked.
                     let responses = queue.responses.load(Ordering::Relaxed);
                     slot = self.acquire(&queue, call, true, deadline).await?;
                     let has_responded = queue.responses.load(Ordering::Relaxed) != responses;

@@ -1,5 +1,5 @@
-//! The outgoing frames for one worker. Payloads are split here. Each round sends one chunk of at
-//! most 64 KiB for each invocation, so that a large event does not delay small ones.
+//! The outgoing frames for one worker. Payloads are split into chunks of at most 64 KiB. The
+//! invocations' chunks are sent round-robin, so that a large event does not delay small ones.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -13,7 +13,7 @@ use hearth_core::limits::FRAME_BYTES;
 use hearth_proto::internal::v1::gateway_frame::Frame;
 use hearth_proto::internal::v1::{Cancel, Chunk, GatewayFrame, Invoke};
 
-/// The maximum number of items that wait for one worker. Each invocation has at most one item, so
+/// The maximum number of items in one worker's outbox. Each invocation has at most one item, so
 /// this limits the unsent data when a worker does not read. Further invocations go to other
 /// workers.
 const ITEMS_MAX: usize = 4_096;
@@ -45,17 +45,18 @@ impl OutboxItem {
 /// The unsent part of a withdrawn invocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum UnsentPortion {
-    /// The whole invocation: the worker will never see it.
+    /// Nothing was sent, so the worker will never see the invocation.
     Whole,
-    /// The end of the event: the worker cannot start the invocation.
+    /// The end of the event was not sent, so the worker cannot start the invocation.
     Rest,
-    /// Nothing: the whole invocation was sent.
+    /// Nothing is unsent: the worker may have received the whole invocation.
     Nothing,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// The number of the current stream. Streams with an older number end.
+    /// The sequence number of the current stream to the worker. A stream with an older number
+    /// terminates.
     life: u64,
     open: bool,
     items: VecDeque<OutboxItem>,
@@ -139,8 +140,8 @@ impl Outbox {
 
     /// Tells the worker that no client waits for an invocation any more.
     pub(crate) fn cancel(&self, id: u64) {
-        // A worker that accepts no frames will soon be dropped, along with everything on its
-        // stream.
+        // Ignore a failed push. A worker that accepts no frames is soon dropped, along with all
+        // invocations on its stream.
         let _ = self.push(Frame::Cancel(Cancel { id }));
     }
 
@@ -204,7 +205,7 @@ impl Stream for OutboxStream {
             return Poll::Ready(frame);
         }
         self.outbox.waker.register(cx.waker());
-        // A second check: a frame may have arrived before the waker was registered.
+        // Check again, because a frame may have arrived before the waker was registered.
         self.outbox.next(self.life)
     }
 }

@@ -1,6 +1,6 @@
-//! The parts of a streamed response between a worker's stream and the client. A client that reads
-//! slowly slows down its own function: the worker may send only as many more bytes as were
-//! forwarded.
+//! The channel that carries the parts of a streamed response from a worker's stream to the client.
+//! It has credit-based flow control: the worker gets new credit only for bytes that were forwarded,
+//! so a slow client slows down only its own function.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,9 +14,9 @@ use hearth_proto::internal::v1::{self as pb, Credit};
 
 use super::outbox::Outbox;
 
-/// The maximum number of bytes of one response between the function and the client. This limit is
-/// Hearth's own. It is several frames long, so that neither side waits for the other on a
-/// data-centre network.
+/// The flow control window: the maximum number of bytes of one response in transit between the
+/// function and the client. This limit is Hearth's own. It is several frames long, so that neither
+/// side waits for the other on a data-centre network.
 pub(crate) const WINDOW_BYTES: u32 = 1 << 20;
 
 /// One part of a response.
@@ -25,14 +25,16 @@ struct ResponsePart {
     payload: Bytes,
     /// The payloads of later parts that are forwarded together with this one.
     more: Vec<u8>,
-    /// The outbox of the worker that sent the part, followed by the invocation's number there.
+    /// The outbox of the worker that sent the part, to which flow control credit is returned. `id`
+    /// is the invocation's number on that worker's stream.
     outbox: Arc<Outbox>,
     id: u64,
 }
 
 impl ResponsePart {
-    /// Whether `bytes` more fit into this part. Small parts that wait for the client are joined.
-    /// Otherwise a function that writes single bytes could cause a million parts.
+    /// Whether `bytes` more can be appended to this part. Small parts are merged while they wait
+    /// for the client, because otherwise a function that writes single bytes could create a million
+    /// parts.
     fn has_room(&self, bytes: usize) -> bool {
         self.payload.len() + self.more.len() + bytes <= FRAME_BYTES
     }
@@ -49,7 +51,7 @@ impl ResponsePart {
 #[derive(Debug, Default)]
 struct State {
     parts: VecDeque<ResponsePart>,
-    /// The number of bytes in the parts, at most a window.
+    /// The number of bytes in the queued parts. It never exceeds the flow control window.
     held: usize,
     /// The content type of the response, which arrives with the first part.
     content_type: String,
@@ -75,7 +77,8 @@ pub struct PartSender(Arc<PartChannel>);
 #[derive(Debug)]
 pub struct PartReceiver {
     shared: Arc<PartChannel>,
-    /// The number of bytes that were forwarded but not yet reported to the worker.
+    /// The number of bytes that were forwarded to the client but not yet returned to the worker as
+    /// credit.
     owed: u32,
 }
 
@@ -87,7 +90,7 @@ pub fn channel() -> (PartSender, PartReceiver) {
 }
 
 impl PartSender {
-    /// Queues a part. Returns `false` when the worker sent more than it may.
+    /// Queues a part. Returns `false` if the worker exceeded its flow control window.
     pub(super) fn push(&self, part: pb::Part, outbox: &Arc<Outbox>) -> bool {
         let pb::Part {
             id,
@@ -120,8 +123,8 @@ impl PartSender {
 }
 
 impl PartReceiver {
-    /// Returns the next part. The result stays pending when no part is there now, and also after
-    /// the last part.
+    /// Polls for the next part. There is no end marker: after the last part, the result stays
+    /// `Pending`.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Bytes> {
         self.shared.waker.register(cx.waker());
         let mut state = self.shared.state();
@@ -149,7 +152,8 @@ impl PartReceiver {
             id: part.id,
             bytes: self.owed,
         };
-        // If the worker accepts no frame now, a later part reports these bytes too.
+        // If the credit cannot be sent now, it stays owed and is sent with the credit for a later
+        // part.
         if part.outbox.push(Frame::Credit(credit)).is_ok() {
             self.owed = 0;
         }

@@ -15,16 +15,16 @@ use super::{InvokeError, Invoker};
 use crate::catalog::FunctionKey;
 use crate::rules::queue::poll_interval_ms;
 
-/// The maximum number of queues that a change on a worker wakes.
+/// The maximum number of queues that are woken when a worker's state changes.
 const WOKEN_MAX: usize = 16;
-/// The minimum time between two such wake-ups, however many workers report, in milliseconds. With
-/// so few queues, each queue also polls every 20 ms. So a change between two wake-ups waits no
-/// longer than that.
+/// The minimum time between two wake-ups of the queues by worker changes, however many workers
+/// report, in milliseconds. A change between two wake-ups is still noticed within 20 ms, because
+/// queues poll that often when there are few of them.
 const WAKE_EVERY_MS: u64 = 5;
 
-/// The pause before the leader is asked again. After a grant, the worker's report is in flight.
-/// Without a worker or a leader, something must change first. After a rejection there is no pause,
-/// because `capacity` caches the rejection.
+/// The pauses before the leader is asked for permits again. After a grant, the pause lets the
+/// worker's report arrive. If there was no worker or no leader, it gives the cluster time to
+/// change. A rejection needs no pause, because `capacity` caches it.
 const AFTER_GRANT: Duration = Duration::from_millis(20);
 const AFTER_NOTHING: Duration = Duration::from_millis(200);
 
@@ -45,8 +45,8 @@ impl Invoker {
             .spawn("queue of waiting invocations", async move {
                 invoker.supervise(&queue, &traceparent).await;
                 let mut active = invoker.active();
-                // A new invocation may have started the next task meanwhile, for this queue or for
-                // its replacement.
+                // Remove the queue from the active ones only if no new task manages it, and no
+                // other queue has replaced it. A new invocation may have caused either meanwhile.
                 let is_this = |of: &Arc<VersionQueue>| Arc::ptr_eq(of, &queue);
                 if !queue.has_task() && active.get(&queue.key).is_some_and(is_this) {
                     active.remove(&queue.key);
@@ -58,10 +58,9 @@ impl Invoker {
         loop {
             let serving = self.parts.catalog.serving(&queue.key);
             let is_serving = serving.is_some_and(|entry| entry.key == *queue.key.without_tenant());
-            // No sandboxes are started for a version that does not serve any more: its waiting
-            // invocations follow the function. Invocations also leave a queue that reports do not
-            // reach. This check comes before the plan, because the plan reserves capacity for the
-            // sandboxes that it requests.
+            // Send the waiting invocations back to the invoker if their version was replaced, or if
+            // worker reports no longer reach this queue. Do this before planning, because planning
+            // reserves capacity for the sandboxes that it requests.
             if !is_serving || !self.ensure_registered(queue) {
                 queue.reject_all(|| InvokeError::Superseded);
             }
@@ -142,23 +141,23 @@ impl Invoker {
             CapacityOutcome::AtLimit { reason } => {
                 let holders = self.holders.for_pools(&queue.pools());
                 queue.throttle(&holders, &reason, self.now());
-                // Permits seem to be free for the invocations that stay. The response is cached for
-                // a while, so a new request would get the same response at once, in an endless
-                // loop.
+                // Pause if invocations still wait because permits seem to be free for them. The
+                // rejection is cached, so an immediate new request would get it again and loop
+                // endlessly.
                 (queue.waiting() > 0).then_some(AFTER_NOTHING)
             }
-            // This can change: permits become free, a leader is elected, or a worker joins. The
-            // catalog, which is read next, decides whether the function still exists, because the
-            // controller that responded may be behind.
+            // These outcomes are temporary: permits become free, a leader is elected, or a worker
+            // joins. Even "not found" is not final, because the responding controller may be
+            // behind. The catalog, which is read next, decides whether the function still exists.
             CapacityOutcome::NoWorker
             | CapacityOutcome::NotFound
             | CapacityOutcome::Unreachable => Some(AFTER_NOTHING),
         }
     }
 
-    /// Asks a controller for the function of a version that workers do not know. The workers may
-    /// know a newer version, while the updates for this gateway are late or have stopped. The
-    /// waiting invocations follow the function as soon as the catalog has the newer version.
+    /// Looks up the function at a controller after workers reported that they do not know the
+    /// version. This gateway's catalog may be stale while the workers already have a newer version.
+    /// The waiting invocations move to the newer version as soon as the catalog has it.
     pub(super) fn refresh(&self, version: &VersionKey) {
         let lookups = Arc::clone(&self.parts.lookups);
         let function = FunctionKey::new(&version.account, &version.function);
@@ -169,8 +168,8 @@ impl Invoker {
     }
 
     /// Wakes the queues after a change on a worker, because the change may help waiting
-    /// invocations. If many queues have waiting invocations, none is woken: each report would wake
-    /// them all, and they poll soon enough.
+    /// invocations. If many queues have waiting invocations, none is woken, because waking them all
+    /// at each report is costly and they poll soon enough anyway.
     pub(super) fn wake_waiting(&self) {
         let (now, woken_at) = (self.now(), self.woken_at.load(Ordering::Relaxed));
         if now.since(MonotonicMs(woken_at)) < WAKE_EVERY_MS {

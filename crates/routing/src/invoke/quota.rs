@@ -1,8 +1,10 @@
-//! Rate limits for the requests of a pool and for the new sandboxes of a function. Each gateway
-//! enforces the whole limit. It counts its own requests at once, and those of other gateways from
-//! the workers' reports. No gateway asks another one, and none holds a share of a limit.
-//! docs/internals/adr/0010 says how exact that is. The rules are in `crate::rules::rate`. The
-//! permits of the workers limit the number of invocations in flight, not this module.
+//! Rate limits for the requests of a concurrency pool and for the new sandboxes of a function.
+//!
+//! Each gateway enforces the whole limit instead of a share of it, and gateways never ask each
+//! other. A gateway counts its own requests at once, and those of other gateways from the workers'
+//! reports. docs/internals/adr/0010 says how exact that is. The rules are in `crate::rules::rate`.
+//!
+//! This module does not limit the number of invocations in flight. The workers' permits do that.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -34,7 +36,7 @@ fn seconds(wait: Nanos) -> u32 {
         .max(1)
 }
 
-/// A rate limit in use, with its state in one number.
+/// A rate limiter whose state is a single atomic number.
 #[derive(Debug)]
 struct RateLimiter {
     count: AtomicU64,
@@ -85,13 +87,13 @@ impl RateLimiter {
 #[derive(Debug)]
 pub(crate) struct PoolQuota {
     is_reserved: bool,
-    /// The available concurrency: the reserved one, or that of the account.
+    /// The pool's concurrency limit: the function's reserved concurrency, or the account's.
     units: AtomicU32,
     requests: RateLimiter,
     /// The time until which the leader's response "the limit is reached" is assumed to hold.
     rejected_until: AtomicU64,
-    /// The number of permits that were free and not needed at the time of that response, minus
-    /// those for newly waiting invocations.
+    /// The number of spare permits: those that were free and unneeded when the leader last reported
+    /// "limit reached", minus those that new invocations have claimed since.
     spare: AtomicU32,
 }
 
@@ -160,8 +162,8 @@ impl PoolQuota {
             })
     }
 
-    /// Refunds the unit of a request that did not run. So a flood of requests that hits another
-    /// limit gets the error of that limit.
+    /// Returns the rate limit unit of a request that did not run. As a result, a flood of requests
+    /// that another limit rejects keeps getting that limit's error, not a rate error.
     pub(crate) fn refund(&self) {
         self.requests
             .update(|rate, full_at| rate.refund(full_at, 1));
@@ -180,7 +182,7 @@ impl PoolQuota {
         now.0 < self.rejected_until.load(Relaxed)
     }
 
-    /// Whether a spare permit is left for an invocation that will wait. If so, the permit is taken.
+    /// Takes a spare permit for an invocation that is about to wait. Returns false if none is left.
     pub(crate) fn take_spare(&self) -> bool {
         let less_one = |left: u32| left.checked_sub(1);
         let taken = self.spare.fetch_update(Relaxed, Relaxed, less_one);
@@ -251,8 +253,8 @@ struct QuotaState {
     functions: HashMap<(AccountId, FunctionName), Arc<ScaleOutLimiter>>,
 }
 
-/// The limits of all pools and functions. Catalog changes and worker reports lock them, but
-/// invocations never do.
+/// The rate limits of all pools and functions. Only catalog changes and worker reports take this
+/// lock, never invocations.
 #[derive(Debug, Default)]
 pub(crate) struct Quotas(Mutex<QuotaState>);
 
@@ -316,8 +318,8 @@ impl Quotas {
         }
     }
 
-    /// Counts the requests that other gateways admitted. Requests on provisioned concurrency count
-    /// in the same pool as the version's others.
+    /// Charges requests that other gateways admitted to the pool's rate limit. Requests on
+    /// provisioned concurrency are charged to the on-demand pool of their function.
     pub(crate) fn on_others(&self, pool: &PoolKey, n: u64, now: MonotonicMs) {
         let on_demand = |function: Option<&FunctionName>| PoolKey {
             account: pool.account.clone(),
@@ -431,7 +433,7 @@ mod tests {
                 .scale_out
                 .allows_start(NOW.plus(SCALE_OUT_SPAN_MS / 3 + 1))
         );
-        // A function with a changed configuration is the same function.
+        // A configuration change does not reset the function's scale-out limit.
         assert!(
             !quotas
                 .terms(&function("a", 2), Version::Latest, 128)

@@ -1,7 +1,7 @@
-//! The task that keeps one Exchange stream to a worker open. It connects, reads the worker's frames
-//! into the tables, and reconnects after a disconnect. The HTTP/2 keep-alive detects a dead peer.
-//! `outbox` has the frames to send. `queue` and `worker` handle the meaning of the frames for
-//! waiting invocations.
+//! The task that keeps one Exchange stream to a worker open. It connects, applies the worker's
+//! frames to the worker's state tables, and reconnects after a disconnect. The HTTP/2 keep-alive
+//! detects a dead peer. `outbox` has the frames to send. `queue` and `worker` handle the meaning of
+//! the frames for waiting invocations.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// Keeps the stream open until the worker is removed or the gateway shuts down.
 pub(super) async fn run(invoker: Arc<Invoker>, worker: Arc<Worker>, token: CancellationToken) {
     let mut backoff = BACKOFF_MIN;
-    // The time without a stream is counted from here on.
+    // Mark the worker as disconnected, which starts the timer after which it counts as unreachable.
     worker.tables.set_connected(false, invoker.now());
     loop {
         let began = invoker.now();
@@ -46,7 +46,8 @@ pub(super) async fn run(invoker: Arc<Invoker>, worker: Arc<Worker>, token: Cance
         }
         lost(&invoker, &worker);
         if !worker.tables.is_listed() && !token.is_cancelled() {
-            // This call also drops the token. This task has exited on its own.
+            // The worker is no longer in the catalog, so this task exits on its own. Removing the
+            // worker also drops the task's cancellation token.
             invoker.remove_worker(worker.id);
             return;
         }
@@ -71,9 +72,9 @@ pub(super) fn lost(invoker: &Arc<Invoker>, worker: &Arc<Worker>) {
     }
     let lost = worker.tables.set_connected(false, invoker.now());
     invoker.holders.on_lost(lost, worker);
-    // The tables are changed first, so that retried invocations do not return to this worker. The
-    // queues are searched only after the loss of an open stream. Otherwise each failed attempt to
-    // connect would search all of them.
+    // The worker was marked as disconnected above, before its invocations are retried, so that they
+    // do not return to it. Remove it from the queues only if its stream had been open. Otherwise
+    // each failed attempt to connect would scan all queues.
     if was_connected {
         invoker.forget_worker(worker.id);
     }
@@ -127,8 +128,8 @@ fn on_frame(
 
 fn on_heartbeat(invoker: &Invoker, worker: &Worker, sent_at_ms: u64) {
     let interval = HeartbeatInterval::for_worker_count(invoker.workers.load().len());
-    // The heartbeat response is recorded before it can reach the worker. So the worker's lease is
-    // never longer than this gateway assumes.
+    // Record the heartbeat before sending the response, so that the worker's lease never lasts
+    // longer than this gateway assumes.
     worker
         .response_tracker()
         .on_heartbeat(interval, invoker.now());
@@ -136,7 +137,7 @@ fn on_heartbeat(invoker: &Invoker, worker: &Worker, sent_at_ms: u64) {
         sent_at_ms,
         interval_ms: interval.interval_ms,
     });
-    // A worker that accepts no frames gets no lease either.
+    // Ignore a failed push: a worker that accepts no frames should not have its lease renewed.
     let _ = worker.outbox.push(response);
 }
 

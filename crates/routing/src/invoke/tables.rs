@@ -1,6 +1,6 @@
-//! The known state of one worker: hints from its load reports, updated with what this gateway has
-//! sent and received since. The absolute values of a report always win. This module decides
-//! nothing.
+//! This gateway's estimate of one worker's state. It is based on the worker's load reports, and
+//! adjusted for what the gateway has sent and received since. A new report always replaces the
+//! estimate. This module only tracks state and makes no decisions.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,11 +15,12 @@ use hearth_core::worker_health::WorkerHealth;
 use crate::rules::placement::StartCapacity;
 use crate::rules::rate::RemoteCountTracker;
 
-/// The time without a stream after which a worker counts as unreachable, in milliseconds. The time
-/// is not zero: a gateway that has just started would have permits revoked from warm sandboxes.
+/// The time without a stream after which a worker counts as unreachable, in milliseconds. Without
+/// this grace period, a gateway that has just started and is still connecting would have permits
+/// revoked from workers with warm sandboxes.
 const OUT_OF_REACH_AFTER_MS: u64 = 1_000;
 
-/// A worker's share of a pool.
+/// The permits that one worker holds in a concurrency pool, and their use.
 #[derive(Debug, Default)]
 pub(crate) struct PoolSlot {
     ceiling: AtomicU32,
@@ -44,9 +45,9 @@ impl PoolSlot {
             .saturating_sub(self.in_flight.load(Relaxed))
     }
 
-    /// Whether a permit may be free although the tables show none. The tables may be one report
-    /// behind, and the worker decides. After a rejection the worker is not asked again until its
-    /// next report.
+    /// Whether the worker is worth trying even if no permit seems free. The counts may be one
+    /// report behind, and the worker has the final say. After a rejection, this is false until the
+    /// worker's next report.
     pub(crate) fn may_be_free(&self) -> bool {
         self.ceiling.load(Relaxed) > 0 && !self.exhausted.load(Relaxed)
     }
@@ -90,8 +91,8 @@ impl PoolSlot {
     }
 }
 
-/// The tables of one worker. Many tasks read and write the counters without a lock, so each counter
-/// is only a hint.
+/// The tracked state of one worker. Many tasks read and write the counters without a lock, so each
+/// counter is only a hint.
 #[derive(Debug, Default)]
 pub(crate) struct WorkerTables {
     connected: AtomicBool,
@@ -100,11 +101,12 @@ pub(crate) struct WorkerTables {
     lost_at: AtomicU64,
     /// Whether the worker reports that it is draining.
     draining: AtomicBool,
-    /// Whether the catalog says that the worker is draining.
+    /// Whether the catalog, as opposed to the worker's own report, says that the worker is
+    /// draining.
     draining_by_word: AtomicBool,
     /// Whether the worker reports that its disk stalls.
     disk_stalls: AtomicBool,
-    /// The number of the worker's CPUs while they have no idle time, or else 0.
+    /// The worker's CPU count if its CPUs have no idle time, or 0 if they have.
     saturated_cpus: AtomicU32,
     /// Whether the catalog no longer lists the worker.
     unlisted: AtomicBool,
@@ -127,7 +129,8 @@ struct MemoryMib {
 /// The numbers of invocations in flight on a worker.
 #[derive(Debug, Default)]
 struct InFlightCounts {
-    /// All invocations: the reported number, updated by this gateway's own since.
+    /// The invocations of all gateways: the reported number, adjusted for this gateway's sends and
+    /// completions since the report.
     all: AtomicU32,
     /// This gateway's invocations.
     local: AtomicU32,
@@ -147,7 +150,8 @@ pub(crate) struct WorkerLoadReport {
     pub(crate) idle_memory_mib: u64,
     pub(crate) start_budget: u32,
     pub(crate) draining: bool,
-    /// The pools, each with its ceiling and the number of invocations in flight.
+    /// The worker's pools, each with its ceiling (the number of permits that the worker holds) and
+    /// its number of invocations in flight.
     pub(crate) pools: Vec<(PoolKey, u32, u32)>,
     pub(crate) complete: bool,
 }
@@ -202,8 +206,8 @@ impl WorkerTables {
         moved
     }
 
-    /// Records whether the worker is connected. The loss of the connection clears the known
-    /// permits. Returns the pools of these permits.
+    /// Records whether the worker is connected. On a disconnect, the worker's known permits are
+    /// cleared, and the pools that they belonged to are returned.
     pub(crate) fn set_connected(&self, connected: bool, now: MonotonicMs) -> Vec<PoolKey> {
         self.connected.store(connected, Relaxed);
         let lost_at = match self.lost_at.load(Relaxed) {
@@ -273,13 +277,13 @@ impl WorkerTables {
         }
     }
 
-    /// Whether the worker is connected and not ejected.
+    /// Whether the worker is connected and has not been ejected for poor health.
     pub(crate) fn is_trusted(&self) -> bool {
         self.is_connected() && self.health() != WorkerHealth::Ejected
     }
 
-    /// Whether permits on the worker are useless to this gateway, because it is ejected or
-    /// unreachable.
+    /// Whether permits on the worker are useless to this gateway, because the worker is unreachable
+    /// or was ejected for poor health.
     pub(crate) fn is_useless(&self, now: MonotonicMs) -> bool {
         if self.is_connected() {
             return !self.is_trusted();
@@ -326,7 +330,8 @@ impl WorkerTables {
         });
         slot.exhausted.store(false, Relaxed);
         if slot.free() == 0 {
-            // An idle worker does not report a ceiling again that it has reported before.
+            // Assume a free permit without waiting for a report, because an idle worker does not
+            // report an unchanged ceiling again.
             match slot.ceiling.load(Relaxed) {
                 0 => slot
                     .ceiling
@@ -336,13 +341,13 @@ impl WorkerTables {
         }
     }
 
-    /// Returns the worker's share of a pool.
+    /// Returns the state of the worker's permits in a pool.
     pub(crate) fn pool(&self, pool: &PoolKey) -> Option<Arc<PoolSlot>> {
         self.pools.load().get(pool).cloned()
     }
 
-    /// Returns the pool from which an invocation sent now will probably draw. The worker takes the
-    /// first pool with a permit.
+    /// Returns the pool whose permit an invocation sent now will probably use. The worker takes the
+    /// first pool that has a free permit.
     pub(crate) fn drawn_from(&self, pools: &Pools) -> Option<Arc<PoolSlot>> {
         let slots = || pools.iter().filter_map(|pool| self.pool(pool));
         slots()

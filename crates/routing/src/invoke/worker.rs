@@ -38,7 +38,7 @@ pub(crate) struct WorkerReply {
 #[derive(Debug)]
 pub(super) struct SendContext<'a> {
     pub(super) queue: &'a Arc<VersionQueue>,
-    /// The row of the queue that counts the invocation.
+    /// The number of the queue's worker row in which the invocation is counted.
     pub(super) row: u64,
     pub(super) pools: &'a Pools,
     pub(super) parts: Option<PartSender>,
@@ -48,7 +48,7 @@ pub(super) struct SendContext<'a> {
 #[derive(Debug)]
 struct PendingInvocation {
     queue: Arc<VersionQueue>,
-    /// The row of the queue that counts the invocation as sent.
+    /// The number of the queue's worker row in which the invocation is counted as sent.
     row: u64,
     pool: Option<Arc<PoolSlot>>,
     reply: oneshot::Sender<Result<WorkerReply, AttemptFailure>>,
@@ -58,17 +58,17 @@ struct PendingInvocation {
     /// The sink for the parts of a streamed response.
     parts: Option<PartSender>,
     sent_at: MonotonicMs,
-    /// Whether the invocation fits into one frame. Then its delay shows the speed of the worker,
-    /// not of the network.
+    /// Whether the invocation fits into one frame. Only then does its latency measure the worker's
+    /// speed rather than the transfer time.
     is_small: bool,
-    /// Whether the worker has acknowledged starting the invocation. For a short one, the response
-    /// is the acknowledgement.
+    /// Whether the worker has acknowledged that it started the invocation. For a short invocation,
+    /// the response serves as the acknowledgement.
     taken: bool,
 }
 
 impl PendingInvocation {
     fn respond(self, result: Result<WorkerReply, AttemptFailure>) {
-        // A caller that has left needs no response.
+        // Sending fails if the caller has already left, which is harmless.
         let _ = self.reply.send(result);
     }
 }
@@ -79,8 +79,8 @@ pub(crate) struct Worker {
     pub(crate) id: NodeId,
     /// The incarnation that the catalog lists.
     incarnation: AtomicU64,
-    /// The incarnation in the last report. After a restart, the report may arrive before or after
-    /// the updates of the catalog.
+    /// The incarnation in the worker's last report. It is tracked separately, because after a
+    /// restart the report may arrive before or after the catalog's update.
     reported_incarnation: AtomicU64,
     pub(crate) addr: String,
     /// The labels of this incarnation.
@@ -90,7 +90,7 @@ pub(crate) struct Worker {
     in_flight: Mutex<HashMap<u64, PendingInvocation>>,
     next_id: AtomicU64,
     response_stats: Mutex<ResponseStats>,
-    /// Whether the worker has sent its last frame on this stream.
+    /// Whether the worker has announced that it is closing this stream.
     is_closing: AtomicBool,
 }
 
@@ -126,8 +126,9 @@ impl Worker {
         self.reported_incarnation.store(incarnation.0, Relaxed);
     }
 
-    /// Adopts the incarnation that the catalog lists at the same address. Returns whether the
-    /// existing stream, with its invocations, belongs to that incarnation.
+    /// Checks whether `named`, an incarnation that the catalog lists at the same address, is the
+    /// one that the existing stream is connected to. If so, adopts it and returns true, so that the
+    /// stream and its invocations are kept.
     pub(super) fn adopt_incarnation(&self, named: Incarnation) -> bool {
         let is_known = [&self.incarnation, &self.reported_incarnation]
             .iter()
@@ -138,7 +139,7 @@ impl Worker {
         is_known
     }
 
-    /// Returns the record of the worker's responses on its stream.
+    /// Locks the statistics of the worker's responses on its stream.
     pub(super) fn response_tracker(&self) -> MutexGuard<'_, ResponseStats> {
         self.response_stats
             .lock()
@@ -151,8 +152,8 @@ impl Worker {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends an invocation and chooses its `invoke.id`. The result yields the reply. Dropping it
-    /// before the reply cancels the invocation.
+    /// Assigns `invoke.id` and sends the invocation. Returns a handle that yields the reply.
+    /// Dropping the handle before the reply cancels the invocation.
     pub(super) fn send(
         self: &Arc<Self>,
         to: SendContext<'_>,
@@ -193,8 +194,8 @@ impl Worker {
         })
     }
 
-    /// Requests sandboxes. The request is lost if the worker is not connected, and is repeated
-    /// later.
+    /// Asks the worker to start sandboxes. If the worker is not connected, the request is dropped
+    /// and the queue repeats it later.
     pub(crate) fn start_sandboxes(&self, version: &VersionKey, count: u32, traceparent: &str) {
         let version = Some(version.into());
         let _ = self.outbox.push(Frame::Start(pb::StartSandboxes {
@@ -204,7 +205,8 @@ impl Worker {
         }));
     }
 
-    /// Removes an invocation from the table, and frees its slot in the tables.
+    /// Removes an invocation from the in-flight map, and decrements the in-flight counts of the
+    /// worker and its pool.
     fn take(&self, id: u64) -> Option<PendingInvocation> {
         let pending = self.in_flight().remove(&id)?;
         self.tables.on_completed();
@@ -273,7 +275,8 @@ impl Worker {
                     return;
                 }
             } else {
-                // This violates the protocol. The rest is discarded, and the outcome is unknown.
+                // The chunk violates the protocol. Discard the response, so the invocation's
+                // outcome is unknown.
                 pending.head = None;
             }
         }
@@ -335,10 +338,11 @@ impl Worker {
         self.response_tracker().lag_ms(oldest.unwrap_or(0), now)
     }
 
-    /// Recalls the invocations that were not completely sent, if the worker's lease has expired.
-    /// They go to other workers. The sent ones stay, because their acknowledgement may be in
-    /// flight. The worker rejects them when it resumes, or its stream ends. Returns the number of
-    /// recalled invocations.
+    /// If the worker's lease has expired, takes back the invocations that were not completely sent,
+    /// so that they go to other workers. Returns their number.
+    ///
+    /// Completely sent invocations stay, because their acknowledgement may be in flight. They
+    /// finish when the worker resumes and rejects them, or when its stream closes.
     pub(super) fn recall(&self, now: MonotonicMs) -> usize {
         if !self.response_tracker().is_lease_expired(now) {
             return 0;
@@ -351,7 +355,7 @@ impl Worker {
         withdrawn.count()
     }
 
-    /// Removes an invocation from the table if at least a part of it was not sent.
+    /// Removes an invocation from the in-flight map, but only if it has not been sent completely.
     fn withdraw(&self, id: u64) -> Option<PendingInvocation> {
         let withdrawn = self.outbox.withdraw(id);
         if withdrawn == UnsentPortion::Nothing {
@@ -385,9 +389,9 @@ impl Worker {
         self.is_closing.store(true, Release);
     }
 
-    /// Handles the loss of the stream. Invocations that were not completely sent go to other
-    /// workers. The others may have started, acknowledged or not, unless the worker closed the
-    /// stream gracefully.
+    /// Handles the loss of the stream. Invocations that were not completely sent are retried on
+    /// other workers. All others may have started, even without an acknowledgement, unless the
+    /// worker closed the stream gracefully.
     pub(super) fn on_lost(&self) {
         let unsent = self.outbox.close();
         let not_started: HashSet<u64> = if self.is_closing.swap(false, AcqRel) {
@@ -429,15 +433,15 @@ fn rejection_error(reason: pb::refused::Reason) -> AttemptFailure {
         Reason::Draining => AttemptFailure::Draining,
         Reason::SandboxDied | Reason::Late => AttemptFailure::LostBeforeTaken,
         Reason::Fenced => AttemptFailure::Fenced,
-        // A worker that does not know the version has no sandbox of it. The catalog's updates reach
-        // the worker soon.
+        // Treat an unknown version like a missing sandbox, because the worker will soon get the
+        // catalog update.
         Reason::NoSandbox | Reason::UnknownVersion | Reason::Unspecified => {
             AttemptFailure::NoSandbox
         }
     }
 }
 
-/// An invocation that was sent.
+/// A handle to an invocation that was sent to a worker. Dropping it cancels the invocation.
 #[derive(Debug)]
 pub(crate) struct InvocationHandle {
     worker: Arc<Worker>,
@@ -448,7 +452,8 @@ pub(crate) struct InvocationHandle {
 impl InvocationHandle {
     /// Waits for the outcome.
     pub(crate) async fn reply(mut self) -> Result<WorkerReply, AttemptFailure> {
-        // The sender is dropped unused only with the whole table, when the gateway shuts down.
+        // The sender is dropped without a reply only when the gateway shuts down and drops the
+        // whole in-flight map.
         (&mut self.reply)
             .await
             .unwrap_or(Err(AttemptFailure::LostAfterTaken))
@@ -458,7 +463,7 @@ impl InvocationHandle {
 impl Drop for InvocationHandle {
     fn drop(&mut self) {
         let (worker, id) = (&self.worker, self.id);
-        // Most invocations already have their response.
+        // Fast path: most invocations already have their response, so there is nothing to cancel.
         if !worker.in_flight().contains_key(&id) {
             return;
         }

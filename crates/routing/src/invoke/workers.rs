@@ -150,9 +150,9 @@ impl Invoker {
         self.queues.for_each(|_, queue| queue.forget(id));
     }
 
-    /// Whether reports reach the queue. The sweep may have dropped the queue just when an
-    /// invocation started waiting in it. Then the queue is put back, unless another one has taken
-    /// its place.
+    /// Makes sure that the queue is registered, so that worker reports reach it. The periodic sweep
+    /// may have removed it just as an invocation started waiting, in which case it is registered
+    /// again. Returns false if another queue has taken its place.
     pub(super) fn ensure_registered(&self, queue: &Arc<VersionQueue>) -> bool {
         let found = self
             .queues

@@ -7,14 +7,13 @@ use hearth_core::worker_health::WorkerHealth;
 /// A gateway's view of a worker, for one function version. All of it may be slightly stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Candidate {
-    /// The worker.
     pub(crate) worker: NodeId,
-    /// Warm idle sandboxes of the version, as reported, less the invocations that this gateway sent
-    /// since.
+    /// The version's idle warm sandboxes in the worker's last report, minus the invocations that
+    /// this gateway has sent since.
     pub(crate) idle: u32,
-    /// Invocations of any function that this gateway has in flight there.
+    /// The invocations of any function that this gateway has in flight on the worker.
     pub(crate) in_flight_local: u32,
-    /// All invocations in flight there, as reported.
+    /// The invocations of all gateways in flight on the worker, according to its last report.
     pub(crate) reported_load: u32,
     /// Free permits of the pool, as reported.
     pub(crate) permits_free: u32,
@@ -27,9 +26,9 @@ pub(crate) struct Candidate {
 }
 
 impl Candidate {
-    /// Returns the load. The report counts this gateway's invocations in flight at its time, and
-    /// not the later ones. So the larger number is the better estimate, and nothing is counted
-    /// twice.
+    /// Estimates the worker's load as the larger of the reported load and this gateway's own
+    /// in-flight count. The report misses invocations sent since, but adding the two numbers would
+    /// count the earlier ones twice.
     fn load(&self) -> u32 {
         self.reported_load.max(self.in_flight_local)
     }
@@ -51,9 +50,9 @@ impl Candidate {
 
 /// Returns the worker to send to, or `None` when no free warm sandbox is known.
 ///
-/// Of one or two candidates the better one is chosen. Of more, the better of two random ones is
-/// chosen ("the power of two choices", Mitzenmacher 1996). So many gateways with the same old
-/// report do not all choose the same worker. `draws` are two uniform random numbers.
+/// With up to two candidates, the best one is chosen. With more, the better of two random ones is
+/// chosen ("the power of two choices", Mitzenmacher 1996), so that many gateways with the same
+/// stale report do not all choose the same worker. `draws` are two uniform random numbers.
 pub(crate) fn pick_warm(
     candidates: &[Candidate],
     now: MonotonicMs,

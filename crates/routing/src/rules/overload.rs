@@ -1,12 +1,12 @@
-//! The limit of a waiting queue. A request that cannot be served in time is rejected on arrival,
-//! not after it has waited. The queue itself is in `queue`; the rate at which sandboxes are added
-//! is in `rate`.
+//! Rules for how many requests may wait in a queue. A request that cannot be served in time is
+//! rejected on arrival, not after it has waited. The queue itself is in `queue`; the rate at which
+//! sandboxes are added is in `rate`.
 
 use hearth_core::ids::MonotonicMs;
 
-/// The longest expected wait of a new request while all sandboxes are busy, milliseconds. Hearth's
-/// own value: the queue is long enough that no sandbox is ever idle. After a burst, at a load of 80
-/// % of the capacity, the queue is empty within two seconds.
+/// The longest expected wait that a new request is admitted with while all sandboxes are busy, in
+/// milliseconds. The value is Hearth's own. It is long enough that no sandbox is ever idle, and
+/// short enough that the queue drains within two seconds after a burst, at 80 % load.
 pub(crate) const WAIT_MAX_MS: u64 = 500;
 
 /// How long the throughput from before a pause is remembered, in milliseconds.
@@ -20,7 +20,8 @@ pub(crate) struct ServiceRate<const WINDOW_MS: u64 = 500> {
     window: u64,
     current: u64,
     previous: u64,
-    /// The larger of the last two windows before a pause, and the number of the later one.
+    /// The throughput before the last pause: the larger count of the last two windows, and the
+    /// number of the later window.
     before_pause: (u64, u64),
     /// The time of the first request after the last pause.
     resumed_at: MonotonicMs,
@@ -29,7 +30,8 @@ pub(crate) struct ServiceRate<const WINDOW_MS: u64 = 500> {
 impl<const WINDOW_MS: u64> ServiceRate<WINDOW_MS> {
     fn rotate(&mut self, now: MonotonicMs) {
         let window = now.0 / WINDOW_MS;
-        // Callers read the clock before they take the queue's lock, so an earlier time may come later.
+        // Only move forward. Callers read the clock before they take the queue's lock, so times may
+        // arrive out of order.
         if window > self.window {
             if self.current > 0 {
                 self.before_pause = (self.current.max(self.previous), self.window);
@@ -67,9 +69,9 @@ impl<const WINDOW_MS: u64> ServiceRate<WINDOW_MS> {
         weighted * 1_000 / (WINDOW_MS * WINDOW_MS)
     }
 
-    /// Returns the same, or the throughput before a pause if requests have waited for a short time
-    /// only. A function that was fast a moment ago is fast now, although nothing has been served
-    /// yet.
+    /// Returns the expected requests per second. This is normally the measured rate. Shortly after
+    /// a pause, when little has been served yet, the throughput from before the pause is used
+    /// instead, assuming that the function is still as fast.
     pub(crate) fn expected_per_second(&mut self, now: MonotonicMs, waited_ms: u64) -> u64 {
         let measured = self.per_second(now);
         let (count, window) = self.before_pause;
@@ -187,7 +189,7 @@ mod tests {
             }
             let measured = rate.per_second(MonotonicMs(5_000 + for_ms));
             let exact = 1_000 / every;
-            // One window may count one request more or less.
+            // The tolerance allows each window's count to be off by one request.
             let off = exact / 5 + 1_000 / WINDOW_MS + 2;
             prop_assert!(measured.abs_diff(exact) <= off, "{} for {}", measured, exact);
         }

@@ -7,13 +7,14 @@ use hearth_core::ids::NodeId;
 /// A worker's capacity for a cold start of one function version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StartCapacity {
-    /// The worker.
     pub(crate) worker: NodeId,
-    /// Memory not reserved for any sandbox, less the requests since the report, MB.
+    /// The memory that is not reserved for any sandbox, minus that of starts requested since the
+    /// worker's report, in MB.
     pub(crate) free_memory_mib: u64,
     /// Memory of idle sandboxes, which are evicted to make room for a start, MB.
     pub(crate) idle_memory_mib: u64,
-    /// Sandboxes that the worker can start now without a queue, less the requests since the report.
+    /// The number of sandboxes that the worker can start without queueing, minus the starts
+    /// requested since its report.
     pub(crate) start_budget: u32,
     /// Whether the worker has the code unpacked.
     pub(crate) code_cached: bool,
@@ -24,14 +25,16 @@ pub(crate) struct StartCapacity {
 }
 
 impl StartCapacity {
-    /// Returns the memory that a start can have, idle sandboxes' included.
+    /// Returns the memory available for a new sandbox: the free memory plus that of idle sandboxes,
+    /// which can be evicted.
     fn memory_mib(&self) -> u64 {
         self.free_memory_mib.saturating_add(self.idle_memory_mib)
     }
 }
 
-/// The step in which memory is compared, MB. So a worker that has the code wins against one with
-/// hardly more memory. The step is four sandboxes of the smallest size.
+/// The granularity at which workers' memory is compared, in MB. It is coarse so that a worker with
+/// the code cached wins against one with only slightly more memory. The step equals four sandboxes
+/// of the smallest size.
 const MEMORY_STEP_MIB: u64 = 512;
 
 /// Returns the worker that should start a sandbox of `memory_mib`, or `None` when no worker can

@@ -1,6 +1,6 @@
-//! A gateway's queue of requests for one function version. It is bounded, and first come, first
-//! served. A request is bound late, to the first free slot, warm or new. The queue has tickets
-//! only; the caller keeps the requests.
+//! A gateway's bounded FIFO queue of requests for one function version. A request is not assigned
+//! to a sandbox in advance, but gets the first one that becomes free, whether warm or new. The
+//! queue holds only tickets, and the caller keeps the requests.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,7 +14,7 @@ pub(crate) struct Ticket(u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{capacity} invocations wait already")]
 pub(crate) struct QueueFull {
-    /// Tickets that may wait.
+    /// The maximum number of tickets that the queue holds.
     pub(crate) capacity: usize,
 }
 
@@ -23,8 +23,8 @@ pub(crate) struct QueueFull {
 pub(crate) struct WaitQueue {
     capacity: usize,
     next: u64,
-    /// Tickets in order of arrival. Tickets that have left may still be in it; `waiting` has only
-    /// the others.
+    /// The tickets in order of arrival. Removal is lazy, so this may still hold tickets that are no
+    /// longer in `waiting`.
     order: VecDeque<Ticket>,
     /// Waiting tickets with their deadlines.
     waiting: BTreeMap<Ticket, MonotonicMs>,
@@ -58,8 +58,8 @@ impl WaitQueue {
         Ok(ticket)
     }
 
-    /// Adds a ticket at the head, beyond capacity if necessary. The ticket is for a request that
-    /// was queued before and got a slot that did not exist.
+    /// Adds a ticket at the head, beyond capacity if necessary. This is for a request that has
+    /// waited before, and whose assigned sandbox turned out not to exist.
     pub(crate) fn enqueue_first(&mut self, deadline: MonotonicMs) -> Ticket {
         let ticket = Ticket(self.next);
         self.next += 1;
@@ -67,8 +67,8 @@ impl WaitQueue {
         ticket
     }
 
-    /// Returns the ticket for a free slot. A ticket past its deadline gets none; [`Self::expire`]
-    /// returns it.
+    /// Removes and returns the next ticket, for a sandbox that has become free. Tickets past their
+    /// deadline are skipped, and left for [`Self::expire`] to return.
     pub(crate) fn bind(&mut self, now: MonotonicMs) -> Option<Ticket> {
         let ticket = *self
             .order
@@ -78,7 +78,8 @@ impl WaitQueue {
         Some(ticket)
     }
 
-    /// Puts a ticket back at the head, beyond capacity if necessary, since its slot did not exist.
+    /// Puts a ticket back at the head, beyond capacity if necessary, because its assigned sandbox
+    /// turned out not to exist.
     pub(crate) fn put_back(&mut self, ticket: Ticket, deadline: MonotonicMs) {
         self.order.push_front(ticket);
         self.waiting.insert(ticket, deadline);
@@ -90,8 +91,8 @@ impl WaitQueue {
         self.leave(ticket)
     }
 
-    /// Removes the last ticket. Its number may not be the highest, since a ticket that was put back
-    /// is at the head.
+    /// Removes the ticket at the back of the queue. It may not have the highest number, because a
+    /// request that waits again gets a new ticket at the head.
     pub(crate) fn drop_last(&mut self) -> Option<Ticket> {
         while let Some(ticket) = self.order.pop_back() {
             if self.leave(ticket) {
@@ -169,15 +170,15 @@ impl SandboxDemand {
     }
 }
 
-/// Longest time in which all waiting invocations must be served to count as served soon,
-/// milliseconds. A cold start takes longer.
+/// The time within which busy sandboxes must serve all waiting invocations for that to count as
+/// "soon", in milliseconds. It is shorter than a cold start.
 pub(crate) const SOON_MS: u64 = 50;
-/// Minimum number of sandboxes that must become free per second to count as served soon. With
-/// fewer, it may be luck that this gateway gets one of them.
+/// The minimum number of sandboxes that must become free per second for waiting invocations to
+/// count as served soon. At a lower rate, this gateway cannot rely on getting one of them.
 const OFTEN_PER_S: u64 = 200;
 
-/// Whether the busy sandboxes serve all waiting invocations soon, at the throughput that this
-/// gateway expects. If the CPUs are saturated, new sandboxes would only delay the invocations.
+/// Whether the busy sandboxes will serve all waiting invocations soon, at the expected throughput.
+/// If so, and the CPUs are saturated, starting new sandboxes would only delay the invocations.
 pub(crate) fn is_served_soon(waiting: usize, served_per_second: u64) -> bool {
     let in_time = served_per_second.saturating_mul(SOON_MS) / 1_000;
     served_per_second >= OFTEN_PER_S && u64::try_from(waiting).is_ok_and(|n| n <= in_time)
@@ -186,18 +187,19 @@ pub(crate) fn is_served_soon(waiting: usize, served_per_second: u64) -> bool {
 /// The time that a worker needs to detect and report that a burst saturates its CPUs, milliseconds.
 const SATURATION_KNOWN_MS: u64 = 150;
 
-/// Whether a worker's CPUs are saturated, or may be: the version has been active for only `busy_ms`
-/// since a pause. Without this precaution, each burst would start sandboxes that it cannot use.
+/// Whether a worker's CPUs must be assumed to be saturated. That is so if the worker reports it, or
+/// if the burst began only `busy_ms` ago, too recently for a report. Without the second case, each
+/// burst would start sandboxes that it cannot use.
 pub(crate) fn may_be_saturated(saturated_cpus: u32, busy_ms: u64) -> bool {
     saturated_cpus > 0 || busy_ms < SATURATION_KNOWN_MS
 }
 
-/// Invocations of a version that run at a time for each saturated CPU, while the others are served
-/// soon. More of them would only compete for the caches.
+/// The maximum number of concurrent invocations of a version per CPU on a saturated worker, as long
+/// as the waiting ones are served soon. More would only compete for the CPU caches.
 const PER_SATURATED_CPU: u32 = 4;
 
-/// Whether a worker gets one more invocation of a version, of which `busy` run there. `saturated_cpus`
-/// is the number of its CPUs, or 0 if they have idle time.
+/// Whether a worker that runs `busy` invocations of a version may get one more. `saturated_cpus` is
+/// the worker's CPU count if its CPUs are saturated, or 0 if they have idle time.
 pub(crate) fn may_run_more(busy: u32, saturated_cpus: u32) -> bool {
     saturated_cpus == 0 || busy < saturated_cpus.saturating_mul(PER_SATURATED_CPU)
 }
@@ -207,8 +209,9 @@ pub(crate) fn may_run_more(busy: u32, saturated_cpus: u32) -> bool {
 const CHECK_INTERVAL_MIN_MS: u64 = 20;
 /// Maximum time between two checks, milliseconds.
 const CHECK_INTERVAL_MAX_MS: u64 = 200;
-/// Target for the checks of all queues together, per second. A check costs about 30 us if there are
-/// many workers. Mostly, an event wakes the queue before its check.
+/// The target number of periodic checks per second, across all queues. A check costs about 30 us if
+/// there are many workers. Infrequent checks are acceptable, because an event usually wakes a queue
+/// first.
 const CHECKS_PER_S: u64 = 2_000;
 
 /// Returns the time until a queue is checked without an event, milliseconds. `queues` is the number

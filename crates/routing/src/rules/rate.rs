@@ -1,5 +1,6 @@
-//! Rates: a number of units in a span of time. A rate has one number of state and no clock, so the
-//! caller can keep it in an atomic without a lock. The limits are in `limits` and in the callers.
+//! Rate limiting: a number of units in a span of time. The state of a limiter is a single number,
+//! and the caller supplies the time, so the state can be kept in an atomic without a lock. The
+//! values of the limits are in `limits` and in the callers.
 //!
 //! The rule is the generic cell rate algorithm (ITU-T I.371), a token bucket in another form. It
 //! does not store the remaining tokens. It stores the *moment at which the bucket will be full
@@ -9,7 +10,7 @@
 /// Nanoseconds of a monotonic clock.
 pub(crate) type Nanos = u64;
 
-/// A rate with its burst.
+/// A rate limit and its burst size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rate {
     /// The time between two units, nanoseconds.
@@ -22,8 +23,8 @@ pub(crate) struct Rate {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("over the rate; the next may be taken in {wait} ns")]
 pub(crate) struct RateExceeded {
-    /// The time until the requested number may be taken, if no other caller takes any before.
-    /// Nanoseconds.
+    /// The time in nanoseconds until the requested units are available, if no other caller takes
+    /// any before.
     pub(crate) wait: Nanos,
 }
 
@@ -34,7 +35,7 @@ impl Rate {
     pub(crate) fn new(count: u64, span_ms: u64) -> Option<Self> {
         let span = span_ms.saturating_mul(1_000_000);
         (count > 0).then(|| Self {
-            // A rate of more than one a nanosecond is practically no limit.
+            // Clamp the interval to one nanosecond. A higher rate is practically unlimited anyway.
             interval: (span / count).max(1),
             burst: count,
         })
@@ -62,11 +63,12 @@ impl Rate {
         self.span().saturating_sub(full_at.saturating_sub(now)) / self.interval
     }
 
-    /// Counts `n` units that others took already. The debt is limited to one burst: a wrong count
-    /// is forgotten after two.
+    /// Charges `n` units that other gateways have already used, even if that overdraws the bucket.
+    /// The debt is capped at one burst, so that the bucket recovers from a wrong count within two
+    /// spans.
     pub(crate) fn charge(&self, full_at: Nanos, now: Nanos, n: u64) -> Nanos {
         let max = now.saturating_add(self.span().saturating_mul(2));
-        // An older debt stays in full.
+        // The cap must not reduce a debt that already existed.
         self.charge_unbounded(full_at, now, n).min(max.max(full_at))
     }
 
@@ -82,21 +84,22 @@ impl Rate {
     }
 }
 
-/// The part of a growing count that belongs to other readers. The total is reported periodically, a
-/// little late, but the reader knows its own part at once. So the difference may seem to shrink.
-/// The counted number never shrinks, and nothing is counted twice.
+/// Tracks how much of a growing, shared count was caused by other gateways. Their part is the
+/// reported total minus this gateway's own count. The total is reported late while the own count is
+/// current, so the difference may seem to shrink. The tracked value never shrinks, so that nothing
+/// is counted twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RemoteCountTracker {
-    /// The counted part of others; `None` before the first report.
+    /// The part of the count attributed to other gateways so far; `None` before the first report.
     counted: Option<u64>,
     /// The total at the last report.
     whole: u64,
 }
 
 impl RemoteCountTracker {
-    /// Applies a report. `whole` is the count of all readers, `own` the part that this reader knows
-    /// as its own. Returns the increase due to other readers. The first report, and one of a count
-    /// that was reset, only set the starting point.
+    /// Applies a report, and returns the increase caused by other gateways. `whole` is the reported
+    /// total, and `own` is this gateway's part of it. The first report, and a report after the
+    /// total was reset, only set the baseline.
     pub(crate) fn on_report(&mut self, whole: u64, own: u64) -> u64 {
         let others = whole.saturating_sub(own);
         let began_anew = whole < self.whole;
@@ -161,8 +164,8 @@ mod tests {
     }
 
     proptest! {
-        /// For any times, no span has more units than the burst and the rate times the span. A
-        /// rejected unit would have been too much.
+        /// For any sequence of request times, the units admitted in a span never exceed the burst
+        /// plus the rate times the span. A unit is rejected only if it would exceed that bound.
         #[test]
         fn no_span_holds_more_than_burst_and_rate(
             count in 1_u64..50, span_ms in 1_u64..2_000,

@@ -9,8 +9,8 @@
 /// "Admission": "the next candidate (two at most), then NeedCapacity".
 pub(crate) const OTHER_CANDIDATES_MAX: u32 = 2;
 
-/// Number of times the leader is asked for one invocation. The limit breaks a loop between two full
-/// tables.
+/// The maximum number of times that the leader is asked for permits for one invocation. The limit
+/// prevents an endless loop if workers keep rejecting the invocation for lack of a permit.
 pub(crate) const NEED_CAPACITY_MAX: u32 = 3;
 
 /// Number of times one invocation returns to the queue because its sandbox no longer existed. The
@@ -20,11 +20,12 @@ pub(crate) const WAITS_MAX: u32 = 100;
 /// How an attempt failed without a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AttemptFailure {
-    /// The worker's ceiling for the pool is reached.
+    /// The worker has no free permit in the invocation's concurrency pool.
     NoPermit,
     /// The worker has permits but no idle sandbox, and cannot start one now.
     NoSandbox,
-    /// The worker is partitioned from the controllers and this pool is exact.
+    /// The worker is partitioned from the controllers, so it may not use permits of a reserved
+    /// pool, whose limit must hold exactly.
     Fenced,
     /// The worker is finishing its work and accepts no more.
     Draining,
@@ -45,19 +46,20 @@ pub(crate) struct AttemptCounts {
     pub(crate) waits: u32,
 }
 
-/// The next step.
+/// The gateway's next step after a failed attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RetryDecision {
     /// Try another worker, not one already tried.
     NextCandidate,
-    /// Return to the queue for the next free sandbox: another request was simply faster.
+    /// Return to the queue and wait for the next free sandbox, because another request took the
+    /// intended one first.
     WaitAgain,
     /// Send the leader `NeedCapacity`, wait for its response, then start over.
     NeedCapacity,
     /// All options are exhausted and nothing has run. The response is 429 if permits are missing,
     /// else 503.
     GiveUp {
-        /// Whether it is a throttle.
+        /// Whether the cause is a lack of permits, so that the client gets a throttling error.
         throttled: bool,
     },
     /// The function has run, or may have run: report the failure.

@@ -49,7 +49,7 @@ pub(crate) fn pinned(root: &Path) -> anyhow::Result<String> {
         .with_context(|| format!("no botocore in {}", file.display()))
 }
 
-/// Returns the file of a service's newest API.
+/// Returns the path of the model file for the newest API version of a service.
 pub(crate) fn model(package: &Path, service: &str) -> anyhow::Result<PathBuf> {
     let folder = package.join("data").join(service);
     let versions =

@@ -1,4 +1,5 @@
-//! The changes of a service in a newer botocore, for the person that moves to that version.
+//! A report of how a service's model changed in a newer botocore, for the developer who upgrades
+//! botocore.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The generated codes of a service's errors.
+//! Generates the constants for a service's error codes.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,7 +9,8 @@ use hearth_aws_protocol::model::source::{ModelFile, Shape};
 
 use super::names::{check_distinct, constant};
 
-/// The protocol of services that clients also call in the query protocol, with its error codes.
+/// The name of the Smithy RPC v2 CBOR protocol. Services that use it also accept the query
+/// protocol, so their models contain the query protocol's error codes.
 const RPC_CBOR: &str = "smithy-rpc-v2-cbor";
 const SENDER_FAULT: u16 = 400;
 const SERVICE_FAULT: u16 = 500;
@@ -19,7 +20,8 @@ pub(crate) fn emit(model: &ModelFile) -> anyhow::Result<String> {
     let mut rows = BTreeMap::new();
     for (name, shape) in exceptions {
         let code = shape.error.as_ref().and_then(|error| error.code.as_deref());
-        // The older codes are in headers there.
+        // For RPC v2 CBOR, use the shape's name as the code. The model's `code` is the query
+        // protocol's, which appears only in a header.
         let code = code.filter(|_| model.metadata.protocol != RPC_CBOR);
         let code = code.unwrap_or(name);
         if SHARED.iter().all(|shared| shared.name != code) {
@@ -32,7 +34,8 @@ pub(crate) fn emit(model: &ModelFile) -> anyhow::Result<String> {
     }
     let named = |code: &str| {
         let short = short(code);
-        // Both may exist, and the plain one has the short name.
+        // If another error's code equals this code's short form, that error keeps the short name
+        // and this one uses its full code.
         let is_taken = short != code && rows.contains_key(short);
         constant(if is_taken { code } else { short })
     };

@@ -23,7 +23,7 @@ use hearth_aws_protocol::model::source::ModelFile;
 
 use self::source::OperationNames;
 
-/// The file with the schemas of a service's resource types.
+/// The name of the file with the CloudFormation schemas of a service's resource types.
 const SCHEMAS: &str = "resource-schemas.json";
 
 /// Writes the files of all services, or compares the committed files with the new ones.
@@ -111,7 +111,7 @@ fn services(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
     services_with(root, "model.json")
 }
 
-/// Returns the folders of the services that have a file.
+/// Returns the folders of the services that contain the named file.
 fn services_with(root: &Path, file: &str) -> anyhow::Result<Vec<PathBuf>> {
     let folders = fs::read_dir(root.join("services")).context("read services/")?;
     let mut found = Vec::new();
@@ -196,7 +196,8 @@ fn format(text: String) -> anyhow::Result<String> {
         .spawn()
         .context("start rustfmt")?;
     let mut stdin = child.stdin.take().context("rustfmt's input")?;
-    // The writer runs beside the reader, so that neither pipe fills up while the other waits.
+    // Write to rustfmt's stdin on a separate thread. Otherwise both processes could block on full
+    // pipes and deadlock.
     let writer = std::thread::spawn(move || stdin.write_all(text.as_bytes()));
     let output = child.wait_with_output().context("wait for rustfmt")?;
     let written = writer.join();

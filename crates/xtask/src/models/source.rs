@@ -18,7 +18,8 @@ pub(crate) fn load(path: &Path) -> anyhow::Result<ModelFile> {
         .with_context(|| format!("parse {}", path.display()))
 }
 
-/// Returns the operations that a model has with their members.
+/// Returns the operations that Hearth implements, which are those whose members are present in the
+/// model file.
 pub(crate) fn implemented_operations(model: &ModelFile) -> OperationNames {
     let all = model.operations.iter();
     let has_members =
@@ -104,7 +105,7 @@ pub(crate) enum ShapeDirection {
 
 /// Returns the text of a model's file: a line for each operation and each shape.
 pub(crate) fn text(mut model: ModelFile) -> anyhow::Result<String> {
-    // Errors are in the generated code.
+    // Error shapes are left out of the model file, because they are emitted as Rust code instead.
     model.shapes.retain(|_, shape| !shape.exception);
     let mut out = format!(
         "{{\n\"metadata\": {},\n",

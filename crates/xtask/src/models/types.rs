@@ -10,10 +10,11 @@ use hearth_aws_protocol::model::source::{Member, ModelFile, Operation, Shape, Sh
 use super::names::{Case, field};
 use super::source::{ShapeDirection, reachable};
 
-/// Structures whose required members stay optional, by service.
+/// The structures, by service, whose members are generated as optional although the model marks
+/// them as required.
 const OPTIONAL: [(&str, &str); 5] = [
-    // SQS validates only the top level of an input. It reports these members as it does empty ones,
-    // with the entry or attribute that lacks them.
+    // SQS checks required members only at the top level of an input. In these nested structures, it
+    // treats a missing member like an empty one, and reports the error for that entry or attribute.
     ("SQS", "ChangeMessageVisibilityBatchRequestEntry"),
     ("SQS", "DeleteMessageBatchRequestEntry"),
     ("SQS", "MessageAttributeValue"),
@@ -46,7 +47,7 @@ fn imports(body: &str) -> String {
             out += import;
         }
     }
-    // A structure of the model may have the name of the trait.
+    // Do not import the trait `Output` if the model has a structure with the same name.
     let names = if has_output(body) {
         "self, Input"
     } else {
@@ -105,7 +106,8 @@ fn structures(model: &ModelFile) -> anyhow::Result<String> {
     Ok(out)
 }
 
-/// Returns the members that exist in Rust. Event streams are framed by hand, outside these types.
+/// Returns the members of a shape that become Rust fields. Event stream members are left out,
+/// because handwritten code encodes them.
 fn members<'a>(model: &'a ModelFile, shape: &'a Shape) -> Vec<(&'a str, &'a Member, &'a Shape)> {
     let members = shape.members.0.iter();
     members
@@ -123,7 +125,7 @@ fn blob_payload<'a>(model: &ModelFile, shape: &'a Shape) -> Option<&'a str> {
     (model.shapes.get(&member.shape)?.kind == "blob").then_some(payload)
 }
 
-/// Returns the members of an input's structure that validation guarantees.
+/// Returns the required members of an input structure, whose presence validation guarantees.
 fn required<'a>(model: &ModelFile, name: &str, shape: &'a Shape) -> &'a [String] {
     if OPTIONAL.contains(&(&model.metadata.service_id, name)) {
         return &[];
@@ -168,7 +170,7 @@ fn emit_structure(
         let mut attributes = Vec::new();
         let mut rust = rust_type(model, &member.shape)?;
         if rust == name {
-            // A structure that contains itself needs a pointer.
+            // A recursive structure must be boxed to have a finite size.
             rust = format!("Box<{rust}>");
         }
         if payload == Some(*member_name) {
@@ -179,7 +181,8 @@ fn emit_structure(
                 attributes.push(format!("rename = \"{member_name}\""));
             }
             if wire.output && is_required(member_name) {
-                // An earlier release may have stored the structure without the member.
+                // Give the field a default, because an earlier release may have stored the
+                // structure without this member.
                 attributes.push("default".to_owned());
             } else if wire.output {
                 attributes.push("skip_serializing_if = \"Option::is_none\"".to_owned());
@@ -203,7 +206,7 @@ fn emit_structure(
     Ok(())
 }
 
-/// Converts a tag to its key and value, for `hearth_kit::TagRules`.
+/// Generates the conversion of a tag structure to its key and value, for `hearth_kit::TagRules`.
 fn emit_pair(
     out: &mut String,
     members: [&str; 2],

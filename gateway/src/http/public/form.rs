@@ -38,10 +38,10 @@ use crate::{platform, proxy};
 const FIELDS_MAX_BYTES: usize = 1 << 20;
 const FIELD_MAX_BYTES: usize = 20 << 10;
 const FIELDS_MAX: usize = 200;
-/// The size of a part. A smaller file is one request.
+/// The part size of a multipart upload. A smaller file is uploaded in a single request.
 const PART_BYTES: usize = 8 << 20;
 
-/// Returns the boundary of a request that is an upload form.
+/// Returns the multipart boundary if the request is a form upload.
 pub(in crate::http) fn boundary(head: &Parts) -> Option<String> {
     let content_type = head
         .headers
@@ -187,8 +187,9 @@ impl FormRequest<'_> {
         response
     }
 
-    /// Returns the CORS headers for the form's page. The server evaluates its rules in a preflight,
-    /// because it never sees the POST.
+    /// Returns the CORS headers for the response to a form upload. The S3 server never sees the
+    /// browser's POST, so the gateway sends it a preflight request to have the bucket's CORS rules
+    /// evaluated.
     pub(in crate::http) async fn cors_headers(&self) -> Option<HeaderMap> {
         let headers = HeaderMap::from_iter([
             (ORIGIN, self.head.headers.get(ORIGIN)?.clone()),
@@ -218,8 +219,9 @@ impl FormRequest<'_> {
     }
 }
 
-/// Returns the bytes of a body for the parser, which buffers all that is ready and headers of any
-/// length. So it gets one frame for each poll, and at most the bytes of `allowance`.
+/// Streams the body to the multipart parser, one frame per poll and at most `allowance` bytes.
+/// These limits are needed because the parser buffers all data that is ready, and accepts headers
+/// of any length.
 fn frames<'a>(
     body: &'a mut Incoming,
     allowance: &'a AtomicUsize,
@@ -268,10 +270,10 @@ async fn read_fields<'a>(form: &mut Multipart<'a>) -> Result<(FormFields, Field<
 struct FileReader<'a, 'b> {
     field: Field<'a>,
     allowance: &'b AtomicUsize,
-    /// The memory of the largest part so far and of its copy. It grows as bytes arrive, so an idle
-    /// client holds none.
+    /// The memory reservation for the largest part so far and for its copy. It grows only as bytes
+    /// arrive, so that an idle client holds none.
     memory: BudgetShare,
-    /// The allowed sizes, and the bytes so far.
+    /// The range of allowed file sizes, in bytes.
     sizes: RangeInclusive<u64>,
     bytes: u64,
     is_complete: bool,
@@ -383,7 +385,7 @@ impl Upload<'_> {
             .await?;
         let (mut head, body) = completed.into_parts();
         let body = buckets::read_document(body).await?;
-        // The server may report a failure after the status 200.
+        // S3 may report an error in the body of a 200 response, so check that the body has an ETag.
         match Element::parse(&body)?
             .member("ETag")?
             .map(HeaderValue::try_from)

@@ -1,5 +1,5 @@
-//! Requests to S3 without a signature in their head: those that a bucket policy allows to everyone,
-//! upload forms (`form`) and static websites (`website`).
+//! Requests to S3 without a signature in their head: requests that a bucket policy allows for
+//! everyone, upload forms (`form`) and static websites (`website`).
 
 pub(super) mod form;
 pub(super) mod website;
@@ -23,8 +23,8 @@ pub(super) fn is_unsigned(parts: &Parts) -> bool {
     !parts.headers.contains_key(AUTHORIZATION) && !query.contains("X-Amz-Credential")
 }
 
-/// Whether a name follows S3's rules for new buckets, and is not the date that starts a Lambda
-/// path.
+/// Whether a name follows S3's naming rules for new buckets. API version dates are excluded,
+/// because they are the first segment of Lambda's paths.
 pub(super) fn is_bucket_name(name: &str) -> bool {
     let is_valid = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.');
     let is_date =
@@ -44,10 +44,11 @@ pub(super) struct AnonymousClient<'a> {
 }
 
 impl AnonymousClient<'_> {
-    /// Returns a context that has only what the bucket's policy allows to everybody.
+    /// Returns a context with only the permissions that the bucket's policy grants to everyone.
     ///
     /// # Errors
-    /// The bucket has no policy. So anonymous clients cause no request to the server for other buckets.
+    /// The bucket has no policy. Failing here ensures that anonymous clients cause no request to
+    /// the S3 server for such buckets.
     pub(super) async fn context(
         self,
         app: &Arc<App>,
@@ -59,7 +60,8 @@ impl AnonymousClient<'_> {
         hearth_s3events::policy_of(&cx, self.bucket)
             .await?
             .ok_or_else(denied)?;
-        // Otherwise anybody could have any object served as a page.
+        // Reject the `response-*` parameters, which override response headers. Otherwise an
+        // anonymous client could have any object served as a web page.
         let mut parameters = self.head.uri.query().unwrap_or_default().split('&');
         let decode = |text| percent_encoding::percent_decode_str(text).decode_utf8_lossy();
         if parameters.any(|one| decode(one).to_ascii_lowercase().starts_with("response-")) {

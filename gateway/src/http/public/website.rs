@@ -106,7 +106,8 @@ impl WebsiteRequest<'_> {
                 .await
                 .is_ok()
         {
-            // Two slashes at the start would name another host.
+            // Keep only one leading slash, because browsers read `//name` in a redirect as another
+            // host.
             let path = format!("/{}", encoded_key(&folder).trim_start_matches('/'));
             return redirect(StatusCode::FOUND, path.as_bytes());
         }

@@ -274,7 +274,7 @@ fn order(left: &Value, right: &Value) -> Option<std::cmp::Ordering> {
     }
 }
 
-/// Applies an arithmetic operator. Other values and a division by zero give null.
+/// Applies an arithmetic operator. Non-numeric operands and division by zero yield null.
 fn calculate(left: &Value, operator: Operator, right: &Value) -> Result<Value, VtlError> {
     if let (Value::Int(left), Value::Int(right)) = (left, right) {
         let divides = matches!(operator, Operator::Divide | Operator::Remainder);

@@ -138,7 +138,8 @@ impl Parser<'_, '_> {
         })
     }
 
-    /// Parses a value without operators. Velocity allows no others as arguments and in lists.
+    /// Parses a value without operators. Velocity allows only such values as method arguments and
+    /// list items.
     pub(super) fn operand(&mut self) -> Result<Expression, VtlError> {
         self.cursor.skip_spaces();
         self.depth = deeper(self.depth).map_err(|error| error.at(self.at()))?;
@@ -247,8 +248,8 @@ impl Parser<'_, '_> {
     }
 }
 
-/// Whether a character can follow a method's opening parenthesis. Before any other, the parenthesis
-/// is plain text.
+/// Whether a character can start a method's argument list. If another character follows the opening
+/// parenthesis, the parenthesis is plain text.
 fn begins_arguments(c: char) -> bool {
     c.is_ascii_alphanumeric() || c.is_ascii_whitespace() || "_$\"'[{-.)".contains(c)
 }

@@ -10,10 +10,10 @@ pub(super) enum Filter {
     Or(Vec<Filter>),
     And(Vec<Filter>),
     Not(Box<Filter>),
-    /// The value exists.
+    /// True if the operand's value exists.
     Has(Operand),
     Compare(Operand, Comparison, Operand),
-    /// The text matches a regular expression.
+    /// True if the operand's text matches the regular expression.
     Matches(Operand, String),
 }
 
@@ -241,7 +241,7 @@ fn value(
     }))
 }
 
-/// Compares two values. A missing value equals nothing, not even to `null`.
+/// Compares two values. A missing value is not equal to anything, not even `null`.
 fn compare(
     heap: &Heap,
     left: Option<&Value>,

@@ -17,7 +17,7 @@ const URL: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'*')
     .remove(b'_');
-/// A decoder that needs no padding.
+/// A base64 decoder that accepts input with or without padding.
 const UNPADDED: GeneralPurpose = GeneralPurpose::new(
     &ALPHABET,
     GeneralPurposeConfig::new()
@@ -143,7 +143,8 @@ pub(super) fn util(heap: &mut Heap, name: &str, arguments: &[Value]) -> Result<V
     };
     let text = heap.print(argument)?;
     heap.spend_text(text.len().saturating_mul(2))?;
-    // A character that is escaped takes up to six bytes, and `urlEncode` creates a second copy.
+    // Check the memory limit first, because an escaped character takes up to six bytes, and
+    // `urlEncode` creates a second copy.
     if matches!(name, "escapeJavaScript" | "urlEncode") {
         let escaped = text.bytes().filter(|byte| !byte.is_ascii_alphanumeric());
         let escaped = escaped.filter(|byte| name == "urlEncode" || !(b' '..=b'~').contains(byte));

@@ -167,8 +167,8 @@ fn plain(heap: &Heap, text: &str) -> Result<Value, VtlError> {
     })
 }
 
-/// Writes a value. The library escapes slashes in lists that are printed, but not in documents,
-/// which are the texts of `$input.json()`.
+/// Writes a value as JSON. Like json-smart, it escapes slashes when a template prints a list, but
+/// not in the output of `$input.json()`.
 pub(super) fn write(
     heap: &Heap,
     out: &mut String,

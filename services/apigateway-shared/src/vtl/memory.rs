@@ -1,14 +1,15 @@
-//! Memory accounting for one rendering.
+//! Memory accounting for one template rendering.
 //!
-//! Lists and maps stay until the rendering ends. Long texts are freed earlier: a loop that appends
-//! to a text builds many copies and holds one. So they are tracked, and count only while in use.
+//! Lists and maps count until the rendering ends. Long strings count only while they are in use,
+//! because a loop that appends to a string creates many copies but keeps only one.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use super::VtlError;
 
-/// Shorter texts are not tracked. The charge for the entry that holds one covers it.
+/// The minimum length of a string whose memory is tracked, in bytes. A shorter string is covered by
+/// the charge for the list or map entry that holds it.
 const TRACKED_MIN_BYTES: usize = 48;
 /// The overhead of a tracked string, in bytes.
 const TEXT_BYTES: usize = 64;
@@ -35,7 +36,8 @@ impl MemoryTracker {
     /// Fails unless a temporary buffer of this size fits. Unused texts are freed if needed.
     pub(super) fn check(&self, bytes: usize) -> Result<(), VtlError> {
         let fits = || self.used.get().saturating_add(bytes) <= self.limit;
-        // Near the limit each allocation would visit all texts.
+        // Limit the total garbage collection work. Otherwise, near the memory limit, every
+        // allocation would scan all strings.
         if !fits() && self.visited.get() < self.limit {
             let mut texts = self.texts.borrow_mut();
             self.visited.set(self.visited.get() + texts.len());
@@ -69,7 +71,8 @@ impl MemoryTracker {
         if text.len() < TRACKED_MIN_BYTES {
             return Ok(text.into());
         }
-        // The original exists until the copy is complete.
+        // Check for twice the length, because the original string exists until the copy is
+        // complete.
         self.check(2 * text.len())?;
         self.reserve(TEXT_BYTES + text.len())?;
         let text: Arc<str> = text.into();

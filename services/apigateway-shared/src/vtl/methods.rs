@@ -7,7 +7,8 @@ use std::sync::Arc;
 use super::value::{Heap, Key, ListId, MapId, Value};
 use super::{VtlError, strings};
 
-/// Calls a method that needs no more than the heap.
+/// Calls a method on a value. This covers the methods that need only the heap, not the renderer's
+/// state.
 pub(super) fn call(
     heap: &mut Heap,
     on: &Value,

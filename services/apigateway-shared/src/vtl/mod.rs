@@ -38,13 +38,15 @@ use value::Heap;
 /// The maximum template size, in bytes. AWS: "Mapping template size: 300 KB".
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-execution-service-limits-table.html>
 const TEMPLATE_MAX: usize = 300 * 1024;
-/// The maximum number of references and directives in a template. Each takes up to 300 bytes when
-/// parsed.
+/// The maximum number of references and directives in a template. It bounds memory, because each
+/// takes up to 300 bytes when parsed.
 const MARKS_MAX: usize = 25_000;
-/// The maximum length of a name, in bytes. Names are hashed at each use.
+/// The maximum length of a name in a template, in bytes. It bounds CPU time, because names are
+/// hashed at each use.
 const NAME_MAX: usize = 256;
-/// The work budget of one rendering, plus 1 for each byte of the payload. A step costs 1, an entry
-/// of a collection 8, and 8 bytes of text 1. An endless template stops within a second.
+/// The base work budget of one rendering, in work units. Each payload byte adds one unit. An
+/// evaluation step costs 1 unit, a collection entry 8 units, and text 1 unit per 8 bytes. This
+/// stops an endless template within a second.
 const WORK_MAX: usize = 5_000_000;
 /// The maximum nesting depth of blocks, expressions, calls and collections.
 const DEPTH_MAX: usize = 60;
@@ -68,8 +70,8 @@ pub struct Request<'a> {
     pub query: &'a Map<String, Value>,
     /// The first value of each header.
     pub headers: &'a Map<String, Value>,
-    /// The object `$context`. A member `requestOverride` or `responseOverride` is kept, so the
-    /// template of a response sees the settings of the request's template.
+    /// The object `$context`. Existing `requestOverride` and `responseOverride` members are kept,
+    /// so that the response template sees the overrides that the request template set.
     pub context: &'a Value,
     /// The variables of the stage.
     pub stage_variables: &'a Map<String, Value>,
@@ -147,8 +149,8 @@ impl Template {
 }
 
 impl Overrides {
-    /// Returns the values by name in a part of an override, for example in `header`. A list gives
-    /// a name several values.
+    /// Returns the names and values in one section of an override, such as `header`. A list value
+    /// yields several values for its name.
     pub fn values(part: Option<&Value>) -> Vec<(String, Vec<String>)> {
         let entries = part.and_then(Value::as_object).into_iter().flatten();
         let text = |value: &Value| {
@@ -355,7 +357,7 @@ mod tests {
         ]);
     }
 
-    /// Velocity prints no spaces after a directive that ends its line, nor the line's end.
+    /// Velocity omits the trailing spaces and the line break after a directive that ends its line.
     #[test]
     fn lines_of_directives_leave_no_trace() {
         check(&[
@@ -491,7 +493,8 @@ mod tests {
         ]);
     }
 
-    /// A form is a single string to `$input.json('$')`, which templates use to forward it.
+    /// `$input.json('$')` reads a form body as a single string. Templates rely on this to forward
+    /// forms.
     #[test]
     fn payloads_are_read_permissively() {
         for (body, expected) in [
@@ -713,7 +716,8 @@ mod tests {
 
     #[test]
     fn a_json_path_has_a_limit_of_its_work() {
-        // Each step of the path multiplies the values by the depth.
+        // With a deeply nested body, each `..*` step multiplies the number of matches by the
+        // nesting depth.
         let body = format!("{}1{}", "[".repeat(40), "]".repeat(40));
         for path in ["$..*", "$..*..*..*..*..*..*"] {
             let template = format!("$input.path('{path}').size()");

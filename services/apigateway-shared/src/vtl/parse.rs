@@ -10,7 +10,7 @@ use super::cursor::{Cursor, is_word_char};
 use super::syntax::{Block, Call, Expression, Macro, Node, Reference};
 use super::{MARKS_MAX, NAME_MAX, TEMPLATE_MAX, VtlError, deeper};
 
-/// Names that `\#` escapes.
+/// The directive names before which `\#` is an escape sequence.
 const DIRECTIVES: [&str; 14] = [
     "set", "if", "elseif", "else", "end", "foreach", "define", "macro", "break", "stop",
     "evaluate", "include", "parse", "literal",
@@ -19,8 +19,9 @@ const DIRECTIVES: [&str; 14] = [
 /// Characters that can start something other than plain text.
 const SPECIAL: [char; 3] = ['$', '#', '\\'];
 
-/// Parses a whole template. Its macros are added to `macros`. For an embedded text, all positions
-/// are the byte offset of its origin.
+/// Parses a whole template, and adds its macros to `macros`. If the text is embedded in another
+/// template, `origin` is its byte offset there, and is reported as the position of all its nodes
+/// and errors.
 pub(super) fn template(
     text: &str,
     macros: &mut BTreeMap<String, Macro>,
@@ -125,7 +126,8 @@ impl Parser<'_, '_> {
         }
     }
 
-    /// Consumes `#set(`. Blanks before it belong to it, unless other text is before them.
+    /// Consumes `#set(` and any blanks before it, if it is next. Blanks that follow other text
+    /// belong to that text instead.
     fn eat_set(&mut self) -> bool {
         let mut ahead = self.cursor.clone();
         ahead.take(|c| matches!(c, ' ' | '\t'));
@@ -162,7 +164,7 @@ impl Parser<'_, '_> {
             None => {
                 self.cursor.eat("$");
                 add(nodes, "$");
-                // Velocity swallows the mark of `$!` before plain text.
+                // Velocity drops the `!` of `$!` if plain text follows.
                 let after = self.cursor.rest().strip_prefix('!');
                 if after.is_some_and(|after| !after.is_empty() && !after.starts_with(SPECIAL)) {
                     self.cursor.eat("!");
@@ -172,7 +174,7 @@ impl Parser<'_, '_> {
         Ok(())
     }
 
-    /// Reads backslashes. They escape only what would be a reference or a directive.
+    /// Parses a run of backslashes. They act as escapes only before a reference or a directive.
     fn backslashes(&mut self, nodes: &mut Vec<Node>) -> Result<(), VtlError> {
         let slashes = self.cursor.take(|c| c == '\\');
         let (half, is_escaped) = (&slashes[..slashes.len() / 2], slashes.len() % 2 == 1);

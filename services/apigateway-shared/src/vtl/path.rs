@@ -11,7 +11,8 @@ use super::filter::{self, Filter};
 use super::value::{Heap, Key, List, Value};
 use super::{VtlError, deeper};
 
-/// The maximum path length, in bytes. A path may come from the request.
+/// The maximum length of a JSONPath expression, in bytes. A limit is needed because the expression
+/// may come from the client's request.
 const PATH_MAX: usize = 8 << 10;
 
 #[derive(Debug)]
@@ -29,7 +30,7 @@ pub(super) enum Token {
     Slice(Option<i64>, Option<i64>),
     /// `.*` or `[*]`
     All,
-    /// `..`, before the token that is searched for at all levels
+    /// `..`: recursive descent. The next token is applied at all nesting levels.
     Deep,
     /// `[?(...)]`
     Where(Filter),
@@ -107,7 +108,8 @@ impl Path {
         self.find_from(heap, root, root)
     }
 
-    /// Does the same from a value inside the document `root`, for paths in filters.
+    /// Like `find`, but starts at a value inside the document `root`. This serves the paths in
+    /// filters.
     pub(super) fn find_from(
         &self,
         heap: &mut Heap,
@@ -248,7 +250,7 @@ fn descend(heap: &Heap, value: &Value, next: &mut Vec<Value>) -> Result<(), VtlE
     Ok(())
 }
 
-/// Parses a name after a dot. `None` is the end of the path.
+/// Parses the name after a dot. Returns `None` if no name follows.
 fn name(cursor: &mut Cursor<'_>) -> Option<Token> {
     if cursor.eat("*") {
         return Some(Token::All);

@@ -8,8 +8,8 @@ use hearth_core::bounded::java::JavaRegex;
 use super::VtlError;
 use super::memory::MemoryTracker;
 
-/// The base work for compiling a pattern, which may take a millisecond. Each pattern position adds
-/// more.
+/// The base work charged for compiling a regular expression, which may take a millisecond. Each
+/// position in the pattern adds more.
 const COMPILING: usize = 20_000;
 const COMPILING_POSITION: usize = 500;
 /// The base size in bytes of a compiled pattern with its caches. Each pattern position adds more.

@@ -16,7 +16,8 @@ const ROUNDS_MAX: usize = 1_000;
 /// The maximum output size, in bytes. AWS: "Payload size: 10 MB".
 const OUTPUT_MAX: usize = 10 << 20;
 
-/// Bytes of a parsed template for each byte of its text, in a dense template.
+/// The estimated memory of a parsed template, in bytes per byte of source text. It assumes a
+/// template that is dense with references and directives.
 const PARSED_BYTES: usize = 64;
 
 /// The state of one rendering.
@@ -132,7 +133,7 @@ fn part(
     Ok(map)
 }
 
-/// Returns a map in `$context` as the caller of the module sees it.
+/// Converts the map `name` in `$context` to a JSON object, for the result of the rendering.
 fn member(
     heap: &Heap,
     context: MapId,
@@ -329,7 +330,7 @@ impl Renderer<'_> {
         })
     }
 
-    /// Returns the value of a variable. Loops have variables of their own.
+    /// Returns the value of a variable, including the built-in variables of loops.
     pub(super) fn variable(&self, name: &Arc<str>) -> Value {
         let innermost = self.loops.len().checked_sub(1);
         match (&**name, innermost) {

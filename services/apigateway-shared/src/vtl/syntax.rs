@@ -49,7 +49,8 @@ pub(super) struct Macro {
     pub(super) body: Block,
 }
 
-/// A variable and the steps from its value to another.
+/// A variable reference such as `$a.b[0]`: the variable, and the property, method and index steps
+/// applied to it.
 #[derive(Debug)]
 pub(super) struct Reference {
     pub(super) name: Arc<str>,

@@ -1,7 +1,7 @@
-//! Values of a template while it runs.
+//! The runtime values of a template.
 //!
-//! Lists and maps live in a `Heap`, and values refer to them by number. Two variables can share a
-//! list as in Java, and a list that contains itself needs no care.
+//! Lists and maps live in a `Heap`, and values refer to them by index. So two variables can share a
+//! list as in Java, and a list that contains itself causes no memory leak.
 
 use std::cell::Cell;
 use std::fmt::Write;
@@ -16,7 +16,8 @@ use super::patterns::RegexCache;
 use super::syntax::Block;
 use super::{VtlError, deeper, json};
 
-/// The work for one list or map entry, and its size in bytes with a short string.
+/// The work units charged for one list or map entry. `ENTRY_BYTES` is the size of an entry that
+/// holds a short string.
 const ENTRY: usize = 8;
 const ENTRY_BYTES: usize = 80;
 /// The overhead of a list or a map, in bytes.
@@ -216,7 +217,8 @@ impl Heap {
         self[map].entries.get(&Key::text(key)).cloned()
     }
 
-    /// Adds data of a request. Maps of `$context` are marked.
+    /// Converts JSON data of the request to a template value. Maps that belong to `$context` are
+    /// marked as such.
     pub(super) fn load(
         &mut self,
         data: &serde_json::Value,
@@ -257,7 +259,7 @@ impl Heap {
         Ok(map)
     }
 
-    /// Returns the key for a value.
+    /// Converts a value to a map key.
     pub(super) fn key(&self, value: &Value) -> Result<Key, VtlError> {
         Ok(match value {
             Value::Bool(key) => Key::Bool(*key),
@@ -270,7 +272,8 @@ impl Heap {
         })
     }
 
-    /// Returns the text of a value, as Java's `toString()` formats it. Blocks have none here.
+    /// Returns the text of a value, as Java's `toString()` formats it. `#define` blocks are not
+    /// rendered here.
     pub(super) fn print(&self, value: &Value) -> Result<Arc<str>, VtlError> {
         match value {
             Value::Text(text) => Ok(text.clone()),

@@ -11,7 +11,8 @@ use super::stages::{create_deployment, delete_deployment, stage, update_deployme
 
 pub(super) const SERVICE: &str = "apigateway";
 
-/// The properties of an API that are not its settings.
+/// The CloudFormation properties of an API that control its import or cloning, and are not settings
+/// of the API itself.
 const OF_IMPORTS: [&str; 6] = [
     "Body",
     "BodyS3Location",
@@ -24,7 +25,7 @@ const OF_IMPORTS: [&str; 6] = [
 /// A resource type that is created by a single operation, and the members that identify it.
 #[derive(Clone, Copy, Debug)]
 struct SimpleResourceType {
-    /// The noun in the operations: `Resource`.
+    /// The noun in the operation names, such as `Resource` in `CreateResource`.
     noun: &'static str,
     /// The response member that holds the id.
     id_member: &'static str,
@@ -237,7 +238,7 @@ async fn create(
     Ok(physical(id, attributes, handle))
 }
 
-/// Patches the changed properties of a part.
+/// Patches the changed properties of an API sub-resource, such as a model or an authorizer.
 async fn update(job: &ResourceJob<'_>, noun: &str) -> Result<PhysicalResource, CallError> {
     let part = job.unchanged().await?;
     let desired = patches::changed(job, &["StageKeys"]);
@@ -276,7 +277,8 @@ async fn rest_api(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> 
             "Body": body,
         });
         job.call(SERVICE, "PutRestApi", input).await?;
-        // Explicit properties override the document. The media types of both are merged.
+        // Properties set in the template override those in the OpenAPI document. The binary media
+        // types of both are merged.
         let configured = job
             .properties
             .iter()
@@ -304,7 +306,7 @@ async fn rest_api(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> 
     ))
 }
 
-/// Creates or updates an API without its document, and returns the id.
+/// Creates or updates an API without importing its OpenAPI document, and returns the API's id.
 async fn bare_api(job: &ResourceJob<'_>, name: &str) -> Result<String, CallError> {
     match job.before {
         None => {
@@ -314,7 +316,7 @@ async fn bare_api(job: &ResourceJob<'_>, name: &str) -> Result<String, CallError
                 "ApiKeySource".to_owned(),
                 job.text("ApiKeySourceType").into(),
             );
-            // Templates may have escaped media types.
+            // Unescape the media types, because CloudFormation templates may write `/` as `~1`.
             let media_types = job.items("BinaryMediaTypes").iter();
             let media_types = media_types.map(|one| text(one).replace("~1", "/"));
             if job.needs_setting("BinaryMediaTypes") {
@@ -369,7 +371,7 @@ async fn method(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     }
     if let Some(integration) = job.property("Integration") {
         let mut input = with_place(integration);
-        // The operation has other names for two members.
+        // `PutIntegration` names two members differently than the CloudFormation properties do.
         input["IntegrationHttpMethod"] = integration
             .get("IntegrationHttpMethod")
             .cloned()

@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 
 use self::apis::SERVICE;
 
-/// Builds the state reader of a type whose operations have its noun in their names.
+/// Builds the `ReadOperations` of a resource type that is read with `Get{noun}` and listed with
+/// `Get{noun}s`.
 macro_rules! rest {
     ($noun:literal) => {
         ReadOperations::new(
@@ -110,7 +111,8 @@ async fn read_stage(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let stage = job.fetch(SERVICE, "GetStage", place, "").await?;
     let setting = |(key, settings): (&String, &Value)| {
         let (path, method) = key.rsplit_once('/').unwrap_or((key, "*"));
-        // Templates have several spellings of a path.
+        // Normalize resource paths, because templates may write `/` as `~1` and may omit the
+        // leading slash.
         let plain = |path: &str| path.replace("~1", "/").trim_start_matches('/').to_owned();
         let mut spellings = job
             .items("MethodSettings")
@@ -137,7 +139,7 @@ async fn read_api(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let api = job
         .fetch(SERVICE, "GetRestApi", json!({ "RestApiId": job.id() }), "")
         .await?;
-    // The OpenAPI document may add others.
+    // An OpenAPI document may add binary media types that the template's property does not list.
     let has_document = ["Body", "BodyS3Location"]
         .iter()
         .any(|name| job.property(name).is_some());
@@ -152,7 +154,8 @@ async fn read_api(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     };
     let mut found = json!({ "BinaryMediaTypes": items(&api["binaryMediaTypes"]).filter_map(media_type).collect::<Value>() });
     if let Some(desired) = job.property("Policy") {
-        // The service escapes the policy, and completes the short form of its resources.
+        // Normalize the policy before comparing it, because API Gateway escapes its quotes and
+        // expands `execute-api:/` to the full ARN.
         let arn = job.cx.arn("execute-api", job.id()) + "/";
         let short = |policy: &str| document(&policy.replace(&arn, "execute-api:/"));
         let escaped = text(&api["policy"]);

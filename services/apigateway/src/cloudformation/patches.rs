@@ -1,5 +1,5 @@
-//! Updates of the parts of REST APIs. The service accepts them as patches, which turn the reported
-//! state into the desired one.
+//! CloudFormation updates of REST API sub-resources. API Gateway accepts updates only as patch
+//! operations, so this module computes the patch from the current state to the desired one.
 
 use hearth_kit::CallError;
 use hearth_kit::cloudformation::{ResourceJob, text};
@@ -28,8 +28,8 @@ const METHOD_SETTINGS: [(&str, &str); 8] = [
     ("ThrottlingRateLimit", "throttling/rateLimit"),
 ];
 
-/// Reads the part that `place` names, and patches the properties that `desired` lists. Null is the
-/// value of a removed one.
+/// Reads the API sub-resource that `place` identifies, and patches the properties listed in
+/// `desired`. A null value means that the property was removed.
 pub(super) async fn apply(
     job: &ResourceJob<'_>,
     noun: &str,
@@ -78,7 +78,7 @@ fn escape(name: &str) -> String {
     name.replace('~', "~0").replace('/', "~1")
 }
 
-/// Returns the segments for a key such as `pets/GET`.
+/// Converts a method key such as `pets/GET` to a patch path, with the resource path escaped.
 fn method_path(key: &str) -> String {
     let (resource, method) = key.rsplit_once('/').unwrap_or((key, "*"));
     format!("{}/{method}", escape(resource))
@@ -110,7 +110,8 @@ impl Patch {
             "binaryMediaTypes" | "providerARNs" => {
                 for (operation, list) in [("remove", old), ("add", new)] {
                     for item in items(list) {
-                        // Templates may have escaped media types.
+                        // Unescape first, because CloudFormation templates may already write `/` as
+                        // `~1` in media types.
                         let item = escape(&text(item).replace("~1", "/"));
                         self.push(operation, &format!("{path}/{item}"), &Value::Null);
                     }

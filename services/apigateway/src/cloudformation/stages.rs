@@ -23,7 +23,7 @@ const OF_STAGES: [&str; 9] = [
 ];
 
 pub(super) async fn stage(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
-    // Names of stages have no hyphens.
+    // A generated stage name must not contain hyphens.
     let name = match job.before {
         Some(before) => before.id.clone(),
         None => job
@@ -95,7 +95,7 @@ async fn describe_stage(job: &ResourceJob<'_>) -> Result<(), CallError> {
     }
     let description = job.property("StageDescription").unwrap_or(&Value::Null);
     let mut desired = Vec::from(OF_STAGES.map(|name| (name, description[name].clone())));
-    // The description itself has the settings of all methods.
+    // The top-level members of `StageDescription` hold the default settings for all methods.
     let configured = description["MethodSettings"]
         .as_array()
         .into_iter()
@@ -140,7 +140,8 @@ pub(super) async fn update_deployment(
     Ok(deployment)
 }
 
-/// Deletes a stage that uses the job's deployment, or restores its deployment to `previous`.
+/// Detaches the job's deployment from a stage that uses it. The stage is pointed back to the
+/// deployment `previous`, or deleted if there is none.
 async fn release_stage(
     job: &ResourceJob<'_>,
     stage: Value,
@@ -155,7 +156,8 @@ async fn release_stage(
     patches::apply(job, "Stage", stage, &[("DeploymentId", previous.clone())]).await
 }
 
-/// Deletes a deployment with its stage. A rollback leaves a stage that existed before.
+/// Deletes a deployment and its stage. During a rollback, a stage that existed before is kept and
+/// gets its previous deployment back.
 pub(super) async fn delete_deployment(job: &ResourceJob<'_>) -> Result<(), CallError> {
     let handle = job.unchanged().await?.handle;
     let previous = handle.get(PREDECESSOR).filter(|_| job.stack.is_rollback);

@@ -95,7 +95,7 @@ impl RequestTarget {
             let found = mapping.as_ref().and_then(|mapping| mapping.text(member));
             found.map(str::to_owned)
         };
-        // A mapping without a stage takes it from the path.
+        // If the base path mapping names no stage, the next path segment is the stage.
         let (stage, path) = match text("stage") {
             Some(stage) => (stage, rest),
             None => {

@@ -108,7 +108,8 @@ async fn token(
         TokenRejection::Invalid(_) | TokenRejection::Scope => GatewayRejection::unauthorized(),
     })?;
     let expected = if scopes.is_empty() { "id" } else { "access" };
-    // Only the tokens of user pools have this claim.
+    // Accept tokens without `token_use`, because only the tokens of Cognito user pools have that
+    // claim.
     let is_expected = claims.get("token_use").is_none_or(|kind| kind == expected);
     // "API Gateway will match the `aud` field of the incoming token against the specified regular
     // expression."

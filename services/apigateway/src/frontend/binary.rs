@@ -49,7 +49,7 @@ mod tests {
 
     use super::*;
 
-    /// Recorded on AWS by LocalStack's tests.
+    /// The expected results were recorded on AWS by LocalStack's tests.
     #[test]
     fn only_the_first_accepted_type_counts() {
         let types = BinaryMediaTypes::new(Some(&json!(["image/png", "*/test", "application/*"])));

@@ -240,7 +240,7 @@ mod tests {
         );
         assert_eq!(request("POST", "/dev/pets/1", &[]).0, 7);
 
-        // A client without the permission gets the cached response.
+        // A client that may not invalidate the cache gets the cached response despite `max-age=0`.
         let new = [("cache-control", "max-age=0")];
         assert_eq!(request("GET", "/dev/pets/1", &new), (2, true));
         let stage = json!({ "restApiId": api, "stageName": "dev" });

@@ -15,10 +15,11 @@ use super::rejection::GatewayRejection;
 /// The content codings that clients can decode. API Gateway drops other values from a response.
 const KNOWN_CODINGS: [&str; 5] = ["br", "compress", "deflate", "gzip", "zstd"];
 
-/// The most that decompression adds to a body. The memory budget is charged for the size as sent.
+/// The maximum number of bytes by which decompression may enlarge a body. A limit is needed because
+/// the memory budget is charged only for the compressed size.
 const GROWTH_MAX_BYTES: usize = 3 << 20;
 
-/// Whether a `Content-Encoding` says that the body is compressed.
+/// Whether a `Content-Encoding` header value names a compression format.
 pub(super) fn is_compressed(value: &HeaderValue) -> bool {
     let mut codings = value.to_str().unwrap_or_default().split(',');
     codings.any(|coding| KNOWN_CODINGS.contains(&&*coding.trim().to_ascii_lowercase()))

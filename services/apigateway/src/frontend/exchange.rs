@@ -54,7 +54,7 @@ pub(super) struct Exchange<'a> {
     pub(super) variables: Map<String, Value>,
     /// The object `$context`.
     pub(super) context: Value,
-    /// The client, if its method requires a signature.
+    /// The verified signer of the request, if the API method requires an IAM signature.
     pub(super) signer: Option<Signer>,
     /// The log of a test invocation.
     pub(super) notes: Option<TestInvokeLog>,
@@ -204,7 +204,8 @@ impl<'a> Exchange<'a> {
         InvokeRequest::new(self.cx, &self.head.headers, &prefix, Some(path))
     }
 
-    /// Returns the ARN of the request, with its real path.
+    /// Returns the ARN of the request, with the requested path instead of the resource's path
+    /// template.
     pub(super) fn arn(&self) -> String {
         self.invoke_request().arn().to_owned()
     }

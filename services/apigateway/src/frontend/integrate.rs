@@ -51,7 +51,8 @@ async fn function(
     // AWS does not apply parameter mappings to the events of functions.
     let event = event::event(exchange, route);
     let source = exchange.arn_of(exchange.method(), &route.resource.path);
-    // Only a mapping sets the tenant, so that a client cannot choose one with its own header.
+    // Take the tenant id only from a parameter mapping, so that a client cannot choose a tenant by
+    // sending the header itself.
     let mut mappings = integration.parameters.iter();
     let tenant = mappings.find(|mapping| {
         mapping.place == ParameterLocation::Header
@@ -126,7 +127,8 @@ async fn streamed(
         function_arn_from_uri(&uri).ok_or_else(|| GatewayRejection::configuration_error(500))?;
     if let Some(role) = &integration.credentials {
         let role = with_role(exchange, role).map_err(broken)?;
-        // Lambda authorizes a dry run as it does the invocation, with the function's policy and tags.
+        // Check the role's permission with a dry run. Lambda authorizes it like a real invocation,
+        // including the function's policy and tags.
         role.send(&Invoke {
             tenant_id: tenant_id.as_deref(),
             ..Invoke::dry_run(function)
@@ -146,7 +148,8 @@ async fn streamed(
     Ok(response)
 }
 
-/// Returns the request's trace header, with the part that API Gateway adds if the client sent none.
+/// Returns the request's trace header. If it has no `Parent` field, a random one is added, as API
+/// Gateway does.
 fn trace(exchange: &Exchange<'_>) -> Option<String> {
     let sent = exchange.named_header("x-amzn-trace-id")?;
     if sent.contains("Parent=") {

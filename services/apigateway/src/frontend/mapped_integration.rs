@@ -100,7 +100,8 @@ async fn server(
     let trace = exchange.headers.get("x-amzn-trace-id");
     let request = web::send_http_request(exchange.cx, &exchange.address.api, trace, sent).await;
     request.map_err(|failure| match failure.status {
-        // "Invalid endpoint address" is a configuration error.
+        // Status 500 means that the URL is invalid ("Invalid endpoint address"), which is a
+        // configuration error.
         500 => GatewayRejection::configuration_error(500),
         _ => GatewayRejection::unreachable(),
     })
@@ -237,7 +238,7 @@ fn request(
         (HeaderMap::new(), Vec::new())
     };
     headers.remove(HOST);
-    // A body in a coding that API Gateway does not decode is forwarded with its header.
+    // Keep `Content-Encoding` only if API Gateway did not decompress the body.
     let coding = headers.remove(CONTENT_ENCODING);
     headers.extend(
         coding
@@ -315,7 +316,8 @@ fn choose<'a>(
     let status = received.status.to_string();
     let text = received.selected_by.as_deref().unwrap_or(&status);
     for response in responses {
-        // A search that exceeds its limit must not select the default, which usually is a success.
+        // If a regex search exceeds its limit, return `None` instead of falling back to the default
+        // response, which usually reports success.
         if let Some(pattern) = &response.pattern
             && pattern.is_match(text).ok()?
         {

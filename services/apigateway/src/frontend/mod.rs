@@ -55,8 +55,8 @@ use crate::entity::Entity;
 use crate::large_values::{ValueChunk, unpack};
 use crate::snapshot::Snapshot;
 
-/// A gateway's view of one chunk of a large value. The first chunk of a deployment's snapshot
-/// caches the program compiled from all chunks.
+/// A gateway's mirrored view of one chunk of a large stored value. For a deployment's snapshot, the
+/// view of the first chunk also caches the API compiled from all chunks.
 #[derive(Debug)]
 pub(crate) struct ChunkView {
     part: ValueChunk,
@@ -184,7 +184,7 @@ async fn handle_request(exchange: &mut Exchange<'_>) -> Result<Response<Bytes>, 
     exchange.set_route(&route);
     authorize::check(exchange, &route).await?;
     usage::check(exchange, &route)?;
-    // The signature covers the compressed body.
+    // Decompress only after authorization, because the signature covers the compressed body.
     if let Some(body) = compression::decompress(&exchange.headers, &exchange.body)? {
         exchange.body = body;
     }
@@ -223,7 +223,8 @@ fn choose(cx: &Context, api: &str, stage: Arc<Entity>) -> Option<SelectedDeploym
     })
 }
 
-/// Returns a deployment's program, or `None` if some chunks have not arrived or cannot be read.
+/// Returns a deployment's compiled API, or `None` if some chunks of its snapshot have not reached
+/// this gateway or cannot be read.
 fn program(cx: &Context, api: &str, deployment: &str) -> Option<Arc<CompiledApi>> {
     let prefix = format!("{api}/{deployment}/");
     let first = cx.watched::<ValueChunk>(&format!("{prefix}000"))?;
@@ -354,7 +355,7 @@ mod tests {
         })
     }
 
-    /// The members are those that AWS sent to LocalStack's test.
+    /// The expected event members were recorded from AWS by LocalStack's test.
     #[test]
     fn a_function_gets_the_event_of_aws() {
         let (memory, cx) = platform();

@@ -48,7 +48,7 @@ pub(super) struct Resource {
     pub(super) methods: BTreeMap<String, Arc<Method>>,
 }
 
-/// A method.
+/// A method of a deployed API, compiled for serving requests.
 #[derive(Debug, Default)]
 pub(super) struct Method {
     /// The method as AWS returns it.
@@ -58,10 +58,10 @@ pub(super) struct Method {
     pub(super) integration: Integration,
 }
 
-/// An integration.
+/// The backend of a deployed method, with its parsed mappings and templates.
 #[derive(Debug, Default)]
 pub(super) struct Integration {
-    /// `AWS_PROXY`, for example.
+    /// The integration type, such as `AWS_PROXY`.
     pub(super) kind: String,
     /// The method of requests to the endpoint, if it is not the client's.
     pub(super) method: Option<String>,
@@ -80,11 +80,13 @@ pub(super) struct Integration {
     pub(super) responses: Vec<CompiledIntegrationResponse>,
 }
 
-/// An integration response.
+/// The rule that maps an endpoint's response to a client response, with its pattern and templates
+/// compiled.
 #[derive(Debug, Default)]
 pub(super) struct CompiledIntegrationResponse {
     pub(super) status: u16,
-    /// The pattern of the endpoint's status or error. The default response has none.
+    /// The selection pattern, which is matched against the endpoint's status or error. `None` for
+    /// the default response.
     pub(super) pattern: Option<JavaRegex>,
     pub(super) parameters: Vec<Mapping>,
     pub(super) templates: Templates,
@@ -173,7 +175,8 @@ impl CompiledIntegrationResponse {
         let pattern = shown
             .text("selectionPattern")
             .filter(|pattern| !pattern.is_empty());
-        // A deployment of an earlier release may have an invalid pattern, which matches nothing.
+        // A deployment created by an earlier release may contain an invalid regular expression.
+        // Replace it with one that matches nothing.
         let nothing = |_| JavaRegex::new("[^\\s\\S]").expect("an empty class is a pattern");
         let pattern = pattern.map(|pattern| selection_pattern(pattern).unwrap_or_else(nothing));
         Self {

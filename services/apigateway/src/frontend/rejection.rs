@@ -191,7 +191,8 @@ impl GatewayRejection {
         let mut context = exchange.context.clone();
         context["error"] = json!({
             "message": self.message, "responseType": self.kind,
-            // This one has quotes, so that a template needs none.
+            // `messageString` is the message as a quoted JSON string, so that templates need not
+            // add quotes.
             "messageString": Value::from(self.message.clone()).to_string(),
         });
         context["stageVariables"] = exchange.variables.clone().into();
@@ -218,8 +219,8 @@ impl GatewayRejection {
         }
     }
 
-    /// Returns the content type and body without a template. In an access denial, the member name
-    /// is capitalized.
+    /// Returns the content type and body to use if there is no template. For access denials, the
+    /// body's `message` member is spelled `Message`.
     fn default_body(&self) -> (String, String) {
         let member = match self.kind {
             "ACCESS_DENIED" => "Message",

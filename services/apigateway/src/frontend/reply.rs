@@ -26,11 +26,12 @@ struct LambdaProxyOutput {
     is_base64_encoded: Option<bool>,
 }
 
-/// Connection-level headers, which are sent under a different name.
+/// The connection-level headers that API Gateway renames if an integration's response sets them.
 const REMAPPED: [&str; 4] = ["connection", "content-length", "date", "server"];
 
-/// Returns the response. `takes_binary`: the client accepts a type that the API declares as binary.
-/// Otherwise AWS sends the text in base64 as it is.
+/// Converts a function's payload to an HTTP response. A base64 body is decoded only if
+/// `takes_binary` is true, which means that the client accepts one of the API's binary media types.
+/// Otherwise it is sent as base64 text, as on AWS.
 pub(super) fn response(
     payload: &[u8],
     takes_binary: bool,
@@ -127,7 +128,7 @@ pub(super) fn remapped_header_name(name: &str) -> Option<HeaderName> {
 mod tests {
     use super::*;
 
-    /// Recorded on AWS by LocalStack's tests.
+    /// The expected results were recorded on AWS by LocalStack's tests.
     #[test]
     fn only_a_response_in_the_right_form_is_a_response() {
         for (payload, takes_binary, expected) in [

@@ -1,5 +1,5 @@
 //! Routes a path to the most specific resource that has the method. A literal segment takes
-//! precedence over `{variable}`, and that over `{proxy+}`.
+//! precedence over `{variable}`, which takes precedence over `{proxy+}`.
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-method-settings-method-request.html>
 
 use std::collections::BTreeMap;
@@ -15,9 +15,9 @@ use super::program::{Method, Resource};
 pub(super) struct RouteTree {
     resource: Option<Arc<Resource>>,
     names: BTreeMap<String, Self>,
-    /// The resource `{variable}`.
+    /// The child for a `{variable}` segment, with the variable's name.
     variable: Option<(String, Box<Self>)>,
-    /// The resource `{proxy+}`.
+    /// The resource for a greedy segment such as `{proxy+}`, with the variable's name.
     rest: Option<(String, Arc<Resource>)>,
 }
 
@@ -82,7 +82,8 @@ impl RouteTree {
             Some((part, rest)) => (part, Some(rest)),
             None => (path, None),
         };
-        // An encoded name must not fall through to a variable, which may have another authorizer.
+        // Also try the percent-decoded segment. Otherwise an encoded name would fall through to a
+        // `{variable}` resource, which may have a different authorizer.
         let decoded = || self.names.get(&percent_decoded(part.as_bytes()));
         let by_name = self.names.get(part).or_else(decoded);
         if let Some(route) = by_name.and_then(|next| next.find_in_subtree(method, rest)) {
@@ -134,8 +135,8 @@ mod tests {
         routes
     }
 
-    /// The cases with a proxy next to exact resources are those of LocalStack's tests, which ran on
-    /// AWS.
+    /// The cases that combine `{proxy+}` with literal resources come from LocalStack's tests, which
+    /// ran on AWS.
     #[test]
     fn the_most_exact_resource_with_the_method_responds() {
         let routes = routes(&[

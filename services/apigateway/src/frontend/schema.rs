@@ -58,8 +58,8 @@ impl Schemas {
             "definitions": self.definitions,
         });
         let schema = Schema::new(root).ok()?;
-        // The library rejects patterns that are valid only in Java, so it gets their indexes
-        // instead.
+        // Replace each regex pattern with its index, because the `jsonschema` crate rejects
+        // patterns that are valid only in Java. A custom `pattern` keyword matches them instead.
         let (sources, patterns): (Vec<_>, Vec<_>) = schema.patterns().clone().into_iter().unzip();
         let mut root = schema.root().clone();
         number_patterns(&mut root, &sources);
@@ -102,7 +102,7 @@ fn number_patterns(schema: &mut Value, sources: &[String]) {
     }
 }
 
-/// The keyword `pattern` with Java's syntax.
+/// The custom implementation of JSON Schema's `pattern` keyword, which uses Java's regex syntax.
 struct PatternKeyword(Arc<JavaRegex>);
 
 impl<'i> Keyword<'i> for PatternKeyword {
@@ -122,7 +122,8 @@ impl<'i> Keyword<'i> for PatternKeyword {
 fn rewrite_refs(model: &str, schema: &mut Value) {
     match schema {
         Value::Object(members) => {
-            // An id would change the base of the references below it.
+            // Remove `id` and `$schema`. An `id` would change the base URI of the references below
+            // it.
             members
                 .retain(|name, value| !(value.is_string() && (name == "$schema" || name == "id")));
             for (name, value) in members {

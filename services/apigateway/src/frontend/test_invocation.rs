@@ -162,7 +162,8 @@ fn headers(
     headers
 }
 
-/// Returns the values of a resource's variables in a path. A path of another resource has none.
+/// Extracts the values of the variables in a resource's path `template` from `path`. The result is
+/// empty if the path does not match the template.
 fn parameters(template: &str, path: &str) -> Map<String, Value> {
     let (mut parameters, mut rest) = (Map::new(), path.trim_start_matches('/'));
     for part in template.split('/').filter(|part| !part.is_empty()) {

@@ -16,7 +16,7 @@ use crate::keys::digest;
 use crate::plans::stages;
 use crate::usage::try_consume_quota;
 
-/// The maximum number of meters of each kind. The limit is Hearth's own.
+/// The maximum number of token buckets that a gateway keeps. The limit is Hearth's own.
 const METERS_MAX: usize = 20_000;
 
 /// The token buckets of a gateway.
@@ -40,7 +40,8 @@ struct Rate {
 }
 
 impl Rate {
-    /// Reads the two members of a setting. Without both there is no limit.
+    /// Reads a rate limit from the members named `rate` and `burst` of a settings object. Returns
+    /// `None`, meaning no limit, if either is missing.
     fn new(of: Option<&Value>, rate: &str, burst: &str) -> Option<Self> {
         let of = of?;
         let (per_s, burst) = (of.get(rate)?.as_f64()?, of.get(burst)?.as_f64()?);
@@ -66,7 +67,8 @@ impl RateLimiters {
     fn is_slow_enough(&self, key: String, rate: Rate, now_ms: u64) -> bool {
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
         if buckets.len() >= METERS_MAX {
-            // A bucket that has been idle for a minute has refilled at any practical rate.
+            // Evict buckets that have been idle for a minute. At any practical rate they are full
+            // again, so no state is lost.
             buckets.retain(|_, bucket| now_ms.saturating_sub(bucket.at_ms) < 60_000);
         }
         if buckets.len() >= METERS_MAX {

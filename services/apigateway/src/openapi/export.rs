@@ -413,8 +413,9 @@ fn export_integration(integration: &Entity) -> Value {
     shown.into()
 }
 
-/// Returns the parameters of a method in the order of AWS's exports. As recorded, it is the order
-/// of a Java `HashMap`: by the buckets of the names in a table that grows with the number of names.
+/// Returns the parameters of a method in the order in which AWS exports them. Recorded exports show
+/// the iteration order of a Java `HashMap`, so the names are sorted by hash bucket, in a table that
+/// grows with the number of names.
 fn in_order(parameters: Option<&Map<String, Value>>) -> Vec<(&String, &Value)> {
     let mut all: Vec<_> = parameters.into_iter().flatten().collect();
     let places = (all.len() * 4).div_ceil(3).next_power_of_two().max(16);

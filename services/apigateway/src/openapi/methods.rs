@@ -11,7 +11,8 @@ use crate::integrations;
 
 const JSON: &str = "application/json";
 
-/// Returns the name of a method by its key in a path item. Other keys are not operations.
+/// Converts a key of an OpenAPI path item to an HTTP method name. Returns `None` for keys that are
+/// not operations.
 fn method_name(key: &str) -> Option<String> {
     match key {
         "x-amazon-apigateway-any-method" => Some("ANY".to_owned()),
@@ -103,7 +104,8 @@ impl OpenApiImporter<'_> {
             let model = self.model_of(api, definition, &content["schema"]);
             models.extend(model.map(|model| (kind.clone(), model.into())));
         }
-        // AWS adds the variable at the end of the path.
+        // If the resource's last path segment is a variable, add it as a request parameter, as AWS
+        // does.
         let part = definition
             .resources
             .get(resource)

@@ -135,9 +135,9 @@ pub(crate) struct OpenApiImporter<'a> {
 /// Maps the names that a document's operations refer to, to the ids of the imported entities.
 #[derive(Debug, Default)]
 pub(crate) struct ImportState {
-    /// The request validators.
+    /// The ids of the imported request validators, by their names in the document.
     pub(crate) validators: BTreeMap<String, String>,
-    /// The authorizers.
+    /// The ids of the imported authorizers, by their names in the document.
     pub(crate) authorizers: BTreeMap<String, String>,
     /// The warnings for the client.
     pub(crate) warnings: Vec<String>,

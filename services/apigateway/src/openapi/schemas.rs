@@ -36,7 +36,8 @@ impl OpenApiImporter<'_> {
         definition.models.insert(name.to_owned(), model.into());
     }
 
-    /// Returns the name of the model of a schema. A schema without a name gets a model of its own.
+    /// Returns the name of the model for a schema. For an inline schema without a name, a new model
+    /// is created.
     pub(super) fn model_of(
         &self,
         api: &str,

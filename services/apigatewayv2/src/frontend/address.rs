@@ -42,7 +42,8 @@ fn host(parts: &Parts) -> (String, Option<u16>) {
     let authority = parts.uri.authority().map(http::uri::Authority::as_str);
     let host = header.or(authority).unwrap_or_default();
     let (name, port) = match host.rsplit_once(':') {
-        // An IPv6 address without a port ends with a bracket.
+        // The last colon may be inside an IPv6 address. In that case the host ends with a bracket
+        // and has no port.
         Some((name, port)) if !port.ends_with(']') => (name, port.parse().ok()),
         Some(_) | None => (host, None),
     };
@@ -51,7 +52,7 @@ fn host(parts: &Parts) -> (String, Option<u16>) {
 
 /// Returns the owner of the API that a request is for, if there is one.
 pub(crate) fn owner(mirror: &Mirror, parts: &Parts) -> Option<AccountId> {
-    // For most requests the path alone is enough.
+    // Fast path: with this prefix, the path contains the API's ID, so the host need not be parsed.
     if let Some(rest) = parts.uri.path().strip_prefix(PREFIX) {
         let id = rest.split('/').next().unwrap_or(rest);
         return mirror.owner(Api::KIND, id);
@@ -70,13 +71,15 @@ pub(crate) fn find(mirror: &Mirror, parts: &Parts) -> Option<RequestTarget> {
         };
         return resolve_stage(mirror, id, rest, domain, port);
     }
-    // SDKs without a custom endpoint for this operation send it to the cluster's endpoint.
+    // SDKs that have no custom endpoint for `@connections` requests send them to the cluster's
+    // endpoint. The API and the stage then come from the connection ID.
     if !domain.contains(LABEL)
         && let Some(id) = connections::connection_id_from_path(path)
     {
         let (api, stage) = connections::parse_api_and_stage(&id)?;
         let address = resolve_stage(mirror, &api, &format!("/{stage}{path}"), domain, port)?;
-        // The host may be a custom domain. These requests are signed, and reach no route.
+        // Do not apply `DisableExecuteApiEndpoint`, because the host may be a custom domain. This
+        // is safe because `@connections` requests are signed and reach no route.
         return address.api.is_websocket.then_some(RequestTarget {
             is_default_endpoint: false,
             ..address

@@ -24,8 +24,8 @@ pub(crate) async fn check(
     check_with(request, route, None).await
 }
 
-/// Does the same as [`check`]. A function gets `event`, if there is one, instead of the event of an
-/// HTTP API.
+/// Like [`check`], but a Lambda authorizer receives `event`, if given, instead of the HTTP API
+/// event.
 pub(crate) async fn check_with(
     request: &RoutedRequest<'_>,
     route: &Route,
@@ -133,7 +133,8 @@ async fn function(
     let values = authorizer.sources.iter();
     let values: Option<Vec<String>> = values
         .map(|source| match source.strip_prefix("route.") {
-            // WebSocket APIs have another form: `route.request.header.Auth`.
+            // Identity sources of WebSocket APIs start with `route.`, as in
+            // `route.request.header.Auth`.
             Some(name) => Some(request.variable(name).unwrap_or_default()),
             None => expand(source, |name| request.variable(name)),
         })

@@ -21,7 +21,7 @@ pub(crate) struct StageCache {
     pub(crate) keys: IssuerKeyCache,
     /// Authorizer responses and their expiry times.
     authorizer_responses: TimestampedMap<Arc<Map<String, Value>>>,
-    /// The tokens left for each route, and when that count was updated.
+    /// The token bucket of each route: the time of its last update, and the tokens left.
     tokens: TimestampedMap<f64>,
 }
 

@@ -153,7 +153,8 @@ pub(crate) fn payload_v1(request: &RoutedRequest<'_>) -> Value {
         let values: Vec<_> = values
             .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
             .collect();
-        // The gateway itself adds some headers.
+        // Use the joined value unless the client repeated the header. The raw request may have no
+        // value at all, because the gateway itself adds some headers.
         let is_added = values.len() < 2;
         (
             name.to_owned(),

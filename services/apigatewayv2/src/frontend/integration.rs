@@ -21,8 +21,8 @@ use super::request::RoutedRequest;
 use super::{error_response, event};
 use crate::program::{Integration, function_arn};
 
-/// The content type of a response that specifies none. AWS's own test tool copies it from the
-/// service.
+/// The content type for a response that specifies none. The value comes from AWS's own test tool,
+/// which copies it from the real service.
 const UNNAMED: &str = "text/plain; charset=utf-8";
 
 /// The characters of a decoded path parameter that are encoded again in a URL. Otherwise `9%3F` and
@@ -219,7 +219,8 @@ async fn fetch(routed: &RoutedRequest<'_>, integration: &Integration) -> Respons
     }
 }
 
-/// Replaces the path of a URL. `path` gets the old one, and returns one that starts with a slash.
+/// Replaces the path of a URL. The callback `path` receives the old path, and must return a new one
+/// that starts with a slash.
 fn with_path(url: &str, path: impl FnOnce(&str) -> String) -> String {
     let (url, query) = url.split_at(url.find('?').unwrap_or(url.len()));
     let host = url.find("://").map_or(0, |scheme| scheme + 3);

@@ -19,7 +19,8 @@ const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
-/// The longest text that is built from several variables, each of which may be the whole body.
+/// The maximum size of an expanded expression. A limit is needed because an expression may contain
+/// several variables, each of which may be the whole body.
 const EXPANDED_MAX_BYTES: usize = 1 << 20;
 
 /// Returns a text with its expressions replaced: `$request.header.a`, or `a${context.stage}b`. An
@@ -46,7 +47,8 @@ pub(crate) fn expand(text: &str, variable: impl Fn(&str) -> Option<String>) -> O
     Some(expanded + rest)
 }
 
-/// Returns a part of a JSON body: `a.b[0]`, after the dot that follows `body`.
+/// Returns the value at `path` in a JSON body. For the expression `$request.body.a.b[0]`, `path` is
+/// `a.b[0]`.
 pub(crate) fn part_of_body(body: &[u8], path: &str) -> Option<String> {
     let pointer: String = path
         .split(['.', '['])

@@ -100,8 +100,8 @@ fn serve(cx: &Context, request: Request<Bytes>) -> FrontendFuture<'_> {
     })
 }
 
-/// Returns the routes of a stage. An automatic deployment replaces the one before, so that a stage
-/// may be a moment older than its routes.
+/// Returns a request's stage and its compiled deployment. If the deployment is missing, the stage
+/// is read again, because an automatic deployment may just have replaced and deleted it.
 pub(crate) fn program_of(
     cx: &Context,
     address: &RequestTarget,

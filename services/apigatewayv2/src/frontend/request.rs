@@ -26,7 +26,7 @@ pub(crate) struct RoutedRequest<'a> {
     pub(crate) client: ClientIdentity,
 }
 
-/// An authorizer's findings about the client.
+/// The identity of a client, as established by the route's authorization.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum ClientIdentity {
     #[default]
@@ -46,7 +46,8 @@ pub(crate) enum ClientIdentity {
 }
 
 impl RoutedRequest<'_> {
-    /// Returns the request as the policies of callers and authorizers see it, with its real path.
+    /// Returns the request as IAM policies and authorizer policies see it, with the requested path
+    /// instead of the route's path template.
     pub(crate) fn invoke_request(&self) -> InvokeRequest<'_> {
         let api = &self.address.api;
         let (method, path) = if api.is_websocket {
@@ -80,7 +81,8 @@ impl RoutedRequest<'_> {
         request::joined(&self.parts.headers, &USER_AGENT)
     }
 
-    /// Returns the decoded path with the stage. HTTP APIs report no encoded path.
+    /// Returns the percent-decoded path, including the stage. HTTP APIs never report the encoded
+    /// path.
     pub(crate) fn path(&self) -> String {
         request::percent_decoded(self.address.path.as_bytes())
     }

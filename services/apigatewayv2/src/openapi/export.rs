@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use super::{AUTHORIZER, CORS, INTEGRATION};
 use crate::documents::{Definition, MemberMap, PartKind, text};
 
-/// Returns members under the names of OpenAPI's extensions.
+/// Copies the listed members, renamed from AWS's API names to the names in OpenAPI extensions.
 fn renamed(from: &MemberMap, names: &[(&str, &str)]) -> Map<String, Value> {
     let members = names.iter().filter_map(|(openapi_name, member_name)| {
         let value = from.get(*member_name)?;
@@ -16,7 +16,7 @@ fn renamed(from: &MemberMap, names: &[(&str, &str)]) -> Map<String, Value> {
     members.collect()
 }
 
-/// Returns the document of an API. `is_whole`: with AWS's extensions.
+/// Builds the OpenAPI document of an API. AWS's extensions are included if `is_whole` is true.
 pub(super) fn document(api: &MemberMap, definition: &Definition, is_whole: bool) -> Value {
     let names = [
         ("title", "Name"),

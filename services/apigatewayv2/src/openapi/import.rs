@@ -57,7 +57,7 @@ pub(super) fn read(
     Ok(imported)
 }
 
-/// Returns members under AWS's names.
+/// Copies the listed members, renamed from the names in OpenAPI extensions to AWS's API names.
 fn renamed(from: &Value, names: &[(&str, &str)]) -> MemberMap {
     let members = names.iter().filter_map(|(openapi_name, member_name)| {
         let value = from.get(openapi_name).filter(|value| !value.is_null())?;
@@ -185,7 +185,8 @@ fn authorizers(
     Ok(schemes)
 }
 
-/// Adds a part with its ID, after the usual checks.
+/// Adds a part with the given ID to the imported API, with the same defaults and validation as a
+/// create operation.
 fn add(
     imported: &mut ImportedApi,
     kind: PartKind,
@@ -222,7 +223,8 @@ fn route(
     let mut security = security.filter_map(Value::as_object).flatten();
     if let Some((name, scopes)) = security.find(|(name, _)| name.as_str() != "NONE") {
         let Some((kind, authorizer)) = schemes.get(name) else {
-            // An unknown authorizer must not leave a route open to all clients.
+            // Fail the import, because ignoring an unknown security scheme would leave the route
+            // open to all clients.
             return Err(bad_request(format!(
                 "The security scheme {name} is not supported."
             )));

@@ -32,12 +32,13 @@ pub(crate) const PREFIX: &str = "/@connections/";
 /// Marks a request that another gateway forwarded. Such a request is never forwarded again.
 const RELAYED: HeaderName = HeaderName::from_static("x-hearth-relayed");
 const ERROR_TYPE: HeaderName = HeaderName::from_static("x-amzn-errortype");
-/// The lifetime of a document: no connection is open for more than two hours.
+/// The age after which a connection's location document is stale. It leaves a margin, because no
+/// connection is open for more than two hours.
 const PLACE_MAX_MS: u64 = 3 * 3_600_000;
 /// "WebSocket message payload size: 128 KB".
 const MESSAGE_MAX_BYTES: usize = 128 << 10;
 
-/// A connection as events have it.
+/// The details of a WebSocket connection that appear in function events.
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) id: String,
@@ -121,7 +122,7 @@ impl Connections {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records a message in either direction.
+    /// Records that a message was sent or received on a connection.
     pub(super) fn touch(&self, cx: &Context, id: &str) {
         if let Some(open) = self.all().get_mut(id) {
             open.active_ms = cx.platform.unix_ms();
@@ -169,7 +170,8 @@ pub(super) async fn close(cx: &Context, connection: &Connection) {
 async fn forget(cx: &Context, document: &str) {
     if let Some(mut plan) = cx.attempts().next() {
         plan.remove::<ConnectionLocation>(document);
-        // A leftover document is removed when the next request finds no connection.
+        // Ignore errors, because a leftover location document is removed when a later request finds
+        // that the connection is gone.
         let _ = cx.commit(plan).await;
     }
 }

@@ -22,7 +22,7 @@ use crate::documents::{MemberMap, text};
 use crate::frontend::mapping::{expand, part_of_body};
 use crate::program::Integration;
 
-/// The key of the template or the response that is used if no other one has the selected key.
+/// The key of the template or response that is used if none matches the selected key.
 const DEFAULT: &str = "$default";
 
 /// The mappings of an integration.
@@ -41,7 +41,8 @@ pub(crate) struct IntegrationMappings {
 #[derive(Debug, Default)]
 struct Templates {
     selection: String,
-    /// `None`: the template cannot be parsed, and its messages fail.
+    /// The parsed templates by key. `None` marks a template that cannot be parsed, so messages that
+    /// select it fail.
     all: BTreeMap<String, Option<Template>>,
 }
 
@@ -66,8 +67,8 @@ impl Templates {
         }
     }
 
-    /// Returns the selected template. `None`: there is none. As for an invalid template, the
-    /// inner value is `None` if the key is too long.
+    /// Returns the template that the selection expression chooses, or `None` if there is none.
+    /// `Some(None)` is a failure: the template is invalid, or the selected key is too long.
     fn select(&self, variable: impl Fn(&str) -> Option<String>) -> Option<&Option<Template>> {
         let Some(key) = evaluate_selection(&self.selection, variable) else {
             return Some(&None);
@@ -80,7 +81,8 @@ fn string(part: &MemberMap, name: &str) -> String {
     text(part, name).unwrap_or_default().to_owned()
 }
 
-/// Returns the key that an expression selects. A literal key has a backslash: `\$default`.
+/// Evaluates a selection expression to a key. A leading backslash makes the rest a literal key, as
+/// in `\$default`.
 fn evaluate_selection(
     expression: &str,
     variable: impl Fn(&str) -> Option<String>,
@@ -109,7 +111,8 @@ impl ResponseMapping {
 }
 
 impl IntegrationMappings {
-    /// Reads an integration and its responses. `None`: the integration is a proxy.
+    /// Parses the mappings of an integration and its responses. Returns `None` for a proxy
+    /// integration, which has no mappings.
     pub(crate) fn new<'p>(
         part: &MemberMap,
         responses: impl Iterator<Item = &'p MemberMap>,

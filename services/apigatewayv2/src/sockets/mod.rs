@@ -136,7 +136,7 @@ async fn serve_connection(cx: Context, connection: Connection, socket: Socket) {
             }
             if let Some(response) = on_message(cx, connection, message).await {
                 count(cx, &connection.api.id);
-                // The client may have disconnected in the meantime.
+                // Ignore send errors, because the client may have disconnected in the meantime.
                 let _ = outgoing.send(response).await;
             }
         }
@@ -193,8 +193,8 @@ async fn on_message(cx: &Context, connection: &Connection, message: Message) -> 
         .find_by_key(&key)
         .filter(|route| is_message_route(&route.key));
     let route = named.or_else(|| program.find_by_key("$default"));
-    // Only `$connect` can authorize a client. Earlier releases stored authorizers for other routes
-    // too.
+    // Reject messages for a route with an authorizer, because only `$connect` can authorize a
+    // client. Such routes exist because earlier releases accepted them.
     let Some(route) = route.filter(|route| matches!(route.access, RouteAuthorization::Open)) else {
         return rejected("Forbidden");
     };

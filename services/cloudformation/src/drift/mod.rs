@@ -34,8 +34,8 @@ const DETECTIONS_MAX: usize = 5;
 const RESULT_MAX_BYTES: usize = 64 << 10;
 const PAGE: usize = 100;
 const NOT_CHECKED: &str = "NOT_CHECKED";
-/// The lists that other resources of a stack add to, such as `AWS::IAM::Policy` to a role's
-/// policies, and the member that names an entry.
+/// The list properties that other resources of a stack can add entries to, each with the member
+/// that names an entry. For example, `AWS::IAM::Policy` adds to a role's policies.
 const SHARED: [(&str, &str); 5] = [
     ("Groups", ""),
     ("ManagedPolicyArns", ""),
@@ -94,8 +94,9 @@ impl Resource {
     }
 }
 
-/// Removes the entries of shared lists that the template does not give the resource itself, and that
-/// belong to the other resources `owners`.
+/// Removes from `actual` the list entries that other resources of the stack added, so that they do
+/// not count as drift. `owners` has the names of those entries. Entries that the resource itself
+/// declares are kept.
 fn remove_shared(expected: &Value, actual: &mut Value, owners: &BTreeSet<String>) {
     for (property, key) in SHARED {
         let name = |entry: &Value| text(entry.get(key).unwrap_or(entry));
@@ -223,8 +224,8 @@ fn check_status(stack: &Stack) -> Result<(), Error> {
     Ok(())
 }
 
-/// Checks the resources with these names, or all for an empty list, and stores the results. Returns
-/// the resources that have one.
+/// Detects drift for the named resources, or for all if `names` is empty, and stores the results.
+/// Returns the resources that have a result.
 async fn detect(
     cx: &Context,
     stack: &Stack,

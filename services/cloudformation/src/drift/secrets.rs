@@ -12,8 +12,8 @@ use crate::scope::Scope;
 
 const MASK: &str = "****";
 
-/// Removes the values with dynamic references from both sides. A reference may have another value by
-/// now, so they cannot be compared.
+/// Removes the properties that contain dynamic references from both the expected and the actual
+/// state. They cannot be compared, because a reference may resolve to a different value by now.
 pub(super) fn remove_references(expected: &mut Value, actual: &mut Value) {
     let Value::Object(members) = expected else {
         return;
@@ -76,8 +76,9 @@ fn evaluate(value: &Value, scope: &Scope<'_>) -> Value {
 pub(super) struct SecretPointers(Vec<String>);
 
 impl SecretPointers {
-    /// Evaluates properties with the real values and with masks. What differs is derived from a
-    /// secret, whichever functions it has passed through.
+    /// Finds the secret properties by evaluating them twice, with real values and with masked
+    /// values. A property that differs is derived from a secret, whichever functions it has passed
+    /// through.
     pub(super) fn from_properties(declared: &Value, scopes: [&Scope<'_>; 2]) -> Self {
         let [real, masked] = scopes.map(|scope| evaluate(declared, scope));
         let mut secrets = Self::default();
@@ -97,10 +98,12 @@ impl SecretPointers {
         }
     }
 
-    /// Replaces the secrets in a result by masks. Their differences stay, without values.
+    /// Masks the secrets in a drift result. Differences in secret properties are still reported,
+    /// but without their values.
     pub(super) fn hide(&self, drift: &mut Drift) {
         for secret in &self.0 {
-            // A service may report a value in another form, such as tags in a list.
+            // If the pointer does not exist in the result, mask its nearest existing parent. A
+            // service may report a value in another shape, such as tags as a list.
             let mut path = secret.as_str();
             while drift.expected.pointer(path).is_none() {
                 path = path.rsplit_once('/').map_or("", |(outer, _)| outer);

@@ -82,7 +82,7 @@ pub(crate) async fn parameter(cx: &Context, name: &str) -> Option<String> {
     Some(text(&response["Parameter"]["Value"]))
 }
 
-/// Two parameters: the second one has the name of the first one as its value.
+/// Returns a template with two SSM parameters. The value of the second is the name of the first.
 fn template(name: &str, value: &str, more: &str) -> String {
     format!(
         "Parameters:\n  Value: {{Type: String, Default: {value}}}\nResources:\n  One:\n    Type: AWS::SSM::Parameter\n    Properties: {{Name: {name}, Type: String, Value: !Ref Value}}\n  Two:\n    Type: AWS::SSM::Parameter\n    Properties: {{Name: two, Type: String, Value: !Sub '${{One}}!'}}\n{more}Outputs:\n  Out: {{Value: !GetAtt One.Value, Export: {{Name: !Sub '${{AWS::StackName}}-out'}}}}\n"
@@ -143,7 +143,7 @@ fn a_stack_is_created_changed_and_deleted() {
     });
 }
 
-/// A parameter with a type that the service rejects.
+/// A template fragment with an SSM parameter whose type the service rejects.
 const BROKEN: &str = "  Three:\n    Type: AWS::SSM::Parameter\n    DependsOn: Two\n    Properties: {Name: three, Type: Wrong, Value: x}\n";
 
 #[test]
@@ -207,7 +207,8 @@ async fn interrupted(cx: &Context, operation: &str, input: Value, cut: usize) ->
     settle(cx, id.as_deref().unwrap_or("s")).await
 }
 
-/// The service chooses the id of an API, so the stack cannot know whether there is one.
+/// A template fragment with an API. The service generates the API's id, so after an interruption
+/// the stack cannot look up whether the API was created.
 const API: &str =
     "  Api:\n    Type: AWS::ApiGatewayV2::Api\n    Properties: {Name: s, ProtocolType: HTTP}\n";
 
@@ -307,8 +308,8 @@ fn a_change_set_names_its_changes() {
     });
 }
 
-/// The conditions of a template could otherwise exhaust the call stack or the CPU time of a
-/// gateway, and of the next one that takes the operation over.
+/// Without limits, a template's conditions could exhaust the call stack or the CPU time of a
+/// gateway, and then of the next gateway that takes over the operation.
 #[test]
 fn hostile_conditions_and_texts_end_with_a_response() {
     let chain = |link: &dyn Fn(usize) -> String| -> String {
@@ -380,8 +381,8 @@ fn a_change_set_shows_values_except_secrets() {
         .await;
         assert_eq!(settle(&cx, "s").await, "CREATE_COMPLETE");
 
-        // A new name replaces the parameter, and the other resource is updated too. The name is
-        // free again.
+        // Renaming the first SSM parameter replaces it and updates the resource that refers to it.
+        // The old name becomes free again.
         let renamed = template.replace("Name: one", "Name: uno");
         call(
             &cx,

@@ -43,7 +43,7 @@ fn platform() -> (Context, Requests) {
     let services = vec![crate::service(), hearth_ssm::service(), lambda];
     let requests = Requests::default();
     let seen = Arc::clone(&requests);
-    // The server has a bucket already, whatever its name is.
+    // The fake S3 server returns 200 for every request, so every bucket appears to exist already.
     let memory = InMemoryPlatform::serving(1_000_000, services, move |_, request| {
         let place = (request.method().clone(), request.uri().to_string());
         seen.lock().unwrap().push(place);
@@ -165,7 +165,8 @@ fn stored_documents_have_no_secret_in_clear() {
         let check = async |step: &str| {
             let found = plaintext_documents(&cx).await;
             assert!(found.contains("\"schema\""), "{step}: no documents");
-            // Long texts are compressed, and start with this.
+            // Also look for `H4sI`, the start of base64-encoded gzip data, because long texts are
+            // stored compressed.
             for secret in ["hunter2", "H4sI"] {
                 assert!(!found.contains(secret), "{step}: {found}");
             }

@@ -6,7 +6,8 @@ use hearth_kit::CallError;
 use hearth_kit::cloudformation::{PhysicalResource, ResourceHandlers, ResourceJob, physical, text};
 use serde_json::{Value, json};
 
-/// Defines the resource type of an inline policy: name, noun of the identity.
+/// Defines the CloudFormation resource type of an inline policy. The arguments are the type's name
+/// and the kind of identity: `Role`, `User` or `Group`.
 macro_rules! inline_policy {
     ($name:literal, $noun:literal) => {
         ResourceHandlers {
@@ -66,7 +67,8 @@ async fn members(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     Ok(physical(id.as_str(), json!({ "Id": id }), handle))
 }
 
-/// Removes the users that the resource had added, except those `retained` in its current group.
+/// Removes the users that this resource added earlier from their group. Users in `retained` stay in
+/// the group that the template now names.
 async fn leave(job: &ResourceJob<'_>, retained: &BTreeSet<String>) -> Result<(), CallError> {
     for handle in job.before.into_iter().flat_map(PhysicalResource::handles) {
         let group = handle.get("GroupName").map(text);

@@ -10,7 +10,8 @@ use serde_json::{Map, Value, json};
 
 const SERVICE: &str = "iam";
 
-/// The kinds of identities with policies: the noun in operations, and the property with the names.
+/// The kinds of identities that can have policies. Each entry has the noun used in operation names,
+/// and the template property that lists identities of this kind.
 const IDENTITIES: [(&str, &str); 3] = [("Role", "Roles"), ("User", "Users"), ("Group", "Groups")];
 
 pub(super) const TYPES: &[ResourceHandlers] = &[
@@ -97,7 +98,8 @@ pub(super) const TYPES: &[ResourceHandlers] = &[
     },
 ];
 
-/// Returns the member that holds an identity's name: `RoleName`.
+/// Returns the request member that holds an identity's name, such as `RoleName` for the noun
+/// `Role`.
 fn name_of(noun: &str) -> String {
     format!("{noun}Name")
 }
@@ -169,11 +171,13 @@ async fn update(job: &ResourceJob<'_>, noun: &str) -> Result<PhysicalResource, C
     Ok(job.before.cloned().unwrap_or_default())
 }
 
-/// Gives an identity the policies and groups of the template, and removes those that the template
-/// no longer has. Those of other resources, such as `AWS::IAM::Policy`, stay.
+/// Gives an identity the policies and groups that its template lists, and removes those that the
+/// template no longer lists. Policies and groups that other resources added, such as
+/// `AWS::IAM::Policy`, are kept.
 async fn grant(job: &ResourceJob<'_>, noun: &str, id: &str) -> Result<(), CallError> {
     let name = name_of(noun);
-    // The old ones are removed first, because their number is limited.
+    // Remove the old policies and groups before adding the new ones, because an identity may have
+    // only a limited number.
     if job.before.is_some() {
         strip(job, noun, |property, entry| {
             let is_entry = |item: &Value| text(item.get("PolicyName").unwrap_or(item)) == entry;
@@ -205,7 +209,8 @@ async fn strip(
     is_stale: impl Fn(&str, &str) -> bool,
 ) -> Result<(), CallError> {
     let identity = json!({ name_of(noun): job.id() });
-    // The property, the operations that list and remove, and the member that names an entry.
+    // Each entry has the template property, the operation that lists its items, the operation that
+    // removes an item, and the member that names an item.
     let lists = [
         ("Policies", "List{}Policies", "Delete{}Policy", "PolicyName"),
         (
@@ -251,7 +256,8 @@ async fn delete(job: &ResourceJob<'_>, noun: &str) -> Result<(), CallError> {
     job.remove(SERVICE, &format!("Delete{noun}"), input).await
 }
 
-/// Returns the identities that the properties name.
+/// Returns the roles, users and groups that the resource's properties name, each as its kind and
+/// its name.
 fn identities(job: &ResourceJob<'_>) -> BTreeSet<(String, String)> {
     let mut found = BTreeSet::new();
     for (noun, property) in IDENTITIES {
@@ -278,15 +284,15 @@ async fn put_policy(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError
     Ok(physical(id.as_str(), json!({ "Id": id }), handle))
 }
 
-/// Returns the identities that a handle names.
+/// Returns the identities that are recorded in a resource's handle, each as its kind and its name.
 fn holders(handle: &Map<String, Value>) -> Vec<(String, String)> {
     let all = handle.get("Identities").and_then(Value::as_array);
     let pair = |one: &Value| (text(&one[0]), text(&one[1]));
     all.into_iter().flatten().map(pair).collect()
 }
 
-/// Deletes the inline policies that the resource had, except those with its current name on the
-/// identities `retained`.
+/// Deletes the inline policies that this resource created earlier. A policy is kept if it has the
+/// resource's current policy name and its identity is in `retained`.
 async fn remove_inline_policies(
     job: &ResourceJob<'_>,
     retained: &BTreeSet<(String, String)>,
@@ -383,7 +389,7 @@ async fn old_versions(job: &ResourceJob<'_>) -> Result<Vec<Value>, CallError> {
 
 async fn new_version(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     if job.changed.contains("PolicyDocument") {
-        // A policy has at most five versions.
+        // Delete old versions first, because a managed policy can have at most five versions.
         for version in old_versions(job).await? {
             let input = json!({ "PolicyArn": job.id(), "VersionId": version.get("VersionId") });
             job.remove(SERVICE, "DeletePolicyVersion", input).await?;

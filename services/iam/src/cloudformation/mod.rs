@@ -75,7 +75,7 @@ fn tags(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget>
     Some(operations.for_resource(&physical.id))
 }
 
-/// Adds the policies of a role, a user or a group.
+/// Reads the policies of a role, a user or a group, and adds them to the resource's `properties`.
 fn policies<'a>(
     cx: &'a Context,
     noun: &'static str,
@@ -121,7 +121,7 @@ fn policies<'a>(
     })
 }
 
-/// Adds the document of a managed policy.
+/// Reads the document of a managed policy, and adds it to the resource's properties.
 async fn policy_document(
     cx: &Context,
     properties: &mut Map<String, Value>,
@@ -169,7 +169,8 @@ async fn read_inline(job: &ResourceJob<'_>, noun: &str) -> Result<Value, CallErr
     .await
 }
 
-/// Reads which of the template's identities have a managed policy. Others may attach it too.
+/// Reads which of the identities in the template have the managed policy attached. Other identities
+/// are ignored, because the policy may also be attached outside the template.
 async fn read_attachments(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let mut found = json!({});
     for noun in ["Group", "Role", "User"] {

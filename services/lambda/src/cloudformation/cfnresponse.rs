@@ -1,5 +1,6 @@
-//! The module that functions use to respond as custom resources. AWS adds one with the same names
-//! to functions whose code is in the template. Source:
+//! The helper module with which a Lambda function sends the response of a CloudFormation custom
+//! resource. AWS adds a module with the same names to functions whose code is inline in the
+//! template. Source:
 //! <https://docs.aws.amazon.com/AWSCloudFormation/latest/UserGuide/cfn-lambda-function-code-cfnresponsemodule.html>
 
 /// The module `cfnresponse` for Python.

@@ -18,9 +18,10 @@ use super::cfnresponse;
 const SERVICE: &str = "lambda";
 /// The polling interval while a function is being prepared.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The maximum number of polls: ten minutes.
+/// The maximum number of polls while a function is being prepared. Together they take ten minutes.
 const POLLS_MAX: u32 = 12_000;
-/// The properties of a function that have operations of their own, or belong to its code.
+/// The template properties that are not part of a function's configuration, because separate
+/// operations set them or they belong to the function's code.
 const APART: [&str; 6] = [
     "Code",
     "RecursiveLoop",
@@ -183,7 +184,8 @@ async fn create_function(job: &ResourceJob<'_>) -> Result<PhysicalResource, Call
         .call(SERVICE, "CreateFunction", Value::Object(input))
         .await
     {
-        // The step already ran, and its gateway died afterwards.
+        // The function already exists because an earlier attempt of this step created it before its
+        // gateway failed.
         Err(failure) if failure.is_already_exists() && job.is_own("FunctionName") => {}
         created => drop(created?),
     }
@@ -222,7 +224,8 @@ async fn update_function(job: &ResourceJob<'_>) -> Result<PhysicalResource, Call
             .await?;
         wait_until_ready(job, name).await?;
     }
-    // The names of the files of inline code depend on the runtime.
+    // Inline code must be uploaded again if the runtime changes, because its file names depend on
+    // the runtime.
     let is_inline = job
         .property("Code")
         .is_some_and(|code| code.get("ZipFile").is_some());
@@ -240,7 +243,8 @@ async fn update_function(job: &ResourceJob<'_>) -> Result<PhysicalResource, Call
     job.unchanged().await
 }
 
-/// Adds the defaults to a logging configuration, because an update keeps the members that it lacks.
+/// Fills in the defaults of a logging configuration. Otherwise an update would keep the old values
+/// of the members that the template omits.
 fn complete_logging(logging: &mut Map<String, Value>, function: &str, is_durable: bool) {
     let format = if is_durable { "JSON" } else { "Text" };
     let group = format!("/aws/lambda/{function}");
@@ -279,7 +283,7 @@ async fn wait_until_ready(job: &ResourceJob<'_>, name: &str) -> Result<String, C
     ))
 }
 
-/// Sets the properties that have operations of their own.
+/// Applies the function's template properties that are set by separate API operations.
 async fn settings(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
     if job.needs_setting("ReservedConcurrentExecutions") {
         let count = job.property("ReservedConcurrentExecutions");
@@ -355,7 +359,7 @@ async fn provision(job: &ResourceJob<'_>, name: &str, qualifier: &str) -> Result
 
 async fn alias(job: &ResourceJob<'_>, operation: &str) -> Result<PhysicalResource, CallError> {
     let mut input = job.properties.clone();
-    // The list of weights in a template is a map in the operation.
+    // Convert the alias's version weights from the template's list to the map that the API expects.
     let weights = input
         .get("RoutingConfig")
         .and_then(|config| config.get("AdditionalVersionWeights"));
@@ -389,7 +393,8 @@ async fn add_permission(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallE
         .call(SERVICE, "AddPermission", Value::Object(input))
         .await
     {
-        // The id is random, so the existing statement must be from this step.
+        // The statement id is random, so a statement that already has this id was added by an
+        // earlier attempt of this step.
         Err(failure) if failure.is_already_exists() => {}
         created => drop(created?),
     }

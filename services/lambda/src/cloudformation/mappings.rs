@@ -1,5 +1,6 @@
-//! The resource type of event source mappings. Lambda rejects updating or deleting a mapping during
-//! a state transition, so each one is awaited, as on AWS.
+//! The CloudFormation resource type of event source mappings. Lambda rejects updating or deleting a
+//! mapping during a state transition, so the handlers wait for each transition to complete, as on
+//! AWS.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ const ROW: CrudResource = CrudResource {
 };
 /// The polling interval for a mapping.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The maximum number of polls: ten seconds. A transition takes a quarter of a second.
+/// The maximum number of polls for a mapping's state transition. Together they take ten seconds,
+/// while a transition takes a quarter of a second.
 const POLLS_MAX: u32 = 200;
 
 pub(super) const TYPES: &[ResourceHandlers] = &[ResourceHandlers {
@@ -54,8 +56,8 @@ async fn update(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     Ok(wait_until_stable(job, mapping).await)
 }
 
-/// Waits for a state transition to complete. The mapping exists, so the stack keeps it even if
-/// every poll fails.
+/// Waits for a mapping's state transition to complete. It never fails, because the mapping already
+/// exists and the stack must keep track of it even if polling fails.
 async fn wait_until_stable(job: &ResourceJob<'_>, mapping: PhysicalResource) -> PhysicalResource {
     for _ in 0..POLLS_MAX {
         let input = json!({ "UUID": mapping.id });

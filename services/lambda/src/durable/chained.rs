@@ -1,5 +1,5 @@
-//! Chained invocations: an execution invokes another function and waits for the result without
-//! running itself. The function's role needs the permission.
+//! Chained invocations: a durable execution invokes another function and is suspended until the
+//! result arrives. The calling function's role needs permission to invoke the other function.
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::LAMBDA_SERVICE;
@@ -20,8 +20,8 @@ use crate::invoke::{Invocation, Trace, add_to_request_chain, prepare, run};
 use crate::names::resolve;
 use crate::part::lambda;
 
-/// The initial polling delay for an operation whose checkpoint has not been committed yet, in
-/// milliseconds. Each further delay grows by the same amount.
+/// The first delay, in milliseconds, before a job checks again whether the checkpoint that starts
+/// its chained invocation has been committed. Each further delay is longer by the same amount.
 const POLL_INTERVAL_MS: u64 = 200;
 
 /// The outcome of a chained invocation.
@@ -29,7 +29,7 @@ pub(super) struct ChainedOutcome {
     status: Status,
     payload: Option<String>,
     error: Option<ErrorObject>,
-    /// `None` if no function ran.
+    /// The function version that ran. `None` if no function ran.
     target: Option<ChainedTarget>,
 }
 
@@ -48,8 +48,9 @@ impl ChainedOutcome {
     }
 }
 
-/// Returns the job id suffix for the operation that a checkpoint starts. A checkpoint has the same
-/// token when it is sent again, and no other checkpoint has that token.
+/// Returns the id suffix of the job for an operation that a checkpoint starts. It is derived from
+/// the checkpoint's token, which is unique to the checkpoint and unchanged on a retry, so a retried
+/// checkpoint creates no second job.
 pub(super) fn job(token: &str, id: &str) -> String {
     let mut name = hex::encode(sha2::Sha256::digest(format!("{token}/{id}")));
     name.truncate(16);
@@ -72,22 +73,25 @@ pub(super) async fn run_chained_invocation(
             let pause = POLL_INTERVAL_MS.saturating_mul(u64::from(job.turns.max(1)));
             TurnOutcome::Again(cx.platform.unix_ms().saturating_add(pause))
         } else {
-            // The checkpoint was rejected, and its token is no longer valid.
+            // The operation will never exist, because its checkpoint was rejected and the
+            // checkpoint's token is no longer valid.
             TurnOutcome::Done
         });
     };
     if operation.about.job.as_deref() != own {
-        // A later checkpoint started the operation, and has a job of its own.
+        // This job is obsolete: a later checkpoint started the operation, and queued its own job
+        // for it.
         return Ok(TurnOutcome::Done);
     }
     if operation.status != Status::Started {
-        // The gateway that completed the operation may have been lost before it woke the execution.
+        // The operation is already complete. Wake the execution anyway, because the gateway that
+        // completed it may have failed before doing so.
         wake_for(cx, &head, state.entries).await?;
         return Ok(TurnOutcome::Done);
     }
     let end = match invoke(cx, &head, operation, job).await {
         Ok(Some(end)) => end,
-        // The operation is completed when the other execution finishes.
+        // The invoked function is durable. Its execution completes this operation when it finishes.
         Ok(None) => return Ok(TurnOutcome::Done),
         Err(rejected) if rejected.status().is_client_error() && rejected.status() != 429 => {
             let error = error(rejected.code().name, rejected.message());
@@ -124,7 +128,8 @@ async fn as_role(cx: &Context, head: &ExecutionRecord) -> Result<Context, ApiErr
     })
 }
 
-/// Invokes the function. Returns `None` if the invocation is an execution of its own.
+/// Invokes the target function of a chained invocation. Returns `None` if the target is durable,
+/// because the invocation then starts a separate execution whose result arrives later.
 async fn invoke(
     cx: &Context,
     head: &ExecutionRecord,
@@ -194,7 +199,8 @@ async fn invoke(
     Ok(Some(ChainedOutcome::new(result, Some(target))))
 }
 
-/// Returns the outcome of an execution for the operation that waits for it.
+/// Converts the result of a completed execution to the outcome of the chained invocation that
+/// started it.
 pub(super) fn end(cx: &Context, head: &ExecutionRecord, state: &State) -> ChainedOutcome {
     let (payload, error) = match head.status {
         Status::TimedOut => {

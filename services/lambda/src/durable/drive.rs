@@ -1,5 +1,5 @@
-//! Drives an execution: invokes the function while there are updates for it, and finally delivers
-//! the result to its receiver.
+//! Drives a durable execution: invokes its function while there are updates that the function has
+//! not seen, and finally delivers the execution's result to its receiver.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -29,13 +29,14 @@ use crate::events::NewEvent;
 use crate::invoke::{Invocation, Trace, prepare};
 use crate::part::{LambdaComponents, lambda};
 
-/// The maximum size of the operations in an invocation's event, in bytes. Each byte may take two in
-/// the event, which is limited to 6 MB. The function requests the rest.
+/// The maximum total size of the operations in an invocation's event, in bytes. Escaping may double
+/// this size, and the event is limited to 6 MB. The function fetches the remaining operations
+/// itself.
 const EVENT_MAX: usize = 2_900_000;
 /// The backoff after a failure of the store, in milliseconds.
 const PAUSE_MS: u64 = 1_000;
 
-/// Runs one turn of a job.
+/// Runs a leased job once, and returns whether it is done or must run again.
 pub(super) async fn run_turn(cx: &Context, job: &Job) -> TurnOutcome {
     let done = match &job.work {
         JobKind::Drive => drive(cx, job).await,
@@ -107,7 +108,8 @@ pub(super) fn page(
     (page, None)
 }
 
-/// Writes times in milliseconds, as the SDKs read them in an event.
+/// Converts the timestamps in a JSON value to milliseconds, which the durable SDKs expect in an
+/// invocation's event.
 fn in_milliseconds(value: &mut Value) {
     match value {
         Value::Object(members) => {
@@ -206,8 +208,8 @@ async fn run_once(
     }
 }
 
-/// Whether a rejected invocation would be rejected again. A function that is being created
-/// returns 409.
+/// Whether an invocation that was rejected with this HTTP status would be rejected again. The
+/// status 409 is not final, because a function that is still being created returns it.
 fn is_final(status: u16) -> bool {
     (400..500).contains(&status) && !matches!(status, 409 | 429)
 }
@@ -284,7 +286,8 @@ async fn finish(cx: &Context, job: &Job, draft: &ExecutionDraft) -> Result<(), A
         }
         ResultReceiver::Destinations => to_destinations(cx, draft).await?,
     }
-    // If the result was not delivered, the job runs again, and must not send this event twice.
+    // Send the status event only after the result was delivered. If the delivery fails, the job
+    // runs again and would otherwise send the event twice.
     send_status(cx, &draft.head).await;
     store::mark_result_delivered(cx, &job.key, &draft.head.facts.id).await
 }

@@ -23,28 +23,31 @@ use crate::ErrorObject;
 
 /// The maximum number of consecutive failed invocations.
 const FAILURES_MAX: u32 = 5;
-/// The same limit for responses that are not waiting for anything.
+/// The maximum number of consecutive invocations that return `PENDING` although the execution is
+/// not waiting for anything.
 const IDLE_MAX: u32 = 3;
 /// The backoff after a failed invocation, in milliseconds.
 const PAUSE_MS: u64 = 5_000;
 /// The backoff after an invocation that found no capacity, in milliseconds.
 const BUSY_PAUSE_MS: u64 = 1_000;
-/// "An execution with a paused timeout still times out 366 days after it started."
+/// The maximum lifetime of a paused execution, in milliseconds: "An execution with a paused timeout
+/// still times out 366 days after it started."
 const PAUSED_MAX_MS: u64 = 366 * 86_400_000;
-/// The time after which a due execution without an invocation counts as orphaned, in milliseconds.
+/// How long an execution may be overdue without an invocation before it counts as orphaned, in
+/// milliseconds.
 const FORGOTTEN_MS: u64 = 60_000;
 const INVALID: &str = "InvalidParameterValueException";
 
 /// The immutable properties of an execution.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct ExecutionInfo {
-    /// The last part of the ARN.
+    /// The execution's unique id, which is the last part of its ARN.
     pub(super) id: String,
     pub(super) name: String,
     pub(super) function: String,
-    /// The version that all invocations run.
+    /// The function version that all invocations of the execution run.
     pub(super) version: String,
-    /// The qualifier of the request.
+    /// The qualifier (version or alias) in the request that started the execution.
     pub(super) qualifier: Option<String>,
     pub(super) tenant: Option<String>,
     pub(super) trace_id: String,
@@ -61,9 +64,9 @@ pub(super) struct ExecutionInfo {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum ResultReceiver {
     Nobody,
-    /// The function's destinations.
+    /// The result goes to the destinations that the function has for asynchronous invocations.
     Destinations,
-    /// An operation of another execution.
+    /// The result completes a chained invocation in another execution.
     Operation {
         execution: String,
         id: String,
@@ -75,7 +78,8 @@ pub(super) enum ResultReceiver {
 pub(super) struct ActiveInvocation {
     pub(super) id: String,
     since: u64,
-    /// The number of its checkpoints so far. It is a part of the token.
+    /// The number of checkpoints that the invocation has sent so far. The count is part of the
+    /// checkpoint token.
     pub(super) checkpoints: u32,
 }
 
@@ -86,7 +90,7 @@ pub(super) struct Pause {
     /// Whether the execution's timeout is paused too.
     pub(super) holds_time: bool,
     pub(super) reason: Option<String>,
-    /// The request's client token.
+    /// The client token of the request that paused the execution.
     pub(super) token: Option<String>,
 }
 
@@ -98,16 +102,17 @@ pub(super) struct ExecutionRecord {
     pub(super) ended: Option<u64>,
     /// The number of stored pages of the journal.
     pub(super) pages: u32,
-    /// The log message that drives the execution. Empty if there was none yet, or if the receiver
-    /// has the result.
+    /// The id of the job (a message in the message log) that drives the execution. It is empty
+    /// before the first job, and after the result was delivered to the receiver.
     pub(super) job: String,
     pub(super) run: Option<ActiveInvocation>,
-    /// The number of the last entry that the function has seen.
+    /// The number of the last journal entry that the function has seen.
     pub(super) seen: u32,
     /// When the function must be invoked even if nothing changes.
     pub(super) next: Option<u64>,
     failures: u32,
-    /// The last checkpoint: its token for clients, and the first entry of its response.
+    /// The client token of the last checkpoint, and the number of the first journal entry in its
+    /// response. They allow a retried checkpoint to get the same response.
     pub(super) last: Option<(String, u32)>,
     pub(super) pause: Option<Pause>,
     pub(super) times: ExecutionTimes,
@@ -118,7 +123,7 @@ pub(super) struct ExecutionRecord {
 pub(super) struct ExecutionTimes {
     /// The time at which a job must resume the execution.
     pub(super) due: u64,
-    /// How much pauses have extended the time limit.
+    /// The total time by which pauses have extended the execution's time limit.
     held: u64,
     /// The last heartbeat of each open callback, by operation index.
     pub(super) heartbeats: BTreeMap<usize, u64>,
@@ -140,8 +145,8 @@ impl ExecutionRecord {
         Some(name.to_owned())
     }
 
-    /// Whether the job of the execution has been missing for some time. A gateway may be lost
-    /// between a change and the job for it.
+    /// Whether the execution is overdue, which means that it has no job. That happens if a gateway
+    /// fails between changing an execution and queuing the job for the change.
     pub(super) fn is_orphaned(&self, now: u64) -> bool {
         let is_owed = !self.job.is_empty() && self.facts.receiver != ResultReceiver::Nobody;
         let since = match self.ended {
@@ -170,7 +175,7 @@ pub(super) enum NextStep {
     Wait(u64),
     /// The execution has completed, and its receiver must get the result.
     Finish,
-    /// Another job drives the execution.
+    /// This job is obsolete, because another job drives the execution.
     Leave,
 }
 
@@ -182,7 +187,7 @@ pub(super) enum DurableInvocationResult {
     Pending,
     /// The function crashed, and may be invoked again.
     Broken(ErrorObject),
-    /// The function did not run.
+    /// The function did not run, because there was no capacity for it.
     Busy,
 }
 
@@ -264,7 +269,7 @@ impl ExecutionDraft {
         self.new.push(entry);
     }
 
-    /// Records the time-driven changes that are due by now.
+    /// Applies the timer events that are due by `now`, such as expired waits and timeouts.
     pub(super) fn advance_to(&mut self, now: u64) {
         if self.head.ended.is_none() {
             for entry in self.state.due(now) {
@@ -273,7 +278,7 @@ impl ExecutionDraft {
         }
     }
 
-    /// Returns the time at which the execution is stopped.
+    /// Returns the time at which the execution times out.
     pub(super) fn limit(&self) -> u64 {
         let facts = &self.head.facts;
         let pause = self.head.pause.as_ref();
@@ -308,7 +313,8 @@ impl ExecutionDraft {
         }
     }
 
-    /// Returns the time at which the execution continues by itself.
+    /// Returns the time of the execution's next timer event: an operation's timer, a scheduled
+    /// invocation, or the execution's timeout.
     fn next_due(&self) -> u64 {
         let next = self.head.next.filter(|_| self.head.pause.is_none());
         let all = [self.state.next_due(), next].into_iter().flatten();
@@ -327,7 +333,8 @@ impl ExecutionDraft {
         self.take(vec![entry]);
     }
 
-    /// Adds entries that the state already contains. One of them may complete the execution.
+    /// Appends journal entries that were already applied to the state. If one of them completes the
+    /// execution, its status and end time are recorded.
     pub(super) fn take(&mut self, entries: Vec<Entry>) {
         let own = &self.head.facts.id;
         let last = entries.iter().rfind(|entry| entry.id == *own);
@@ -343,8 +350,8 @@ impl ExecutionDraft {
         Entry::new(now, &self.head.facts.id, EntryEvent::To(status))
     }
 
-    /// Ends a pause. `job` drives the execution from then on, unless the function still runs.
-    /// Returns whether there was a pause.
+    /// Resumes a paused execution. `job` drives the execution from then on, unless an invocation is
+    /// still running. Returns whether the execution was paused.
     pub(super) fn resume(&mut self, entry: Entry, job: &str) -> bool {
         let Some(pause) = self.head.pause.take_if(|_| self.head.ended.is_none()) else {
             return false;
@@ -392,7 +399,8 @@ impl ExecutionDraft {
                 NextStep::Leave
             };
         }
-        // This job's own invocation was lost with its gateway.
+        // If an invocation is still recorded as running, it was this job's own and was lost when
+        // its gateway failed. So the function must be invoked again.
         let is_due = self.head.run.is_some() || self.head.next.is_some_and(|at| at <= now);
         if !is_due && !self.has_updates() {
             return if is_own {
@@ -418,7 +426,7 @@ impl ExecutionDraft {
         NextStep::Invoke { run, changed }
     }
 
-    /// Records the result of an invocation, unless another one has replaced it.
+    /// Records the result of an invocation, unless a newer invocation has replaced that invocation.
     pub(super) fn release(
         &mut self,
         job: &str,
@@ -449,7 +457,8 @@ impl ExecutionDraft {
                 return self.end(entry, job);
             }
             DurableInvocationResult::Failed(error) => (0, error, 0),
-            // An invocation that a pause interrupted is repeated.
+            // `PENDING` is valid if there is a reason to invoke the function again: the execution
+            // waits for something, has unseen updates, or was interrupted by a pause.
             DurableInvocationResult::Pending
                 if self.state.is_waiting() || self.has_updates() || self.head.next.is_some() =>
             {

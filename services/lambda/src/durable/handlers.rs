@@ -33,7 +33,8 @@ use crate::{
 /// "The default is 100 and the maximum allowed is 1000."
 const PAGE_DEFAULT: usize = 100;
 const PAGE_MAX: usize = 1_000;
-/// The maximum size of the operations in one response, in bytes. The largest input fits.
+/// The maximum total size of the operations in one response, in bytes. It is large enough for the
+/// largest possible input of an execution.
 const STATE_MAX: usize = 8 << 20;
 
 fn page_size(sent: Option<i32>) -> usize {
@@ -86,7 +87,8 @@ pub(crate) async fn checkpoint(
     let named = ExecutionRef::read(cx, &input.durable_execution_arn)?;
     let sent = input.checkpoint_token;
     let updates = input.updates.unwrap_or_default();
-    // The job comes first, since a lost gateway could not send it later.
+    // Queue the jobs of chained invocations before the checkpoint is committed. Otherwise a gateway
+    // failure in between would leave an operation without its job.
     for update in &updates {
         if update.chained_invoke_options.is_some() {
             let id = update.id.clone();
@@ -124,7 +126,8 @@ pub(crate) async fn checkpoint(
         }
         draft.head.last = repeated.clone().map(|token| (token, before));
         if draft.head.pause.is_some() {
-            // The function must be invoked again to get what this response omits.
+            // The execution is paused, so this response omits the updates. Schedule another
+            // invocation, in which the function gets them.
             draft.head.next = Some(now);
         }
         Ok(before)
@@ -248,7 +251,8 @@ pub(crate) async fn list(
     let lambda = crate::part::lambda(cx);
     let found = lambda.functions.lookups.find(&function, lambda.now()).await;
     found.map_err(crate::errors::api_error)?;
-    // "Set to true to return results in chronological order (oldest first)."
+    // The default order is newest first. AWS on `ReverseOrder`: "Set to true to return results in
+    // chronological order (oldest first)."
     let is_descending = input.reverse_order != Some(true);
     let marker = input.marker.as_deref().filter(|marker| !marker.is_empty());
     let page = SortedPage::new(marker, is_descending, page_size(input.max_items));
@@ -339,8 +343,8 @@ pub(crate) async fn delete(
     Ok(DeleteDurableExecutionResponse::default())
 }
 
-/// Completes the callback with this id and wakes its execution. `None` means that the callback only
-/// sends a heartbeat.
+/// Completes the callback with this id and wakes its execution. If the result `end` is `None`, it
+/// only records a heartbeat.
 async fn update_callback(
     cx: &Context,
     id: String,
@@ -369,8 +373,8 @@ async fn update_callback(
     if is_open && end.is_none() {
         return Ok(());
     }
-    // The gateway that closed the callback may have been lost before it woke the execution. Then
-    // the client sends its response again.
+    // Wake the execution even if the callback is already closed. The gateway that closed it may
+    // have failed before waking the execution, in which case this request is the client's retry.
     wake_for(cx, &draft.head, draft.state.entries).await?;
     if is_open {
         return Ok(());
@@ -408,7 +412,8 @@ pub(crate) async fn heartbeat(
     Ok(SendDurableExecutionCallbackHeartbeatResponse::default())
 }
 
-/// Returns the execution that a request is about, for policies.
+/// Returns the execution that a request refers to, as the resource to authorize the request
+/// against.
 pub(crate) fn resource(members: &serde_json::Map<String, Value>) -> Option<String> {
     let text = |name: &str| members.get(name).and_then(Value::as_str);
     match text("CallbackId") {

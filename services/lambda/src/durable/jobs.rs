@@ -1,6 +1,6 @@
-//! Execution jobs: log messages that wake an execution or run a chained invocation. Each gateway
-//! leases due jobs and keeps renewing the leases. If a gateway is lost, another one takes over its
-//! jobs when the leases expire.
+//! The jobs of durable executions: messages in the message log that wake an execution or run a
+//! chained invocation. Each gateway leases due jobs and keeps renewing the leases. If a gateway
+//! fails, another gateway takes over its jobs when the leases expire.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -29,11 +29,11 @@ const KIND: &str = "lambda/durable";
 /// How long a leased job is hidden from other gateways.
 const LEASE: Duration = Duration::from_secs(15);
 const RENEW_EVERY: Duration = Duration::from_secs(4);
-/// The longest wait for a due job.
+/// How long one lease request waits for a job to become due.
 const WAIT: Duration = Duration::from_secs(10);
 /// The backoff after a failed request.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The maximum number of concurrent jobs for each group of the log.
+/// The maximum number of jobs that a gateway runs concurrently for each group of the message log.
 const JOBS: usize = 256;
 
 /// The action of a job.
@@ -45,7 +45,7 @@ pub(super) enum JobKind {
     Chain(String),
 }
 
-/// The outcome of one turn of a job.
+/// The outcome of running a leased job once (one turn).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TurnOutcome {
     Done,
@@ -61,17 +61,18 @@ pub(super) struct Job {
     pub(super) key: String,
     pub(super) work: JobKind,
     pub(super) payload: Bytes,
-    /// The number of turns so far.
+    /// The number of times that the job has run so far.
     pub(super) turns: u32,
 }
 
-/// Wakes an execution. Jobs are deduplicated by id.
+/// Queues a job that wakes an execution. Jobs with the same id are deduplicated.
 pub(super) async fn wake(cx: &Context, head: &ExecutionRecord, id: String) -> Result<(), ApiError> {
     let key = key(&head.facts.function, &head.facts.name);
     send(cx, id, &key, &JobKind::Drive, Bytes::new()).await
 }
 
-/// Wakes an execution for the last entry of its journal, which has this number.
+/// Queues a job that wakes an execution after its journal has grown. The number of the journal's
+/// last entry identifies the job.
 pub(super) async fn wake_for(
     cx: &Context,
     head: &ExecutionRecord,
@@ -115,7 +116,7 @@ pub(super) async fn work(cx: &Context) {
     join_all((0..groups).map(|group| serve(cx, group))).await;
 }
 
-/// Processes the jobs of one group.
+/// Leases and runs the jobs of one group of the message log.
 async fn serve(cx: &Context, group: u32) {
     let mut jobs = FuturesUnordered::new();
     loop {
@@ -156,7 +157,7 @@ async fn next(cx: &Context, group: u32, available: usize) -> Vec<QueueLease> {
     }
 }
 
-/// Runs one turn of a job and reports the outcome to the log.
+/// Runs a leased job once, and reports the outcome to the message log.
 async fn turn(cx: &Context, leased: QueueLease) {
     let message = &leased.message;
     let account_cx = cx.in_account(&message.target.account);
@@ -174,7 +175,7 @@ async fn turn(cx: &Context, leased: QueueLease) {
     let held = pin!(renew_lease(cx, &leased));
     let turn = match select(pin!(run_turn(&account_cx, &job)), held).await {
         Either::Left((turn, _)) => turn,
-        // Another gateway has the job.
+        // The lease was lost, so another gateway may be running the job now.
         Either::Right(_) => return,
     };
     let step = match turn {
@@ -206,12 +207,13 @@ async fn change(cx: &Context, leased: &QueueLease, step: MessageStep) -> Option<
     changed.ok()?.first().copied()
 }
 
-/// Renews a lease. Returns when another gateway may have the job.
+/// Keeps renewing a job's lease. Returns only when the lease may have been lost to another gateway.
 async fn renew_lease(cx: &Context, leased: &QueueLease) {
     let MessagePhase::Leased { until, .. } = leased.message.phase else {
         return;
     };
-    // The log's clock governs the lease. It may differ from the clock of this gateway.
+    // Measure the lease's duration from now on this gateway's clock. Its expiry time `until` is on
+    // the message log's clock, which may differ.
     let since = cx.platform.unix_ms();
     let lease_ms = u64::try_from(LEASE.as_millis()).unwrap_or(u64::MAX);
     let mut held_until = since.saturating_add(lease_ms);

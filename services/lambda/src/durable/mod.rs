@@ -1,6 +1,6 @@
-//! Durable functions: an execution is a series of invocations of one function. Each resumes where
-//! the last one stopped. The function's SDK sends each step here before it continues, and gets all
-//! steps again with the next invocation.
+//! Durable functions. An execution is a series of invocations of one function, each of which
+//! resumes where the previous one stopped. The function's SDK checkpoints each step with this
+//! service before it continues, and receives all recorded steps with the next invocation.
 //!
 //! - `state`, `updates`, `execution`: the rules, without IO: the operations of an execution, what a
 //!   checkpoint may change, and when the function is invoked;
@@ -59,8 +59,8 @@ pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
     })
 }
 
-/// Deletes the executions that are older than their retention period, and wakes those whose
-/// gateway was lost before it could do so.
+/// Deletes the executions that are older than their retention period. Also wakes orphaned
+/// executions, whose gateway failed before it queued their job.
 pub(crate) async fn run_maintenance(cx: &Context) -> Result<(), ApiError> {
     let now = cx.platform.unix_ms();
     let mut due = Vec::new();
@@ -84,7 +84,8 @@ pub(crate) async fn run_maintenance(cx: &Context) -> Result<(), ApiError> {
             continue;
         }
         let id = match head.ended {
-            // No other job may deliver the result.
+            // For a completed execution, reuse the id of its job, because no other job may deliver
+            // the result.
             Some(_) => head.job.clone(),
             None => format!("{}/{}/{}", head.facts.id, head.pages, now / DAY_MS),
         };

@@ -36,7 +36,8 @@ impl ExecutionRef {
         })
     }
 
-    /// Checks that the document is that of the named execution, and not of a later one.
+    /// Checks that the stored record belongs to the execution in the request, and not to a later
+    /// execution with the same name.
     pub(super) fn check(&self, head: &ExecutionRecord) -> Result<(), ApiError> {
         if head.facts.id == self.id {
             Ok(())

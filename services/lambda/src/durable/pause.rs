@@ -1,6 +1,6 @@
-//! Pauses of executions: the function is not invoked, while waits and callbacks continue. An
-//! invocation in progress stops at its next checkpoint, because the response has no token for
-//! another.
+//! Pausing of durable executions. While an execution is paused, its function is not invoked, but
+//! its waits and callbacks continue. A running invocation stops at its next checkpoint, because the
+//! response to that checkpoint has no token for a further one.
 
 use hearth_aws_protocol::ApiError;
 use hearth_kit::{Context, timestamp};

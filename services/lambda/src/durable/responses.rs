@@ -96,7 +96,7 @@ pub(super) struct HistoryBuilder<'a> {
     pub(super) has_data: bool,
 }
 
-/// The members of one event: the operation, and the entry.
+/// The data from which one history event is built: an operation and its journal entry.
 struct EventParts<'a> {
     about: &'a OperationInfo,
     attempts: i32,
@@ -108,7 +108,8 @@ impl HistoryBuilder<'_> {
     pub(super) fn events(&self, journal: Vec<Entry>) -> Vec<Event> {
         let mut state = State::default();
         let mut events = Vec::new();
-        // The event of a chained invocation's start shows the target, which its last entry has.
+        // Collect the targets of chained invocations first. The event for an invocation's start
+        // shows its target, but only its last journal entry records the target.
         let targets = journal
             .iter()
             .filter_map(|entry| Some((entry.id.clone(), entry.target.clone()?)));
@@ -280,7 +281,8 @@ impl HistoryBuilder<'_> {
         }
     }
 
-    /// A step that is retried has either failed, or succeeded with a state to continue from.
+    /// Fills in the history event of a step, and returns the event's type. A step that will be
+    /// retried has either failed, or succeeded with a state to continue from.
     fn step(&self, event: &mut Event, status: Status, parts: EventParts<'_>) -> &'static str {
         let Entry {
             payload,

@@ -1,6 +1,6 @@
-//! Starting executions and waiting for their results. All invocations of a durable function pass
-//! through here: requests by `Invoke`, and the others by the invoke path
-//! (`hearth_routing::durable`).
+//! Starts durable executions and waits for their results. All invocations of a durable function
+//! pass through this module: `Invoke` requests directly, and all others through the shared invoke
+//! path (`hearth_routing::durable`).
 
 use std::time::Duration;
 
@@ -95,8 +95,8 @@ pub(super) struct StartParams<'a> {
     pub(super) receiver: ResultReceiver,
 }
 
-/// Starts an execution and returns its ARN. The same name with the same input is the same
-/// execution.
+/// Starts an execution and returns its ARN. If an execution with the same name and input already
+/// exists, that execution's ARN is returned instead.
 pub(super) async fn begin(
     cx: &Context,
     call: &InvokeCall,
@@ -128,7 +128,8 @@ pub(super) async fn begin(
     } else {
         existing(cx, &draft.head.facts).await?
     };
-    // The job is sent again for an execution whose starter was lost.
+    // Queue the first job even if the execution already existed, because the gateway that created
+    // it may have failed before queuing the job.
     if head.ended.is_none() {
         let job = format!("{}/0", head.facts.id);
         wake(cx, &head, job).await?;
@@ -153,7 +154,8 @@ async fn existing(
     ))
 }
 
-/// The executions as the invoke path sees them. The context belongs to no particular account.
+/// The adapter through which the shared invoke path runs durable executions. Its context belongs to
+/// no particular account.
 #[derive(Debug)]
 pub(super) struct Executions(pub(super) Context);
 
@@ -197,7 +199,7 @@ impl DurableExecutions for Executions {
             let head = match head(&cx, &named.key).await {
                 Ok(Some(head)) => head.value,
                 Ok(None) => return Err(InvokeError::Deleted),
-                // The controllers are not responding.
+                // The controllers did not respond, so poll again.
                 Err(_) => continue,
             };
             if head.ended.is_some()

@@ -1,5 +1,5 @@
-//! The state of an execution: its operations after replaying its journal. Only the journal is
-//! stored, and the state is rebuilt from it wherever it is needed.
+//! The state of a durable execution: its operations after replaying its journal. Only the journal
+//! is stored, and the state is rebuilt from it wherever it is needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use crate::ErrorObject;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub(super) enum OperationKind {
-    /// The execution itself: the first operation.
+    /// The operation that represents the execution itself. It is always the first operation.
     Execution,
     Context,
     Step,
@@ -50,12 +50,13 @@ pub(super) enum EntryEvent {
     To(Status),
     /// An invocation of the function completed. The entry's id is that of the invocation.
     Invoked,
-    /// The execution was paused. `replays` says whether its time limit was too.
+    /// The execution was paused. For this event, the entry's `replays` field says whether the
+    /// execution's timeout was paused too.
     Paused,
     Resumed,
 }
 
-/// The members of an operation that never change.
+/// The properties of an operation that are fixed when it starts.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct OperationInfo {
     pub(super) kind: OperationKind,
@@ -65,7 +66,8 @@ pub(super) struct OperationInfo {
     pub(super) name: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) sub_type: Option<String>,
-    /// The duration of a wait, or the time limit of a callback or an execution. 0 means no limit.
+    /// The duration of a wait, or the timeout of a callback or an execution, in seconds. 0 means no
+    /// limit.
     #[serde(default)]
     pub(super) seconds: u32,
     /// A callback's heartbeat timeout, in seconds. 0 means no limit.
@@ -92,7 +94,7 @@ pub(super) struct Entry {
     /// The operation's immutable members. Only its first entry has them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) about: Option<OperationInfo>,
-    /// The input or the result.
+    /// The operation's input or result, depending on the event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) payload: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -100,7 +102,8 @@ pub(super) struct Entry {
     /// The time of a step's next attempt, or the start time of a completed invocation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) time: Option<u64>,
-    /// Whether the function needs the operations in a completed context.
+    /// For a completed context operation, whether the function needs its child operations for a
+    /// replay.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) replays: bool,
     /// The target of a chained invocation, in its final entry.
@@ -108,7 +111,8 @@ pub(super) struct Entry {
     pub(super) target: Option<ChainedTarget>,
 }
 
-/// The version that ran a chained invocation, and its execution if the function is durable.
+/// The function version that a chained invocation ran, and the execution that it started if that
+/// function is durable.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct ChainedTarget {
     pub(super) version: String,
@@ -141,14 +145,15 @@ pub(super) struct Operation {
     pub(super) ended: Option<u64>,
     /// The number of a step's completed attempts.
     pub(super) attempts: i32,
-    /// The time at which the operation changes by itself.
+    /// The time at which the operation's timer fires, for example because a wait ends or a timeout
+    /// expires.
     pub(super) due: Option<u64>,
-    /// When a callback times out without a heartbeat.
+    /// The time at which a callback times out unless it sends a heartbeat first.
     pub(super) silent: Option<u64>,
     pub(super) payload: Option<String>,
     pub(super) error: Option<ErrorObject>,
     pub(super) replays: bool,
-    /// The number of the entry with the last change.
+    /// The number of the last journal entry that changed this operation.
     touched: u32,
 }
 
@@ -157,7 +162,7 @@ pub(super) struct Operation {
 pub(super) struct State {
     pub(super) operations: Vec<Operation>,
     places: BTreeMap<String, usize>,
-    /// The number of entries so far.
+    /// The number of journal entries that have been applied.
     pub(super) entries: u32,
     /// The size of all payloads in the journal, in bytes.
     pub(super) bytes: usize,
@@ -212,7 +217,8 @@ impl State {
         operation.error = entry.error;
         operation.replays = entry.replays;
         match operation.about.kind {
-            // The operation keeps the input.
+            // Store the execution's result separately, because the payload of the execution's
+            // operation must remain its input.
             OperationKind::Execution => self.result = entry.payload,
             _ => operation.payload = entry.payload,
         }
@@ -238,7 +244,7 @@ impl State {
         self.operations.get_mut(*self.places.get(id)?)
     }
 
-    /// Returns the entries for the time-driven changes that are due by now.
+    /// Returns the journal entries for the operations whose timers have fired by `now`.
     pub(super) fn due(&self, now: u64) -> Vec<Entry> {
         let mut entries: Vec<_> = self
             .operations
@@ -249,13 +255,14 @@ impl State {
         entries
     }
 
-    /// Returns the time of the next such change.
+    /// Returns the earliest time at which a timer of an operation fires.
     pub(super) fn next_due(&self) -> Option<u64> {
         let all = self.operations.iter();
         all.flat_map(|one| [one.due, one.silent]).flatten().min()
     }
 
-    /// Whether the execution waits for an operation that makes progress without the function.
+    /// Whether the execution is waiting for an operation that can make progress while the function
+    /// is not running, such as a wait or a callback.
     pub(super) fn is_waiting(&self) -> bool {
         self.operations.iter().any(|one| match one.about.kind {
             OperationKind::Step => one.status == Status::Pending,
@@ -266,7 +273,7 @@ impl State {
         })
     }
 
-    /// Returns the operations that have changed after an entry.
+    /// Returns the operations that have changed since the journal entry with the number `after`.
     pub(super) fn changed(&self, after: u32) -> impl Iterator<Item = &Operation> {
         let all = self.operations.iter();
         all.filter(move |operation| operation.touched > after)
@@ -292,7 +299,8 @@ impl State {
     }
 }
 
-/// Returns a time some seconds later. Returns `None` if there is no limit.
+/// Returns the deadline that is `seconds` after the time `at`. Returns `None` if `seconds` is 0,
+/// which means no limit.
 fn after(at: u64, seconds: u32) -> Option<u64> {
     (seconds > 0).then(|| at.saturating_add(u64::from(seconds) * 1_000))
 }
@@ -319,7 +327,7 @@ fn started(entry: &Entry, about: OperationInfo) -> Operation {
     }
 }
 
-/// Returns the entry for a time-driven change of an operation.
+/// Returns the journal entry for an operation whose timer has fired by `now`, if there is one.
 fn timer_entry(operation: &Operation, now: u64) -> Option<Entry> {
     let silent = operation.silent.filter(|at| *at <= now);
     let due = operation.due.filter(|at| *at <= now);
@@ -342,7 +350,7 @@ fn timer_entry(operation: &Operation, now: u64) -> Option<Entry> {
     })
 }
 
-/// Builds a service error.
+/// Builds an error that the service itself reports, as opposed to an error from the function.
 pub(super) fn error(kind: &str, text: &str) -> ErrorObject {
     ErrorObject {
         error_type: Some(kind.to_owned()).filter(|kind| !kind.is_empty()),

@@ -1,5 +1,5 @@
-//! The changes of an execution's status as events on the default event bus of its account:
-//! <https://docs.aws.amazon.com/lambda/latest/dg/durable-monitoring.html>.
+//! Publishes the status changes of a durable execution as events on its account's default event
+//! bus: <https://docs.aws.amazon.com/lambda/latest/dg/durable-monitoring.html>.
 
 use hearth_kit::requests::BusEvent;
 use hearth_kit::{Context, timestamp};

@@ -1,6 +1,6 @@
-//! The stored form of executions: a document for each, and the pages of its journal. A page of more
-//! than some kilobytes is an encrypted blob. A checkpoint is one transaction, and it is rejected on
-//! a write conflict.
+//! Storage of durable executions. Each execution has one document, and a journal that is stored in
+//! pages. A large page is stored as an encrypted blob. A checkpoint is written in one transaction,
+//! which is rejected on a write conflict.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -29,7 +29,7 @@ const READ_MAX: usize = 128 << 20;
 const KNOWN_MAX: usize = 64;
 /// The maximum size of a cached execution, in bytes.
 const KNOWN_BYTES_MAX: usize = 1 << 20;
-/// The maximum transaction attempts.
+/// The maximum number of attempts at a transaction that conflicts with other writers.
 const ATTEMPTS: usize = 20;
 const UNREADABLE: &str = "A page of the execution's journal cannot be read.";
 /// The length of the key of an encrypted page, in bytes.
@@ -39,9 +39,10 @@ const KEY_BYTES: usize = 32;
 #[derive(Debug, Serialize, Deserialize)]
 enum Page {
     Whole(Vec<Entry>),
-    /// Plain text, as earlier releases wrote it.
+    /// A page in an unencrypted blob, as earlier releases wrote it.
     Blob(Blob),
-    /// Blobs are not encrypted at rest, but documents are. So the blob has its own key.
+    /// A page in a blob that is encrypted with its own key. This is needed because documents are
+    /// encrypted at rest, but blobs are not.
     Encrypted {
         blob: Blob,
         key: Secret,
@@ -67,8 +68,8 @@ struct CachedExecution {
     state: State,
 }
 
-/// A cache of the executions that this gateway changed recently. It saves a read per checkpoint.
-/// The revision shows whether an entry is still current.
+/// A cache of the executions that this gateway changed recently, which saves one read per
+/// checkpoint. A stale entry is detected by its document revision.
 #[derive(Debug, Default)]
 pub(crate) struct ExecutionCache(Mutex<Vec<Arc<CachedExecution>>>);
 
@@ -160,7 +161,8 @@ async fn read(cx: &Context, key: &str) -> Result<CachedExecution, ApiError> {
     for _ in 0..ATTEMPTS {
         let head = head(cx, key).await?.ok_or_else(not_found)?;
         let state = state(cx, &head.value).await?;
-        // A page that was written in between belongs to a later head.
+        // Read the execution's document again. If it changed while the journal was being read, the
+        // journal may have pages that the first version does not cover, so retry.
         let again = self::head(cx, key).await?.ok_or_else(not_found)?;
         if again.revision == head.revision {
             let account = cx.account().as_str().to_owned();
@@ -181,8 +183,9 @@ pub(super) fn not_found() -> ApiError {
     )
 }
 
-/// Changes an execution. `decide` runs again if another writer was faster, or if it rejected a
-/// stale state. Returns the changed execution with the decision.
+/// Changes an execution by applying `decide` to it. `decide` runs again after a write conflict, or
+/// if it returned an error for a state that was stale. Returns the changed execution and the result
+/// of `decide`.
 pub(super) async fn change<T>(
     cx: &Context,
     key: &str,
@@ -210,7 +213,8 @@ pub(super) async fn change<T>(
             Err(error) => return Err(error),
         };
         let revision = match draft.new.is_empty() && draft.head == before.value {
-            // A cached execution may be stale, and only a transaction would reveal that.
+            // Nothing changed, so no transaction will reveal whether the cached execution was
+            // stale. Retry with a fresh read.
             true if is_remembered => continue,
             true => Some(before.revision),
             false => write(cx, Some(&before), &mut draft, key).await?,
@@ -237,8 +241,8 @@ pub(super) async fn create(cx: &Context, draft: &mut ExecutionDraft) -> Result<b
     Ok(write(cx, None, draft, &key).await?.is_some())
 }
 
-/// Writes a changed execution with its new entries. Returns the revision, or `None` if another
-/// writer was faster.
+/// Writes a changed execution with its new journal entries. Returns the new revision, or `None` on
+/// a write conflict.
 async fn write(
     cx: &Context,
     before: Option<&StoredDocument<ExecutionRecord>>,
@@ -269,7 +273,7 @@ async fn write(
     Ok(transacted.map_err(api_error)?.ok())
 }
 
-/// Records that the receiver of a completed execution has the result.
+/// Records that the result of a completed execution has been delivered to its receiver.
 pub(super) async fn mark_result_delivered(
     cx: &Context,
     key: &str,

@@ -1,5 +1,5 @@
-//! The updates of a checkpoint: what the function may report about its operations, and the entries
-//! that the updates become. The error messages are AWS's.
+//! Validates the updates that a function reports about its operations in a checkpoint, and converts
+//! them to journal entries. The error messages match AWS's.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,8 @@ const OPERATIONS_MAX: usize = 3_000;
 /// The maximum size of an execution's data, in bytes.
 const BYTES_MAX: usize = 100 << 20;
 
-/// Applies the updates of the checkpoint with a token to the state, and returns their entries.
+/// Applies the updates of a checkpoint to the execution's state, and returns the resulting journal
+/// entries.
 ///
 /// # Errors
 /// AWS's message for an invalid update. The state must then be discarded.
@@ -78,7 +79,8 @@ fn entry(
 ) -> Result<Entry, String> {
     let (id, kind) = (update.id.as_str(), kind(&update.type_)?);
     let known = match kind {
-        // The update has an id of its own.
+        // Find the execution's operation by its kind, because an update of the execution has a
+        // different id than that operation.
         OperationKind::Execution => state.execution(),
         _ => state.find(id),
     };
@@ -117,7 +119,8 @@ fn seconds(sent: Option<i32>) -> u32 {
     sent.and_then(|sent| u32::try_from(sent).ok()).unwrap_or(0)
 }
 
-/// Checks that an update describes the operation as its first update did.
+/// Checks that an update is consistent with the immutable properties that the operation's first
+/// update set.
 fn check_same(
     known: Option<&Operation>,
     kind: OperationKind,

@@ -18,25 +18,27 @@ use hearth_core::ids::MonotonicMs;
 use super::pause::DispatchPause;
 use super::retry::AttemptOutcome;
 
-/// Rounds of successes at the limit before it is raised for the first time after a throttle.
+/// The number of rounds of successes at the limit that are needed for the first increase of the
+/// limit after a throttle.
 const ROUNDS: u32 = 2;
-/// Time at the limit after which the limit is raised, even without successes. Each throttle doubles
-/// it.
+/// The initial probe interval: the time at the limit after which the limit is raised even without
+/// successes. Each throttle doubles the interval.
 pub(crate) const PROBE_MS: u64 = 1_000;
 /// Upper bound of the probe interval.
 const PROBE_MAX_MS: u64 = 30_000;
 /// Limit above which a function counts as unlimited.
 const LIMIT_MAX: u32 = 4_096;
 
-/// Time for which a limit is kept after the last event, since throttled events come back.
+/// How long a function's limit is kept after its last event. It is kept because throttled events
+/// return from the log later.
 const RETENTION_MS: u64 = 600_000;
 
 /// How much of a dispatcher's capacity is free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FreeCapacity {
-    /// Less than an eighth is free, or nothing.
+    /// Less than an eighth of the capacity is free.
     Last,
-    /// Less than half is free: other functions need it.
+    /// Less than half of the capacity is free, so what remains is needed for other functions.
     Scarce,
     /// Half or more is free.
     Ample,
@@ -55,7 +57,7 @@ impl FreeCapacity {
     }
 }
 
-/// The limits of all functions with events at this dispatcher.
+/// The adaptive concurrency limits of all functions that have events at this dispatcher.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AdaptiveLimits {
     flows: BTreeMap<FunctionKey, FunctionFlow>,
@@ -68,20 +70,20 @@ struct FunctionFlow {
     /// Leased events that wait until they may run.
     waiting: u32,
     running: u32,
-    /// Completed events whose record is still being sent.
+    /// The number of completed events whose invocation record is still being sent to a destination.
     ending: u32,
     limit: Option<AdaptiveLimit>,
     rest: DispatchPause,
-    /// Time of the function's newest event here.
+    /// The time at which this dispatcher last received an event of the function.
     seen: MonotonicMs,
 }
 
 #[derive(Clone, Debug)]
 struct AdaptiveLimit {
     max: u32,
-    /// Successes while the limit held back further events.
+    /// The number of events that succeeded while other events were waiting because of the limit.
     successes: u32,
-    /// Size of the next increase.
+    /// The amount by which the limit is raised next time.
     step: u32,
     /// Time at which the limit is raised even if no event completed.
     probe_at: MonotonicMs,
@@ -103,7 +105,7 @@ impl AdaptiveLimit {
         self.max = self.max.saturating_add(self.step);
         self.successes = 0;
         if self.step > 1 {
-            // The previous increase did not overshoot.
+            // The previous increase caused no throttle, so reset the probe interval.
             self.probe_after_ms = PROBE_MS;
         }
         self.step = self.step.saturating_mul(2);
@@ -112,7 +114,7 @@ impl AdaptiveLimit {
 }
 
 impl FunctionFlow {
-    /// Returns the number of events that use capacity.
+    /// Returns the number of the function's events that occupy dispatcher capacity.
     fn held(&self) -> u32 {
         let started = self.running.saturating_add(self.ending);
         self.waiting.saturating_add(started)
@@ -138,7 +140,8 @@ impl FunctionFlow {
                     self.rest.begin(now);
                 }
             }
-            // If no events are waiting, a success says nothing about the limit.
+            // A success counts toward raising the limit only if events are waiting. Otherwise the
+            // limit is not what holds the function back.
             AttemptOutcome::Succeeded | AttemptOutcome::FunctionError => {
                 self.rest.shorten();
                 let is_bound = |limit: &AdaptiveLimit| before >= limit.max || self.waiting > 0;
@@ -158,7 +161,8 @@ impl FunctionFlow {
         let after_ms = known.map_or(PROBE_MS, |limit| {
             limit.probe_after_ms.saturating_mul(2).min(PROBE_MAX_MS)
         });
-        // Events that started together are throttled together, and count once.
+        // Events that started together are throttled together. Only the first throttle of such a
+        // burst doubles the probe interval.
         let is_new = known.is_none_or(|limit| limit.step > 1 || limit.max > runs);
         let probe_after_ms = match known {
             Some(limit) if !is_new => limit.probe_after_ms,
@@ -189,8 +193,8 @@ impl FunctionFlow {
 }
 
 impl AdaptiveLimits {
-    /// Creates limits with an initial value that applies before the first throttle. For events that
-    /// cannot be released without side effects.
+    /// Creates limits in which each function starts at the limit `first` instead of unlimited. This
+    /// is for events that cannot be returned to their source without side effects.
     pub(crate) fn starting_with(first: u32) -> Self {
         Self {
             flows: BTreeMap::new(),
@@ -249,14 +253,16 @@ impl AdaptiveLimits {
         max.saturating_sub(flow.running).min(flow.waiting)
     }
 
-    /// Records that a completed event still uses capacity, until [`Self::end_notifying`].
+    /// Records that a completed event still occupies capacity while its destinations are notified,
+    /// until [`Self::end_notifying`] is called.
     pub(crate) fn begin_notifying(&mut self, function: &FunctionKey) {
         if let Some(flow) = self.flows.get_mut(function) {
             flow.ending += 1;
         }
     }
 
-    /// Records that the record of a completed event was sent.
+    /// Records that the destinations of a completed event have been notified, which frees its
+    /// capacity.
     pub(crate) fn end_notifying(&mut self, function: &FunctionKey) {
         if let Some(flow) = self.flows.get_mut(function) {
             flow.ending = flow.ending.saturating_sub(1);
@@ -274,10 +280,12 @@ impl AdaptiveLimits {
         });
     }
 
-    /// Returns up to `max` functions that should get no more leases. If capacity is scarce, these
-    /// are all limited functions with waiting events. The last free capacity is withheld from a
-    /// function that holds most of the used capacity, even if it has no limit: its events may take
-    /// minutes, and so may sending their records.
+    /// Returns up to `max` functions for which no more events should be leased.
+    ///
+    /// If capacity is scarce, this includes every limited function that has waiting events. If
+    /// capacity is almost exhausted, it also includes a function that holds most of the used
+    /// capacity, even one without a limit, because running its events and sending their records may
+    /// take minutes.
     pub(crate) fn saturated_functions(
         &self,
         space: FreeCapacity,
@@ -291,8 +299,8 @@ impl AdaptiveLimits {
             let Some(limit) = &flow.limit else {
                 return is_at_limit;
             };
-            // As many events may wait as are running. They supply work until the log is polled
-            // again.
+            // Let as many events wait as the limit lets run. That is enough to keep the function
+            // busy until the log is polled again.
             let has_enough = flow.waiting >= limit.max;
             let is_busy = flow.waiting > 0 || flow.running >= limit.max;
             is_at_limit || has_enough || is_scarce && is_busy || flow.rest.is_on()
@@ -304,8 +312,8 @@ impl AdaptiveLimits {
         functions.take(max).collect()
     }
 
-    /// Whether leased events may have to wait. Then few are leased at a time, since each waits with
-    /// its lease and its attempt counted.
+    /// Whether leased events may have to wait before they run. The dispatcher then leases only a
+    /// few at a time, because a waiting event holds a lease and has already had an attempt counted.
     pub(crate) fn is_limited(&self) -> bool {
         self.flows.values().any(|flow| {
             let limit = flow.limit.as_ref();
@@ -393,7 +401,8 @@ mod tests {
         (0..90).for_each(|_| limits.arrive(&f, NOW));
         assert!(limits.begin(&f, NOW));
         limits.end(&f, Some(AttemptOutcome::SystemError), NOW);
-        // No event completes, and nothing indicates that a higher limit is too high.
+        // Count the events that may start at a given time. None of them completes or is throttled,
+        // so only the passing of time raises the limit.
         let running = |at_ms: u64, limits: &mut AdaptiveLimits| {
             let mut started = 0_u32;
             while limits.begin(&f, MonotonicMs(at_ms)) {
@@ -490,7 +499,8 @@ mod tests {
         );
     }
 
-    /// A queue that does not respond, for example, delays the dispatcher.
+    /// A completed event occupies capacity until its destinations are notified, which can take
+    /// long, for example if a queue does not respond.
     #[test]
     fn an_event_takes_room_until_its_receivers_are_notified() {
         let (mut limits, f, g) = (AdaptiveLimits::default(), key("f"), key("g"));

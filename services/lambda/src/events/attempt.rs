@@ -18,9 +18,9 @@ use super::run::{ResolvedFunction, RunParams, find, run};
 use super::run_slots::RunSlot;
 use crate::events::retry::{EventDecision, RetryRules, after_attempt, before_attempt};
 
-/// Runs an event that this gateway has leased. If this completes the event, the function's
-/// destinations are notified. The event's run slot is released when the function has responded.
-/// From then on `decided` contains the decision about the event.
+/// Runs an event that this gateway has leased, and notifies the function's destinations if that
+/// completes the event. As soon as the function has responded, the event's run slot is released and
+/// the decision about the event is stored in `decided`.
 pub(super) async fn attempt(
     events: &EventRunner,
     event: LeasedEvent,

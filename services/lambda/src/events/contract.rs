@@ -19,15 +19,16 @@ use hearth_routing::{ControllerClient, Dialer, MessageLog};
 use super::log::{self, EventGroup, EventLog as _, LeaseQuery, LeasedEvent, NewEvent};
 use crate::events::retry::{CompletionCondition, EventDecision};
 
-/// The time limit for each step that must happen. No step should take this long.
+/// The timeout for each step that a test expects to happen. It is generous, so that only a failing
+/// test reaches it.
 const WAIT: Duration = Duration::from_secs(30);
-/// The time for which a test checks that a log does not hand out an event.
+/// How long a test waits to confirm that the log does not hand out an event.
 const MOMENT: Duration = Duration::from_millis(300);
 const LONG: Duration = Duration::from_secs(60);
 /// The shortest lease that the log allows.
 const SHORT: Duration = Duration::from_secs(1);
 
-/// A log of one group.
+/// A test's handle to a message log that has a single group.
 #[derive(Clone, Debug)]
 struct TestLog {
     log: MessageLog,
@@ -57,13 +58,13 @@ impl TestLog {
     }
 }
 
-/// One log, as two gateways see it.
+/// Two gateways' handles to the same message log.
 struct GatewayLogs {
     one: TestLog,
     other: TestLog,
 }
 
-/// Long enough for two elections on a busy machine.
+/// A timeout that is long enough for two leader elections on a busy host.
 const TIMEOUT: Duration = Duration::from_secs(20);
 const CLUSTER: &str = "test";
 
@@ -95,7 +96,8 @@ async fn with_controller<F: Future<Output = ()>>(case: impl FnOnce(GatewayLogs) 
         TestLog { log, group }
     };
     let (one, other) = (log(201).await, log(202).await);
-    // Events cannot be awaited while no leader is known.
+    // Wait until a leader is elected, because a request cannot wait for events while no leader is
+    // known.
     let elected = async {
         while one.lease(want(1, LONG, Duration::ZERO)).await.is_err() {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -218,7 +220,7 @@ async fn an_event_comes_again_when_its_lease_is_over(logs: GatewayLogs) {
     let again = next(&logs.other, LONG).await;
     assert_eq!(again.entry.progress.attempts, 2, "it may have run");
     assert!(again.lease.epoch > lost.lease.epoch);
-    // The first dispatcher renews and settles the event too late.
+    // The first dispatcher's lease has expired, so its renewal and its settlement are too late.
     assert_eq!(
         logs.one.renew(&[lost.lease], LONG).await.unwrap(),
         [false],
@@ -233,7 +235,7 @@ async fn an_event_comes_again_when_its_lease_is_over(logs: GatewayLogs) {
         .await
         .unwrap();
     assert!(is_idle(&logs.one).await, "it is not due because of that");
-    // The settlement of the second dispatcher counts, once.
+    // The second dispatcher's settlement is accepted, but only once.
     assert_eq!(
         logs.other.renew(&[again.lease], LONG).await.unwrap(),
         [true]
@@ -255,7 +257,8 @@ async fn a_renewed_lease_is_held(logs: GatewayLogs) {
         if logs.one.renew(&[leased.lease], LONG).await.unwrap() == [true] {
             break;
         }
-        // On a busy host a short lease may expire before its renewal.
+        // Allow several tries, because on a busy host a short lease may expire before it is
+        // renewed.
         assert!(tries.next().is_some(), "no lease is renewed");
     }
     let later = logs.other.lease(want(1, LONG, SHORT + MOMENT)).await;
@@ -278,7 +281,6 @@ async fn functions_take_turns_and_can_be_left_out(logs: GatewayLogs) {
     assert_eq!(functions, BTreeSet::from([key("busy"), key("calm")]));
 }
 
-/// A waiting dispatcher gets new events.
 async fn a_waiting_dispatcher_gets_new_events(logs: GatewayLogs) {
     let waiting = {
         let log = logs.other.clone();
@@ -296,7 +298,8 @@ async fn no_event_is_given_to_two_dispatchers(logs: GatewayLogs) {
         let (log, all_taken) = (log.clone(), Arc::clone(&all_taken));
         tokio::spawn(async move {
             let mut taken = Vec::new();
-            // On a busy host the log may be idle for a moment before all events are leased.
+            // Tolerate a few empty responses, because on a busy host the log may briefly have
+            // nothing to lease before all events are leased.
             let mut pauses = 0..10;
             loop {
                 let leased = log.lease(want(7, LONG, SHORT)).await.unwrap();

@@ -26,31 +26,33 @@ use crate::events::retry::{CompletionCondition, EventDecision};
 
 /// The maximum number of events in one lease request to one group.
 const BATCH: usize = 32;
-/// The smaller batch size, used while no events arrive or while some events may have to wait for
-/// their run slots.
+/// The reduced number of events per lease request. It is used while no events arrive, or while
+/// leased events may have to wait for their run slots.
 const FEW: usize = 4;
-/// The longest wait for a due event.
+/// How long one lease request waits for an event to become due.
 const WAIT: Duration = Duration::from_secs(10);
-/// The shorter wait, used while capacity is low or while some functions' events are being skipped.
-/// Those events may be wanted soon.
+/// The reduced wait of a lease request. It is used while capacity is low or while some functions'
+/// events are being skipped, so that the dispatcher can ask for those events again soon.
 const SHORT_WAIT: Duration = Duration::from_millis(100);
 /// The pause after a failed request to the log, and while this gateway drains.
 const PAUSE: Duration = Duration::from_millis(500);
 /// The memory reserved for one event until its size is known, in KiB.
 const LARGEST_KIB: u32 = 1_024;
-/// The memory for all events that run, in KiB.
+/// The total memory budget of all running events, in KiB.
 const MEMORY_KIB: usize = 256 * 1_024;
-/// The time for which an event may wait for its run slot while other events need its capacity.
-/// Releasing a lease costs the log two commands, so this time is not shorter.
+/// How long an event may wait for its run slot while other events need the capacity that it holds.
+/// A shorter time would be wasteful, because releasing a lease costs two commands in the message
+/// log.
 const SLOT_WAIT: Duration = Duration::from_secs(1);
-/// The delay before an event that gave up its capacity is due again, in milliseconds.
+/// The delay, in milliseconds, before an event is due again after it was returned to the log to
+/// free capacity for other events.
 const ROOM_MADE_MS: u64 = 10_000;
 /// The maximum number of settlements that wait to be sent.
 const SETTLEMENTS: usize = 1_024;
-/// The time for running attempts to finish when the gateway shuts down.
+/// How long running attempts get to finish when the gateway shuts down.
 const LAST: Duration = Duration::from_secs(4);
-/// The time after that to release the events that are still running, so that other gateways lease
-/// them.
+/// The additional time at shutdown for releasing the leases of events that are still running, so
+/// that other gateways can lease them.
 const GIVING_BACK: Duration = Duration::from_millis(500);
 
 /// The capacity for concurrent attempts.
@@ -91,7 +93,8 @@ impl DispatchCapacity {
         }
     }
 
-    /// Returns how much capacity is free. `places` are reserved, but have no events yet.
+    /// Returns how much capacity is free. The permits in `places` count as free, because they are
+    /// reserved but have no events yet.
     fn free_capacity(&self, places: &[AttemptPermit]) -> FreeCapacity {
         let kib = places.iter().map(|place| place.memory.num_permits());
         let memory = self.memory.available_permits() + kib.sum::<usize>();
@@ -102,7 +105,8 @@ impl DispatchCapacity {
     /// Returns at most `max` permits. Waits for the first one, and takes more if they are
     /// available.
     async fn acquire_permits(&self, max: usize) -> Vec<AttemptPermit> {
-        // All permits held at this moment belong to events.
+        // Measure the free capacity before acquiring permits, so that only permits in use by events
+        // count as taken.
         let is_short = self.free_capacity(&[]) == FreeCapacity::Last;
         self.is_short.store(is_short, Relaxed);
         let slots = Arc::clone(&self.slots).acquire_owned().await;
@@ -135,9 +139,12 @@ impl DispatchCapacity {
     }
 }
 
-/// Returns the run slot of an event, or the number of milliseconds after which the event is due
-/// again. The log can skip only a limited number of functions. More functions may be at their
-/// limits, and for a long time. Their waiting events must not use up all capacity.
+/// Waits for an event's run slot. Fails if the event must give up its capacity instead, with the
+/// number of milliseconds after which the event is due again.
+///
+/// Giving up is necessary because the log can skip only a limited number of functions. If more
+/// functions stay at their limits for a long time, their waiting events would otherwise use up all
+/// capacity.
 async fn run_slot(
     capacity: &DispatchCapacity,
     run_slots: &Arc<RunSlots>,
@@ -214,7 +221,8 @@ impl Dispatcher {
                 () = stop.cancelled() => break,
                 taken = self.lease_due_events(max) => taken,
             };
-            // While no events arrive, each group holds little capacity.
+            // Reserve only a few permits while there are few events, so that an idle group does not
+            // hold capacity that other groups could use.
             max = if taken.len() < max { FEW } else { BATCH };
             for (event, place) in taken {
                 let attempt = self.attempt(event, place, &settlements, &stop, &end);
@@ -271,13 +279,14 @@ impl Dispatcher {
                         None => release_settlement(lease, time.at(events.functions.now())),
                     },
                 },
-                // The lease expired during the wait, so another dispatcher has the event by now.
+                // The lease expired while the event waited for its run slot, so another dispatcher
+                // may have the event by now.
                 Ok(_) => return,
                 Err(after_ms) => {
                     release_settlement(lease, time.at(events.functions.now().plus(after_ms)))
                 }
             };
-            // The receiver lives longer than the last sender.
+            // Sending cannot fail, because the receiver outlives all senders.
             let _ = settlements.send(settlement).await;
             attempting.mark_settling();
         }
@@ -299,7 +308,8 @@ impl Dispatcher {
         let places = capacity.acquire_permits(max).await;
         let skip =
             run_slots.saturated_functions(capacity.free_capacity(&places), events.functions.now());
-        // Other groups may have events for these permits.
+        // If functions are being skipped or capacity is short, wait only briefly for events,
+        // because other groups of the log may have events that need these permits.
         let is_wanted_elsewhere = !skip.is_empty() || capacity.is_short.load(Relaxed);
         let want = LeaseQuery {
             count: u32::try_from(places.len()).unwrap_or(u32::MAX),
@@ -334,9 +344,9 @@ async fn finish_within(attempts: &mut JoinSet<()>, time: Duration) -> bool {
     tokio::time::timeout(time, all).await.is_ok()
 }
 
-/// Returns the settlement of a decided event if gateway shutdown interrupts its attempt. A
-/// successful event only waits for its destination, and does not run again for that. A failed event
-/// may run again, because its destination must be notified.
+/// Returns the settlement of an event whose attempt is interrupted by gateway shutdown after its
+/// outcome was decided. A successful event is not run again merely to notify its destination. A
+/// failed event may run again, because its failure destination must be notified.
 fn settlement_on_shutdown(
     events: &EventRunner,
     request_id: &str,
@@ -357,8 +367,9 @@ fn settlement_on_shutdown(
     MessageChange { lease, step }
 }
 
-/// Returns the settlement of an event that has no function result. The event gave up its capacity,
-/// was waiting when shutdown started, or was still running when the gateway exited.
+/// Returns the settlement that puts an event back into the log without a function result. It is
+/// used if the event gave up its capacity, was still waiting when shutdown started, or was still
+/// running when the gateway exited.
 fn release_settlement(lease: LeaseId, due: UnixMs) -> MessageChange {
     let counts = false;
     let step = MessageStep::Return {
@@ -394,7 +405,7 @@ mod tests {
             account: "123456789012".parse().unwrap(),
             function: "f".parse().unwrap(),
         };
-        // One event runs, and the function may run no more than one.
+        // Set up a function whose limit is one, with one event already running.
         let _runs = run_slots.acquire(&f, &clock).await;
         run_slots
             .acquire(&f, &clock)

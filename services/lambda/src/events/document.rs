@@ -13,7 +13,7 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::retry::CompletionCondition;
 
-/// `source` of events for an event bus.
+/// The `source` field of the events that are sent to an event bus destination.
 pub const BUS_SOURCE: &str = "lambda";
 
 /// Returns the `detail-type` of events for an event bus.
@@ -25,10 +25,10 @@ pub fn bus_detail_type(condition: CompletionCondition) -> &'static str {
     }
 }
 
-/// The final outcome of an event.
+/// The final outcome of an asynchronous invocation, from which its invocation record is built.
 #[derive(Clone, Copy, Debug)]
 pub struct Invocation<'a> {
-    /// Completion time.
+    /// The time at which the event completed.
     pub at: UnixMs,
     /// Id of the request, the same for all attempts.
     pub request_id: &'a str,
@@ -36,9 +36,11 @@ pub struct Invocation<'a> {
     pub function_arn: &'a str,
     /// Why the event completed.
     pub condition: CompletionCondition,
-    /// Attempts that counted, after the decision. Zero: the event was never tried.
+    /// The number of attempts that counted toward the retry limit, including the last one. Zero:
+    /// the event was never tried.
     pub attempts: u32,
-    /// Payload of the event.
+    /// The payload with which the function was invoked. The record includes it as the request
+    /// payload.
     pub payload: &'a [u8],
     /// The last response of the function, if it ever ran.
     pub response: Option<Response<'a>>,
@@ -49,9 +51,8 @@ pub struct Invocation<'a> {
 pub struct Response<'a> {
     /// The version that ran.
     pub executed_version: Version,
-    /// `Unhandled`, if it failed.
+    /// The kind of function error: `Unhandled` if the function failed, otherwise `None`.
     pub function_error: Option<&'a str>,
-    /// The response payload.
     pub payload: &'a [u8],
 }
 
@@ -132,8 +133,8 @@ impl Invocation<'_> {
     }
 }
 
-/// Returns a payload as part of a document, with each number as it was sent. A payload that is not
-/// JSON becomes a string. An empty one becomes null.
+/// Converts a payload to a JSON value for an invocation record, preserving numbers exactly as they
+/// were written. A payload that is not JSON becomes a string, and an empty one becomes null.
 fn embedded(payload: &[u8]) -> Result<Box<RawValue>> {
     if payload.is_empty() {
         return to_raw_value(&()).map_err(|error| unwritable(&error));
@@ -162,7 +163,8 @@ pub fn sanitize_for_message(text: &str) -> Cow<'_, str> {
 
 /// Returns the key of the object for a bucket: `aws/lambda/async/<function>/<day>/<time>-<random>`.
 pub fn object_key(function: &FunctionName, at: UnixMs, random: &str) -> String {
-    // The form of the time is 2019-11-24T21:52:47.333Z.
+    // Split the timestamp, which has the form 2019-11-24T21:52:47.333Z, into the parts of the
+    // object key.
     let time = timestamp(at.0);
     let (day, time) = time.split_once('T').unwrap_or_default();
     let seconds = time.split('.').next().unwrap_or_default().replace(':', ".");
@@ -170,13 +172,13 @@ pub fn object_key(function: &FunctionName, at: UnixMs, random: &str) -> String {
     format!("aws/lambda/async/{function}/{folder}/{day}T{seconds}-{random}")
 }
 
-/// The reason why an event became a dead letter.
+/// The error details that are attached to an event when it is sent to a dead-letter queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetter {
     /// "RequestID (String): The ID of the invocation request."
     pub request_id: String,
-    /// "ErrorCode (Number): The HTTP status code." It is the response status, which a function
-    /// error has too.
+    /// "ErrorCode (Number): The HTTP status code." For a function error, this is the status of the
+    /// invocation's response.
     pub error_code: u16,
     /// "ErrorMessage (String): The first 1 KB of the error message."
     pub error_message: String,
@@ -185,7 +187,6 @@ pub struct DeadLetter {
 /// One attribute of a message, as SQS and SNS have it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MessageAttribute {
-    /// Name of the attribute.
     pub name: &'static str,
     /// Data type: `String` or `Number`.
     pub data_type: &'static str,
@@ -204,7 +205,8 @@ impl DeadLetter {
         }
         let message = match hearth_core::json::from_slice::<Failure>(response) {
             Ok(failure) => failure.error_message,
-            // A runtime may report a failure in any form.
+            // Use the raw response as the message if it cannot be parsed, because a runtime may
+            // report a failure in any format.
             Err(_) => String::from_utf8_lossy(response).into_owned(),
         };
         Self::new(request_id, STATUS_OK, &message)
@@ -214,9 +216,9 @@ impl DeadLetter {
     /// status and text that a client would have received.
     pub fn new(request_id: &str, error_code: u16, message: &str) -> Self {
         let message = sanitize_for_message(first_kb(message));
-        // A placeholder may be longer than the character that it replaces.
+        // Truncate again, because sanitizing may have replaced characters with longer placeholders.
         let retained = first_kb(&message);
-        // Queues reject attributes with an empty value.
+        // Replace an empty message, because SQS rejects attributes with an empty value.
         let retained = if retained.is_empty() {
             "Unknown"
         } else {
@@ -284,7 +286,7 @@ mod tests {
         )
     }
 
-    /// The fields and their order are recorded from AWS.
+    /// The expected fields and their order come from records that AWS produced.
     #[test]
     fn records_are_as_aws_writes_them() {
         let failed = br#"{"errorMessage":"no","errorType":"Exception"}"#;

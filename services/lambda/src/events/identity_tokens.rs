@@ -13,10 +13,11 @@ use hearth_node::credentials::IdentityKey;
 
 use crate::events::EventRunner;
 
-/// The lifetime of a token, in milliseconds. It covers one exchange and clock skew.
+/// The lifetime of a token, in milliseconds. It is long enough to exchange the token for
+/// credentials once, allowing for clock skew.
 const LIFE_MS: u64 = 15 * 60_000;
 
-/// The issuer of identity tokens of functions for external services.
+/// Issues the identity tokens with which this gateway acts for a function toward external services.
 #[derive(Debug)]
 pub struct TokenIssuer {
     key: IdentityKey,

@@ -18,13 +18,13 @@ use hearth_routing::{MessageLog, lineage};
 /// An event to store.
 #[derive(Clone, Debug)]
 pub struct NewEvent {
-    /// The id of the request. An event with the same id is the same event.
+    /// The id of the request, by which the log deduplicates events.
     pub request_id: String,
-    /// The function.
+    /// The function to invoke.
     pub function: FunctionKey,
-    /// Qualifier, tenant and trace.
+    /// The invocation's qualifier, tenant and trace.
     pub details: EventDetails,
-    /// The payload of the event.
+    /// The JSON payload that the function receives.
     pub payload: Bytes,
 }
 
@@ -47,8 +47,8 @@ pub(crate) struct LeaseQuery {
     pub(crate) skip: BTreeSet<FunctionKey>,
 }
 
-/// The log for senders. `Unavailable` is returned only after the log's own deadline. So a caller
-/// that waits for an unavailable log retries without a pause.
+/// The message log as seen by code that appends events. `Unavailable` is returned only after the
+/// log's own deadline has passed, so a caller can retry immediately without a pause.
 #[async_trait]
 pub(crate) trait EventLog: Debug + Send + Sync {
     /// Stores an event, once for each request id. When this returns, the event survives the loss of
@@ -67,7 +67,7 @@ pub(crate) trait EventGroup: Debug + Send + Sync {
     async fn change(&self, changes: &[MessageChange]) -> Result<Vec<bool>>;
 }
 
-/// One group of the log.
+/// One group of the message log.
 #[derive(Clone, Debug)]
 struct LogGroup {
     log: MessageLog,

@@ -1,6 +1,7 @@
-//! The time of the message log, computed from a lease. The age of an event and its due time follow
-//! the log's clock, and this gateway's clock may be wrong. With an error of one minute, a
-//! short-lived event would be too old before its first attempt.
+//! Estimates the time on the message log's clock from an event's lease. An event's age and due time
+//! must be measured on that clock, because this gateway's wall clock may be wrong. For example,
+//! with an error of one minute, an event with a short maximum age would expire before its first
+//! attempt.
 
 use hearth_core::ids::{MonotonicMs, UnixMs};
 use hearth_core::messages::MessagePhase;
@@ -10,7 +11,7 @@ use super::LEASE;
 /// The log's clock, as known from one lease.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogTime {
-    /// The time of the lease on the log's clock.
+    /// The time at which the lease was granted, on the log's clock.
     leased: UnixMs,
     /// The time at which the event arrived, on this gateway's clock.
     came: MonotonicMs,
@@ -22,7 +23,8 @@ impl LogTime {
         let lease_ms = u64::try_from(LEASE.as_millis()).unwrap_or(u64::MAX);
         let leased = match *phase {
             MessagePhase::Leased { until, .. } => UnixMs(until.0.saturating_sub(lease_ms)),
-            // Logs do not lease out events in these phases. Their times use the log's clock, too.
+            // A leased event is never in these phases. If it were, their timestamps would serve
+            // too, because they are on the log's clock.
             MessagePhase::Queued { due: at } | MessagePhase::Settled { at, .. } => at,
         };
         Self { leased, came: now }

@@ -59,8 +59,8 @@ use crate::sources::memory::BatchMemoryBudget;
 use crate::sources::support::SourceSupport;
 use crate::sources::{self, UnreadableSourceError};
 
-/// The duration of a dispatcher's lease of an event. If the dispatcher is lost, the event is run
-/// again after that time.
+/// The duration of a dispatcher's lease of an event. If the dispatcher fails, the event is run
+/// again after this time.
 const LEASE: Duration = Duration::from_secs(30);
 
 /// The dependencies and options of [`EventRunner`], in addition to those of [`Routing`].
@@ -86,18 +86,19 @@ pub struct EventRunner {
     pub log: MessageLog,
     /// Clients for destinations and event sources.
     pub services: Services,
-    /// Memory for records on their way to destinations.
+    /// The memory budget for invocation records that are being sent to destinations.
     pub(crate) records: Arc<BatchMemoryBudget>,
     pub(crate) functions: FunctionContext,
     pub(crate) controllers: Arc<ControllerClient>,
-    /// Event source mappings, among other documents.
+    /// The gateway's mirror of stored documents, which includes the event source mappings.
     pub(crate) mirror: Arc<Mirror>,
     pub(crate) directory: Directory,
     pub(crate) token_issuer: Option<TokenIssuer>,
     pub(crate) drain: DrainHandle,
     pub(crate) options: EventOptions,
     pub(crate) metrics: EventMetrics,
-    /// The services for readers of event sources, as soon as they run.
+    /// The service implementations that readers of event sources use. They are set once those
+    /// services are running.
     pub(crate) support: OnceLock<Arc<dyn SourceSupport>>,
 }
 
@@ -190,8 +191,9 @@ impl EventRunner {
         Ok(())
     }
 
-    /// Notifies the destinations of a function that an event of a durable execution has completed.
-    /// `accepted` is the time of its start. An error means that the function cannot be found now.
+    /// Notifies a function's destinations that an asynchronously started durable execution has
+    /// completed. `accepted` is the execution's start time. An error means that the function cannot
+    /// be looked up at the moment.
     pub async fn notify_execution_completed(
         &self,
         event: NewEvent,
@@ -278,7 +280,8 @@ impl EventRunner {
         let (catalog, until) = (Arc::clone(&self.functions.catalog), serving.clone());
         shutdown.spawn("events", async move {
             let _worked = of_events;
-            // An attempt needs the role of its function.
+            // Wait until the catalog is fully loaded before dispatching events, because an attempt
+            // needs the role of its function.
             until
                 .run_until_cancelled(catalog.wait_until_complete())
                 .await;

@@ -1,7 +1,7 @@
 //! Notifications that an event has completed. They go to the function's destination for that
 //! outcome, and for a failure also to its dead-letter queue. Each is tried a few times. "If Lambda
 //! can't send a record to a destination, it sends a `DestinationDeliveryFailures` metric", and this
-//! gateway also writes a line to its log.
+//! gateway also logs the failure.
 
 use std::sync::Arc;
 
@@ -32,8 +32,9 @@ use crate::sources::memory::{BatchMemoryBudget, MemoryReservation};
 
 /// The maximum message size of AWS topics.
 const TOPIC_MAX_BYTES: usize = 256 * 1_024;
-/// The maximum message size of AWS queues. AWS event buses long had a lower limit. A destination
-/// with a lower limit rejects the message, and the gateway sees the rejection.
+/// The maximum message size of SQS queues, also used for event buses, although those long had a
+/// lower limit on AWS. A limit that is too high is harmless: the destination rejects the message,
+/// and the gateway handles the rejection.
 const MESSAGE_MAX_BYTES: usize = 1_024 * 1_024;
 
 /// A completed event.
@@ -42,13 +43,14 @@ pub(super) struct EventCompletion<'a> {
     pub(super) at: UnixMs,
     pub(super) event: &'a LeasedEvent,
     pub(super) condition: CompletionCondition,
-    /// The lineage marker of the event's function.
+    /// The id by which recursive loop detection identifies the event's function in a chain of
+    /// requests.
     pub(super) mark: LineageId,
     /// The number of attempts that count, including the last one.
     pub(super) attempts: u32,
 }
 
-/// The two forms of the record for a destination.
+/// The invocation record for a destination, with and without its payloads.
 struct DestinationRecords {
     /// The record with its payloads, if the destination may accept them and there is memory for
     /// them.
@@ -62,11 +64,12 @@ struct DestinationRecords {
 enum NotifyError {
     #[error("it is no queue, topic, bucket, event bus or function")]
     Unknown,
-    /// No permission says whether the function of the other account may be invoked from here.
+    /// The destination is a function of another account. It is rejected because no permission for
+    /// that invocation is checked here.
     #[error("it is a function of another account")]
     Foreign,
-    /// The completion of the destination's own event would cause the same notification again, in an
-    /// endless loop.
+    /// The destination function is part of the recursive loop that was stopped. Its own event would
+    /// be stopped too and cause the same notification again, endlessly.
     #[error("it is a part of the recursive loop that was stopped")]
     Loop,
     /// The role of the event's function may not invoke the destination.
@@ -173,7 +176,8 @@ fn records(
     })
 }
 
-/// Returns the record with its payloads, if it may be sent.
+/// Returns the invocation record with its payloads. `None`: it is too large for the destination, or
+/// there is no memory for it.
 fn record_with_payloads(
     memory: &Arc<BatchMemoryBudget>,
     account: &AccountId,
@@ -183,7 +187,7 @@ fn record_with_payloads(
     if record.len() > record_max_bytes(arn) {
         return None;
     }
-    // The request contains a second copy of the record.
+    // Reserve twice the record's size, because the request to the destination holds a second copy.
     let reservation = memory.try_hold(account, 2 * record.len());
     if reservation.is_none() {
         info!(arn, %account, "a record is sent without its payloads, because too many records wait");
@@ -217,13 +221,15 @@ async fn send_to_destination(
     send(events, sender, ending, arn, brief).await
 }
 
-/// Returns the size above which the whole record is not even tried. A server may close the
-/// connection without a response when a request is far too large.
+/// Returns the record size above which the payloads are dropped without trying to send them. Trying
+/// is not enough, because a server may close the connection without a response when a request is
+/// far too large.
 fn record_max_bytes(arn: &str) -> usize {
     match service_of(arn) {
         Some("sns") => TOPIC_MAX_BYTES,
         Some("sqs" | "events") => MESSAGE_MAX_BYTES,
-        // The record is an event of its own.
+        // A destination function receives the record as an asynchronous invocation, so the size
+        // limit of those applies.
         Some("lambda") => ASYNC_REQUEST_MAX_BYTES,
         // Buckets accept records of any size.
         _ => usize::MAX,
@@ -274,8 +280,8 @@ async fn send(
 /// Returns the trace that the event's function would have propagated.
 fn propagated_trace_id(ending: &EventCompletion<'_>) -> String {
     let mut trace_id = ending.event.entry.details.trace_id.clone();
-    // The step is counted even if the function did not run. So a chain of notifications terminates
-    // too.
+    // Count the function in the request chain even if it did not run, so that a loop of
+    // notifications is also detected and stopped.
     let counted = lineage::enter(&mut trace_id, ending.mark, true);
     debug_assert!(counted.is_ok(), "it may loop here");
     trace_id
@@ -336,8 +342,9 @@ async fn send_to_function(
     Ok(())
 }
 
-/// Stores the event. While the log is unavailable, the completed event cannot be settled either. So
-/// both wait for the log.
+/// Appends an event to the message log, retrying while the log is unavailable. Waiting costs
+/// nothing, because the completed event that caused this one cannot be settled without the log
+/// either.
 async fn append(log: &dyn EventLog, event: NewEvent) -> Result<(), Error> {
     for _ in 1..TRIES_AWAY {
         match log.append(event.clone()).await {
@@ -382,8 +389,8 @@ async fn to_dead_letters(
     Ok(events.services.send(sender, arn, &message).await?)
 }
 
-/// Returns the event as its function received it, in characters that queues and topics accept. They
-/// also reject a message without a body.
+/// Converts an event's payload to the body of a dead-letter message. Characters that queues and
+/// topics reject are replaced, and so is an empty body, which they reject too.
 fn sent_body(payload: &Bytes) -> String {
     let payload = payload_or_empty_object(payload.clone());
     sanitize_for_message(&String::from_utf8_lossy(&payload)).into_owned()

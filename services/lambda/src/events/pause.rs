@@ -1,8 +1,8 @@
 //! A pause during which a dispatcher leaves a function's events to other dispatchers. It starts
-//! when none of the events is running here and the last one could not run. Usually other
-//! dispatchers then hold all of the function's concurrency. Leasing more events would only send
-//! them back to the log, for seconds and then minutes, and keep them from the dispatchers that can
-//! run them.
+//! when an event could not run and none of the function's events is running at this dispatcher.
+//! That usually means that other dispatchers hold all of the function's concurrency. Leasing more
+//! events would only send them back to the log with a backoff of seconds to minutes, and keep them
+//! from the dispatchers that can run them.
 
 use hearth_core::ids::MonotonicMs;
 
@@ -16,13 +16,14 @@ const MAX_MS: u64 = 5_000;
 pub(super) struct DispatchPause {
     /// End of the pause. `None`: not paused.
     until: Option<MonotonicMs>,
-    /// Length of the last pause. Each event that has run since halves it.
+    /// The length of the last pause, in milliseconds. It is halved for each event that has run
+    /// since.
     ms: u64,
 }
 
 impl DispatchPause {
-    /// Starts a pause: an event could not run, and no other event runs. Events that were leased
-    /// together count once.
+    /// Starts a pause, because an event could not run and no other event of the function is
+    /// running. Failures of events that were leased together start only one pause.
     pub(super) fn begin(&mut self, now: MonotonicMs) {
         if self.until.is_none() {
             self.ms = (self.ms * 2).clamp(MIN_MS, MAX_MS);
@@ -91,7 +92,8 @@ mod tests {
             !is_tried(&mut limits, Succeeded, 10_109),
             "no longer than so"
         );
-        // The other dispatchers have failed.
+        // Simulate that the other dispatchers have failed: the function now has capacity for every
+        // event.
         assert!((10_110..10_120).all(|at_ms| is_tried(&mut limits, Succeeded, at_ms)));
         assert!(is_tried(&mut limits, Throttled, 10_120));
         assert!(!is_tried(&mut limits, Throttled, 10_129));

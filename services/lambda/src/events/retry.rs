@@ -1,10 +1,11 @@
-//! Retry decisions for an event, before and after an attempt. The dispatcher decides, and the log
-//! only stores the decision. Retries on the synchronous path are in `hearth_core::retry`.
+//! Decides whether an event is retried, before and after each attempt. The dispatcher decides, and
+//! the log only stores the decision. Retries of synchronous invocations are in
+//! `hearth_core::retry`.
 //!
-//! Function errors are caused by the function and are counted: 1 + `retries_max` attempts, one
-//! minute and then two minutes apart. Throttles and system errors are retryable failures. The
-//! function did not cause them, so they are not counted, and only the event's age limits the
-//! retries.
+//! Function errors count toward the retry limit: an event gets 1 + `retries_max` attempts, one
+//! minute and then two minutes apart. Throttles and system errors are called retryable failures.
+//! They do not count because the function did not cause them, so only the event's maximum age
+//! limits their retries.
 
 use hearth_core::attached::EventInvokeFields;
 use hearth_core::ids::UnixMs;
@@ -13,20 +14,21 @@ use hearth_core::limits::{
 };
 use hearth_core::messages::{AttemptProgress, MessageOutcome, MessageStep};
 
-/// How many leases an event may lose in addition to its attempts. After a lost lease it is unknown
-/// whether the function ran. Without this allowance, an event might fail without ever having run.
-/// With a larger one, an event that crashes its dispatcher would crash many.
+/// The number of extra attempts that an event gets to make up for lost leases. After a lost lease
+/// it is unknown whether the function ran, so without this allowance an event could fail without
+/// ever having run. The allowance is small because an event that crashes its dispatcher would
+/// otherwise crash many dispatchers.
 pub const LOST_LEASES_MAX: u32 = 3;
 
 /// The outcome of an attempt, or the reason why there was none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttemptOutcome {
-    /// The function succeeded.
+    /// The function ran and returned without an error.
     Succeeded,
-    /// "errors returned by the function's code and errors returned by the function's runtime, such
-    /// as timeouts".
+    /// The function failed. AWS counts "errors returned by the function's code and errors returned
+    /// by the function's runtime, such as timeouts".
     FunctionError,
-    /// "throttling errors (429)".
+    /// The function did not run because it was throttled: AWS's "throttling errors (429)".
     Throttled,
     /// "system errors (500-series)": Hearth's own errors, whether or not the function had started.
     SystemError,
@@ -59,7 +61,7 @@ impl AttemptOutcome {
 /// Why an event completed: the `condition` of an invocation record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CompletionCondition {
-    /// The function succeeded.
+    /// An attempt ran the function without an error.
     Success,
     /// The function failed on every allowed attempt.
     RetriesExhausted,
@@ -67,8 +69,8 @@ pub enum CompletionCondition {
     EventAgeExceeded,
     /// The function's reserved concurrency is zero.
     ZeroReservedConcurrency,
-    /// The event was stopped as a part of a recursive loop. AWS does not document the condition in
-    /// its records.
+    /// The event was stopped because it was part of a recursive loop. AWS does not document which
+    /// condition its records show in this case.
     RecursiveInvocation,
 }
 
@@ -97,18 +99,19 @@ pub enum EventDecision {
     RetryAt {
         /// Time at which it is due.
         at: UnixMs,
-        /// Whether the attempt counts; the log counted it when it leased the event.
+        /// Whether the attempt counts toward the retry limit. The log has already counted it when
+        /// it leased the event.
         burns_attempt: bool,
     },
     /// The event completes, and a record is sent to the function's destinations for this outcome.
     Deliver {
         /// Why the event completed.
         condition: CompletionCondition,
-        /// Whether the attempt counts, as in `RetryAt`. `approximateInvokeCount` in records follows
-        /// from it.
+        /// Whether the attempt counts toward the retry limit, as in `RetryAt`. This determines
+        /// `approximateInvokeCount` in the invocation record.
         burns_attempt: bool,
     },
-    /// The event completes without a record.
+    /// The event is discarded without notifying any destination.
     Drop,
 }
 
@@ -137,7 +140,7 @@ impl EventDecision {
         }
     }
 
-    /// Whether the attempt before the decision counts.
+    /// Whether the attempt that led to this decision counts toward the retry limit.
     pub fn burns_attempt(self) -> bool {
         match self {
             Self::RetryAt { burns_attempt, .. } | Self::Deliver { burns_attempt, .. } => {
@@ -189,8 +192,9 @@ impl RetryRules {
     }
 }
 
-/// Checks a leased event before it is dispatched. `None`: the event should be attempted. Its
-/// attempts are exhausted if too many dispatchers failed without reporting an outcome.
+/// Decides whether a leased event must be completed without another attempt. `None`: the event
+/// should be attempted. An event's attempts can be exhausted at this point if too many dispatchers
+/// failed without reporting an outcome.
 pub fn before_attempt(
     progress: &AttemptProgress,
     rules: &RetryRules,
@@ -229,9 +233,9 @@ pub fn after_attempt(
     }
 }
 
-/// Decides after a function error. A retry that would come too late is not waited for. Recorded
-/// from AWS: it sends `EventAgeExceeded` with the last attempt's response as soon as that has
-/// failed.
+/// Decides what happens to an event after a function error. If the next retry would be after the
+/// event's deadline, the event fails immediately. This matches behavior recorded from AWS, which
+/// sends `EventAgeExceeded` with the last attempt's response as soon as that attempt has failed.
 fn after_function_error(
     progress: &AttemptProgress,
     rules: &RetryRules,
@@ -253,8 +257,9 @@ fn after_function_error(
     }
 }
 
-/// Decides after a retryable failure. The wait is shortened to the deadline, and the event does not
-/// fail early: the function did not fail, and may still have free capacity.
+/// Decides what happens to an event after a throttle or a system error. If the backoff would pass
+/// the event's deadline, it is shortened instead of failing the event early, because the function
+/// itself did not fail and may have free capacity by then.
 fn after_retryable_failure(
     progress: &AttemptProgress,
     rules: &RetryRules,
@@ -429,7 +434,8 @@ mod tests {
         assert_eq!(before(1, UnixMs(60_000)), Some(too_old));
     }
 
-    /// The destinations of the event are not known either.
+    /// While a function cannot be looked up, its destinations are unknown. So its events must keep
+    /// being retried, however old they are.
     #[test]
     fn an_event_is_dropped_only_if_its_function_is_deleted() {
         let (old, rules) = (progress(99, 0), RetryRules::UNKNOWN);
@@ -441,7 +447,7 @@ mod tests {
         assert_eq!(after(AttemptOutcome::FunctionDeleted), EventDecision::Drop);
     }
 
-    /// The event's dispatcher failed before the function ran.
+    /// If a dispatcher failed before the function ran, the event must get another attempt.
     #[test]
     fn an_event_without_retries_runs_though_its_first_lease_was_lost() {
         let (again, rules) = (progress(2, 0), rules(0, 60_000));
@@ -497,9 +503,9 @@ mod tests {
             }
         }
 
-        /// The function is throttled and fails in any order, and dispatchers crash. The event runs
-        /// 1 + retries times at most, and once more for a few of the crashed dispatchers. Every
-        /// event completes.
+        /// For any sequence of throttles, function errors and dispatcher crashes, every event
+        /// completes. It runs at most 1 + retries times, plus once for each of a limited number of
+        /// dispatcher crashes.
         #[test]
         fn an_event_ends_within_its_age_and_its_attempts(
             ends in prop::collection::vec(prop::option::weighted(0.8, any_end()), 1..50),

@@ -19,7 +19,7 @@ use crate::events::retry::AttemptOutcome;
 /// A function in its current state.
 #[derive(Debug)]
 pub struct ResolvedFunction {
-    /// The function.
+    /// The function's record from the gateway's catalog.
     pub record: Arc<FunctionRecord>,
     /// The version that the qualifier names.
     pub version: Arc<VersionEntry>,
@@ -69,7 +69,8 @@ pub(crate) async fn run(
         return (AttemptOutcome::SystemError, None);
     }
     if tenant::check(version.isolates_tenants, run.tenant.as_ref()).is_err() {
-        // Another function has the name by now.
+        // The event's tenant does not fit the function's tenant isolation. So the original function
+        // was deleted, and a different function now has its name.
         return (AttemptOutcome::FunctionDeleted, None);
     }
     let mut trace_id = run.trace_id;
@@ -102,13 +103,13 @@ pub(crate) async fn run(
     }
 }
 
-/// Classifies an error as an attempt result. The source for the retried errors: "throttling errors
-/// (429) and system errors (500-series)". In both cases the function did not determine the result.
+/// Converts an invocation error to the outcome of an attempt. AWS retries "throttling errors (429)
+/// and system errors (500-series)", neither of which the function caused.
 fn classify_error(error: &InvokeError) -> AttemptOutcome {
     match error {
         InvokeError::Throttled { .. } | InvokeError::Limited { .. } => AttemptOutcome::Throttled,
-        // The function does not exist in this gateway's catalog, which may be stale. The next
-        // attempt queries a controller.
+        // `Deleted` is retried like a system error, because it comes from this gateway's catalog,
+        // which may be stale. The next attempt queries a controller.
         InvokeError::Deleted
         | InvokeError::WaitedTooLong
         | InvokeError::NoWorker

@@ -15,7 +15,7 @@ use crate::events::retry::AttemptOutcome;
 
 /// The interval at which a waiting event checks for its run slot.
 const PROBE: Duration = Duration::from_millis(PROBE_MS);
-/// The maximum number of functions that are reported to the log as full.
+/// The maximum number of saturated functions whose events a lease request asks the log to skip.
 const FULL_MAX: usize = 256;
 
 fn now(clock: &SharedClock) -> MonotonicMs {
@@ -33,7 +33,8 @@ struct State {
 #[derive(Debug, Default)]
 pub(crate) struct RunSlots(Mutex<State>);
 
-/// The run slot of an event. If a run slot is dropped after it has started, its result is unknown.
+/// An event's permission to run under its function's concurrency limit. If it is dropped after the
+/// event has started, the event's result is recorded as unknown.
 #[derive(Debug)]
 pub(crate) struct RunSlot {
     run_slots: Arc<RunSlots>,
@@ -64,8 +65,8 @@ impl RunSlot {
         self.end(Some(end));
     }
 
-    /// Releases the run slot because the function did not accept the event. Other events may have
-    /// this run slot, and the event waits for another one. Without a run slot nothing changes.
+    /// Releases the run slot to other events because the function did not accept this event, which
+    /// then waits for a new slot. Does nothing if the slot has not been granted yet.
     pub(crate) fn release_rejected(&mut self, end: AttemptOutcome) {
         if std::mem::take(&mut self.is_started) {
             let now = now(&self.clock);
@@ -85,8 +86,9 @@ impl RunSlot {
                 }
                 Arc::clone(state.waiting.entry(self.function.clone()).or_default())
             };
-            // `notify` remembers a run slot that became free since the check. Run slots also become
-            // free with time.
+            // No wake-up is lost, because `notify` remembers a run slot that became free after the
+            // check above. The timeout is needed because the limit also rises over time, without a
+            // notification.
             let _ = tokio::time::timeout(PROBE, notify.notified()).await;
         }
     }
@@ -124,7 +126,8 @@ impl RunSlots {
         clock: &SharedClock,
     ) -> RunSlot {
         self.state().limits.arrive(function, now(clock));
-        // From here on dropping `run_slot` undoes the arrival, even if this future is dropped.
+        // Create the guard before waiting, so that dropping it undoes the event's arrival even if
+        // this future is cancelled.
         let mut run_slot = RunSlot {
             run_slots: Arc::clone(self),
             clock: Arc::clone(clock),
@@ -136,15 +139,16 @@ impl RunSlots {
         run_slot
     }
 
-    /// Ends a run slot, or a wait for one. `end` is the result and time of a run slot that had
-    /// begun.
+    /// Ends a run slot, or the wait for one. `end` has the event's result and the current time if
+    /// the slot had been granted, and is `None` if the event was still waiting.
     fn end(&self, function: &FunctionKey, end: Option<(Option<AttemptOutcome>, MonotonicMs)>) {
         let mut state = self.state();
         let free = if let Some((end, now)) = end {
             state.limits.end(function, end, now)
         } else {
             state.limits.leave(function);
-            // This event may have been notified of a free run slot that it does not take.
+            // Wake one other waiting event, because this event may have consumed the notification
+            // of a free run slot without taking the slot.
             1
         };
         let Some(notify) = state.waiting.get(function) else {

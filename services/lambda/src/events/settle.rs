@@ -1,5 +1,6 @@
-//! Settlements of the events of one group. They go to the log in batches: while one batch is in
-//! flight, the next one accumulates. This module also renews the leases of long attempts.
+//! Sends settlements, which tell the message log what became of leased events, for one group of the
+//! log. They are batched: while one batch is in flight, the next one accumulates. This module also
+//! renews the leases of long attempts.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,17 +20,18 @@ use super::log_time::LogTime;
 
 /// The maximum number of settlements in one request.
 const BATCH: usize = 256;
-/// The pause between renewals. After an outage the controllers wait for the next renewal before
-/// they let leases expire (`controller/src/messages/grace.rs`).
+/// The interval between lease renewals. After an outage, the controllers allow time for the next
+/// renewal before they let leases expire (`controller/src/messages/grace.rs`).
 const RENEW_EVERY: Duration = Duration::from_secs(10);
 /// The maximum number of tries to settle a batch. Each try takes as long as the log's deadline. An
 /// event that is not settled by then is run again when its lease expires.
 const TRIES: u32 = 6;
-/// The maximum number of tries while the log is unavailable, which take some hours. Meanwhile no
-/// other gateway gets these events, and their leases can be renewed when the log is back.
+/// The maximum number of tries to settle a batch while the log is unavailable, which lasts some
+/// hours. Trying for so long is safe, because no other gateway can lease these events meanwhile,
+/// and their leases can be renewed when the log is back.
 pub(super) const TRIES_AWAY: u32 = 2_000;
-/// The safety margin at the end of a lease, in milliseconds. The log granted the lease a moment
-/// before this gateway received it.
+/// The safety margin that is subtracted from the end of a lease, in milliseconds. It is needed
+/// because the log granted the lease a moment before this gateway received it.
 const SLACK_MS: u64 = 2_000;
 
 /// Returns the time until which a lease granted or renewed at about `now` is definitely held.
@@ -57,8 +59,8 @@ impl ActiveLeases {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts renewing a lease. The renewals stop when the event is settled, or when the result is
-    /// dropped before that.
+    /// Starts renewing a lease. The renewals stop when the event is settled, or earlier if the
+    /// returned guard is dropped.
     pub(super) fn start_renewing(
         self: &Arc<Self>,
         lease: LeaseId,
@@ -79,7 +81,8 @@ impl ActiveLeases {
 
     fn end(&self, lease: &LeaseId) {
         let mut leases = self.leases();
-        // A later lease of the same event may have arrived here by now.
+        // Remove the entry only if it is still for this lease, because this gateway may have leased
+        // the same event again by now.
         let held = leases.get(&lease.number);
         if held.is_some_and(|held| held.epoch == lease.epoch) {
             leases.remove(&lease.number);
@@ -111,8 +114,8 @@ impl ActiveLeases {
     }
 }
 
-/// An attempt in progress. If the attempt is cancelled without a settlement, its lease is no longer
-/// renewed.
+/// Keeps the lease of an attempt renewed. If the guard is dropped before the attempt is settled,
+/// the renewals stop.
 #[derive(Debug)]
 pub(super) struct LeaseGuard {
     running: Arc<ActiveLeases>,
@@ -222,7 +225,7 @@ pub(super) mod tests {
     use crate::events::log::{EventLog, LeaseQuery, LeasedEvent, NewEvent};
     use crate::events::retry::EventDecision;
 
-    /// A log that is unavailable for a number of requests.
+    /// A fake message log that reports being unavailable for a given number of requests.
     #[derive(Debug)]
     pub(in crate::events) struct UnavailableLog(AtomicU32);
 

@@ -18,7 +18,7 @@ const INVOKE: &str = "lambda:InvokeFunction";
 /// only the principal `*` matches it.
 const ANONYMOUS: &str = "arn:aws:iam::anonymous:anonymous";
 
-/// The authorization inputs other than the URL and the caller.
+/// The inputs for authorizing a call to a function URL, other than the URL and the caller.
 #[derive(Clone, Copy, Debug)]
 pub struct AuthorizationInputs<'a> {
     pub region: &'a str,
@@ -64,8 +64,8 @@ pub fn may_call(
             region: rules.region,
             unix_ms: rules.unix_ms,
         };
-        // The root of the function's own account may do everything. For the root of another account
-        // the function's policy decides.
+        // For the root user of another account, only the function's resource policy decides. The
+        // root user of the function's own account may do everything.
         if caller.is_root() && !access.is_own {
             return Ok(authority::resource_policy_allows(
                 rules.directory,
@@ -182,7 +182,8 @@ mod tests {
         }
     }
 
-    /// The user belongs to the function's account, but has no policy of its own.
+    /// Belonging to the function's account is not enough: a user without an IAM policy needs the
+    /// function's resource policy to allow the call.
     #[test]
     fn a_user_needs_a_policy_of_its_own_or_of_the_function() {
         let user = Caller {

@@ -1,23 +1,25 @@
-//! Recognizes the function URL that a request is for: by the host in AWS's form, or by the path if
-//! no domain points to the gateway.
+//! Determines which function URL a request is for. It uses the host name if that has AWS's form, or
+//! the path for gateways that have no DNS records for function URLs.
 
 use http::Uri;
 
-/// The path prefix of URLs without a domain of their own. No AWS path starts with it.
+/// The path prefix of function URLs that have no host name of their own. No path of an AWS API
+/// starts with it.
 pub use crate::URL_PREFIX as PREFIX;
-/// The text after the id in a host.
+/// The text that follows the URL's id in the host name of a function URL.
 const LABEL: &str = "lambda-url.";
 
 /// A function URL as a request names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FunctionUrlTarget {
-    /// The URL's id. This module does not know which URLs exist.
+    /// The id of the function URL. It is only parsed here, so the URL may not exist.
     pub id: String,
     /// The request's host, without a port.
     pub domain: String,
     /// The request's port.
     pub port: Option<u16>,
-    /// The path for the function, in the encoding in which it was sent: "preserves encoding".
+    /// The path that the function receives, still percent-encoded as the client sent it (AWS:
+    /// "preserves encoding").
     pub path: String,
 }
 
@@ -37,7 +39,7 @@ pub fn from_request(
     };
     let path = match path.strip_prefix('/') {
         Some(_) => path.to_owned(),
-        // This is a request like `OPTIONS *`.
+        // The path has no leading slash in a request like `OPTIONS *`.
         None => format!("/{}", path.trim_start_matches('*')),
     };
     Some(FunctionUrlTarget {

@@ -1,8 +1,8 @@
-//! The CORS headers of a URL with a CORS configuration. The URL itself responds to preflights.
-//! "Lambda automatically adds the CORS headers to all responses through the function URL. [...] If
-//! there are conflicting headers, the configured CORS headers on the function URL take precedence."
-//! Recorded from AWS: the response has the origin as it was sent, even if all origins are allowed,
-//! and `Vary: Origin`. Source:
+//! CORS for function URLs that have a CORS configuration. Preflight requests are handled without
+//! invoking the function. "Lambda automatically adds the CORS headers to all responses through the
+//! function URL. [...] If there are conflicting headers, the configured CORS headers on the
+//! function URL take precedence." As recorded from AWS, a response echoes the request's origin even
+//! if all origins are allowed, and has `Vary: Origin`. Source:
 //! <https://docs.aws.amazon.com/lambda/latest/dg/urls-configuration.html>
 
 use hearth_core::attached::Cors;
@@ -72,10 +72,10 @@ fn is_among(list: &HeaderValue, name: &[u8]) -> bool {
     names.any(|one| one.trim_ascii().eq_ignore_ascii_case(name))
 }
 
-/// Returns the configured list. If the list is `*`, browsers do not always accept it as
-/// "everything". With credentials they read `*` as a name, and it never includes `Authorization`
-/// ("CORS non-wildcard request-header name", <https://fetch.spec.whatwg.org/>). In these cases this
-/// returns the requested names instead.
+/// Returns a configured CORS list as a header value. If the list is `*` and browsers would not
+/// treat that as a wildcard, returns the requested names instead. Browsers read `*` as a literal
+/// name in requests with credentials, and never let it cover `Authorization` ("CORS non-wildcard
+/// request-header name", <https://fetch.spec.whatwg.org/>).
 fn named_or_all(
     cors: &Cors,
     list: Option<&[String]>,

@@ -16,10 +16,11 @@ use serde::Serialize;
 
 use super::address::FunctionUrlTarget;
 
-/// A placeholder: "Function URLs don't use this parameter."
+/// The constant value of the event fields of which AWS says: "Function URLs don't use this
+/// parameter."
 const DEFAULT: &str = "$default";
 
-/// The signer of a request.
+/// The IAM identity that signed a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signer {
     pub caller: Caller,
@@ -64,7 +65,8 @@ struct Event<'a> {
 struct EventRequestContext<'a> {
     account_id: &'a str,
     api_id: &'a str,
-    /// "Lambda sets this to null". It is absent where no signature is required.
+    /// Null for a URL that requires signatures ("Lambda sets this to null"), and omitted for other
+    /// URLs.
     #[serde(skip_serializing_if = "Option::is_none")]
     authentication: Option<()>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -84,7 +86,8 @@ struct Authorizer<'a> {
     iam: IamAuthorizerInfo<'a>,
 }
 
-/// The signer in the event. For the root, the ids are the account's number, as on AWS.
+/// The signer's identity as it appears in the event. For the root user, the ids are the account id,
+/// as on AWS.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct IamAuthorizerInfo<'a> {
@@ -101,14 +104,15 @@ struct IamAuthorizerInfo<'a> {
 #[serde(rename_all = "camelCase")]
 struct HttpDescription<'a> {
     method: &'a str,
-    /// The decoded path with one slash in front, unlike `rawPath`.
+    /// The percent-decoded path with exactly one leading slash. `rawPath` has the path as it was
+    /// sent.
     path: String,
     protocol: &'static str,
     source_ip: String,
     user_agent: String,
 }
 
-/// Returns the event.
+/// Builds the JSON event that the function receives for a request.
 pub fn document(request: &UrlRequestInfo<'_>) -> Bytes {
     let UrlRequestInfo { address, parts, .. } = request;
     let query = parts.uri.query().unwrap_or_default();
@@ -171,8 +175,9 @@ fn iam(signer: &Signer) -> IamAuthorizerInfo<'_> {
     }
 }
 
-/// Returns all headers but the verified signature, with the headers that an AWS proxy adds. Cookies
-/// are here as well as in their own member, because AWS's `lambdaurl` for Go reads them here.
+/// Returns the event's headers: the request's headers without the verified signature, plus those
+/// that AWS's proxy adds. Cookies stay in the headers although the event has a separate member for
+/// them, because AWS's `lambdaurl` package for Go reads them from the headers.
 fn headers<'a>(request: &UrlRequestInfo<'a>) -> BTreeMap<&'a str, String> {
     let connection = Connection {
         domain: &request.address.domain,
@@ -220,7 +225,8 @@ mod tests {
         serde_json::from_slice(&document(&request)).unwrap()
     }
 
-    /// A socket that listens for IPv6 reports a client with IPv4 in this form.
+    /// An IPv6 socket reports an IPv4 client as an IPv4-mapped IPv6 address, but the event must
+    /// show the plain IPv4 address.
     #[test]
     fn a_mapped_address_is_written_as_the_ipv4_address_that_it_is() {
         let source = "::ffff:192.0.2.7".parse().unwrap();
@@ -283,7 +289,7 @@ mod tests {
         );
     }
 
-    /// `rawPath` is the path as it was sent.
+    /// Only the path in the request context is normalized. `rawPath` stays as it was sent.
     #[test]
     fn the_path_of_the_context_is_decoded_and_has_one_slash_in_front() {
         for (sent, path) in [

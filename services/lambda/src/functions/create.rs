@@ -69,7 +69,8 @@ pub(crate) async fn handle(
         request
     };
     let created = control_function(cx, &with_documents(request, plan), &function).await?;
-    // AWS returns the published version, under the function's own ARN.
+    // If the request also published a version, the response describes that version but has the
+    // function's unqualified ARN, as on AWS.
     let version = match created.last_version {
         0 => Version::Latest,
         number => Version::Number(number),
@@ -82,9 +83,9 @@ pub(crate) async fn handle(
     .await
 }
 
-/// Looks up what the configuration names: a VPC, layers, a capacity provider, and the code signing
-/// configuration that the code must satisfy. The transaction requires that the last two do not
-/// change.
+/// Looks up the resources that the configuration refers to: a VPC, layers, a capacity provider, and
+/// the code signing configuration that the code must satisfy. The transaction fails if the capacity
+/// provider or the code signing configuration changes in the meantime.
 async fn resolve_references(
     cx: &Context,
     config: &mut FunctionConfig,
@@ -111,7 +112,7 @@ async fn resolve_references(
 /// The source of the code.
 enum CodeSource {
     Zip(ArchiveSource),
-    /// The image's reference.
+    /// A container image, by its reference in a registry.
     Image(String),
 }
 

@@ -12,8 +12,8 @@ use crate::names::{function_named, owned};
 use crate::part::lambda;
 use crate::{DeleteFunctionRequest, DeleteFunctionResponse, codes};
 
-/// The response status. "204: the function was deleted", as AWS responds although the model
-/// says 200.
+/// The HTTP status of a successful DeleteFunction. AWS responds with 204 ("204: the function was
+/// deleted"), although its API model says 200.
 const DELETED: i32 = 204;
 
 pub(crate) async fn handle(
@@ -22,7 +22,7 @@ pub(crate) async fn handle(
 ) -> Result<DeleteFunctionResponse, ApiError> {
     let name = input.function_name.as_str();
     let named = function_named(cx, name, input.qualifier.as_deref())?;
-    // The error for a missing function names it without its qualifier.
+    // Drop the qualifier, because the error for a missing function names the function without it.
     let function = FunctionRef {
         qualifier: None,
         ..named.clone()

@@ -81,8 +81,8 @@ pub(crate) async fn configuration(
     keys::redact(cx, document).await
 }
 
-/// Returns the function and the version that the qualifier names. For an alias this is the version
-/// that it points to without weights.
+/// Returns the function and the version that the qualifier names. For an alias, this is its primary
+/// version, regardless of routing weights.
 async fn qualified(cx: &Context, name: &FunctionRef) -> Result<(Function, Version), ApiError> {
     let function = read(cx, name).await?;
     match function.version_named(name.qualifier.as_ref()) {

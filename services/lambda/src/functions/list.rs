@@ -20,8 +20,8 @@ pub(crate) async fn handle(
     input: ListFunctionsRequest,
 ) -> Result<ListFunctionsResponse, ApiError> {
     if input.master_region.is_some() {
-        // The request is "to include only Lambda@Edge functions replicated from a master function",
-        // and Hearth has none.
+        // Return an empty list, because the request is "to include only Lambda@Edge functions
+        // replicated from a master function", and Hearth has none.
         return Ok(ListFunctionsResponse {
             functions: Some(Vec::new()),
             next_marker: None,
@@ -39,7 +39,8 @@ pub(crate) async fn handle(
         });
         let versions: Vec<(&Function, Version)> = versions.collect();
         let key = |function: &Function, version: Version| format!("{}:{version}", function.name);
-        // The controllers may have shortened their page to the size of a message.
+        // Base the marker on `more`, not on the page being full, because the controllers may have
+        // returned fewer functions to fit the size limit of a message.
         let last = versions.last().filter(|_| more);
         let last = last.map(|&(function, version)| page::marker(&key(function, version)));
         let documents = versions.into_iter().map(|(function, version)| {
@@ -65,9 +66,9 @@ pub(crate) async fn handle(
     })
 }
 
-/// Returns the function in which the previous page ended, and the functions after it. The remaining
-/// versions of the first one come first. There are enough functions for a page and one more
-/// version, which shows that another page follows.
+/// Reads the functions for a page of versions: the function in which the previous page ended,
+/// because it may have versions left, and the functions after it. It reads enough functions for one
+/// version more than a page holds, which shows whether another page follows.
 async fn functions_from(
     cx: &Context,
     after: Option<&(FunctionName, Version)>,
@@ -92,15 +93,16 @@ async fn functions_from(
     Ok((functions, more))
 }
 
-/// Returns the number of functions that are needed after the one in which the previous page ended.
-/// Functions come with all their versions, which may take megabytes. Each has at least one version.
+/// Returns how many functions to read after the one in which the previous page ended. Each function
+/// has at least one version, so this many are enough for a page. Reading more would be costly,
+/// because a function with all its versions may take megabytes.
 fn needed(started: Option<&Function>, after: Version, size: usize) -> usize {
     let left = started.map_or(0, |function| versions_after(function, Some(after)).count());
     (size + 1).saturating_sub(left)
 }
 
-/// Returns `None` for a function that was deleted in the meantime, since it has no further
-/// versions. A function that cannot be read now may have some, so its error is returned.
+/// Converts a not-found error to `None`, because a function that was deleted in the meantime has no
+/// more versions to list. Other errors are returned, because the function may still have some.
 fn unless_deleted(read: Result<Function, ApiError>) -> Result<Option<Function>, ApiError> {
     match read {
         Ok(function) => Ok(Some(function)),
@@ -130,8 +132,8 @@ async fn page_after(
     }
 }
 
-/// Returns the name and version in a marker. A marker of the plain list has no version, and its
-/// page starts after `$LATEST`.
+/// Parses a pagination marker into a function name and a version. In a list without all versions,
+/// the marker has only a name, and the version is `$LATEST`.
 fn from_marker(marker: &str) -> Result<(FunctionName, Version), ApiError> {
     let key: String = page::from_marker(marker)?;
     let (name, version) = key.split_once(':').unwrap_or((&key, "$LATEST"));

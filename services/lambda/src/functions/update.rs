@@ -58,7 +58,8 @@ pub(crate) async fn code(
     keys::redact(cx, documents::configuration(&updated, region, None)).await
 }
 
-/// Returns the function to update. AWS rejects published versions with a specific message.
+/// Validates the reference to the function to update. A published version is rejected with AWS's
+/// specific message.
 fn to_update(function: FunctionRef) -> Result<FunctionRef, ApiError> {
     if let Some(Qualifier::Version(Version::Number(_))) = function.qualifier {
         return Err(ApiError::new(

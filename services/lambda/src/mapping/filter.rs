@@ -30,16 +30,18 @@ impl Filters {
         self.0.len()
     }
 
-    /// Whether all patterns are valid. With a pattern that matches no event, a queue would lose all
-    /// of its messages.
+    /// Whether all filter patterns are valid. An invalid pattern matches no event, so a mapping
+    /// with one would delete all messages of its queue unprocessed.
     pub(super) fn are_valid(&self) -> bool {
         self.0.iter().all(Option::is_some)
     }
 
-    /// Whether an event passes. `text` is the name of a field of the event that is not JSON. A
-    /// pattern for fields inside that field never matches, even if it asks for a missing field. "If
-    /// there is a mismatch, Lambda drops the message." An event that is too large to compare passes,
-    /// so that it is not lost.
+    /// Whether an event passes the filters.
+    ///
+    /// `text` names a field of the event whose content is not JSON. A pattern for fields inside
+    /// that field never matches, even if it tests for a missing field: "If there is a mismatch,
+    /// Lambda drops the message." An event that is too large to match passes, so that it is not
+    /// lost.
     pub fn accept(&self, event: &Value, text: Option<&str>) -> bool {
         let event = NormalizedEvent::from(event);
         let matches = |pattern: &Pattern| pattern.matches_with_text(&event, text) != Ok(false);

@@ -20,7 +20,7 @@ pub(super) const BROKER_WAIT_MS: u64 = 500;
 pub(super) const MANAGED_KAFKA: &str = "AmazonManagedKafkaEventSourceConfig";
 pub(super) const SELF_MANAGED_KAFKA: &str = "SelfManagedKafkaEventSourceConfig";
 
-/// Fields of stream mappings.
+/// The request fields that are specific to mappings of streams.
 const OF_STREAMS: [&str; 6] = [
     "ParallelizationFactor",
     "StartingPosition",
@@ -105,7 +105,8 @@ impl SourceKind {
         matches!(self, Self::ManagedKafka | Self::SelfManagedKafka)
     }
 
-    /// Returns the result that is shown before the first batch. Queues have none.
+    /// Returns the `LastProcessingResult` that a mapping shows before its first batch. Mappings of
+    /// SQS queues show none.
     pub fn last_result(self) -> Option<&'static str> {
         let is_queue = matches!(self, Self::Sqs { .. });
         (!is_queue).then_some("No records processed")
@@ -184,8 +185,9 @@ impl SourceKind {
         check_filters(members)
     }
 
-    /// Checks the topic for events that failed: "The destination topic name cannot be the same as
-    /// any of your source topic names." AWS's text for this error is not known.
+    /// Checks the Kafka topic that is the destination for failed events: "The destination topic
+    /// name cannot be the same as any of your source topic names." AWS's text for this error is not
+    /// known.
     fn check_topic(self, members: &ModelFields) -> Result<()> {
         let destinations: Value = members.get("DestinationConfig").unwrap_or_default();
         let to = destinations["OnFailure"]["Destination"].as_str();
@@ -265,7 +267,8 @@ impl SourceKind {
         let window: u32 = members
             .get("MaximumBatchingWindowInSeconds")
             .unwrap_or_default();
-        // "For FIFO queues, the max is 10,000 if the event source mapping uses provisioned mode."
+        // The maximum batch size depends on the poller mode: "For FIFO queues, the max is 10,000 if
+        // the event source mapping uses provisioned mode."
         let pollers: Option<serde_json::Map<String, serde_json::Value>> =
             members.get("ProvisionedPollerConfig");
         let is_on_demand = pollers.is_none_or(|pollers| pollers.is_empty());

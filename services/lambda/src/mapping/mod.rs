@@ -29,8 +29,8 @@ pub use step::MappingTransition;
 const DESTINATIONS: &str = "DestinationConfig";
 const ACCESS: &str = "SourceAccessConfigurations";
 
-/// Sets the virtual host of a queue to its value in `before`: "This property cannot be specified in
-/// an UpdateEventSourceMapping API call."
+/// Copies the RabbitMQ virtual host from the mapping's previous fields `before`, because an update
+/// cannot change it: "This property cannot be specified in an UpdateEventSourceMapping API call."
 fn keep_virtual_host(fields: &mut ModelFields, before: &ModelFields) {
     let is_host = |one: &Value| one["Type"] == "VIRTUAL_HOST";
     let previous: Vec<Value> = before.get(ACCESS).unwrap_or_default();
@@ -43,24 +43,25 @@ fn keep_virtual_host(fields: &mut ModelFields, before: &ModelFields) {
 /// An event source mapping.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mapping {
-    /// The id, a UUID.
+    /// The mapping's id, which is a UUID.
     pub id: String,
     /// The function that gets the events.
     pub function: FunctionName,
     /// The version or alias of the function.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub qualifier: Option<Qualifier>,
-    /// The ARN of the event source. It is absent for a self-managed cluster, which is specified in
-    /// the fields.
+    /// The ARN of the event source. It is `None` for a self-managed Kafka cluster, whose servers
+    /// are listed in `members`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_arn: Option<String>,
     /// Whether the source is to be read.
     pub enabled: bool,
-    /// All other fields.
+    /// All other settings of the mapping, keyed by their member names in AWS's API.
     pub members: ModelFields,
     /// Time of the last change.
     pub last_modified: UnixMs,
-    /// The change that was made at `last_modified`. A mapping that was created disabled has none.
+    /// The state transition that started at `last_modified`. It is `None` for a mapping that was
+    /// created disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_step: Option<MappingTransition>,
     /// Creation time.
@@ -163,7 +164,7 @@ impl MappingRequestFields {
         names.iter().any(|name| self.members.has(name))
     }
 
-    /// Leaves the consumer group of a mapping as it is, whether an update names it or not.
+    /// Makes an update keep the mapping's Kafka consumer group, whether or not the update names it.
     ///
     /// "After creating a Kafka event source mapping with the consumer group ID specified, you
     /// cannot update this value."
@@ -204,7 +205,7 @@ impl MappingRequestFields {
 }
 
 impl Mapping {
-    /// Creates a new mapping. The proposer of the change chose its id.
+    /// Creates a new mapping from a request's fields, with the id that the caller generated.
     pub fn new(
         id: &str,
         function: &FunctionName,
@@ -267,8 +268,9 @@ impl Mapping {
         kind::servers(&self.members)
     }
 
-    /// Returns the settings of the connection to a broker. Each has a type, and the ARN of a secret
-    /// or a value, which is empty for some types. Those for AWS's networks are omitted.
+    /// Returns the mapping's source access configurations for connecting to a broker, without those
+    /// for VPC networking. Each is a type and a value. The value is the ARN of a secret or a
+    /// literal, and is empty for some types.
     pub fn access(&self) -> Vec<(String, String)> {
         let all: Option<Vec<BTreeMap<String, String>>> = self.members.get(ACCESS);
         let all = all.unwrap_or_default().into_iter();
@@ -281,7 +283,8 @@ impl Mapping {
             .collect()
     }
 
-    /// Rejects a new mapping that sends the same events to the same function, with AWS's message.
+    /// Rejects the mapping `new`, with AWS's message, if it would send the same events to the same
+    /// function as this mapping.
     pub fn check_not_duplicate(&self, new: &Self, region: &str, account: &AccountId) -> Result<()> {
         let is_same_function = (&self.function, &self.qualifier) == (&new.function, &new.qualifier);
         let (old_from, from) = (self.sources(), new.sources());
@@ -328,7 +331,8 @@ impl Mapping {
     }
 }
 
-/// Returns a header's bytes as they appear in broker events: signed numbers, as in Java.
+/// Converts the bytes of a message header to the form in broker events: an array of signed numbers,
+/// like Java's bytes.
 pub fn header(bytes: &[u8]) -> Value {
     bytes.iter().map(|byte| byte.cast_signed()).collect()
 }
@@ -662,7 +666,8 @@ mod tests {
         assert!(nowhere.starts_with("The Destination field"), "{nowhere}");
     }
 
-    /// Messages that do not pass the filters are deleted from their queue.
+    /// A filter that can never match must be rejected, because messages that do not pass the
+    /// filters are deleted from their queue.
     #[test]
     fn filters_with_a_comparison_that_nothing_meets_are_rejected() {
         let check = |comparison: &Value| {
@@ -698,7 +703,8 @@ mod tests {
         let vpc = json!({"Type": "VPC_SUBNET", "URI": "subnet:s"});
         let access = json!({"SourceAccessConfigurations": [host, login("old"), vpc]});
         let before = create_mapping(broker, access).unwrap();
-        // Some logins have no secret. They still count.
+        // Some authentication types, such as `IAM_AUTH`, have no secret. They must be kept like the
+        // others.
         let access = json!({"SourceAccessConfigurations": [login("new"), {"Type": "IAM_AUTH"}]});
         let after = before
             .updated(&request_fields(None, access), UnixMs(2))

@@ -1,5 +1,6 @@
-//! Pipes (Amazon EventBridge Pipes) as seen by event source readers. A pipe has a source with the
-//! settings of a mapping, and its service forwards the events.
+//! Pipes (Amazon EventBridge Pipes) as seen by event source readers. A pipe's source is configured
+//! and read like an event source mapping, but the events go to the Pipes service instead of a
+//! function.
 
 use hearth_core::store::{DocumentType, JsonBody};
 use serde::{Deserialize, Serialize};
@@ -9,13 +10,14 @@ use super::Mapping;
 /// A pipe, as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pipe {
-    /// The source. Its id is that of the pipe, and its function stands for the pipe in logs.
+    /// The pipe's source, expressed as an event source mapping. The mapping has the pipe's id, and
+    /// its function name only identifies the pipe in logs.
     pub source: Mapping,
     /// The ARN of the pipe.
     pub arn: String,
     /// The ARN of the role that reads the source and calls the target.
     pub role: String,
-    /// The settings that only the service reads.
+    /// The pipe's other settings, which only the Pipes service interprets.
     pub settings: JsonBody,
 }
 

@@ -13,12 +13,12 @@ use serde_json::Value;
 
 use super::{Filters, Mapping, SourceKind};
 
-/// The settings of a mapping for its queue.
+/// The settings of an event source mapping that reads an SQS queue.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QueueRules {
     /// The maximum number of messages per batch.
     pub batch_size: usize,
-    /// Longest wait for more messages of a batch, seconds.
+    /// The batching window: the longest time that a batch waits for more messages, in seconds.
     pub window_s: u64,
     /// The maximum number of concurrent batches.
     pub max_concurrency: usize,
@@ -56,10 +56,11 @@ impl QueueRules {
         }
     }
 
-    /// Returns how many seconds a batch waits for more messages. Its messages are invisible to
-    /// other readers for the duration `hidden`, and the function should finish within it. Messages
-    /// redelivered before then are processed again, and each redelivery brings them closer to the
-    /// dead-letter queue. The timeout never limits the wait to less than one second, since few
+    /// Returns the batching window in seconds, shortened so that the function can finish within
+    /// `hidden`, the messages' visibility timeout. Otherwise the messages would be redelivered and
+    /// processed again, and each redelivery brings them closer to the dead-letter queue.
+    ///
+    /// The function's timeout never shortens the window to less than one second, because few
     /// invocations use their whole timeout.
     pub fn window_within(&self, hidden: Duration, timeout_s: u32) -> u64 {
         let run_s = u64::from(timeout_s) + START_S;
@@ -67,12 +68,14 @@ impl QueueRules {
         self.window_s.min(left_s.max(1))
     }
 
-    /// Returns the latest time at which a throttled batch may start, counted from the time at which
-    /// its messages were hidden. The messages are hidden for the time `hidden`. "Lambda continues
-    /// to retry the message until the message's timestamp exceeds your queue's visibility timeout":
-    /// here the function should also finish by then. If the function's timeout leaves less than
-    /// half of `hidden`, half of `hidden` counts. Few invocations use their whole timeout, and
-    /// messages that are never tried would end up in the dead-letter queue.
+    /// Returns how long after its messages were received a throttled batch may still start.
+    /// `hidden` is the messages' visibility timeout.
+    ///
+    /// On AWS, "Lambda continues to retry the message until the message's timestamp exceeds your
+    /// queue's visibility timeout". Hearth stops earlier by the function's timeout, so that the
+    /// function also finishes in time. But it retries for at least half of `hidden`, because few
+    /// invocations use their whole timeout, and messages that are never tried would end up in the
+    /// dead-letter queue.
     pub fn latest_start(hidden: Duration, timeout_s: u32) -> Duration {
         let run = Duration::from_secs(timeout_s.into());
         hidden.saturating_sub(run).max(hidden / 2)
@@ -98,11 +101,15 @@ impl QueueRules {
         (!is_over).then(|| (count, left_ms.div_ceil(1_000)))
     }
 
-    /// Whether a batch that is too large for one event continues with its next event. `is_done`
-    /// says whether the function processed all messages of the previous event. In a FIFO queue, no
-    /// message may overtake a message that will be redelivered. `hidden` is the time for which the
-    /// messages are still hidden from other readers. An invocation may finish after that time,
-    /// since messages that are never tried would end up in the dead-letter queue.
+    /// Whether to send the next event of a batch that had to be split into several events.
+    ///
+    /// `is_done` says whether the function processed all messages of the previous event. If it did
+    /// not, a FIFO queue's batch stops, because no message may overtake one that will be
+    /// redelivered.
+    ///
+    /// `hidden` is the messages' remaining visibility timeout. The next invocation may start even
+    /// if it could finish after that, because messages that are never tried would end up in the
+    /// dead-letter queue.
     pub fn should_continue(&self, is_done: bool, hidden: Duration) -> bool {
         (is_done || !self.keeps_order) && !hidden.is_zero()
     }
@@ -137,7 +144,7 @@ struct RecordAttribute<'a> {
     data_type: &'a str,
 }
 
-/// Returns the message as an entry of an event's `Records`, in JSON.
+/// Serializes a message as one entry of the `Records` list in a function's event.
 fn event_record(message: &QueueMessage, queue_arn: &str) -> String {
     let message_attributes = message.message_attributes.iter().map(|(name, value)| {
         let value = RecordAttribute {
@@ -179,12 +186,13 @@ fn matches_filters(message: &QueueMessage, filters: &Filters, record: &str) -> b
     filters.accept(&record, text)
 }
 
-/// Messages that a function gets together. The batch grows while messages arrive.
+/// SQS messages that are sent to a function together. The batch grows as messages arrive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
-    /// The messages, each with its record. Fields that only the record needs are empty.
+    /// Each message with its serialized event record. Message fields that were needed only to build
+    /// the record are cleared.
     pub messages: Vec<(String, QueueMessage)>,
-    /// Size of all records, bytes.
+    /// The total size of the serialized records, in bytes.
     pub bytes: usize,
 }
 
@@ -216,8 +224,8 @@ impl Batch {
     }
 }
 
-/// Returns the events for some records, in order. Each event has as many records as fit into a
-/// request, and comes with the index after its last record.
+/// Packs serialized records into events, in order, with as many records per event as fit into an
+/// invocation request. Each event is returned with the index that follows its last record.
 pub fn events(records: &[String]) -> Vec<(usize, String)> {
     const FRAME: usize = r#"{"Records":[]}"#.len();
     let mut events = Vec::new();
@@ -228,7 +236,8 @@ pub fn events(records: &[String]) -> Vec<(usize, String)> {
             bytes += record.len() + 1;
             bytes <= SYNC_REQUEST_MAX_BYTES
         });
-        // A record that is too large on its own is rejected when the function is invoked.
+        // Take at least one record. If that record alone is too large, the invocation is rejected
+        // later.
         let end = begin + fitting.count().max(1);
         let joined = records[begin..end].join(",");
         events.push((end, format!(r#"{{"Records":[{joined}]}}"#)));
@@ -266,7 +275,8 @@ pub fn failed<'a>(response: &[u8], ids: &BTreeSet<&'a str>) -> BTreeSet<&'a str>
     };
     let named = |item: &Value| {
         let id = &item["itemIdentifier"];
-        // A topic record is identified by its partition and its offset.
+        // For Kafka, the item identifier is an object with a partition and an offset instead of a
+        // string.
         let offset = id["offset"].as_u64().map(|offset| offset.to_string());
         ids.get(offset.as_deref().or(id.as_str())?).copied()
     };

@@ -17,15 +17,17 @@ use super::{Filters, Mapping};
 const BATCH_DEFAULT: usize = 100;
 /// Bytes reserved in an event for everything but its messages.
 const FRAME_BYTES: usize = 4_096;
-/// The maximum bytes of messages that the broker may send ahead of the function (prefetch). This is
-/// Hearth's own limit. Messages of unknown size may total ten times as much.
+/// The maximum total size, in bytes, of the messages that the broker may send before the function
+/// has processed them (prefetch). The limit is Hearth's own. While message sizes are still unknown,
+/// the total may be ten times as large.
 const AHEAD_BYTES: usize = 2 * SYNC_REQUEST_MAX_BYTES;
 /// The initial prefetch count, while message sizes are unknown.
 const AHEAD_FIRST: usize = 10;
 /// Minimum and maximum backoff after a function error.
 const FAILED_MS: (u64, u64) = (500, 30_000);
 
-/// The properties of a message in the order of AWS's events. Those that are not set are `null`.
+/// The names of a message's properties, in the order in which AWS's events list them. Properties
+/// that are not set appear as `null`.
 const PROPERTIES: [&str; 14] = [
     "contentType",
     "contentEncoding",
@@ -48,7 +50,7 @@ const TIME: &[BorrowedFormatItem<'_>] = format_description!(
     "[month repr:short] [day padding:none], [year], [hour repr:12 padding:none]:[minute]:[second] [period case:upper]"
 );
 
-/// The settings of a mapping for its queue.
+/// The settings of an event source mapping that reads a RabbitMQ queue.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RabbitRules {
     /// The name of the queue.
@@ -57,7 +59,7 @@ pub struct RabbitRules {
     pub virtual_host: String,
     /// The maximum number of messages per batch.
     pub batch_size: usize,
-    /// Longest wait for more messages of a batch, milliseconds.
+    /// The batching window: the longest time that a batch waits for more messages, in milliseconds.
     pub wait_ms: u64,
     filters: Filters,
     /// The ARN of the broker.
@@ -67,11 +69,10 @@ pub struct RabbitRules {
 /// A message as the broker sends it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RabbitMessage {
-    /// The properties that the sender set, with the names of AWS's events.
+    /// The properties that the sender set, under the names that AWS's events use for them.
     pub properties: Map<String, Value>,
     /// Whether the broker sent the message before.
     pub redelivered: bool,
-    /// The body.
     pub data: Vec<u8>,
 }
 
@@ -110,8 +111,8 @@ impl RabbitRules {
         }
     }
 
-    /// Returns a message's event record as JSON. Returns `None` for a message that does not pass
-    /// the filters. They see the body as JSON.
+    /// Serializes a message as an event record, or returns `None` if the message does not pass the
+    /// filters. The filters match against the message body parsed as JSON.
     pub fn record(&self, message: &RabbitMessage) -> Option<String> {
         let record = message.value();
         let passes = self.filters.is_empty() || {
@@ -126,7 +127,8 @@ impl RabbitRules {
         passes.then(|| record.to_string())
     }
 
-    /// Whether a record with this size fits into an event alongside others. `bytes` is their size.
+    /// Whether a record of `record` bytes fits into an event that already has `bytes` bytes of
+    /// records.
     pub fn fits(bytes: usize, record: usize) -> bool {
         bytes + record < SYNC_REQUEST_MAX_BYTES - FRAME_BYTES
     }
@@ -140,9 +142,9 @@ impl RabbitRules {
         )
     }
 
-    /// Returns the prefetch count: how many messages the broker may send ahead of the function.
-    /// `largest` is the size of the largest message in the last batch, if there was one. It is at
-    /// least two for small messages, so that another message follows one that always fails.
+    /// Returns the prefetch count: how many unacknowledged messages the broker may send. `largest`
+    /// is the size of the largest message in the last batch, if there was one. For small messages
+    /// the count is at least two, so that a message that always fails does not block the next one.
     pub fn prefetch_count(&self, largest: Option<usize>) -> u16 {
         let max = match largest {
             Some(bytes) => AHEAD_BYTES / bytes.max(1),
@@ -156,15 +158,16 @@ impl RabbitRules {
 /// smaller batches, so that one message that always fails does not block the others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FailureBackoff {
-    /// The number of errors, minus those offset by successes.
+    /// The number of recent function errors, which determines the backoff. Successes lower it
+    /// again.
     count: u32,
     /// The maximum size of the next batch. `None`: the mapping's batch size.
     size: Option<usize>,
 }
 
 impl FailureBackoff {
-    /// Records the result of a batch with the given number of messages. Returns the delay in
-    /// milliseconds before they are requeued.
+    /// Records the result of a batch with the given number of messages. Returns the delay, in
+    /// milliseconds, before failed messages are requeued.
     pub fn on_batch(&mut self, is_ok: bool, messages: usize) -> u64 {
         if is_ok {
             self.count /= 2;
@@ -222,7 +225,8 @@ mod tests {
         }
     }
 
-    /// The event of AWS's guide, without the properties that differ only in their names.
+    /// The expected event is the example in AWS's guide, without the properties that differ only in
+    /// their names.
     #[test]
     fn an_event_is_as_functions_know_it() {
         let access =

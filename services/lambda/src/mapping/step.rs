@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Mapping;
 
-/// How long a transition is reported, the same as for a function: a client that polls right after a
-/// change sees it in progress.
+/// How long a mapping is reported as being in a transition, in milliseconds. It is the same as for
+/// functions, and lets a client that polls right after a change see the change in progress.
 const REPORT_INTERVAL_MS: u64 = 250;
 
 /// A state transition of a mapping.
@@ -30,7 +30,7 @@ pub enum MappingTransition {
     Enabling,
     /// The mapping is being disabled.
     Disabling,
-    /// Another field of the mapping was changed.
+    /// A setting other than `enabled` was changed.
     Updating,
     /// The mapping was deleted.
     Deleting,
@@ -52,7 +52,8 @@ impl MappingTransition {
 impl Mapping {
     /// The transition that is still reported as in progress.
     pub fn transition_in_progress(&self, now: UnixMs) -> Option<MappingTransition> {
-        // The clock of another gateway may be ahead.
+        // Use the absolute difference, because the clock of the gateway that changed the mapping
+        // may be ahead of this one.
         let is_visible = now.0.abs_diff(self.last_modified.0) < REPORT_INTERVAL_MS;
         self.last_step.filter(|_| is_visible)
     }

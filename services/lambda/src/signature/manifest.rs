@@ -1,4 +1,5 @@
-//! The manifests of signed archives. They have attributes of the whole archive, and of each file.
+//! Parses the JAR manifests of signed archives. A manifest has one section of attributes for the
+//! whole archive, and one for each file.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -25,7 +26,8 @@ pub(super) struct Manifest {
     pub(super) files: BTreeMap<String, Section>,
 }
 
-/// The attributes that are used here. Their names are in lower case, because case does not matter.
+/// One section of a manifest, with only the attributes that verification needs. Attribute names are
+/// case-insensitive, so they are stored in lowercase.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Section(BTreeMap<String, String>);
 
@@ -47,8 +49,8 @@ impl ExpectedDigest {
 }
 
 impl Section {
-    /// Returns the strongest digest of this kind. `digest` is that of a file, and `digest-manifest`
-    /// is that of a whole manifest.
+    /// Returns the digest with the strongest algorithm among this section's attributes of one
+    /// `kind`: `digest` for a file, or `digest-manifest` for a whole manifest.
     pub(super) fn expected(&self, kind: &str) -> Option<ExpectedDigest> {
         let mut found = ALGORITHMS.iter().filter_map(|(name, algorithm)| {
             let text = self.0.get(&format!("{name}-{kind}"))?;
@@ -72,7 +74,7 @@ impl Section {
         Some(first)
     }
 
-    /// Adds the attribute of a line, if it is used here.
+    /// Parses a line as an attribute, and keeps the attribute if verification needs it.
     fn add(&mut self, line: &[u8]) -> Option<()> {
         let (name, value) = std::str::from_utf8(line).ok()?.split_once(": ")?;
         let name = name.to_ascii_lowercase();
@@ -111,13 +113,13 @@ impl Manifest {
     }
 }
 
-/// The complete lines of a text. A line longer than 72 bytes continues in the next line after a
-/// space, and may be split within a character. The item is `None` if the first line is such a
-/// continuation.
+/// An iterator over the logical lines of a manifest. A line longer than 72 bytes is continued on
+/// the next line after a space, and may be split within a character. An item is `None` if the text
+/// starts with a continuation line.
 struct Lines<'a>(&'a [u8]);
 
 impl<'a> Lines<'a> {
-    /// Returns the next line unchanged.
+    /// Returns the next physical line, without joining continuation lines.
     fn cut(&mut self) -> &'a [u8] {
         let end = self.0.iter().position(|byte| *byte == b'\n');
         let (line, rest) = match end {

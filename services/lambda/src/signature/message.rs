@@ -1,4 +1,5 @@
-//! The signer of a text. The signature stored next to the text is a CMS message (RFC 5652).
+//! Parses and verifies the signature of a signed archive. The signature is a CMS message (RFC 5652)
+//! that is stored separately from the text that it signs.
 
 use aws_lc_rs::digest;
 use cms::cert::CertificateChoices;
@@ -18,16 +19,17 @@ const SHA256: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.101.3.
 const SHA384: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.101.3.4.2.2");
 const SHA512: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.101.3.4.2.3");
 
-/// The signer, by its certificate.
+/// The signer of a signature, identified by its certificate.
 #[derive(Debug)]
 pub(super) struct Signer {
     pub(super) certificate: CertificateDer<'static>,
-    /// The other certificates in the message, which may certify the signer's.
+    /// The other certificates in the CMS message, which may form the chain from the signer's
+    /// certificate to an authority.
     pub(super) others: Vec<CertificateDer<'static>>,
 }
 
-/// The maximum number of certificates in a signature. The search for a chain takes long if there
-/// are many.
+/// The maximum number of certificates in a signature. It is limited because searching many
+/// certificates for a chain is slow.
 const CERTIFICATES_MAX: usize = 10;
 
 /// A signature and its claimed signer.
@@ -101,8 +103,8 @@ fn is_signed(info: &SignerInfo, certificate: &CertificateDer<'_>, text: &[u8]) -
     };
     let certificate = EndEntityCert::try_from(certificate).ok()?;
     let signature = info.signature.as_bytes();
-    // The message names its algorithm in more than one way, so all algorithms are tried. The key
-    // fits only a few, and none of them is weak.
+    // Try all supported algorithms, because a CMS message can name its algorithm in several ways.
+    // That is safe: only a few algorithms fit the key, and none of them is weak.
     let is_by = |algorithm| certificate.verify_signature(algorithm, &signed, signature);
     Some(ALL_VERIFICATION_ALGS.iter().any(|one| is_by(*one).is_ok()))
 }

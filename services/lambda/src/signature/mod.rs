@@ -37,8 +37,8 @@ const MANIFEST: &str = "META-INF/MANIFEST.MF";
 /// The file name suffixes of signatures. Signatures with DSA (`.DSA`) are not read, because no
 /// library here verifies them any more.
 const SIGNATURES: [&str; 2] = [".RSA", ".EC"];
-/// The suffixes of file names that belong to signatures of any kind. `PART` is a prefix that also
-/// marks such names.
+/// The file name suffixes that mark a file as part of a signature of any kind. The prefix `PART`
+/// marks such files too.
 const PARTS: [&str; 4] = [".SF", ".DSA", ".RSA", ".EC"];
 const PART: &str = "SIG-";
 /// The maximum number of signatures on an archive. Each one needs a pass over the whole manifest.
@@ -71,8 +71,8 @@ pub(crate) fn examine(
     let signers = names
         .iter()
         .map(|name| find_signer(archive, name, profiles, at));
-    // If a signer is unknown, nothing else is read. Old signatures on a package's parts are no
-    // reason to reject the package.
+    // If any signer is unknown, return `Unknown` without verifying the files, so that stale
+    // signatures from a package's bundled parts do not get the package rejected.
     let Some(signers) = signers.collect::<Option<Vec<_>>>() else {
         return Some(Signature::Unknown);
     };
@@ -91,9 +91,10 @@ pub(crate) fn examine(
 
 /// One signature of a known signer.
 struct KnownSignature {
-    /// The name, such as `META-INF/TEAM.RSA`.
+    /// The path of the signature in the archive, such as `META-INF/TEAM.RSA`.
     name: String,
-    /// The name `META-INF/TEAM.SF` and its text. The text is `None` if it is not the signed one.
+    /// The path and the content of the signed file, such as `META-INF/TEAM.SF`. The content is
+    /// `None` if the signature does not match it.
     summary: (String, Option<Vec<u8>>),
     /// The signing profiles of the signer. Empty if the certificate has expired.
     arns: Vec<String>,
@@ -123,9 +124,9 @@ fn find_signer(
     })
 }
 
-/// Whether the archive has exactly the files that were signed. `None`: a file was changed since.
-/// `jarsigner` itself creates archives for which this is false: it keeps the manifest's entries of
-/// removed files, and gives no digests to parts of other signatures.
+/// Whether the archive has exactly the files that were signed. `None`: a file was modified after
+/// signing. The result can be `false` even for output of `jarsigner`, because it keeps manifest
+/// entries of removed files, and adds no digests for the files of other signatures.
 fn has_only_signed_files(archive: &mut Archive<'_>, signers: &[KnownSignature]) -> Option<bool> {
     let manifest = read(archive, MANIFEST, MANIFEST_MAX_BYTES)?;
     for signed in signers {
@@ -145,9 +146,9 @@ fn has_only_signed_files(archive: &mut Archive<'_>, signers: &[KnownSignature]) 
     Some(is_whole && !missing.any(|file| file.expected("digest").is_some()))
 }
 
-/// Whether a file matches its entry in the manifest. The entry is removed. The result is false for
-/// a part of another signature without an entry, and `None` for any other file that does not match.
-/// `signing` are the files that signing added.
+/// Checks a file against its entry in the manifest, and removes that entry. Returns `Some(false)`
+/// for a file that belongs to another signature and has no entry, and `None` for any other
+/// mismatch. `signing` lists the files that signing added.
 fn matches_manifest(
     archive: &mut Archive<'_>,
     index: usize,
@@ -195,8 +196,8 @@ fn is_signature_related(name: &str) -> bool {
     })
 }
 
-/// Whether the name is that of a signature. Signatures are directly in the folder, not in a folder
-/// below it.
+/// Whether a path in the archive is that of a signature. Signatures are directly in `META-INF`, not
+/// in a subfolder.
 fn is_signature(name: &str) -> bool {
     name.strip_prefix(FOLDER)
         .is_some_and(|rest| !rest.contains('/') && SIGNATURES.iter().any(|end| rest.ends_with(end)))
@@ -218,7 +219,8 @@ mod tests {
     const TEAM: &[u8] = include_bytes!("fixtures/team.zip");
     const MEMBER: &[u8] = include_bytes!("fixtures/member.zip");
     const BOTH: &[u8] = include_bytes!("fixtures/both.zip");
-    /// Seconds since 1970: 2027, when the certificates are valid, and 2040.
+    /// Test times in seconds since 1970: one in 2027, when the fixture certificates are valid, and
+    /// one in 2040.
     const GOOD_S: u64 = 1_800_000_000;
     const LATE_S: u64 = 2_208_988_800;
 
@@ -234,7 +236,8 @@ mod tests {
         examine(&mut archive, profiles, at)
     }
 
-    /// Returns the archive with each file as `change` returns it, and one more file.
+    /// Returns a copy of an archive in which `change` has edited or removed each file, optionally
+    /// with one more file.
     fn changed(
         zip: &[u8],
         change: impl Fn(&str, Vec<u8>) -> Option<Vec<u8>>,
@@ -319,7 +322,8 @@ mod tests {
         let edited = |which: &'static str| {
             move |name: &str, mut bytes: Vec<u8>| {
                 if name.ends_with(which) {
-                    // The end of the file is the signature itself, and its middle is a certificate.
+                    // Corrupt a byte near the end of the file, where the signature value is. The
+                    // middle of the file holds a certificate.
                     let at = bytes.len() - 2;
                     bytes[at] ^= 1;
                 }
@@ -350,8 +354,8 @@ mod tests {
         }
     }
 
-    /// An archive that is signed again has both signatures. A removed file stays in the manifest,
-    /// and old signatures have no digests.
+    /// Re-signing an archive keeps the old signature, whose files have no digests, and keeps the
+    /// manifest entries of removed files.
     #[test]
     fn remains_of_an_older_signature_make_the_signer_unknown() {
         let all = profiles(&[("c", "ca.pem"), ("t", "team.pem")]);
@@ -374,8 +378,8 @@ mod tests {
         }
     }
 
-    /// A package may contain parts that other signers signed. Their signatures are no reason to
-    /// reject the package if the configuration only warns.
+    /// A package may bundle parts that others have signed. Their signatures must not get the
+    /// package rejected if the code signing configuration only warns.
     #[test]
     fn signatures_of_unknown_signers_make_it_unknown_whatever_they_are_worth() {
         let ca = profiles(&[("c", "ca.pem")]);
@@ -387,7 +391,8 @@ mod tests {
         };
         let stale = changed(TEAM, edited, None);
         assert_eq!(verified(&stale, &ca, GOOD_S), Some(Signature::Unknown));
-        // An unreadable signature could be from any signer, and many signatures would take long.
+        // The signer also counts as unknown if a signature is unreadable, since it could be
+        // anybody's, or if there are too many signatures to verify quickly.
         let odd = changed(MEMBER, |_, bytes| Some(bytes), Some("META-INF/ODD.RSA"));
         assert_eq!(verified(&odd, &ca, GOOD_S), Some(Signature::Unknown));
         let mut many = MEMBER.to_vec();

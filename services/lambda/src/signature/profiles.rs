@@ -16,8 +16,8 @@ use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage, anchor_from_trusted
 
 use super::message::Signer;
 
-/// The purpose "code signing" (1.3.6.1.5.5.7.3.3). It is required of certificates that name their
-/// purposes.
+/// The extended key usage "code signing" (1.3.6.1.5.5.7.3.3). A certificate that lists extended key
+/// usages must include it.
 const CODE_SIGNING: KeyUsage = KeyUsage::required_if_present(&[43, 6, 1, 5, 5, 7, 3, 3]);
 
 /// The versions of signing profiles, by ARN.
@@ -88,7 +88,8 @@ impl Profile {
             return Signature::Unknown;
         };
         let is_good = (from..=until).contains(&at.as_secs());
-        // An expired certificate is checked at the start of its validity.
+        // Check the chain of an expired certificate as of the start of its validity, so that an
+        // expired signer can be told apart from an unknown one.
         let good_at = if is_good { at.as_secs() } else { from };
         let good_at = UnixTime::since_unix_epoch(Duration::from_secs(good_at));
         if !self.certificates.contains(&signer.certificate) && !self.is_issuer_of(signer, good_at) {
@@ -124,8 +125,8 @@ impl Profile {
     }
 }
 
-/// Whether a certificate may sign others and is valid at the given time. The verification itself
-/// does not check this for a trust anchor.
+/// Whether a certificate may sign other certificates and is valid at the given time. This is
+/// checked separately because chain verification does not check it for a trust anchor.
 fn is_ca(certificate: &CertificateDer<'_>, at: UnixTime) -> bool {
     let Ok(certificate) = Certificate::from_der(certificate) else {
         return false;

@@ -1,5 +1,6 @@
-//! The credentials for message brokers: secrets of the account, which the role of the function must
-//! be allowed to read. The errors have AWS's messages, because the mapping shows them.
+//! Reads the credentials for message brokers from the account's secrets, which the function's role
+//! must be allowed to read. Errors use AWS's messages, because they are shown in the mapping's
+//! status.
 
 use std::fmt::Display;
 use std::io;
@@ -11,7 +12,7 @@ use serde_json::Value;
 use super::receiver::EventReceiver;
 use crate::events::EventRunner;
 
-/// The reason why there are no credentials.
+/// The reason why a broker's credentials could not be read.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AccessError {
     #[error("The secret {0} cannot be used: {1}")]
@@ -25,7 +26,7 @@ pub(super) enum AccessError {
 pub(super) struct SecretReader<'a> {
     pub(super) events: &'a EventRunner,
     pub(super) receiver: &'a EventReceiver,
-    /// The role that reads them.
+    /// The IAM role with which the secrets are read.
     pub(super) role: &'a str,
 }
 
@@ -54,7 +55,7 @@ impl SecretReader<'_> {
 }
 
 impl Secret {
-    /// Returns one of its string fields.
+    /// Returns a string field of the secret.
     pub(super) fn text(&self, name: &str) -> Result<String, AccessError> {
         let text = self.members[name].as_str().map(str::to_owned);
         text.ok_or_else(|| AccessError::Secret(self.arn.clone(), format!("it has no {name}")))
@@ -78,7 +79,8 @@ pub(super) async fn read_ca_certificates(file: &Path) -> Result<Option<String>, 
     })
 }
 
-/// AWS's messages for broker problems, keyed by words in the client errors. Source:
+/// AWS's messages for broker problems, each with the text that identifies the problem in an error
+/// of the broker's client library. Source:
 /// <https://docs.aws.amazon.com/lambda/latest/dg/with-kafka-troubleshoot.html>.
 const PROBLEMS: [(&str, &str); 7] = [
     ("Sasl", "SASL authentication failed."),
@@ -101,7 +103,8 @@ const PROBLEMS: [(&str, &str); 7] = [
 /// The maximum length of a client error that is shown, in characters.
 const PROBLEM_MAX: usize = 300;
 
-/// Formats a client error, prefixed with AWS's message for such errors.
+/// Formats an error of a broker's client library, prefixed with AWS's message for that kind of
+/// problem.
 pub(super) fn describe_error(error: &impl Display) -> String {
     let error = error.to_string();
     let known = PROBLEMS.iter().find(|(words, _)| error.contains(words));

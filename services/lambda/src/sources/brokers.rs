@@ -22,7 +22,7 @@ pub struct BrokerOptions {
     pub ca: PathBuf,
 }
 
-/// The table as text, for the gateways' sample file.
+/// The documented `brokers` table for the sample options file of gateways.
 #[macro_export]
 macro_rules! brokers_sample {
     () => {
@@ -42,17 +42,17 @@ macro_rules! brokers_sample {
 /// The brokers that a gateway may reach.
 #[derive(Clone, Debug, Default)]
 pub struct Brokers {
-    /// The operator's options.
+    /// The options of each broker that the operator has configured.
     pub options: BTreeMap<String, BrokerOptions>,
-    /// Whether accounts may name servers at private addresses. The servers of a cluster name each
-    /// other, so their addresses cannot be checked.
+    /// Whether accounts may name Kafka servers at private IP addresses. Addresses cannot be checked
+    /// one by one, because the servers of a Kafka cluster direct clients to each other.
     pub reach_private: bool,
 }
 
 /// The reason why the source of a mapping is not read.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnreadableSourceError {
-    /// The source belongs to a service without an endpoint.
+    /// The source belongs to a service for which no endpoint is configured.
     #[error("{0}")]
     Service(ServiceError),
     /// The operator configured no address for the broker.
@@ -64,7 +64,8 @@ pub enum UnreadableSourceError {
     /// cross-account processing."
     #[error("the broker belongs to another account")]
     OtherAccount,
-    /// The operator does not allow servers specified by accounts.
+    /// The mapping names its own Kafka servers, and the operator does not allow gateways to connect
+    /// to them.
     #[error(
         "gateways may not reach the servers of this cluster. Name one of them in the table brokers of the gateways' options, or set apis_reach_private"
     )]
@@ -77,7 +78,7 @@ pub enum UnreadableSourceError {
         "this executable was built without the cargo feature \"brokers\", as `make demo` does. Build it with `cargo build --release`"
     )]
     NotBuilt,
-    /// Hearth has no reader for sources of this kind.
+    /// Hearth has no reader for event sources of the named kind.
     #[error("Hearth reads no {0}")]
     NoReader(&'static str),
 }
@@ -90,8 +91,8 @@ fn name(arn: &str) -> &str {
 }
 
 impl Brokers {
-    /// Returns the options for the broker of an account's mapping. The address of a self-managed
-    /// cluster has the servers of the mapping that the gateway may reach.
+    /// Returns the connection options for the broker of an account's mapping. For a self-managed
+    /// Kafka cluster, the address lists those of the mapping's servers that the gateway may reach.
     pub(super) fn find(
         &self,
         account: &AccountId,

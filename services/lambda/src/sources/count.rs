@@ -1,5 +1,5 @@
-//! A counter whose limit is supplied with each increment. Updating a mapping changes the limit
-//! while batches from before the update are still running.
+//! A counter with a limit that is passed in with each increment. The limit is not fixed, because
+//! updating a mapping can change it while earlier batches are still running.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ impl AsyncCounter {
         *self.0.borrow()
     }
 
-    /// Adds one, however large the count is.
+    /// Increments the count without waiting, regardless of any limit.
     pub(super) fn add(self: &Arc<Self>) -> CounterGuard {
         self.0.send_modify(|count| *count += 1);
         CounterGuard(Arc::clone(self))
@@ -29,7 +29,8 @@ impl AsyncCounter {
     pub(super) async fn add_below(self: &Arc<Self>, max: usize) -> CounterGuard {
         loop {
             self.wait_below(max).await;
-            // Other tasks may have waited for the same unit.
+            // Check the count again while incrementing it, because another waiting task may have
+            // taken the free unit first.
             let is_added = self.0.send_if_modified(|count| {
                 let has_capacity = *count < max;
                 *count += usize::from(has_capacity);
@@ -44,7 +45,8 @@ impl AsyncCounter {
     /// Waits until the count is below `max`.
     pub(super) async fn wait_below(&self, max: usize) {
         let mut counts = self.0.subscribe();
-        // The wait fails only without a sender, and `self` has the sender.
+        // The error can be ignored: waiting fails only if the sender is dropped, and `self` owns
+        // the sender.
         let _ = counts.wait_for(|count| *count < max).await;
     }
 }

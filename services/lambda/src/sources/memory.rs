@@ -1,11 +1,11 @@
-//! The memory budget for the messages of running batches, so that many full queues do not fill the
-//! gateway's memory. Records that wait for their destinations (`events::notify`) have a budget of
-//! the same size with the same rules.
+//! The memory budget for the messages of running batches, so that many full queues cannot exhaust
+//! the gateway's memory. Invocation records that wait to be sent to destinations (`events::notify`)
+//! have a separate budget with the same size and rules.
 //!
-//! Everything in memory counts, even if there was no room for it. A reader that wants more waits
-//! until there is room. An account gets at most a fixed multiple of what it leaves free for others.
-//! A reader without a batch finds room where others do not. So no slow function stops the reading
-//! of other queues.
+//! Data that is already in memory always counts, even beyond the budget, and readers then wait
+//! before they receive more. Two rules keep a slow function from blocking other queues: an account
+//! may use at most a fixed multiple of the memory that remains free, and a reader that has no batch
+//! may use a larger budget.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,12 +15,12 @@ use tokio::sync::Notify;
 
 /// The budget for all records, in KiB.
 const ALL_KIB: usize = 256 * 1_024;
-/// The same budget for readers that start their only batch.
+/// The larger budget, in KiB, that applies when a reader with no running batch starts one.
 const WITH_FIRST_KIB: usize = 2 * ALL_KIB;
 /// The memory reserved for one batch until its size is known, in KiB. It is small, because readers
 /// of empty queues reserve it too.
 const BATCH_KIB: usize = 64;
-/// The maximum memory of an account, as a multiple of the free memory.
+/// An account may use at most this many times the memory that is still free.
 const SHARE: usize = 3;
 
 /// The memory in use, in KiB.
@@ -56,7 +56,7 @@ impl MemoryUsage {
     }
 }
 
-/// The memory budget.
+/// The memory budget that a gateway's readers of event sources share.
 #[derive(Debug, Default)]
 pub(crate) struct BatchMemoryBudget {
     taken: Mutex<MemoryUsage>,
@@ -77,7 +77,8 @@ impl BatchMemoryBudget {
         is_first: impl Fn() -> bool,
     ) -> MemoryReservation {
         loop {
-            // This observes all memory that is released from here on.
+            // Subscribe to the notification before checking for room, so that memory released in
+            // between is not missed.
             let freed = self.freed.notified();
             if let Some(reservation) = self.try_take(account, is_first()) {
                 return reservation;
@@ -103,8 +104,8 @@ impl BatchMemoryBudget {
         })
     }
 
-    /// Reserves `bytes` bytes that are already in memory, or `None` if there is no room. There is
-    /// always room for data that are no larger than the reservation for a new batch.
+    /// Reserves budget for `bytes` bytes that are already in memory. Returns `None` if there is no
+    /// room. Data no larger than the initial reservation of a batch always fits.
     pub(crate) fn try_hold(
         self: &Arc<Self>,
         account: &AccountId,
@@ -133,8 +134,8 @@ pub(crate) struct MemoryReservation {
 }
 
 impl MemoryReservation {
-    /// Reserves as many bytes as the previous batch had, because many batches may be received at a
-    /// time.
+    /// Grows the reservation to the previous batch's size `bytes` before a batch is received.
+    /// Otherwise many concurrent receives could overshoot the budget.
     pub(super) fn reserve(&mut self, bytes: usize) {
         if bytes.div_ceil(1_024) > self.kib {
             self.fit(bytes);
@@ -238,7 +239,8 @@ mod tests {
         assert!(memory.try_take(&one, true).is_some(), "another queue");
         let of_two = fill(&memory, &two, false);
         assert!(of_two.len() >= 5, "{}", of_two.len());
-        // The account has as many queues as it likes.
+        // Even an account with any number of queues, each starting its first batch, must leave room
+        // for other accounts.
         let _firsts = fill(&memory, &one, true);
         assert!(memory.try_take(&two, true).is_some());
         assert!(memory.try_take(&account("3"), true).is_some());

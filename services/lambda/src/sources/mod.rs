@@ -51,21 +51,23 @@ use crate::events::EventRunner;
 use crate::mapping::stream::ShardProgress;
 use crate::mapping::{Mapping, Pipe, SourceKind};
 
-/// The interval between requests to the leader. If the leader does not hear from a gateway for four
-/// times as long, it reassigns the gateway's mappings to others.
+/// The interval at which this gateway asks the controller leader for its assignment of mappings. If
+/// the leader does not hear from a gateway for four intervals, it reassigns that gateway's
+/// mappings.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
-/// The response timeout. It leaves enough time to try the next controller.
+/// The timeout for a controller's response. It is short enough to leave time for trying the next
+/// controller.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for running batches to finish when the gateway shuts down. Messages that are not
 /// processed by then are received again.
 const LAST: Duration = Duration::from_secs(4);
 
-/// A source as every gateway mirrors it. Fields that do not affect the reader are omitted, so
-/// changing them does not replace the reader.
+/// The part of a mapping or pipe that its reader depends on. Other fields are omitted, so that
+/// changing them does not restart the reader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct EventSource {
     mapping: Arc<Mapping>,
-    /// The pipe that gets the events, if it is not a function.
+    /// The pipe that receives the events. `None`: a function receives them.
     pipe: Option<Arc<Pipe>>,
 }
 
@@ -83,7 +85,7 @@ impl EventSource {
     }
 }
 
-/// A mapping in the mirror.
+/// The view of an event source mapping that the gateway's mirror keeps.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 struct MirroredMapping(Mapping);
@@ -100,7 +102,7 @@ impl WatchedDocument for MirroredMapping {
     }
 }
 
-/// A pipe in the mirror.
+/// The view of a pipe that the gateway's mirror keeps.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 struct MirroredPipe(Pipe);
@@ -179,7 +181,8 @@ pub(crate) async fn run(events: Arc<EventRunner>, stop: CancellationToken) {
         let leaves = events.drain.is_draining();
         match request_assignment(&events, leaves).await {
             Ok(reply) => readers.gateways = reply.gateways.into_iter().map(NodeId).collect(),
-            // The readers continue without controllers.
+            // If the controllers do not respond, the readers continue with the last known
+            // assignment.
             Err(status) => debug!(%status, "the readers of event sources are not known yet"),
         }
         let event_source = if leaves {
@@ -191,7 +194,8 @@ pub(crate) async fn run(events: Arc<EventRunner>, stop: CancellationToken) {
     }
     readers.set_sources(&events, Vec::new());
     let last = async { while readers.tasks.join_next().await.is_some() {} };
-    // Other gateways take over the mappings at once.
+    // Tell the leader that this gateway is leaving, so that other gateways take over its mappings
+    // immediately.
     let ending = async { tokio::join!(request_assignment(&events, true), last) };
     let _ = tokio::time::timeout(LAST, ending).await;
     readers.tasks.shutdown().await;
@@ -216,8 +220,8 @@ async fn request_assignment(
 struct Reader {
     source: (AccountId, Arc<EventSource>),
     stop: CancellationToken,
-    /// The count of the mapping's batches. The next reader of the mapping continues the count,
-    /// because running batches are not aborted.
+    /// The number of the mapping's running batches. A replacement reader shares this counter,
+    /// because running batches are not aborted when a reader is replaced.
     slots: Arc<AsyncCounter>,
 }
 
@@ -244,8 +248,8 @@ impl Readers {
         all
     }
 
-    /// Reads these sources from now on, and no others. A reader that has to stop finishes its
-    /// current batches first.
+    /// Starts and stops readers so that exactly these sources are read. A reader that has to stop
+    /// finishes its current batches first.
     fn set_sources(
         &mut self,
         events: &Arc<EventRunner>,
@@ -295,7 +299,8 @@ impl Readers {
                 let reader = stream::Stream::new(events, account, event_source, broker, memory);
                 self.tasks.spawn(reader.run(count, stop.clone()));
             }
-            // Mappings detect this reason themselves.
+            // Store the reason why the source cannot be read only for a pipe. For a mapping, the
+            // API determines the reason itself when it describes the mapping.
             (_, Err(reason)) if event_source.pipe.is_some() => {
                 let receiver = EventReceiver::new(account, event_source);
                 let id = event_source.mapping.id.clone();

@@ -1,23 +1,24 @@
-//! The number of simultaneous receives of one reader. Sequential receives yield a few dozen batches
-//! a second. More receives are only for full queues, because several receives split the messages
-//! that one receive would have returned as one batch.
+//! Adapts the number of concurrent receive requests of one queue reader. Sequential receives yield
+//! only a few dozen batches a second. Concurrent receives are used only while the queue is full,
+//! because they would otherwise split messages that one receive would have returned as one batch.
 
 use std::time::Duration;
 
 use hearth_aws_client::RECEIVED_MAX;
 
-/// The maximum number of receives. This many yield about a thousand batches a second.
+/// The maximum number of concurrent receives of one reader. This many yield about a thousand
+/// batches a second.
 const POLLS_MAX: usize = 20;
 /// Bounds of the pause after a failed request to the queue or the function.
 pub(super) const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// The results of earlier receives that the next ones need.
+/// The state that a queue reader carries from one receive to the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PollState {
     /// The maximum number of simultaneous receives.
     pub(super) max: usize,
-    /// The pause after the next receive if it fails.
+    /// The pause to take if the next receive fails.
     pub(super) pause: Duration,
     /// The size of the last batch.
     pub(super) bytes: usize,
@@ -34,9 +35,10 @@ impl Default for PollState {
 }
 
 impl PollState {
-    /// Records a received batch. Its last receive returned `messages` messages, and `requested` were
-    /// requested. This shows whether the queue has more. The number of messages in the batch does
-    /// not: a batch of thousands may end by its window or its size though the queue is full.
+    /// Records a received batch, and adapts the number of concurrent receives. The batch's last
+    /// receive asked for `requested` messages and returned `messages`, which shows whether the
+    /// queue has more. The batch's total size would not show that, because a large batch may end at
+    /// its window or size limit although the queue is full.
     pub(super) fn on_batch(&mut self, messages: usize, requested: usize, bytes: usize) {
         let max = match messages {
             0 => 1,
@@ -50,7 +52,8 @@ impl PollState {
         };
     }
 
-    /// Records a failed receive and its pause. Receives that started together fail together.
+    /// Records a failed receive, and the pause that it started with. Concurrent receives fail
+    /// together, so they lengthen the pause only once.
     pub(super) fn on_failure(&mut self, pause: Duration) {
         self.max = 1;
         self.pause = (pause * 2).min(PAUSE_MAX);
@@ -75,7 +78,8 @@ mod tests {
     #[test]
     fn a_full_queue_has_more_receives_whatever_the_size_of_batches() {
         let mut polls = PollState::default();
-        // These batches are of 10,000 messages, which do not arrive within a window of one second.
+        // The batch size here is 10,000 messages, more than can be received within the batching
+        // window of one second.
         for (messages, requested, max) in [(10, 9_340, 2), (10, 9_220, 4), (7, 9_950, 2)] {
             polls.on_batch(messages, requested, 1);
             assert_eq!(polls.max, max, "{messages} of {requested}");

@@ -1,7 +1,9 @@
-//! The stored positions of a mapping in the shards of its stream, and the result that the mapping
-//! shows: a document for each shard, and one for the source, in the replicated store. A write names
-//! the revision that it replaces. So a gateway that still reads a shard after another one took it
-//! over does not move the position back.
+//! Stores a mapping's position in each shard of its stream, and the processing result that the
+//! mapping shows. The replicated store has one document for each shard, and one for the source as a
+//! whole.
+//!
+//! Each write is conditional on the revision that it replaces. So a gateway that still reads a
+//! shard after another gateway took it over cannot move the position back.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +21,8 @@ use crate::mapping::stream::{SOURCE, ShardProgress};
 
 /// The number of documents per response page.
 const PAGE: usize = 500;
-/// The timeout for storing a result. Readers continue without controllers.
+/// The timeout for storing a processing result, so that readers keep working while the controllers
+/// are unavailable.
 const SHOW_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A stored position with its revision.
@@ -35,8 +38,9 @@ pub(super) struct PositionStore<'a> {
 }
 
 impl PositionStore<'_> {
-    /// Stores the result of the last connection or batch, unless it is `output` already. A result
-    /// that cannot be stored is skipped, because the next one follows.
+    /// Stores the result of the last connection attempt or batch, unless it equals `output`, the
+    /// result that was stored last. A failure to store it is ignored, because a newer result will
+    /// follow.
     pub(super) async fn store_result(
         &self,
         output: &mut Option<ShardProgress>,
@@ -105,7 +109,8 @@ impl PositionStore<'_> {
         let account = &self.receiver.key.account;
         let is_deleted = || !self.receiver.exists(self.events, self.mapping);
         if revision.is_none() && is_deleted() {
-            // The mapping was deleted with its positions. A new one would stay forever.
+            // Do not create a position for a deleted mapping. Its positions were deleted with it,
+            // so a new one would never be cleaned up.
             return Ok(Err(Conflict { check: 0 }));
         }
         let content = progress.map(|progress| {

@@ -37,21 +37,22 @@ use crate::events::retry::AttemptOutcome;
 use crate::events::run_slots::{RunSlot, RunSlots};
 use crate::mapping::queue::{Batch, QueueRules, events, failed};
 
-/// The long-poll duration. A reader that must stop waits for the response, because it may contain
-/// messages. On gateway shutdown there is little time for that.
+/// The duration of a long poll of the queue. It is short because a reader that must stop still
+/// waits for the response, which may contain messages, and a gateway that shuts down has little
+/// time for that.
 const POLL: Duration = Duration::from_secs(2);
-/// The number of simultaneous batches until it is known how many the function accepts: "Lambda
-/// starts processing five batches at a time".
+/// The initial limit on concurrent batches, which applies until it is known how many the function
+/// accepts: "Lambda starts processing five batches at a time".
 const FIRST: u32 = 5;
 /// Bounds of the pause before a throttled batch is tried again.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// The visibility timeout if the queue reports none: SQS's default.
 const VISIBILITY_DEFAULT: Duration = Duration::from_secs(30);
-/// The attribute of a message with the trace of its sender.
+/// The name of the message attribute that holds the sender's trace header.
 const TRACE: &str = "AWSTraceHeader";
 
-/// The reader of a queue.
+/// Reads an SQS queue for one event source mapping.
 #[derive(Debug)]
 pub(super) struct Reader {
     events: Arc<EventRunner>,
@@ -59,19 +60,20 @@ pub(super) struct Reader {
     arn: String,
     rules: QueueRules,
     memory: Arc<BatchMemoryBudget>,
-    /// The count of the mapping's batches, including those of earlier readers.
+    /// The number of the mapping's active batches, including those of the readers that this one
+    /// replaced.
     slots: Arc<AsyncCounter>,
     run_slots: Arc<RunSlots>,
-    /// The count of batches that the function did not accept and that wait for their next run
-    /// slots.
+    /// The number of batches that the function did not accept, for example because of a throttle,
+    /// and that are waiting for a new run slot.
     rejected: Arc<AsyncCounter>,
     /// The count of receives in flight.
     polling: Arc<AsyncCounter>,
     polls: Mutex<PollState>,
 }
 
-/// The resources of a batch in memory. The order of the fields matters: a reader that waits for
-/// memory checks the slots.
+/// The batch slot and the memory that a batch holds. The slot is declared first so that it is
+/// dropped first, because a reader that is woken by the released memory checks the slot count.
 #[derive(Debug)]
 struct BatchResources {
     _slot: CounterGuard,
@@ -82,7 +84,7 @@ struct BatchResources {
 #[derive(Debug)]
 struct ReceivePermit {
     poll: CounterGuard,
-    /// The pause without receives if this one fails.
+    /// How long to suspend receiving if this receive fails.
     pause: Duration,
     held: BatchResources,
     run_slot: RunSlot,
@@ -101,9 +103,10 @@ enum NoBatchReason {
 #[derive(Debug)]
 struct ReceivedBatch {
     batch: Batch,
-    /// The time since which the messages are hidden.
+    /// The time at which the messages' visibility timeout started.
     since: MonotonicMs,
-    /// The number of messages of the last receive, and the number that was requested.
+    /// The number of messages that the batch's last receive returned, and the number that it
+    /// requested.
     last: (usize, usize),
 }
 
@@ -134,7 +137,8 @@ impl Reader {
         self.polls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads the queue until `stop`, and until the batches received by then have run.
+    /// Reads the queue until `stop` is cancelled, then waits for the batches that were already
+    /// received to finish.
     pub(super) async fn run(self, stop: CancellationToken) {
         let reader = Arc::new(self);
         let (function, node) = (&reader.receiver.key.function, reader.events.node_id().0);
@@ -166,10 +170,11 @@ impl Reader {
             &self.events.functions.node_env.clock,
         )
         .await;
-        // No other slot than that of this batch is taken.
+        // This is the mapping's only batch if no other batch slot is taken.
         let is_first = || self.slots.current() <= 1;
         let mut reservation = self.memory.take(&self.receiver.key.account, is_first).await;
-        // The state is read only now, because other receives may have failed meanwhile.
+        // Read the poll state only after the waits above, because other receives may have failed in
+        // the meantime.
         let polls = *self.polls();
         reservation.reserve(polls.bytes);
         ReceivePermit {
@@ -195,7 +200,8 @@ impl Reader {
             Ok(both) => both,
             Err(error) => {
                 drop((held, run_slot));
-                // The receive counts as in flight until the pause ends, so there is no other one.
+                // Keep counting this receive as in flight until the pause ends, so that no other
+                // receive starts in its place.
                 self.pause(&error, pause, stop).await;
                 return;
             }
@@ -214,7 +220,8 @@ impl Reader {
         let pause = match error {
             NoBatchReason::NotInvocable => {
                 debug!(%function, "{error}");
-                // The next check costs as little as this one.
+                // Use the minimum pause without backoff, because checking whether the function is
+                // invocable is cheap.
                 PAUSE_MIN
             }
             NoBatchReason::Queue(_) => {
@@ -230,8 +237,8 @@ impl Reader {
         }
     }
 
-    /// Returns the next batch of messages that pass the filters. The batch may be empty. Nothing is
-    /// received for a function that cannot accept a batch.
+    /// Receives the next batch of messages that pass the filters. The batch may be empty. No
+    /// messages are received while the function cannot be invoked.
     async fn batch(
         &self,
         stop: &CancellationToken,
@@ -297,7 +304,8 @@ impl Reader {
             return run_slot.finish(AttemptOutcome::RecursiveLoop);
         }
         let events = events(&records);
-        // The events contain all of the records, and runs may take long.
+        // Free the records now, because the events contain copies of them and the invocations may
+        // take a long time.
         drop(records);
         let mut begin = 0;
         let mut last = None;
@@ -322,8 +330,8 @@ impl Reader {
         }
     }
 
-    /// Returns the messages of a batch that do not continue a recursive loop. The others stay in
-    /// the queue until its redrive policy or their expiry removes them.
+    /// Returns the messages of a batch that do not continue a recursive invocation loop. The other
+    /// messages stay in the queue until its redrive policy or their expiry removes them.
     fn without_loops(&self, found: &ResolvedReceiver, batch: Batch) -> Vec<(String, QueueMessage)> {
         let mut messages = batch.messages;
         let count = messages.len();
@@ -340,9 +348,9 @@ impl Reader {
         messages
     }
 
-    /// Runs one event until the function has accepted it, or until its messages are about to become
-    /// visible to other readers. Also returns whether the function has processed all of the
-    /// messages.
+    /// Invokes the function with one event, and retries until the function accepts it or its
+    /// messages are about to become visible to other readers. Also returns whether the function
+    /// processed all of the messages.
     async fn invoke(
         &self,
         found: &ResolvedReceiver,
@@ -361,7 +369,8 @@ impl Reader {
                 trace_id: trace_id.clone(),
                 event: event.clone(),
             };
-            // The alias may name another version now than at the receive.
+            // Resolve the function again, because its alias may point to another version than when
+            // the messages were received.
             let latest = self.receiver.find(&self.events).await;
             let (end, outcome) = match &latest {
                 Ok(latest) => self.receiver.run(&self.events, sent, latest).await,
@@ -394,8 +403,8 @@ impl Reader {
         }
     }
 
-    /// Returns the number of seconds for which a batch that starts with `messages` messages waits
-    /// for more. The queue is asked only if the batch waits at all.
+    /// Returns the batching window, in seconds, for a batch that starts with `messages` messages.
+    /// The queue's visibility timeout is requested only if the batch has to wait at all.
     async fn window_s(&self, found: &ResolvedReceiver, messages: usize) -> u64 {
         let missing = self.rules.missing(messages, 0, self.rules.window_s, 0);
         if missing.is_none() {
@@ -412,7 +421,7 @@ impl Reader {
         timeout.await.unwrap_or(VISIBILITY_DEFAULT)
     }
 
-    /// Deletes the processed messages from the queue. Returns whether that covers all messages.
+    /// Deletes the processed messages from the queue. Returns whether all messages were processed.
     async fn settle(
         &self,
         found: &ResolvedReceiver,
@@ -449,9 +458,9 @@ impl Reader {
     }
 }
 
-/// Waits for the run slot of a batch that is not received yet. Rejected batches that are already
-/// here get their run slots first, because each receive of a message brings it nearer to the
-/// dead-letter queue.
+/// Waits for a run slot before receiving a new batch. Batches that were already received and
+/// rejected get their slots first, because each additional receive of a message brings it closer to
+/// the dead-letter queue.
 async fn next_slot(
     run_slots: &Arc<RunSlots>,
     rejected: &AsyncCounter,
@@ -473,8 +482,8 @@ async fn next_slot_of(run_slot: &mut RunSlot, pause: Duration) {
     run_slot.wait().await;
 }
 
-/// Returns the trace that a batch continues: the one in which the function has run most often. A
-/// trace that is too long for a header is ignored.
+/// Returns the trace that a batch continues: among the traces of its messages, the one in which the
+/// function has run most often. A trace that is too long for a header is ignored.
 fn trace(messages: &[QueueMessage], function: LineageId) -> Option<&String> {
     let traces = messages.iter().filter_map(|m| m.attributes.get(TRACE));
     let traces = traces.filter(|trace| trace.len() <= TRACE_ID_MAX_BYTES);
@@ -487,8 +496,8 @@ mod tests {
 
     use super::*;
 
-    /// The function accepts one batch at a time, and that one runs. Another batch was rejected, and
-    /// a reader waits to receive a third.
+    /// In this scenario, the function accepts only one batch at a time, and one batch is running. A
+    /// second batch was rejected, and a reader is waiting to receive a third.
     #[tokio::test]
     async fn nothing_is_received_before_what_was_rejected_has_a_slot() {
         let function = FunctionKey {

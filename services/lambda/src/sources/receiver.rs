@@ -19,24 +19,26 @@ use crate::sources::support::{PipeBatch, PipeBatchOutcome};
 
 /// The service that the role of a pipe must trust.
 const PIPES_SERVICE: &str = "pipes.amazonaws.com";
-/// The time that a pipe has for a batch while the messages of a queue are hidden, in seconds.
+/// The time that a pipe is assumed to need for a batch, in seconds. It takes the place of a
+/// function's timeout when a batch must finish within a queue's visibility timeout.
 const PIPE_TIMEOUT_S: u32 = 10;
 
 /// The receiver of a source's events.
 #[derive(Debug)]
 pub(super) struct EventReceiver {
-    /// The account, and the name of the function. For a pipe, another name takes its place.
+    /// The account and the name of the function. For a pipe, the name is a stand-in that identifies
+    /// the pipe.
     pub(super) key: FunctionKey,
     function: FunctionRef,
     pipe: Option<Arc<Pipe>>,
 }
 
-/// A receiver in its current state.
+/// The function or pipe that receives a source's events, as looked up at this moment.
 #[derive(Debug)]
 pub(super) enum ResolvedReceiver {
-    /// A function.
+    /// A function, with the version that the mapping's qualifier resolves to.
     Function(run::ResolvedFunction),
-    /// A pipe.
+    /// An EventBridge pipe, whose service forwards the events to its target.
     Pipe(Arc<Pipe>),
 }
 
@@ -64,7 +66,7 @@ impl EventReceiver {
         }
     }
 
-    /// Finds the current state. An alias is resolved each time.
+    /// Looks up the current state of the function or pipe. An alias is resolved again on each call.
     pub(super) async fn find(
         &self,
         events: &EventRunner,
@@ -191,8 +193,9 @@ impl ResolvedReceiver {
         }
     }
 
-    /// Returns the short name of the receiver in a lineage, and whether it may run in a recursive
-    /// loop. Functions behind a pipe are checked when the pipe invokes them.
+    /// Returns the id by which recursive loop detection identifies the receiver, and whether the
+    /// receiver is allowed to run in a recursive loop. Functions that a pipe invokes are checked at
+    /// that invocation instead.
     pub(super) fn mark(&self) -> (LineageId, bool) {
         match self {
             Self::Function(found) => (found.version.mark, found.version.may_loop),

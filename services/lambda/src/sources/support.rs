@@ -1,4 +1,5 @@
-//! The services of the gateway that the readers of event sources use. The gateway sets them.
+//! The interface through which readers of event sources use other parts of the gateway. The gateway
+//! provides the implementation.
 
 use std::fmt::Debug;
 
@@ -15,7 +16,6 @@ use crate::sources::Brokers;
 pub struct PipeBatch<'a> {
     /// The account of the pipe.
     pub account: &'a AccountId,
-    /// The pipe.
     pub pipe: &'a Pipe,
     /// The trace that the events continue.
     pub trace_id: &'a str,
@@ -26,7 +26,8 @@ pub struct PipeBatch<'a> {
 /// The outcome of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PipeBatchOutcome {
-    /// The target has the events, except for those in the `batchItemFailures` of this response.
+    /// The events were delivered to the pipe's target, except for those in the `batchItemFailures`
+    /// of this response.
     Done(Bytes),
     /// The enrichment or the target failed.
     Failed,
@@ -43,11 +44,11 @@ pub trait SourceSupport: Debug + Send + Sync {
     /// Returns the message brokers that the gateway may reach.
     fn brokers(&self) -> &Brokers;
 
-    /// Checks that no `host:port` name resolves to a port of the cluster or to a link-local
+    /// Checks that no `host:port` name resolves to one of Hearth's own ports or to a link-local
     /// address.
     ///
     /// # Errors
-    /// The reason, for the account.
+    /// The reason for the rejection, in a form that can be shown to the account.
     async fn check_servers(&self, servers: &[String]) -> Result<(), String>;
 
     /// Returns an anonymous context for an account, or `None` while the gateway shuts down.

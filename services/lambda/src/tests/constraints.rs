@@ -1,4 +1,5 @@
-//! Tests of whole messages about violated constraints, as recorded from AWS.
+//! Tests that compare complete error messages for violated constraints with those recorded from
+//! AWS.
 
 use hearth_aws_protocol::ErrorCode;
 use serde_json::{Value, json};
@@ -47,7 +48,8 @@ fn rejection_of(operation: &str, members: &Value) -> (ErrorCode, String) {
     (error.code(), error.message().to_owned())
 }
 
-/// Whole messages as recorded from AWS: count, plural, maps, lists, order.
+/// The messages recorded from AWS cover the count of violations, singular and plural wording, maps,
+/// lists, and the order of violations.
 #[test]
 fn recorded_messages_are_reproduced() {
     let create = |extra: Value| {

@@ -1,5 +1,5 @@
-//! Tests of routing and decoding against botocore itself:
-//! `crates/aws-protocol/vectors/record_requests.py` serialised an input of every operation.
+//! Tests of routing and decoding with requests that botocore serialized.
+//! `crates/aws-protocol/vectors/record_requests.py` recorded one for every operation.
 
 use std::collections::BTreeMap;
 

@@ -160,7 +160,8 @@ fn malformed_bodies_wrong_types_and_missing_members_differ() {
     );
 }
 
-/// Null is absent, unknown members are ignored, and absent differs from empty.
+/// A null member counts as absent, unknown members are ignored, and an absent member differs from
+/// an empty one.
 #[test]
 fn absent_null_and_empty_members_are_kept_apart() {
     let body = |environment: &str| {
@@ -180,8 +181,8 @@ fn absent_null_and_empty_members_are_kept_apart() {
     assert!(format!("{code:?}").contains("zip_file: Some(***)"));
 }
 
-/// Code is a single string of any length. A document with many values takes far more memory than it
-/// has bytes.
+/// A JSON body with very many values is rejected, because parsing it takes far more memory than its
+/// size. Large function code is accepted, because it is a single string.
 #[test]
 fn documents_of_very_many_values_are_rejected() {
     let code = "A".repeat(1 << 20);
@@ -258,8 +259,8 @@ fn output_skips_absent_members_and_has_the_operation_s_status() {
     assert_eq!(response.status(), StatusCode::NO_CONTENT);
 }
 
-/// Sends a body to every operation, with a string in each label of the path. Only a panic is an
-/// error.
+/// Sends a body to every operation, with `text` in each path parameter. Any response is acceptable,
+/// and only a panic fails the test.
 fn send_to_all_operations(text: &str, body: &Bytes) {
     for operation in MODEL.operations {
         let mut uri = operation.uri.to_owned();

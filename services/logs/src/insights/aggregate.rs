@@ -47,8 +47,9 @@ pub(super) fn find(name: &str) -> Option<(AggregateKind, (usize, usize))> {
     found.map(|(_, kind, count)| (*kind, *count))
 }
 
-/// Returns the name of the field with the result of an aggregate, until its expression is evaluated.
-/// No query can have such a name.
+/// Returns the name of the temporary field that holds an aggregate's result until the enclosing
+/// expression is evaluated. The name cannot occur in a query, so it cannot collide with a user's
+/// field.
 pub(super) fn field(index: usize) -> String {
     format!("\0{index}")
 }
@@ -72,12 +73,13 @@ pub(super) struct Accumulator {
     count: f64,
     sum: f64,
     squares: f64,
-    /// The chosen value, and the time of its event.
+    /// For aggregates that select one value, such as `min` or `latest`: the time of the selected
+    /// value's event, and the value.
     best: Option<(f64, Value<'static>)>,
     /// The length of the longest value that was chosen so far, in bytes.
     longest: usize,
     distinct: HashSet<String>,
-    /// The values of a percentile.
+    /// All values seen so far, which are needed to compute a percentile.
     values: Vec<f64>,
 }
 
@@ -116,8 +118,8 @@ impl Accumulator {
         0
     }
 
-    /// Keeps a value if it is better than the current one. Returns the additional bytes that it
-    /// needs.
+    /// Selects a value if the aggregate prefers it to the one selected so far. Returns the
+    /// additional bytes of memory that it needs.
     fn choose(&mut self, kind: AggregateKind, at: f64, value: Value<'_>) -> usize {
         let best = self.best.as_ref();
         let is_better = best.is_none_or(|(known_at, known)| match kind {
@@ -182,7 +184,8 @@ impl Accumulator {
     }
 }
 
-/// Whether a value is less or greater than another one. Numbers precede strings in both cases.
+/// Whether `new` should replace `old` as the minimum (if `is_less`) or the maximum. In both cases a
+/// number is preferred to a string.
 fn is_numeric_first(new: &Value<'_>, old: &Value<'_>, is_less: bool) -> bool {
     match (new.number().is_some(), old.number().is_some()) {
         (true, false) => true,

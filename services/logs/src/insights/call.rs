@@ -10,8 +10,8 @@ use super::value::Value;
 
 /// The maximum number of arguments of a variadic function.
 const MANY: usize = 50;
-/// The maximum length of a string that a function builds, in bytes. Otherwise a few calls could
-/// build a string that no machine can hold.
+/// The maximum length of a string that a query function builds, in bytes. Without it, a few nested
+/// calls could exhaust the host's memory.
 const TEXT_MAX: usize = 256 << 10;
 
 type FunctionImpl = for<'a> fn(&[Value<'a>]) -> Value<'a>;
@@ -169,7 +169,8 @@ fn of_all<'a>(args: &[Value<'a>], choose: fn(f64, f64) -> f64) -> Value<'a> {
     numbers.reduce(choose).map_or(Value::Missing, Value::Number)
 }
 
-/// Builds a string of at most the given length, or returns nothing if it may be too long.
+/// Builds a string whose length is at most `length`. Returns a missing value instead if that length
+/// exceeds the limit for strings.
 fn limited<'a>(length: usize, build: impl FnOnce() -> String) -> Value<'a> {
     if length <= TEXT_MAX {
         Value::text(build())
@@ -178,7 +179,7 @@ fn limited<'a>(length: usize, build: impl FnOnce() -> String) -> Value<'a> {
     }
 }
 
-/// Maps the first argument as a string.
+/// Applies a string transformation to the first argument.
 fn map_text<'a>(args: &[Value<'a>], change: impl Fn(&str) -> String) -> Value<'a> {
     match &args[0] {
         Value::Missing => Value::Missing,

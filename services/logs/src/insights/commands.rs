@@ -14,7 +14,7 @@ const DEFAULT: [&str; 2] = ["@timestamp", "@message"];
 /// A field with its name.
 pub(super) type NamedExpression = (String, Expression);
 
-/// The groups of `stats` and their results.
+/// A `stats` command: the expressions to group by, and the results to compute for each group.
 #[derive(Clone, Debug)]
 pub(super) struct StatsCommand {
     pub(super) aggregates: Vec<Aggregate>,
@@ -22,7 +22,7 @@ pub(super) struct StatsCommand {
     pub(super) by: Vec<NamedExpression>,
 }
 
-/// The fields that `parse` extracts from another field.
+/// A `parse` command, which extracts new fields from an existing field.
 #[derive(Clone, Debug)]
 pub(super) struct ParseCommand {
     pub(super) field: Expression,
@@ -91,8 +91,9 @@ impl Query {
     }
 }
 
-/// Removes a leading sort by time if events are already read in that order, or adds one if they are
-/// not. Returns whether events are read earliest first.
+/// Optimizes the sort by time. A leading sort by time is removed if events can be read in that
+/// order, and one is added if events do not arrive in time order. Returns whether events are read
+/// earliest first.
 fn order(commands: &mut Vec<Command>, is_ordered: bool) -> bool {
     let is_first = |command: &Command| match command {
         Command::Fields(_) | Command::Filter(_) | Command::Parse(_) => false,
@@ -133,7 +134,8 @@ fn add<'n>(columns: &mut Vec<String>, is_visible: bool, names: impl Iterator<Ite
     }
 }
 
-/// Parses a command. `columns` are the fields of the results so far. Those of `display` are kept.
+/// Parses one command, and updates `columns`, the fields that the results have so far. Columns that
+/// a `display` command has set are not changed.
 fn command(
     reader: &mut QueryReader<'_>,
     columns: &mut Vec<String>,
@@ -155,7 +157,8 @@ fn command(
     }
     if reader.word("parse") {
         let (parse, names) = parse(reader)?;
-        // Without other fields, the whole event is shown, too.
+        // If no columns were selected yet, show the default columns in addition to the parsed
+        // fields.
         if columns.is_empty() {
             columns.extend(DEFAULT.map(str::to_owned));
         }
@@ -208,7 +211,8 @@ fn named(reader: &mut QueryReader<'_>) -> Result<NamedExpression, QuerySyntaxErr
     Ok((name, expression))
 }
 
-/// Leaves out the fields that events have already.
+/// Returns only the expressions that must be computed, by removing those that just name an existing
+/// field.
 fn computed(named: Vec<NamedExpression>) -> Vec<NamedExpression> {
     let is_own = |(name, expression): &NamedExpression| matches!(expression, Expression::Field(own) if own == name);
     named.into_iter().filter(|one| !is_own(one)).collect()
@@ -244,7 +248,7 @@ fn stats(reader: &mut QueryReader<'_>) -> Result<StatsCommand, QuerySyntaxError>
     })
 }
 
-/// Parses the rest of `parse`. Returns the names of the new fields, too.
+/// Parses the arguments of a `parse` command. Also returns the names of the fields that it creates.
 fn parse(reader: &mut QueryReader<'_>) -> Result<(ParseCommand, Vec<String>), QuerySyntaxError> {
     let is_pattern = reader.rest().starts_with(['"', '\'', '/']);
     let field = if is_pattern {

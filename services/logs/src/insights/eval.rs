@@ -7,13 +7,14 @@ use super::read::{Expression, Operator};
 use super::value::{Value, date};
 
 const DAY_MS: u32 = 86_400_000;
-/// The first Monday of 1970. Weeks start on Monday.
+/// The first Monday of 1970, in milliseconds. Weeks are aligned to it, because they start on
+/// Monday.
 const MONDAY_MS: f64 = 4.0 * 86_400_000.0;
 
 /// A span of time.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum TimeSpan {
-    /// Milliseconds, and a time at which some span starts.
+    /// A span of fixed length: the length in milliseconds, and the time to which spans are aligned.
     Fixed(f64, f64),
     Months(u32),
 }
@@ -40,7 +41,7 @@ impl TimeSpan {
         span.filter(|_| count > 0)
     }
 
-    /// Returns the start of the span that contains a time, or of a later span.
+    /// Returns the start of the span that contains the time `ms`, moved forward by `later` spans.
     fn begin(self, ms: f64, later: u32) -> Option<f64> {
         match self {
             Self::Fixed(length, origin) => {
@@ -129,7 +130,8 @@ impl Operator {
         };
         let order = |is: fn(std::cmp::Ordering) -> bool| {
             let is_known = !left.is_missing() && !right.is_missing();
-            // A number is neither less nor greater than a string.
+            // A number and a string are not comparable, so an ordering comparison between them is
+            // false.
             let is_alike = left.number().is_some() == right.number().is_some();
             Value::from_flag(is_known && is_alike && is(left.order(right)))
         };

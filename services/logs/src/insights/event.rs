@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 
 use super::value::Value;
 
-/// A log event of a query.
+/// A log event that a query processes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Event {
     pub(crate) at_ms: u64,
@@ -17,14 +17,14 @@ pub(crate) struct Event {
     pub(crate) log: String,
     pub(crate) stream: String,
     pub(crate) message: String,
-    /// The pointer by which a client finds the event again.
+    /// An opaque pointer with which a client can fetch this event again.
     pub(crate) pointer: String,
 }
 
 /// An event, or a group of events, while a query works on it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct QueryRow {
-    /// The event. A group has none.
+    /// The log event. It is `None` if the row is a group of events from `stats`.
     pub(super) event: Option<Event>,
     /// The fields that commands have added.
     pub(super) fields: BTreeMap<String, Value<'static>>,
@@ -53,8 +53,8 @@ impl QueryRow {
         }
     }
 
-    /// Drops the JSON document, which needs many times the memory of its text. The next use of a
-    /// field parses it again.
+    /// Drops the parsed JSON of the message, which takes many times the memory of its text. It is
+    /// parsed again when a field is next needed.
     pub(super) fn shrink(&mut self) {
         self.json = OnceCell::new();
     }
@@ -86,8 +86,8 @@ impl QueryRow {
                 return value;
             }
         }
-        // A field that has a JSON document has members: "Use the dot access operator
-        // (map.attribute) to access items in a map."
+        // If a field contains JSON, a dotted name selects a member of it: "Use the dot access
+        // operator (map.attribute) to access items in a map."
         let inner = name.split_once('.').and_then(|(field, path)| {
             let Value::Text(text) = self.fields.get(field)? else {
                 return None;
@@ -183,7 +183,7 @@ fn member<'a>(json: &'a Json, path: &str) -> Option<Value<'a>> {
             Json::Array(items) => items.get(name.parse::<usize>().ok()?),
             _ => None,
         };
-        // A name may have dots itself.
+        // Try the whole path as one member name first, because a name may itself contain dots.
         if let Some(found) = step(path) {
             return Some(Value::from_json(found));
         }
@@ -210,7 +210,8 @@ fn system_field<'a>(event: &'a Event, name: &str) -> Option<Value<'a>> {
         "@duration" => reported(message, "Duration"),
         "@billedDuration" => reported(message, "Billed Duration"),
         "@initDuration" => reported(message, "Init Duration"),
-        // The sizes are in bytes, and a megabyte has a million of them.
+        // The field is in bytes, but the log line gives megabytes. A megabyte is a million bytes
+        // here.
         "@memorySize" => megabytes(message, "Memory Size"),
         "@maxMemoryUsed" => megabytes(message, "Max Memory Used"),
         "@xrayTraceId" => text(entry(message, "XRAY TraceId")?),
@@ -226,8 +227,8 @@ fn kind(message: &str) -> Option<&str> {
     (is_kind && rest.starts_with("RequestId: ")).then_some(kind)
 }
 
-/// Returns the request id of a function's log line. The platform includes it, and so do the loggers
-/// of most runtimes, between tabs.
+/// Extracts the request id from a Lambda function's log line. It appears in the platform's own
+/// lines, and between tabs in the lines from the loggers of most runtimes.
 fn request_id(message: &str) -> Option<&str> {
     if let Some((_, rest)) = message.split_once("RequestId: ") {
         return rest.split_whitespace().next();

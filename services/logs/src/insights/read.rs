@@ -1,5 +1,5 @@
-//! A left-to-right expression parser. Regular expressions and divisions start with the same
-//! character, so the command decides which of them may come next.
+//! A left-to-right parser for the expressions in queries. A slash can start a regular expression or
+//! be a division, so the command that is being parsed decides which one may come next.
 
 use hearth_core::bounded::regex::{self, Regex};
 
@@ -72,7 +72,7 @@ pub(super) enum Expression {
     Call(&'static QueryFunction, Vec<Self>),
 }
 
-/// The unread rest of a query.
+/// A parser's position in the text of a query, with the state that it has collected.
 #[derive(Debug)]
 pub(super) struct QueryReader<'a> {
     text: &'a str,
@@ -80,9 +80,11 @@ pub(super) struct QueryReader<'a> {
     parts: usize,
     regexes: usize,
     depth: usize,
-    /// The columns that the last `stats` has produced. A later command may repeat their texts.
+    /// The names of the columns that the last `stats` command produced. A later command may refer
+    /// to such a column by repeating the text of its expression.
     pub(super) columns: Vec<String>,
-    /// The aggregates of the `stats` that is being parsed. `None`: it is another command.
+    /// The aggregates found so far in the `stats` command that is being parsed. `None`: another
+    /// command is being parsed.
     pub(super) aggregates: Option<Vec<Aggregate>>,
 }
 
@@ -428,7 +430,8 @@ impl<'a> QueryReader<'a> {
     fn call(&mut self, place: usize, name: &str) -> Result<Expression, QuerySyntaxError> {
         let arguments = self.arguments()?;
         let text = self.since(place);
-        // A later `stats` may aggregate again, but the arguments of its functions are columns.
+        // A call whose text matches a column of an earlier `stats` refers to that column. The
+        // exception is a top-level call in a later `stats`, which is a new aggregate.
         let is_column = self.aggregates.is_none() || self.depth > 0;
         if is_column && self.columns.iter().any(|column| column == text) {
             return Ok(Expression::Field(text.to_owned()));

@@ -22,13 +22,13 @@ struct Group {
     tallies: Vec<Accumulator>,
 }
 
-/// The state of a command.
+/// The state that a command keeps between rows while a query runs.
 #[derive(Debug)]
 enum CommandState {
     None,
     Groups(HashMap<String, Group>),
     Rows(Vec<QueryRow>),
-    /// The number of rows that may still pass.
+    /// For `limit`: the number of rows that may still pass.
     Left(usize),
     Seen(HashSet<String>),
 }
@@ -112,7 +112,8 @@ impl QueryRun {
                     let groups = groups.into_values();
                     let mut rows: Vec<QueryRow> =
                         groups.map(|group| grouped(group, stats, now_ms)).collect();
-                    // Groups have a fixed order, so that results are the same each time.
+                    // Sort the groups by their keys, so that the order of the results is
+                    // deterministic.
                     let keys: Vec<_> = stats.by.iter().map(|(name, _)| name.clone()).collect();
                     rows.sort_by(|one, other| {
                         let mut orders = keys
@@ -166,7 +167,8 @@ impl QueryRun {
                     self.memory += row.bytes();
                     row.shrink();
                     rows.push(row);
-                    // Rows that cannot be among the results are dropped from time to time.
+                    // To bound memory, periodically drop the rows that can no longer be among the
+                    // results.
                     let is_full = self.memory > MEMORY_MAX / 2 || rows.len() > 2 * RESULTS_MAX;
                     let needed = self.query.needed_after(command).filter(|_| is_full);
                     if let Some(needed) =
@@ -194,7 +196,7 @@ impl QueryRun {
                         }
                     }
                 }
-                // The states are built from the commands.
+                // No other combination occurs, because each state was built from its command.
                 _ => {}
             }
         }
@@ -211,7 +213,8 @@ impl QueryRun {
 }
 
 impl Query {
-    /// Returns how many of the first rows after this command matter. `None`: all may.
+    /// Returns how many of this command's first output rows can affect the results. `None`: all of
+    /// them can.
     fn needed_after(&self, command: &Command) -> Option<usize> {
         let mut after = self.commands.iter();
         let _ = after.find(|one| std::ptr::eq(*one, command));
@@ -290,7 +293,7 @@ fn grouped(group: Group, stats: &StatsCommand, now_ms: u64) -> QueryRow {
     for (index, (tally, aggregate)) in tallies.enumerate() {
         row.fields.insert(field(index), tally.result(aggregate));
     }
-    // An expression may use the results before it.
+    // Evaluate the results in order, because an expression may refer to earlier results.
     for (name, expression) in &stats.results {
         let value = expression.value(&row, now_ms).into_owned();
         row.set(name, value);

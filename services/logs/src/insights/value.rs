@@ -19,7 +19,7 @@ pub(super) enum Value<'a> {
 }
 
 impl<'a> Value<'a> {
-    /// Returns the value of a JSON document's member. Lists and objects are strings.
+    /// Converts a JSON value to a field value. Arrays and objects become strings.
     pub(super) fn from_json(json: &'a Json) -> Self {
         match json {
             Json::Null => Self::Missing,
@@ -31,7 +31,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Returns a truth value, which is 1 or 0.
+    /// Converts a boolean to the number 1 or 0.
     pub(super) fn from_flag(is_true: bool) -> Self {
         Self::Number(if is_true { 1.0 } else { 0.0 })
     }
@@ -87,7 +87,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Whether two values are equal. A number is equal to its text.
+    /// Whether two values are equal. A number equals the string that represents it.
     pub(super) fn is_equal(&self, other: &Value<'_>) -> bool {
         match (self.number(), other.number()) {
             (Some(one), Some(other)) => one.total_cmp(&other).is_eq(),
@@ -146,7 +146,7 @@ fn format_number(number: f64) -> String {
     }
 }
 
-/// Returns the calendar date and time of some milliseconds since 1970.
+/// Converts milliseconds since 1970 to a calendar date and time.
 pub(super) fn date(ms: f64) -> Option<OffsetDateTime> {
     #[expect(
         clippy::cast_possible_truncation,

@@ -8,13 +8,13 @@ use super::value::{Comparison, number};
 /// The conditions on one field; `None` if there are none.
 type FieldCondition = Option<Expression<Comparison>>;
 
-/// The fields in order.
+/// A parsed pattern for space-delimited log lines, with the conditions on its fields in order.
 #[derive(Clone, Debug)]
 pub(super) struct FieldsPattern {
-    /// The fields from the first one on.
+    /// The conditions on the fields before the ellipsis, or on all fields if the pattern has none.
     first: Vec<FieldCondition>,
-    /// The fields after an ellipsis, up to the last one: "Elipsis can reference as many fields as
-    /// needed."
+    /// The conditions on the fields after the ellipsis, which are matched against the end of the
+    /// line. `None`: the pattern has no ellipsis. "Elipsis can reference as many fields as needed."
     last: Option<Vec<FieldCondition>>,
     /// The names of all fields. A field without a name has its number.
     names: Vec<String>,
@@ -100,8 +100,8 @@ fn hold(fields: &[FieldCondition], values: &[&str]) -> bool {
     })
 }
 
-/// Parses a field. It is a name, with or without conditions, or an empty text for a field without a
-/// name. All conditions of a field have its name.
+/// Parses one field of a pattern: a name with or without conditions, or an empty text for an
+/// unnamed field. All conditions of a field must use the same name.
 fn field<'a>(scanner: &mut Scanner<'a>) -> Result<(&'a str, FieldCondition), PatternError> {
     let mut ahead = scanner.clone();
     let plain = ahead.take_while(is_of_name);

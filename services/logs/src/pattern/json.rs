@@ -12,10 +12,11 @@ use super::value::Comparison;
 #[derive(Clone, Debug)]
 enum ValueTest {
     Compare(Comparison),
-    /// "The IS variable can match fields that contain the values NULL, TRUE, or FALSE."
+    /// An `IS` test with the value that it expects: "The IS variable can match fields that contain
+    /// the values NULL, TRUE, or FALSE."
     Is(Value),
-    /// "NOT EXISTS variable to return JSON logs that don't contain specific fields in the log
-    /// data".
+    /// A `NOT EXISTS` test, which matches if the field is absent. AWS: "NOT EXISTS variable to
+    /// return JSON logs that don't contain specific fields in the log data".
     NotExists,
 }
 
@@ -27,7 +28,7 @@ struct JsonCondition {
     test: ValueTest,
 }
 
-/// The conditions and the operators that join them.
+/// A parsed JSON filter pattern: its conditions and the logical operators that join them.
 #[derive(Clone, Debug)]
 pub(super) struct JsonPattern(Expression<JsonCondition>);
 

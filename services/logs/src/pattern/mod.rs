@@ -28,7 +28,8 @@ use self::scanner::Scanner;
 use self::selector::Selector;
 use self::terms::TermsPattern;
 
-/// Longest `FilterPattern` of the service model, characters.
+/// The maximum length of a pattern in characters, as AWS's API model defines it for
+/// `FilterPattern`.
 pub const PATTERN_MAX: usize = 1_024;
 /// Deepest nesting of parentheses. Hearth's own limit: AWS documents none.
 pub const DEPTH_MAX: usize = 32;
@@ -51,9 +52,9 @@ pub enum PatternError {
     /// The pattern opens as a JSON or space-delimited pattern, but is not closed.
     #[error("If a filter pattern starts with '{open}' it must end with '{close}'")]
     Unclosed {
-        /// The first character.
+        /// The opening bracket or brace with which the pattern starts.
         open: char,
-        /// The missing last character.
+        /// The closing bracket or brace that the pattern lacks.
         close: char,
     },
     /// The pattern has characters that must be in quotation marks, or that have no meaning at their
@@ -76,7 +77,7 @@ pub enum PatternError {
     Regex {
         /// The text between the percent signs.
         text: String,
-        /// The problem.
+        /// The reason why the regular expression is rejected.
         reason: String,
     },
     /// The pattern has more than [`REGEXES_MAX`] regular expressions.
@@ -139,8 +140,8 @@ impl Pattern {
         }
     }
 
-    /// Returns the references to the values that the pattern itself compares or names: `$.a.b` for
-    /// lines that are JSON, `$name` for space-delimited lines.
+    /// Returns a reference for each value that the pattern compares or names. A reference has the
+    /// form `$.a.b` in a JSON pattern, and `$name` in a space-delimited pattern.
     pub fn references(&self) -> Vec<String> {
         match &self.0 {
             PatternKind::Terms(_) => Vec::new(),
@@ -149,8 +150,9 @@ impl Pattern {
         }
     }
 
-    /// Whether this reference can select a value in a line. A metric filter extracts it from each
-    /// matching line. For JSON lines, any selector is a valid reference.
+    /// Whether `reference` can select a value in lines that match this pattern, so that a metric
+    /// filter can extract the value. A JSON pattern allows any valid selector, a space-delimited
+    /// pattern only its own fields, and a pattern of terms none.
     pub fn can_extract(&self, reference: &str) -> bool {
         match &self.0 {
             PatternKind::Terms(_) => false,
@@ -180,8 +182,8 @@ impl Pattern {
     }
 }
 
-/// Returns the text between a first and a last character. Returns `None` if the text does not start
-/// with `open`.
+/// Returns the text between the delimiters `open` and `close`. Returns `None` if the text does not
+/// start with `open`.
 fn enclosed(text: &str, open: char, close: char) -> Result<Option<&str>, PatternError> {
     let Some(rest) = text.strip_prefix(open) else {
         return Ok(None);
@@ -443,7 +445,7 @@ mod tests {
         ] {
             assert_eq!(matching_indices(pattern, &WORDS), expected, "{pattern}");
         }
-        // The blank indicator needs a field that exists.
+        // The field `w2` has no condition, but the line must still have a second field.
         assert!(!is("[w1=ERROR, w2]", "ERROR"));
         assert!(is("[w1=ERROR]", "ERROR\n"));
     }
@@ -590,7 +592,8 @@ mod json_tests {
             ("{ $.big = 1e+3 }", true),
             ("{ $.big != 1e-3 }", true),
             ("{ $.n = \"75\" }", true),
-            // A text is not a number, even if both look the same.
+            // A string that looks like a number is compared as text, so `=` matches it but `>` does
+            // not.
             ("{ $.text = 3 }", true),
             ("{ $.text > 2 }", false),
         ] {
@@ -721,7 +724,8 @@ mod property_tests {
 
     use super::*;
 
-    /// Returns a text of fragments that are significant in patterns and lines, in any order.
+    /// Generates a random sequence of the fragments that have a special meaning in patterns and log
+    /// lines.
     fn pieces() -> impl Strategy<Value = String> {
         let piece = prop::sample::select(vec![
             "{",
@@ -765,8 +769,8 @@ mod property_tests {
         prop::collection::vec(piece, 0..40).prop_map(|pieces| pieces.concat())
     }
 
-    /// Returns a pattern. Half of the patterns are enclosed, so that the tests cover more than the
-    /// form of terms.
+    /// Generates a random pattern. Most are wrapped in braces or brackets, so that the tests also
+    /// cover JSON and space-delimited patterns.
     fn pattern() -> impl Strategy<Value = String> {
         (pieces(), 0..4_u8).prop_map(|(inner, form)| match form {
             0 => format!("{{{inner}}}"),

@@ -1,5 +1,6 @@
-//! Regular expressions of filter patterns. They are a subset of the regex crate's syntax. Each
-//! piece is translated on its own, so that no expression works here that AWS does not support.
+//! Regular expressions of filter patterns. AWS's syntax is a subset of the regex crate's. An
+//! expression is translated to the crate's syntax element by element, so that syntax which AWS does
+//! not support is rejected here too.
 
 use std::iter::Peekable;
 use std::str::Chars;
@@ -11,8 +12,8 @@ use super::PatternError;
 /// Largest number in `{m,n}`. Hearth's own limit.
 const REPEAT_MAX: u32 = 1_000;
 
-/// "Supported symbol characters". A space is not in that list, but it is in AWS's examples:
-/// `%^starting|^shutting down%`.
+/// AWS's list of "Supported symbol characters", plus the space. The list omits the space, but AWS's
+/// examples use it: `%^starting|^shutting down%`.
 const SYMBOLS: &str = ":_#=@/;,- ";
 /// "Supported operators". "The ( and ) operators are not supported."
 const OPERATORS: &str = "^$?[]{}|\\*+.";
@@ -44,8 +45,8 @@ impl Regex {
         Ok(Self(compiled))
     }
 
-    /// Whether the expression is found in a text. The end of the line is not part of the text, so
-    /// `$` matches before it.
+    /// Whether the expression matches anywhere in `text`. Trailing line breaks are removed first,
+    /// so that `$` matches before them.
     pub(super) fn is_match(&self, text: &str) -> bool {
         self.0.is_match(text.trim_end_matches(['\n', '\r']))
     }
@@ -69,7 +70,7 @@ fn translate(text: &str) -> Result<String, Reason> {
     Ok(out)
 }
 
-/// "Multi-byte characters are not supported."
+/// Translates a literal character. As on AWS, "Multi-byte characters are not supported."
 fn literal(c: char, out: &mut String) -> Result<(), Reason> {
     if !c.is_ascii_alphanumeric() && !SYMBOLS.contains(c) {
         return Err("it has a character that is not supported");
@@ -148,7 +149,8 @@ fn class(chars: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), Reason
             ']' if before.is_none() => return Err("it has empty brackets"),
             ']' => break,
             '\\' => escaped(chars, out)?,
-            // For the regex crate, two hyphens mean a difference of sets.
+            // Two hyphens in a row are rejected, because the regex crate would read them as its set
+            // difference operator.
             '-' if before == Some('-') => return Err("it has two hyphens in a row in brackets"),
             '-' => out.push('-'),
             _ if OPERATORS.contains(c) => out.extend(['\\', c]),

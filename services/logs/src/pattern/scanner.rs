@@ -1,9 +1,11 @@
-//! A left-to-right scanner for patterns. It counts the elements that have a limit.
+//! A left-to-right scanner for filter patterns. It counts terms, wildcards and regular expressions,
+//! because a pattern may have only a limited number of each.
 
 use super::regex::Regex;
 use super::{PatternError, REGEXES_MAX, TERMS_MAX, WILDCARDS_MAX};
 
-/// The unread rest of a pattern, with the counts so far.
+/// The unread rest of a pattern, with the numbers of terms, wildcards and regular expressions read
+/// so far.
 #[derive(Clone, Debug)]
 pub(super) struct Scanner<'a> {
     rest: &'a str,
@@ -131,7 +133,8 @@ impl<'a> Scanner<'a> {
         )
     }
 
-    /// Returns an error saying that another text was expected here.
+    /// Returns the error for a missing token: `expected` describes what should come at the current
+    /// position.
     pub(super) fn expected(&self, expected: &'static str) -> PatternError {
         let found = self.rest.chars().take(20).collect();
         PatternError::Expected { expected, found }

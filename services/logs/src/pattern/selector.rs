@@ -11,7 +11,7 @@ use super::scanner::Scanner;
 enum SelectorStep {
     /// A member of an object.
     Member(String),
-    /// "the first element in the array is element 0".
+    /// An array element by its index: "the first element in the array is element 0".
     Element(usize),
     /// `.*`: "any JSON object field".
     AnyMember,
@@ -59,7 +59,8 @@ impl Selector {
         scanner.peek().is_none().then_some(selector)
     }
 
-    /// Returns the text of the first selected value that is neither missing nor compound.
+    /// Returns the first value that the selector picks, as text. Missing values, arrays and objects
+    /// are skipped.
     pub(super) fn text(&self, root: &Value) -> Option<String> {
         let found = RefCell::new(None);
         self.any(root, &|node| {

@@ -22,7 +22,8 @@ impl Term {
 /// The terms, grouped by their role.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TermsPattern {
-    /// "log events where messages contain the words ERROR and ARGUMENTS".
+    /// The terms that must all occur in a line, as in "log events where messages contain the words
+    /// ERROR and ARGUMENTS".
     all: Vec<Term>,
     /// `-`: "Place a minus symbol ("-") before the terms that you want to exclude."
     none: Vec<Term>,

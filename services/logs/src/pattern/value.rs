@@ -15,7 +15,7 @@ enum Operator {
     GreaterOrEqual,
 }
 
-/// The operators, longer ones first.
+/// The comparison operators. Longer ones come first, so that `<=` is not read as `<`.
 const OPERATORS: [(&str, Operator); 6] = [
     ("!=", Operator::NotEqual),
     ("<=", Operator::LessOrEqual),
@@ -27,9 +27,9 @@ const OPERATORS: [(&str, Operator); 6] = [
 
 #[derive(Clone, Debug)]
 enum ExpectedValue {
-    /// A text in quotation marks, or without them if it is not a number.
+    /// A string value. It is either quoted, or unquoted and not a number.
     Text(Glob),
-    /// A number, with its text.
+    /// A numeric value, together with its spelling in the pattern for comparisons with strings.
     Number(f64, Glob),
     /// A regular expression between percent signs.
     Regex(Regex),
@@ -89,8 +89,8 @@ impl Comparison {
         Ok(Some(Self { operator, expected }))
     }
 
-    /// Whether the comparison holds for a value. `text` is the value's text, and `value` its
-    /// number, if the text can be read as one.
+    /// Whether the comparison holds for a value from a log line. `text` is that value as a string,
+    /// and `value` is the same value as a number if it parses as one.
     pub(super) fn holds(&self, text: &str, value: Option<f64>) -> bool {
         let order = |is: fn(&f64, &f64) -> bool| match (&self.expected, value) {
             (ExpectedValue::Number(expected, _), Some(value)) => is(&value, expected),

@@ -1,5 +1,6 @@
-//! Time to live. dynoxide's own sweep deletes every item whose time is in the past, including 0. AWS
-//! keeps an item whose time is more than five years old, and applications use that for "never". Source:
+//! Time to live (TTL) of items. This replaces dynoxide's own sweep, which deletes every item whose
+//! expiry time is in the past, including 0. AWS keeps an item whose expiry time is more than five
+//! years old, and applications use that to mean "never expires". Source:
 //! <https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/ttl-expired-items.html>
 
 use std::error::Error;
@@ -11,11 +12,14 @@ use serde_json::{Value, json};
 
 /// The age in seconds beyond which an expiry time is ignored.
 const IGNORED_AFTER_S: u64 = 5 * 365 * 86_400;
-/// The number of items per scan. Clients' requests wait for at most one page.
+/// The number of items per scan page. A client request that arrives during a sweep waits for at
+/// most one page.
 const PAGE_ITEMS: usize = 100;
 
-/// The key of the item that is being deleted, and a trigger that gives its stream record the identity of
-/// DynamoDB. The members of a key have no order. No table of a client has a space in its name.
+/// SQL that marks the stream records of TTL deletions as made by the DynamoDB service. A helper
+/// table holds the key of the item being deleted, and a trigger sets the identity in the matching
+/// record. Keys are compared member by member, because their JSON members have no fixed order. The
+/// helper table's name has a space, so it cannot collide with a client's table.
 const MARK_RECORDS: &str = r#"
     CREATE TABLE IF NOT EXISTS "hearth expiring" (table_name TEXT, keys_json TEXT) STRICT;
     DELETE FROM "hearth expiring";
@@ -57,7 +61,8 @@ pub(super) fn sweep(database: &Database, file: &Path, now_s: u64) -> Result<(), 
     result
 }
 
-/// `input` has the members that the scan and the deletions share.
+/// Deletes the expired items of one table. `input` has the request members that the scan and the
+/// deletions share.
 fn sweep_table(
     database: &Database,
     connection: &Connection,
@@ -68,7 +73,8 @@ fn sweep_table(
     let (mut scan, mut deletion) = (input.clone(), input.clone());
     scan["FilterExpression"] = IS_EXPIRED.into();
     scan["Limit"] = PAGE_ITEMS.into();
-    // A client may change the time after the scan.
+    // Check the expiry again when deleting, because a client may change the item's expiry time
+    // after the scan.
     deletion["ConditionExpression"] = IS_EXPIRED.into();
     loop {
         let mut page = serde_json::to_value(database.scan(serde_json::from_value(scan.clone())?)?)?;

@@ -1,27 +1,32 @@
-//! Writes that change nothing. Streams have no record of them: "If you perform a PutItem or
-//! UpdateItem operation that does not change any data in an item, DynamoDB Streams does not write a
-//! stream record for that operation." dynoxide writes a record with every item, so triggers of the
-//! database compare the items. The names here have spaces, and so no table of a client has them.
+//! Suppresses stream records for writes that change nothing, as AWS does: "If you perform a PutItem
+//! or UpdateItem operation that does not change any data in an item, DynamoDB Streams does not
+//! write a stream record for that operation."
+//!
+//! dynoxide writes a record for every write, so SQLite triggers compare the old and new item and
+//! drop the record if they are equal. The names of the helper table and the triggers have spaces,
+//! so they cannot collide with a client's table.
 
 use std::path::Path;
 
 use rusqlite::{Connection, TransactionBehavior};
 
-/// The table with the names of the tables whose last write changed nothing.
+/// SQL that creates a helper table listing the tables whose last write changed nothing, and a
+/// trigger that drops the stream records of those writes.
 const UNCHANGED: &str = r#"
     CREATE TABLE IF NOT EXISTS "hearth unchanged" (table_name TEXT PRIMARY KEY) STRICT;
     CREATE TRIGGER IF NOT EXISTS "hearth unchanged record" BEFORE INSERT ON _stream_records
     WHEN NEW.event_name = 'MODIFY' AND NEW.table_name IN (SELECT table_name FROM "hearth unchanged")
     BEGIN SELECT RAISE(IGNORE); END;"#;
 
-/// The tables without a trigger. A table that was being created or deleted when the server was
-/// killed has a row in `_tables` alone.
+/// Selects the tables that have no trigger yet. They must also exist in `sqlite_master`, because a
+/// server that was killed while creating or deleting a table may leave only its row in `_tables`.
 const UNWATCHED: &str = "SELECT name FROM sqlite_master WHERE type = 'table'
     AND name IN (SELECT table_name FROM _tables)
     AND name NOT IN (SELECT tbl_name FROM sqlite_master WHERE type = 'trigger')";
 
-/// Returns the trigger of a table. The members of an item have no order, but equal items have texts
-/// of the same length.
+/// Returns the SQL for the trigger that detects no-op writes to a table. It compares items member
+/// by member, because JSON members have no fixed order. The lengths of the JSON texts are compared
+/// first, because they are the same for equal items.
 fn trigger(table: &str) -> String {
     format!(
         r#"CREATE TRIGGER IF NOT EXISTS "hearth unchanged {table}" BEFORE INSERT ON "{table}"

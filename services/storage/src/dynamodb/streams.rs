@@ -22,11 +22,13 @@ use super::tables::{complete, written};
 
 /// The id of the only shard of every stream.
 const SHARD: &str = "shardId-00000000000000000001-00000001";
-/// The difference between the sequence numbers of clients and those of the database.
+/// The offset that is added to the database's record numbers to get the sequence numbers that
+/// clients see.
 const OFFSET: i128 = 100_000_000_000_000_000_000;
 /// The time for which records are retained: "a maximum of 24 hours".
 const RETENTION: Duration = Duration::from_hours(24);
-/// The maximum number of records that are deleted at a time. Writers wait for that long.
+/// The maximum number of records deleted in one statement. It is limited because writers are
+/// blocked during the deletion.
 const DELETED_MAX: usize = 1_000;
 /// The indexes that dynoxide's own queries need. Without them a write takes time proportional to
 /// the stream's length.
@@ -60,7 +62,7 @@ struct Stream {
     table: TableMetadata,
     /// The label as clients see it.
     label: String,
-    /// The number before that of its first record.
+    /// The record number after which this stream's records start.
     begin: i64,
 }
 
@@ -91,9 +93,10 @@ impl Stream {
     }
 }
 
-/// Returns AWS's form of a label, such as `2015-05-11T21:21:33.291`. Also returns the number before
-/// the first record of the label's stream. dynoxide's labels are seconds with nanoseconds, and its
-/// numbers are at least the time in microseconds.
+/// Converts one of dynoxide's stream labels to AWS's form, such as `2015-05-11T21:21:33.291`. Also
+/// returns the record number after which that stream's records start. This can be derived from the
+/// label, because a label is the stream's start time in seconds with nanoseconds, and a record's
+/// number is at least its time in microseconds.
 fn read_label(label: &str) -> Option<(String, i64)> {
     let (seconds, nanos) = label.split_once('.')?;
     let (seconds, nanos): (i64, i64) = (seconds.parse().ok()?, nanos.parse().ok()?);
@@ -101,7 +104,7 @@ fn read_label(label: &str) -> Option<(String, i64)> {
     let (date, (hour, minute, second)) = (at.date(), at.to_hms());
     let millis = nanos / 1_000_000;
     let text = format!("{date}T{hour:02}:{minute:02}:{second:02}.{millis:03}");
-    // The two are rounded separately.
+    // Subtract a small margin, because the label and the record numbers are rounded separately.
     Some((text, seconds * 1_000_000 + nanos / 1_000 - 2))
 }
 
@@ -122,7 +125,8 @@ pub(super) fn list(
     database: &Database,
     mut input: ListStreamsRequest,
 ) -> Result<ListStreamsResponse> {
-    // Page by page, dynoxide compares ARNs with labels of its own.
+    // Pagination is done here, because dynoxide would compare the client's start ARN with ARNs that
+    // have its own label format.
     let start = input.exclusive_start_stream_arn.take();
     let limit = input.limit.take().unwrap_or(100).clamp(1, 100);
     let mut output = database.list_streams(input)?;
@@ -177,7 +181,7 @@ pub(super) fn describe(database: &Database, input: DescribeStream) -> Result<Val
     }}))
 }
 
-/// Returns an iterator: dynoxide's, prefixed with the label of the stream.
+/// Returns a shard iterator, which is dynoxide's iterator prefixed with the label of the stream.
 pub(super) fn iterator(database: &Database, mut input: GetShardIteratorRequest) -> Result<Value> {
     let stream = Stream::from_arn(database, &input.stream_arn)?;
     if input.shard_id != SHARD {
@@ -257,7 +261,7 @@ pub(super) fn update_table(database: &Database, input: UpdateTableRequest) -> Re
 mod tests {
     use super::*;
 
-    /// The response of an operation, or the error.
+    /// Runs an operation, and returns its response or its error.
     fn call(
         database: &Database,
         operation: &str,
@@ -291,7 +295,8 @@ mod tests {
         .unwrap();
     }
 
-    /// The ids of the items in a stream, and whether more may come.
+    /// Reads a stream. Returns the ids of the items in its records, and whether more records may
+    /// follow.
     fn read(database: &Database, arn: &str) -> (Vec<String>, bool) {
         let input =
             json!({ "StreamArn": arn, "ShardId": SHARD, "ShardIteratorType": "TRIM_HORIZON" });
@@ -348,7 +353,8 @@ mod tests {
         assert_eq!(read(&database, &first), (ids(&["a"]), false));
         let described = call(&database, "DescribeStream", json!({ "StreamArn": first })).unwrap();
         assert_eq!(described["StreamDescription"]["StreamStatus"], "DISABLED");
-        // A stream that starts within the same millisecond has the same label.
+        // Retry until the label differs, because a stream that starts in the same millisecond as
+        // the first one gets the same label.
         let second = loop {
             let second = stream(&database, true).unwrap();
             if second != first {

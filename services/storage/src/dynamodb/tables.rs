@@ -1,5 +1,5 @@
-//! Table members that AWS's responses have and dynoxide's lack, and the settings of features that
-//! the tables here do not have.
+//! Adds the table description members that AWS returns and dynoxide lacks. Also responds to queries
+//! about features that these tables do not support, such as backups.
 
 use dynoxide::actions::create_table::CreateTableRequest;
 use dynoxide::actions::describe_table::DescribeTableRequest;
@@ -7,13 +7,13 @@ use dynoxide::{Database, DynoxideError, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// The throughput that a new table without a fixed one can handle at once: "12,000 read units per
-/// second" and "4,000 write units per second".
+/// The warm throughput of a new on-demand table, which is the load that it can handle immediately:
+/// "12,000 read units per second" and "4,000 write units per second".
 const WARM: (u64, u64) = (12_000, 4_000);
 
 /// Creates a table.
 pub(super) fn create(database: &Database, input: CreateTableRequest) -> Result<Value> {
-    // dynoxide checks the limits of tags only in `TagResource`.
+    // Validate the tags here, because dynoxide checks their limits only in `TagResource`.
     for tag in input.tags.iter().flatten() {
         if !(1..=128).contains(&tag.key.chars().count()) || tag.value.chars().count() > 256 {
             let text = "One or more parameter values were invalid: Tag key must be between 1 and \
@@ -49,8 +49,9 @@ impl TableSettingInput {
     }
 }
 
-/// "Continuous backups are `ENABLED` on all tables at table creation", and without point-in-time
-/// recovery there is nothing to restore.
+/// Describes a table's backups. They are reported as enabled, because "Continuous backups are
+/// `ENABLED` on all tables at table creation". Point-in-time recovery is off, so nothing can be
+/// restored.
 pub(super) fn backups(database: &Database, input: TableSettingInput) -> Result<Value> {
     let point_in_time = json!({ "PointInTimeRecoveryStatus": "DISABLED" });
     let setting = json!({ "ContinuousBackupsDescription": {
@@ -91,7 +92,7 @@ pub(super) fn written(response: &impl Serialize) -> Result<Value> {
     written.map_err(|error| DynoxideError::InternalServerError(error.to_string()))
 }
 
-/// Adds the members to the description of a table that exists.
+/// Adds the members that dynoxide omits to the description of an existing table.
 pub(super) fn complete(table: &mut Value) {
     let created = table["CreationDateTime"].clone();
     let billing = table.get_mut("BillingModeSummary");

@@ -1,4 +1,5 @@
-//! The wire format of documents. Internally all of them are JSON.
+//! Converts request and response bodies between their wire format, JSON or CBOR, and the JSON that
+//! the backends use.
 
 use bytes::Bytes;
 use hearth_aws_protocol::cbor;
@@ -11,7 +12,7 @@ use super::Backend;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WireFormat {
     pub(super) content_type: &'static str,
-    /// The name of the members with bytes, if the format is CBOR.
+    /// The name of the members that hold binary data, if the format is CBOR. `None` for JSON.
     blob: Option<&'static str>,
 }
 

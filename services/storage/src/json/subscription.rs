@@ -26,7 +26,8 @@ const LASTS: Duration = Duration::from_mins(5);
 /// The body of a streamed response.
 pub(super) type EventStreamBody = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
 
-/// Returns the response to a request whose first event is known.
+/// Starts the event stream of a subscription. `first` is its first event, which the caller has
+/// already read.
 pub(super) async fn begin<B: Backend>(
     inner: Arc<Inner<B>>,
     form: WireFormat,
@@ -42,7 +43,8 @@ pub(super) async fn begin<B: Backend>(
                 Some(first) => first,
                 None => {
                     let (status, text) = inner.respond(&request).await;
-                    // The client learns the reason when it subscribes again.
+                    // An error just ends the stream. The client gets the error itself when it
+                    // subscribes again.
                     status.is_success().then_some(text)?
                 }
             };
@@ -64,7 +66,7 @@ async fn message(form: WireFormat, event_type: &str, document: String) -> Bytes 
     event_stream::event(event_type, form.content_type, &payload)
 }
 
-/// The position after an event.
+/// The member of a subscription event that says where the next event continues.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Position {

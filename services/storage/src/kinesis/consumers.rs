@@ -22,8 +22,8 @@ fn describe_consumer(stream: &Stream, name: &str, registered: i64) -> Value {
     })
 }
 
-/// Returns the name and the time of the consumer that a request names. The ARN of a deleted consumer
-/// is not that of a new one with its name.
+/// Returns the name and the registration time of the consumer that a request names. The ARN of a
+/// deleted consumer does not match a new consumer with the same name.
 pub(super) fn find_consumer(
     request: &Request<'_>,
     stream: &Stream,

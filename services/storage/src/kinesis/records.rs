@@ -30,12 +30,12 @@ pub(super) fn sequence(number: i64) -> String {
     format!("{FIRST_DIGITS}{number:054}")
 }
 
-/// Returns the record's number in the table.
+/// Parses a sequence number into the record's row id.
 fn number(sequence: &str) -> Option<i64> {
     sequence.strip_prefix(FIRST_DIGITS)?.parse().ok()
 }
 
-/// Returns a time as clients see it: seconds.
+/// Converts milliseconds since 1970 to the seconds that responses use.
 pub(super) fn time(unix_ms: i64) -> Value {
     let text = format!("{}.{:03}", unix_ms / 1_000, unix_ms % 1_000);
     serde_json::from_str(&text).unwrap_or_default()
@@ -105,7 +105,8 @@ pub(super) fn put_all(request: &Request<'_>) -> OperationResult {
     Ok(encrypted(response, &stream))
 }
 
-/// Returns an iterator for the records after a number.
+/// Handles `GetShardIterator`. The iterator holds the number of the record after which reading
+/// starts.
 pub(super) fn iterator(request: &Request<'_>) -> OperationResult {
     let (stream_id, stream) = request.stream()?;
     let expected = request.required("ShardId")?;
@@ -160,8 +161,9 @@ fn encode_iterator(stream: i64, shard: i64, after: i64, now: i64) -> String {
     STANDARD.encode(format!("{stream}/{shard}/{after}/{now}"))
 }
 
-/// Reads an iterator: the stream, the shard, the last record before it, and its creation time. AWS
-/// also accepts an iterator in quotes.
+/// Parses a shard iterator into its four numbers: the stream, the shard, the record after which
+/// reading starts, and the iterator's creation time. As on AWS, the iterator may be in quotation
+/// marks.
 fn read(iterator: &str) -> Option<[i64; 4]> {
     let iterator = iterator.trim_matches('"');
     let text = String::from_utf8(STANDARD.decode(iterator).ok()?).ok()?;
@@ -258,7 +260,7 @@ pub(super) fn subscribe(request: &Request<'_>) -> OperationResult {
     Ok(event)
 }
 
-/// Returns the shards that took over the keys of a closed one.
+/// Returns the child shards that took over the hash keys of a closed shard.
 fn children(stream: &Stream, number: i64) -> Value {
     let children = stream.shards.iter();
     let children = children.filter(|shard| shard.parents.contains(&number));

@@ -1,24 +1,24 @@
-//! The shards of a stream. Each open shard has a range of hash keys, and all of them together have
-//! every key once. Nothing here does IO.
+//! The shards of a stream. Each open shard owns a range of hash keys, and together the open shards
+//! cover every key exactly once. Nothing here does IO.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::records::sequence;
 
-/// A shard. Its first and last records are numbers of the table of records.
+/// A shard of a Kinesis stream. Its start and end are given as row ids of the `records` table.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Shard {
     pub(super) number: i64,
     pub(super) parents: Vec<i64>,
     /// The range of hash keys, inclusive.
     pub(super) keys: (u128, u128),
-    /// The number before that of the first record that the shard can have.
+    /// The record number after which this shard's records start.
     pub(super) after: i64,
     pub(super) closed: Option<ShardEnd>,
 }
 
-/// The end of a shard.
+/// The point at which a shard was closed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct ShardEnd {
     /// The number of the last record that the shard can have.
@@ -56,7 +56,8 @@ impl Shard {
     }
 }
 
-/// The moment of a change: the time, and the number of the last record before it.
+/// The point at which shards are split or merged: the time, and the number of the last record
+/// written before it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReshardPoint {
     pub(super) at: i64,
@@ -66,13 +67,14 @@ pub(super) struct ReshardPoint {
 /// Returns the start of each range if all keys are divided equally.
 fn starts(count: usize) -> impl Iterator<Item = u128> {
     let count = u128::try_from(count).unwrap_or(u128::MAX).max(1);
-    // The number of keys is one more than the largest key.
+    // The key space has `u128::MAX + 1` keys, which does not fit in a `u128`. So the width is
+    // computed from `u128::MAX` and corrected by this amount.
     let rest = u128::from(count > 1 && u128::MAX % count == count - 1);
     let width = (u128::MAX / count).saturating_add(rest);
     (0..count).map(move |one| one * width)
 }
 
-/// Returns the first shards of a stream.
+/// Returns the initial shards of a new stream.
 pub(super) fn first(count: usize, after: i64) -> Vec<Shard> {
     let mut shards = vec![Shard {
         keys: (0, u128::MAX),

@@ -40,7 +40,8 @@ fn open_shards(stream: &Stream) -> usize {
     open.count()
 }
 
-/// Returns a number of shards that a stream may have.
+/// Reads a shard count from the request member `member`, and checks that a stream may have that
+/// many shards.
 fn shard_count(request: &Request<'_>, member: &str) -> Result<Option<usize>, KinesisError> {
     let Some(count) = request.number(member) else {
         return Ok(None);
@@ -147,7 +148,8 @@ fn page<'s>(
     after: Option<&str>,
     limit: usize,
 ) -> (Vec<&'s Shard>, bool) {
-    // All ids have the same length, so their order is that of the numbers.
+    // Shard ids are zero-padded to the same length, so comparing them as strings gives their
+    // numeric order.
     let mut rest = shards.filter(|shard| after.is_none_or(|after| shard.id().as_str() > after));
     let page: Vec<&Shard> = rest.by_ref().take(limit).collect();
     (page, rest.next().is_some())
@@ -183,7 +185,8 @@ pub(super) fn list_shards(request: &Request<'_>) -> OperationResult {
         "AFTER_SHARD_ID" => after.or_else(|| filter["ShardId"].as_str()),
         _ => after,
     };
-    // The other filters start at the oldest record, and all shards that are left have such records.
+    // Only `AT_LATEST` excludes closed shards. The other filter types start at the oldest retained
+    // record, and so include every shard that has not expired.
     let is_latest = kind == "AT_LATEST";
     let shards = stream.shards.iter();
     let shards = shards.filter(|shard| !is_latest || shard.closed.is_none());
@@ -380,7 +383,7 @@ pub(super) fn decrypt(request: &Request<'_>) -> OperationResult {
     })
 }
 
-/// Changes the metrics of a stream that clients see.
+/// Changes the shard-level metrics that a stream reports as enabled.
 fn set_metrics(
     request: &Request<'_>,
     work: impl FnOnce(&mut BTreeSet<String>, BTreeSet<String>),
@@ -451,7 +454,8 @@ pub(super) fn tags(request: &Request<'_>) -> OperationResult {
     Ok(json!({ "Tags": tags, "HasMoreTags": false }))
 }
 
-/// Deletes records of streams that do not exist. It scans streams, not records.
+/// SQL that deletes the records of streams that no longer exist. The recursive query visits each
+/// distinct stream id once instead of scanning all records.
 const FORGET: &str = "DELETE FROM records WHERE id IN (
     WITH RECURSIVE found (stream) AS (
         SELECT min(stream) FROM records
@@ -461,8 +465,8 @@ const FORGET: &str = "DELETE FROM records WHERE id IN (
     SELECT records.id FROM found CROSS JOIN records ON records.stream = found.stream
         WHERE found.stream NOT IN (SELECT id FROM streams) LIMIT ?1)";
 
-/// Deletes closed shards, old records and those of deleted streams. Returns the number of records.
-/// There may be more when it is `max`.
+/// Deletes expired closed shards, expired records and the records of deleted streams. Returns the
+/// number of deleted records. If that number is `max`, more may be left.
 pub(super) fn expire(request: &Request<'_>, max: usize) -> Result<usize, KinesisError> {
     let mut deleted = request.tx.execute(FORGET, [i64::try_from(max)?])?;
     for (id, mut stream) in request.all()? {

@@ -11,7 +11,7 @@ use hearth_bounded::json::{ARRAY_BYTES, ELEMENT_BYTES, OBJECT_BYTES, STRING_BYTE
 /// Bytes of a member in an object or a map, besides its name and its value's content.
 const MEMBER_BYTES: usize = 80;
 
-/// The position of a value on the way to the items of a request.
+/// Where a JSON value is in a request, on the path from the request's root to its items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Position {
     Request,
@@ -47,8 +47,8 @@ pub(super) struct Footprint {
     compact: usize,
     /// The peak temporary memory for parsing one attribute in the value.
     temporary: usize,
-    /// The uses of each placeholder in an update expression, or the compact size of each
-    /// placeholder's value in an object.
+    /// Data about expression placeholders, by name. For an update expression it is the number of
+    /// uses of each placeholder. For an object it is the compact size of each placeholder's value.
     placeholders: BTreeMap<String, usize>,
 }
 
@@ -92,7 +92,7 @@ impl Footprint {
     }
 }
 
-/// An object whose members are being added.
+/// The memory estimate for a JSON object whose members are still being read.
 #[derive(Debug, Default)]
 pub(super) struct ObjectFootprint {
     sum: Footprint,
@@ -125,7 +125,7 @@ impl ObjectFootprint {
         if self.is_attribute {
             sum.temporary += sum.retained;
         }
-        // An update copies a value for each use.
+        // An update expression copies a placeholder's value each time it uses the placeholder.
         for (name, uses) in &self.uses {
             sum.retained += uses * self.sizes.get(name).unwrap_or(&0);
         }

@@ -18,13 +18,14 @@ pub const STACK_BYTES: usize = 64 << 20;
 /// The largest XML document: 10,000 parts with their checksums, or 1,000 long keys.
 pub const XML_MAX_BYTES: usize = 8 << 20;
 const XML_TAGS_MAX: usize = 120_000;
-/// The maximum number of elements with one name: the parts of an upload. An empty one takes up to
-/// 700 bytes.
+/// The maximum number of XML elements with the same name, which is the number of parts that a
+/// multipart upload may have. Even an empty element takes up to 700 bytes once it is parsed.
 const XML_REPEATS_MAX: usize = 10_000;
 
 /// The maximum number of values in a JSON document.
 const VALUES_MAX: usize = 1 << 18;
-/// The same for Kinesis, whose largest request has 500 records.
+/// The maximum number of JSON values in a Kinesis request. The largest valid request has 500
+/// records.
 const KINESIS_VALUES_MAX: usize = 10_000;
 /// The maximum depth of a JSON document. An attribute has up to 32 levels, and each is two levels
 /// of JSON.
@@ -35,10 +36,11 @@ const DEPTH_MAX: usize = 100;
 const EXPRESSION_MAX_BYTES: usize = 4_096;
 const STATEMENT_MAX_CHARS: usize = 8_192;
 const OPERATORS_MAX: usize = 300;
-/// The maximum bracket depth. SDKs add a pair for each `AND`, and 300 operators allow 150
-/// comparisons.
+/// The maximum bracket depth in an expression. It must exceed 150, because SDKs nest one pair of
+/// brackets for each `AND`, and AWS's limit of 300 operators allows 150 comparisons.
 const NESTING_MAX: usize = 160;
-/// The maximum number of steps in a path. The server rejects more than 32 with AWS's message.
+/// The maximum number of steps in a document path. It is above AWS's limit of 32, so that the
+/// DynamoDB engine rejects most longer paths itself with AWS's message.
 const PATH_STEPS_MAX: usize = 64;
 
 const EXPRESSIONS: [&str; 5] = [
@@ -113,7 +115,7 @@ pub fn check_xml(body: &[u8]) -> Result<(), LimitError> {
         let mut words = tag.split(|byte| !byte.is_ascii_alphanumeric());
         let name = words.next().unwrap_or_default();
         let count = counts.entry(name).or_default();
-        // An end tag has an empty name here.
+        // End tags are not counted. They start with `/`, so their name is empty here.
         *count += usize::from(!name.is_empty());
         if number > XML_TAGS_MAX || *count > XML_REPEATS_MAX {
             return too_large();
@@ -181,7 +183,9 @@ fn check_structure(text: &str, is_partiql: bool) -> Result<(), String> {
             "AND" | "OR" | "NOT" => operators += 1,
             _ => {}
         }
-        // A sum or a run of signs nests until the end of its list element or its term.
+        // Each `+` or `-`, and each path step, adds a level of recursion in the parser. These
+        // levels end at the next comma, comparison or logical operator, so the counts are reset
+        // there.
         match &*token {
             "+" | "-" => signs += 1,
             "." | "[" => steps += 1,
@@ -206,10 +210,11 @@ fn check_structure(text: &str, is_partiql: bool) -> Result<(), String> {
 struct Walker<'a> {
     /// The number of values that the document may still have.
     values: &'a Cell<usize>,
-    /// The error about an expression, which serde could carry only as a string.
+    /// The error for an expression that exceeded a limit. It is stored here because serde could
+    /// pass it on only as a string.
     exceeded: &'a Cell<Option<LimitError>>,
     depth: usize,
-    /// The name of the member, if a string there is an expression or a statement.
+    /// The name of the member being visited, if its value is an expression or a PartiQL statement.
     member: Option<&'static str>,
     position: Position,
 }

@@ -60,7 +60,8 @@ impl AclGrant {
         self.to.contains("://")
     }
 
-    /// Validates the grantee. A header and a document name their parts differently.
+    /// Validates the grantee. `is_of_header` selects the argument name in the error, which differs
+    /// between a grant from a header and one from an XML document.
     fn check(&self, owner: &str, is_of_header: bool) -> S3Result<()> {
         let (text, in_header, in_document) = match self.is_group() {
             true if ![EVERYBODY, SIGNED, LOGS].contains(&self.to.as_str()) => {
@@ -191,7 +192,7 @@ fn of_document(document: AccessControlPolicy, owner: &str) -> S3Result<Vec<AclGr
     Ok(grants)
 }
 
-/// Returns the whole new ACL of a request.
+/// Builds the complete new ACL from a request's canned ACL, grant headers or XML document.
 macro_rules! wanted {
     ($store:expr, $input:expr) => {{
         let input = &mut $input;
@@ -317,7 +318,8 @@ pub(super) async fn put_object(
         if !is_own {
             allow(tx, &input.bucket, &grants)?;
         }
-        // Others may have changed the object since.
+        // Read the object again, because another request may have changed it since it was first
+        // read.
         let (bucket, key, id) = place;
         let mut found = versions::object(tx, &bucket, &key, id.as_deref())?;
         found.entry.attributes.acl = Some(grants);

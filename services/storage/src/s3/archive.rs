@@ -55,7 +55,8 @@ pub(super) fn check(entry: &ObjectEntry, now_ms: i64) -> S3Result<()> {
     Ok(())
 }
 
-/// Restores an object, or extends its restore period. The status tells whether it starts now.
+/// Restores an archived object, or extends its restore period. The HTTP status of the response
+/// tells which of the two happened.
 pub(super) async fn restore(
     store: &Arc<Store>,
     input: RestoreObjectInput,

@@ -47,7 +47,8 @@ pub(super) fn check(tx: &Transaction<'_>, bucket: &str) -> Result<(), StoreError
     versioning(tx, bucket).map(drop)
 }
 
-/// Validates the region of a new bucket. The original region, us-east-1, is never named.
+/// Validates the location constraint of a new bucket. As on AWS, us-east-1 must not be named
+/// explicitly.
 fn check_region(name: &str, own: &str) -> S3Result<()> {
     let is_number = |end: &str| end.len() == 1 && end.bytes().all(|byte| byte.is_ascii_digit());
     let is_region = name == "EU"
@@ -111,7 +112,7 @@ pub(super) async fn create(
             let text = "You have attempted to create more buckets than allowed";
             return Err(s3_error!(TooManyBuckets, "{text}").into());
         }
-        // us-east-1 responds as if the bucket were new.
+        // In us-east-1, AWS reports success when an owner creates an existing bucket again.
         if store.region == CLASSIC_REGION {
             return Ok(());
         }

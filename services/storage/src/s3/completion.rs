@@ -169,7 +169,7 @@ fn composite_checksum(parts: &[&StoredPart], algorithm: &str) -> S3Result<Option
     }))
 }
 
-/// An upload that is to become an object.
+/// The validated plan for joining the parts of a multipart upload into an object.
 struct CompletionPlan {
     entry: ObjectEntry,
     parts: Vec<Part>,
@@ -280,7 +280,8 @@ pub(super) async fn complete(
         store.run(move |_, tx, _| plan(tx, &bucket, &key, &id, &listed, size, kind.as_ref()));
     let planned = planned.await?;
     let (mut entry, parts, names) = (planned.entry, planned.parts, planned.files);
-    // Other requests continue while the parts are joined.
+    // Join the parts on a blocking thread and outside the transaction, so that other requests can
+    // continue.
     let (files, encrypted, algorithm) = (store.files.clone(), planned.secret, planned.algorithm);
     let joined = blocking::run(move || {
         let secret: Option<FileSecret> =

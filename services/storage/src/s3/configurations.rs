@@ -1,5 +1,6 @@
-//! The configurations of which a bucket has several, each with an id: for metrics, analytics,
-//! inventories and tiering. They are written and read back, and have no effect on this server.
+//! The bucket configurations that can occur several times per bucket, each under its own id:
+//! metrics, analytics, inventory and intelligent tiering. They are stored and returned, but have no
+//! effect on this server.
 
 use std::sync::Arc;
 
@@ -35,7 +36,7 @@ pub(super) struct ConfigurationRequest {
     bucket: String,
     kind: &'static str,
     list: &'static str,
-    /// The id. Without it, a request is for the list.
+    /// The id of the configuration. `None` for a request that lists all configurations of the kind.
     id: Option<String>,
     token: Option<String>,
 }
@@ -45,7 +46,7 @@ fn missing() -> S3Error {
     error::custom_error("NoSuchConfiguration", StatusCode::NOT_FOUND, text)
 }
 
-/// Returns a document without its declaration.
+/// Returns an XML document without its XML declaration.
 fn element(document: &[u8]) -> String {
     let text = String::from_utf8_lossy(document);
     let rest = text.split_once("?>").map(|(_, rest)| rest);

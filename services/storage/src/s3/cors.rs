@@ -29,7 +29,7 @@ pub(crate) struct S3Frontend {
     pub(super) store: Arc<Store>,
 }
 
-/// The request that a page sends or wants to send.
+/// The cross-origin request that a web page sends, or announces in a preflight.
 #[derive(Debug)]
 struct CorsRequest {
     bucket: String,
@@ -84,7 +84,8 @@ fn matches_pattern(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// Returns the headers for a page, from the first rule that matches. `None` if no rule does.
+/// Returns the CORS response headers from the first rule that matches the request. `None` if no
+/// rule does.
 fn cors_headers(rules: &[CORSRule], request: &CorsRequest) -> Option<HeaderMap> {
     let knows = |rule: &CORSRule, header: &String| {
         let mut patterns = rule.allowed_headers.iter().flatten();

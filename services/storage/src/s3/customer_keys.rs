@@ -16,10 +16,10 @@ use super::versions::Attributes;
 
 const AES256: &str = ServerSideEncryption::AES256;
 const KEY_BYTES: usize = 32;
-/// The argument that errors name.
+/// The `ArgumentName` that errors about customer-provided keys report.
 const ARGUMENT: &str = "x-amz-server-side-encryption";
 
-/// The key of a request.
+/// The customer-provided encryption key (SSE-C) in the headers of a request.
 #[derive(Debug)]
 pub(super) struct CustomerKey {
     vault: Vault,
@@ -83,7 +83,9 @@ impl CustomerKey {
     }
 }
 
-/// Creates the secret of a new object with a customer's key. Other objects have none of their own.
+/// Generates the file secret for a new SSE-C object, and also returns it encrypted with the
+/// customer's key. Without a key both results are `None`, because the object uses the cluster's
+/// secret.
 pub(super) fn new_secret(
     key: Option<&CustomerKey>,
     random: &SharedRandom,
@@ -141,7 +143,8 @@ pub(super) fn secret_of(
     }
 }
 
-/// Returns the secret of a part. It is that of the whole upload.
+/// Returns the file secret for a part of a multipart upload. All parts of an upload share one
+/// secret.
 pub(super) fn secret_of_part(
     customer: Option<&CustomerEncryption>,
     key: Option<&CustomerKey>,

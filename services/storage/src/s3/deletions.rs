@@ -22,7 +22,8 @@ struct DeletionOutcome {
     is_marker: bool,
 }
 
-/// Deletes an object or a version. Some callers may bypass its retention.
+/// Deletes an object or a version. A request may bypass an Object Lock retention in governance
+/// mode.
 fn delete_one(
     store: &Store,
     tx: &Transaction<'_>,
@@ -98,7 +99,7 @@ pub(super) async fn delete(
 
 /// Describes an object that was not deleted.
 fn deletion_error(rejected: &S3Error, key: String, version_id: Option<String>) -> Error {
-    // An invalid version is treated as nonexistent here.
+    // In a multi-object delete, an invalid version id is reported as a version that does not exist.
     let other = versions::no_version();
     let rejected = match rejected.code() {
         S3ErrorCode::InvalidArgument => &other,

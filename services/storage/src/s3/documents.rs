@@ -61,7 +61,8 @@ pub(super) fn tagging(document: Bytes) -> S3Result<Bytes> {
     }
 }
 
-/// Validates the default encryption. The objects are encrypted in any case.
+/// Validates a bucket's default encryption setting. The setting does not decide whether objects are
+/// encrypted, because this server always encrypts them.
 pub(super) fn encryption(document: Bytes) -> S3Result<Bytes> {
     let rules = read::<ServerSideEncryptionConfiguration>(&document)?.rules;
     let [rule] = rules.as_slice() else {
@@ -195,10 +196,12 @@ fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
     }
 }
 
-/// The longest configuration with an id. Responses have up to 100 of them.
+/// The maximum size of a configuration with an id, such as one for metrics. It is small because a
+/// list response has up to 100 of them.
 const WITH_ID_MAX_BYTES: usize = 16 << 10;
 
-/// Validates a configuration with an id, such as one for metrics. The document has the id, too.
+/// Validates a configuration with an id, such as one for metrics. The id in the document must match
+/// the one in the request.
 pub(super) fn with_id(name: &str, id: &str, document: Bytes) -> S3Result<Bytes> {
     let found = match name {
         "analytics" => read::<AnalyticsConfiguration>(&document)?.id,

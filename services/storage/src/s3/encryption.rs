@@ -15,14 +15,14 @@ use aws_lc_rs::hmac;
 use hearth_node::credentials::Vault;
 use hearth_node::random::SharedRandom;
 
-/// The plaintext size of a chunk. In the file, its tag follows it.
+/// The plaintext size of a chunk. In the file, each chunk is followed by its authentication tag.
 const CHUNK_BYTES: usize = 64 << 10;
 const TAG_BYTES: usize = 16;
 /// The read size: several whole chunks.
 pub(super) const PIECE_BYTES: u64 = 4 * CHUNK_BYTES as u64;
 /// The file name suffix of encrypted files. Earlier releases wrote files without encryption.
 const SUFFIX: &str = ".sealed";
-/// The purpose of encrypted secrets, which is authenticated.
+/// The purpose string that is authenticated together with an encrypted file secret.
 const PURPOSE: &str = "secret of files in buckets";
 
 /// A secret from which file keys are derived.
@@ -95,9 +95,10 @@ pub(super) struct FileEncryptor {
     key: LessSafeKey,
     /// The number of the chunk that is not complete yet.
     number: u64,
-    /// Complete chunks as they are stored, and then the content of the last one.
+    /// The output buffer: the encrypted complete chunks, followed by the plaintext of the
+    /// incomplete chunk.
     bytes: Vec<u8>,
-    /// The length of the complete chunks.
+    /// The number of bytes at the start of `bytes` that are encrypted and ready to be written.
     ready: usize,
 }
 
@@ -148,14 +149,14 @@ impl FileEncryptor {
         &self.bytes[..self.ready]
     }
 
-    /// Drops the complete chunks. They have been written.
+    /// Removes the complete chunks from the buffer after they have been written.
     pub(super) fn clear(&mut self) {
         self.bytes.drain(..self.ready);
         self.ready = 0;
     }
 }
 
-/// The content of a file.
+/// An open file of an object, from which plaintext can be read by range.
 pub(super) struct FileContent {
     file: File,
     /// The key of an encrypted file.

@@ -10,7 +10,8 @@ use rusqlite::ErrorCode;
 use s3s::{S3Error, S3ErrorCode};
 use tracing::error;
 
-/// The header by which `answers` gets the elements of an error besides its code and message.
+/// The internal header that carries an error's extra XML elements to the `responses` module, which
+/// adds them to the error document.
 pub(super) const ELEMENTS: &str = "x-hearth-error-elements";
 
 /// Adds elements to the document of an error, such as the name of a wrong argument.
@@ -26,7 +27,7 @@ pub(super) fn with<const N: usize>(mut error: S3Error, elements: [(&str, &str); 
     error
 }
 
-/// Returns an error with a code that the crate does not know.
+/// Returns an S3 error with a code that the s3s crate does not define.
 pub(super) fn custom_error(code: &'static str, status: StatusCode, text: &'static str) -> S3Error {
     let mut error = S3Error::with_message(S3ErrorCode::Custom(code.into()), text);
     error.set_status_code(status);
@@ -43,7 +44,7 @@ pub(super) fn malformed_xml() -> S3Error {
 /// The reason why a request fails.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StoreError {
-    /// The response for the client.
+    /// The request is rejected with this S3 error for the client.
     #[error("{0}")]
     Rejected(S3Error),
     #[error("the index of the buckets")]

@@ -1,5 +1,6 @@
-//! The files with the contents of objects. A file has a unique name and never changes, so that a
-//! reader keeps what it has opened. The index says which object a file belongs to.
+//! The files that hold the contents of objects. A file has a unique name and is never modified, so
+//! a reader that has opened it is not affected by later writes to the object. The SQLite index says
+//! which object a file belongs to.
 
 use std::collections::HashSet;
 use std::fs::{self, File};
@@ -30,7 +31,8 @@ const WRITE_BYTES: usize = 256 << 10;
 /// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/checking-object-integrity-upload.html>
 pub(super) const DEFAULT_ALGORITHM: &str = "CRC64NVME";
 
-/// A directory of files. They are encrypted with the cluster's secret or with that of an object.
+/// The directory of object files. Each is encrypted with the cluster's secret, or with the object's
+/// own secret for SSE-C.
 #[derive(Clone, Debug)]
 pub(super) struct FileStore {
     dir: PathBuf,
@@ -47,7 +49,7 @@ pub(super) struct DraftFile {
 }
 
 impl DraftFile {
-    /// Keeps the file. The index references it now.
+    /// Keeps the file instead of deleting it on drop. Called once the index references the file.
     pub(super) fn keep(mut self) {
         self.is_kept = true;
     }
@@ -133,7 +135,8 @@ async fn read_chunk(body: &mut StreamingBlob) -> S3Result<Vec<u8>> {
 }
 
 impl FileStore {
-    /// Opens the directory, and deletes the files that are not `known`. A crash leaves such files.
+    /// Opens the directory, and deletes the files that are not `known` to the index. A crash can
+    /// leave such files behind.
     pub(super) fn open(
         dir: PathBuf,
         random: SharedRandom,
@@ -174,7 +177,8 @@ impl FileStore {
         ))
     }
 
-    /// Opens a file. `None` means the cluster's secret.
+    /// Opens a file for reading. If `secret` is `None`, the file is decrypted with the cluster's
+    /// secret.
     pub(super) fn read(&self, name: &str, secret: Option<&FileSecret>) -> io::Result<FileContent> {
         FileContent::open(&self.dir.join(name), name, secret.unwrap_or(&self.secret))
     }
@@ -189,7 +193,7 @@ impl FileStore {
         secret.encrypted(&self.secret.vault(), &self.random)
     }
 
-    /// Decrypts a result of [`Self::sealed`].
+    /// Decrypts a secret that `encrypt_secret` returned.
     pub(super) fn decrypt_secret(&self, encrypted: &str) -> Option<FileSecret> {
         FileSecret::open(&self.secret.vault(), encrypted)
     }
@@ -227,7 +231,7 @@ impl FileStore {
         let started = started.map_err(S3Error::internal_error)?;
         let (mut writing, mut content) = (started.map_err(StoreError::from)?, content?);
         while content.len() >= WRITE_BYTES {
-            // More content arrives while this is written.
+            // Read the next chunk of the body while this chunk is being written.
             let added = blocking::run(move || writing.add(&content));
             let (added, next) = tokio::join!(added, read_chunk(&mut body));
             (writing, content) = (added.map_err(S3Error::internal_error)??, next?);
@@ -245,8 +249,8 @@ impl FileStore {
         })
     }
 
-    /// Concatenates files into a new one, and returns the checksum of the whole. All share one
-    /// secret.
+    /// Concatenates files into a new one, and returns the checksum of the whole. The input files
+    /// and the new file all use the same secret.
     pub(super) fn join(
         &self,
         names: &[String],
@@ -305,7 +309,7 @@ fn body_error(error: &(dyn std::error::Error + Send + Sync)) -> S3Error {
 }
 
 impl DeclaredDigests {
-    /// Requests a checksum without a value to compare it with.
+    /// Asks for a checksum to be computed with `algorithm`, without an expected value to verify.
     pub(super) fn with_algorithm(algorithm: &str) -> Self {
         Self {
             algorithm: Some(algorithm.to_owned()),
@@ -340,7 +344,7 @@ impl DeclaredDigests {
         ]
     }
 
-    /// Returns the one algorithm for the body.
+    /// Returns the algorithm with which the body's checksum is computed.
     fn algorithm(&self) -> Option<&str> {
         self.requested_algorithm().or(Some(DEFAULT_ALGORITHM))
     }

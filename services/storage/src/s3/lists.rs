@@ -95,7 +95,7 @@ async fn page(
     Ok((page, HeaderMap::from_iter(region)))
 }
 
-/// Lists objects with the first version of the operation.
+/// Handles `ListObjects`, the predecessor of `ListObjectsV2`.
 pub(super) async fn objects(
     store: &Arc<Store>,
     input: ListObjectsInput,
@@ -132,7 +132,7 @@ pub(super) async fn objects(
     Ok(S3Response::with_headers(output, headers))
 }
 
-/// Lists objects with the second version of the operation.
+/// Handles `ListObjectsV2`.
 pub(super) async fn objects_v2(
     store: &Arc<Store>,
     input: ListObjectsV2Input,
@@ -170,7 +170,8 @@ pub(super) async fn objects_v2(
         prefix: Some(encoding.of(input.prefix.unwrap_or_default())),
         max_keys: Some(max_entries),
         key_count: i32::try_from(page.versions.len() + page.prefixes.len()).ok(),
-        // A page that starts at a token does not start at a key.
+        // `StartAfter` is not echoed if the request has a continuation token, because the token
+        // takes precedence.
         start_after: input
             .start_after
             .filter(|_| input.continuation_token.is_none())
@@ -187,8 +188,9 @@ pub(super) async fn objects_v2(
     Ok(S3Response::with_headers(output, headers))
 }
 
-/// Returns the position of a marker in a list of versions. If the version was deleted since, the
-/// list continues with the newest version of the key, so that none is skipped.
+/// Resolves the version id marker of a version listing to its position in the index. If that
+/// version has been deleted, the listing continues with the key's newest version, so that no
+/// version is skipped.
 async fn position(
     store: &Arc<Store>,
     bucket: String,

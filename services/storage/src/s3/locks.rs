@@ -15,7 +15,7 @@ use super::store::Store;
 use super::versions::{self, Version};
 use super::{buckets, documents, settings};
 
-/// The name of a bucket's configuration among its settings.
+/// The name under which a bucket's Object Lock configuration is stored among its settings.
 pub(super) const OF_BUCKET: &str = "object-lock";
 /// The configuration of a bucket that is created with Object Lock.
 pub(super) const ENABLED: &str = "<ObjectLockConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\
@@ -122,7 +122,8 @@ impl Lock {
         }
     }
 
-    /// Checks that another retention may replace this one. A longer one always may.
+    /// Checks that the retention `new` may replace this one. Extending a retention is always
+    /// allowed.
     fn check_retention(&self, new: &Self, now_ms: i64, is_bypassed: bool) -> S3Result<()> {
         let is_strict = |lock: &Self| lock.mode.as_deref() == Some(COMPLIANCE);
         let is_longer = new.until >= self.until && (is_strict(new) || !is_strict(self));
@@ -134,7 +135,8 @@ impl Lock {
     }
 }
 
-/// Returns the default retention of a bucket with Object Lock. `None`: the bucket has no such lock.
+/// Returns the default retention of a bucket. The outer `None` means that the bucket has no Object
+/// Lock, and the inner `None` that it has no default retention.
 fn bucket_default_retention(
     tx: &Transaction<'_>,
     bucket: &str,

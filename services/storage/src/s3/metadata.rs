@@ -8,7 +8,7 @@ use percent_encoding::percent_decode_str;
 
 /// The header name prefix.
 pub(super) const PREFIX: &str = "x-amz-meta-";
-/// The maximum number of characters of an encoded text in one word.
+/// The maximum length of the encoded text in one RFC 2047 encoded word.
 const WORD_MAX: usize = 63;
 
 fn decoded_word(word: &str) -> Option<Vec<u8>> {
@@ -33,7 +33,7 @@ fn decoded(value: &str) -> String {
     }
 }
 
-/// Returns a text as one encoded word, which the crate s3s reads.
+/// Encodes a text as a single RFC 2047 encoded word, the form that the s3s crate can read.
 pub(super) fn as_word(text: &str) -> String {
     format!("=?UTF-8?B?{}?=", BASE64_STANDARD.encode(text))
 }
@@ -60,7 +60,8 @@ fn quoted(text: &str) -> String {
     quoted.collect()
 }
 
-/// Adds a text as encoded words. A long text is halved.
+/// Appends a text to `words` as RFC 2047 encoded words. A text that is too long for one word is
+/// split in half recursively.
 fn add_words(text: &str, is_quoted: bool, words: &mut Vec<String>) {
     let (name, encoded) = if is_quoted {
         ('Q', quoted(text))

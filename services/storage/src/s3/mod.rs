@@ -69,7 +69,7 @@ pub(crate) async fn open(options: Options, node_env: &NodeEnv) -> Result<S3Front
     Ok(S3Frontend { s3, store })
 }
 
-/// The operations of S3.
+/// The implementation of S3's operations on the store.
 struct Buckets(Arc<Store>);
 
 /// The result of a handler: an output, or an output with headers and a status.
@@ -100,7 +100,8 @@ macro_rules! operations {
                 $handler(&self.0, request.input).await.map(HandlerOutput::respond)
             })*
 
-            /// The crate does not read the conditions of this operation.
+            /// The s3s crate does not parse the write preconditions of `CopyObject`, so they are
+            /// read from the headers here.
             async fn copy_object(
                 &self,
                 request: S3Request<CopyObjectInput>,
@@ -352,7 +353,8 @@ mod tests {
         assert_eq!(rejected.code().as_str(), "MethodNotAllowed");
     }
 
-    /// The completion gets no key, and the object needs it anyway.
+    /// `CompleteMultipartUpload` is sent without the customer's key, but reading the resulting
+    /// object must still require that key.
     #[tokio::test]
     async fn an_upload_with_a_customers_key_becomes_an_object_with_it() {
         let dir = tempfile::tempdir().unwrap();

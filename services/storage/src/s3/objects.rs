@@ -83,8 +83,8 @@ macro_rules! declared {
 }
 pub(super) use declared;
 
-/// Returns a written file and its description. The rest of the description follows from the
-/// request.
+/// Returns a written file and its index entry. The size, ETag and checksum come from the file, and
+/// all other fields from `rest`.
 fn with_entry(written: WrittenFile, rest: ObjectEntry) -> (DraftFile, ObjectEntry) {
     let entry = ObjectEntry {
         size: written.size,
@@ -156,7 +156,8 @@ pub(super) async fn put(
     Ok(PutObjectOutput {
         e_tag,
         expiration,
-        // Only this response omits the version in a bucket with suspended versioning.
+        // Unlike other responses, that of `PutObject` omits the version id `null` in a bucket with
+        // suspended versioning.
         version_id: version_id.filter(|version| version != versions::NULL),
         checksum_crc32: sum.checksum_crc32,
         checksum_crc32c: sum.checksum_crc32c,
@@ -172,7 +173,7 @@ pub(super) async fn put(
     })
 }
 
-/// Returns the body of a request without one.
+/// Returns an empty stream, for a request that has no body.
 pub(super) fn empty() -> StreamingBlob {
     StreamingBlob::from(s3s::Body::empty())
 }
@@ -202,7 +203,8 @@ fn source(source: &CopySource) -> S3Result<(String, String, Option<String>)> {
     }
 }
 
-/// Finds an object to copy. Every failed precondition gives the same error here.
+/// Finds the source object of a copy. Unlike in a read, every failed precondition gives
+/// `PreconditionFailed`, never `NotModified`.
 pub(super) async fn find_source(
     store: &Arc<Store>,
     from: &CopySource,
@@ -248,7 +250,7 @@ fn copied_attributes(source: Attributes, own: Attributes, input: &CopyObjectInpu
     }
 }
 
-/// Checks that a copy has a different location than its source, or is changed.
+/// Rejects a copy of an object onto itself that changes nothing.
 fn check_copy(input: &CopyObjectInput, is_changed: bool) -> S3Result<()> {
     let to = (input.bucket.clone(), input.key.clone(), None);
     if is_changed || source(&input.copy_source)? != to {

@@ -32,7 +32,7 @@ pub(super) struct Part {
     pub(super) sum: Option<ChecksumValue>,
 }
 
-/// Writes the parts of the object that was added last.
+/// Stores the list of parts in the version row that this transaction inserted last.
 pub(super) fn write(tx: &Transaction<'_>, parts: &[Part]) -> Result<(), StoreError> {
     let write = "UPDATE versions SET parts = ? WHERE id = ?";
     let parts = serde_json::to_string(parts)?;
@@ -48,7 +48,7 @@ fn read(tx: &Transaction<'_>, version: &Version) -> Result<Vec<Part>, StoreError
     Ok(parts.transpose()?.unwrap_or_default())
 }
 
-/// Returns the bytes of a part, and the number of parts.
+/// Returns the byte range of a part within its object, and the object's number of parts.
 pub(super) fn range(
     tx: &Transaction<'_>,
     version: &Version,
@@ -152,7 +152,8 @@ pub(super) async fn attributes_of(
     let class = class.unwrap_or_else(|| StorageClass::STANDARD.to_owned());
     let (size, sum) = (version.entry.size, version.entry.sum.as_ref());
     let sum = sum.filter(|_| is_requested("Checksum")).map(|sum| {
-        // Here the composite checksum omits the number of parts.
+        // `GetObjectAttributes` reports a composite checksum without the suffix that gives the
+        // number of parts.
         let value = sum.value.split('-').next().unwrap_or_default().to_owned();
         let (algorithm, whole) = (sum.algorithm.clone(), Checksum::from(sum));
         Checksum {

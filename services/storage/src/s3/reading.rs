@@ -79,7 +79,8 @@ impl ByteSelection {
         }
     }
 
-    /// Returns the first byte and the end in an object, and the number of its parts if it matters.
+    /// Resolves the selection to a byte range of the object. If a part was selected, also returns
+    /// the object's number of parts.
     fn find(
         self,
         tx: &Transaction<'_>,
@@ -170,7 +171,8 @@ impl OpenedObject {
         StreamingBlob::from(Body::http_body_unsync(pieces))
     }
 
-    /// Returns the encryption of the object. Files of earlier releases have none.
+    /// Returns the encryption of the object as responses report it. Files that earlier Hearth
+    /// releases wrote are not encrypted.
     fn shown(&self) -> EncryptionInfo {
         let file = self.version.file.as_deref().unwrap_or_default();
         let entry = &self.version.entry;
@@ -275,7 +277,7 @@ pub(super) async fn head(
     input: HeadObjectInput,
 ) -> S3Result<S3Response<HeadObjectOutput>> {
     let (_, mut response, tags) = described!(HeadObjectOutput, store, input);
-    // The crate does not write the number of tags of this operation.
+    // The s3s crate does not write the tag count for `HeadObject`, so the header is added here.
     if tags > 0 {
         response.headers.insert("x-amz-tagging-count", tags.into());
     }

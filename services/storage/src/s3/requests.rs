@@ -1,5 +1,5 @@
-//! Requests that AWS accepts and the crate s3s rejects. The crate verifies their signatures first.
-//! They are then rewritten here and passed to the operations.
+//! Rewrites requests that AWS accepts but the s3s crate would reject. The crate verifies a
+//! request's signature first. The request is then rewritten here and passed to the operations.
 
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, RANGE};
 use http::{Extensions, HeaderMap, HeaderValue, Method, Uri};
@@ -15,11 +15,12 @@ use crate::limits;
 const COPY_SOURCE: &str = "x-amz-copy-source";
 /// The maximum size of a tagging document.
 const TAGS_MAX_BYTES: usize = 64 << 10;
-/// The default documents for those that clients omit.
+/// The default XML bodies for requests in which the client omits the body.
 const NO_PARTS: &str = "<CompleteMultipartUpload></CompleteMultipartUpload>";
 const NO_TAGS: &str = "<Tagging><TagSet></TagSet></Tagging>";
 
-/// The route that all requests take. The operations are in the service behind it.
+/// An s3s route that intercepts every request, normalizes it, and forwards it to the inner service
+/// that has the operations.
 pub(super) struct NormalizingRoute(pub(super) S3Service);
 
 #[async_trait::async_trait]
@@ -56,7 +57,8 @@ impl S3Route for NormalizingRoute {
         let reply =
             reply.map_err(|error| S3Error::with_source(S3ErrorCode::InternalError, error.into()));
         let (mut head, body) = reply?.into_parts();
-        // The crate ignores a handler's status, but forwards its extensions.
+        // The s3s crate ignores the status that a handler sets but keeps its extensions, so
+        // handlers pass the status in an extension.
         let status = head.extensions.remove().unwrap_or(head.status);
         let mut response = S3Response::with_status(body, status);
         (response.headers, response.extensions) = (head.headers, head.extensions);
@@ -73,8 +75,8 @@ fn has_document(method: &Method, uri: &Uri) -> bool {
     *method == Method::POST || (*method == Method::PUT && (is_of_bucket || is_setting))
 }
 
-/// Rewrites the headers that the crate rejects. "If the range is not valid, S3 returns the whole
-/// object."
+/// Rewrites the headers that AWS accepts but the s3s crate rejects, such as an invalid `Range`: "If
+/// the range is not valid, S3 returns the whole object."
 fn normalize_headers(headers: &mut HeaderMap) -> S3Result<()> {
     let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
     let range = headers.get(RANGE).map(text);
@@ -95,7 +97,7 @@ fn normalize_headers(headers: &mut HeaderMap) -> S3Result<()> {
     Ok(())
 }
 
-/// Returns the document that a client omits and the crate needs.
+/// Returns a default XML body for a request that omits one, because the s3s crate requires it.
 async fn default_document(
     method: &Method,
     uri: &Uri,

@@ -1,5 +1,5 @@
-//! The parts of responses that the crate s3s lacks: the ids of a request, the subject of an error,
-//! and the order of members that some SDKs need. Source:
+//! Adds what the s3s crate omits from responses: the request ids, the error elements that name the
+//! affected bucket or key, and the element order that some SDKs need. Source:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html>
 
 use base64::Engine as _;
@@ -13,7 +13,8 @@ use s3s::{Body, S3Error, S3ErrorCode, S3Result, s3_error};
 use super::error::ELEMENTS;
 use super::metadata;
 
-/// The headers with the accounts that a client expects to own the bucket and that of the source.
+/// The headers in which a client names the expected owner account of the bucket, and of a copy's
+/// source bucket.
 const EXPECTED_OWNERS: [&str; 2] = [
     "x-amz-expected-bucket-owner",
     "x-amz-source-expected-bucket-owner",
@@ -21,7 +22,8 @@ const EXPECTED_OWNERS: [&str; 2] = [
 /// The header with the ARN of a bucket.
 const BUCKET_ARN: HeaderName = HeaderName::from_static("x-amz-bucket-arn");
 const SPACE: &str = "xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"";
-/// The headers with conditions, as errors name them, in the order in which they are checked.
+/// The precondition headers in the order in which they are checked, each with the name that errors
+/// report for it.
 const CONDITIONS: [(&str, &str); 8] = [
     ("if-match", "If-Match"),
     ("if-unmodified-since", "If-Unmodified-Since"),
@@ -41,10 +43,11 @@ const CONDITIONS: [(&str, &str); 8] = [
         "x-amz-copy-source-If-Modified-Since",
     ),
 ];
-/// The conditions that presigned URLs have in their queries.
+/// The precondition headers that a presigned URL may carry as query parameters.
 const PRESIGNED: [&str; 2] = ["if-match", "if-none-match"];
 
-/// The subject of a request.
+/// The details of a request that are needed to complete its response, such as the bucket and key
+/// that an error names.
 #[derive(Debug)]
 pub(super) struct RequestSubject {
     method: Method,
@@ -63,7 +66,8 @@ fn parameters(query: &str) -> impl Iterator<Item = (&str, String)> {
     })
 }
 
-/// Gives a request the conditions and the metadata that its presigned URL has.
+/// Copies the preconditions and the user metadata from the query of a presigned URL into the
+/// request's headers.
 pub(super) fn take_headers(parts: &mut Parts) {
     let query = parts.uri.query().unwrap_or_default();
     for (name, value) in parameters(query) {
@@ -135,7 +139,7 @@ impl RequestSubject {
         }
     }
 
-    /// Completes the response to the request.
+    /// Adds to a response the request ids and the other parts that the s3s crate omits.
     pub(super) fn complete(self, response: Response<Body>, id: &str) -> Response<Body> {
         let is_error = response.status().is_client_error() || response.status().is_server_error();
         let id = id.replace('-', "").to_ascii_uppercase();
@@ -156,7 +160,8 @@ impl RequestSubject {
         }
         let named = head.headers.remove(ELEMENTS);
         let named = named.as_ref().and_then(|named| named.to_str().ok());
-        // The content of an object comes as a stream, and a document is there as a whole.
+        // Only XML documents are rewritten. They can be told from object content because they are
+        // fully buffered, while object content is streamed.
         let document = body.bytes().filter(|document| !document.is_empty());
         let document = document.filter(|_| self.method != Method::HEAD);
         if let Some(document) = document {
@@ -172,7 +177,8 @@ impl RequestSubject {
         Response::from_parts(head, body)
     }
 
-    /// Adds the subject of an error and the ids of the request to its document.
+    /// Adds to an XML error document the elements that name the affected resource, and the request
+    /// ids.
     fn with_error_details(&self, text: &str, named: &str, id: &str, host_id: &str) -> String {
         let code = text
             .split_once("<Code>")
@@ -210,8 +216,8 @@ fn move_elements(text: &str, name: &str, is_to_start: bool) -> Option<String> {
     ))
 }
 
-/// Returns a document as AWS writes it. The SDK for Java reads an owner before the buckets, and
-/// objects after the other members.
+/// Reorders the elements of an XML document as AWS writes them. The AWS SDK for Java needs the
+/// owner before the buckets, and the objects after all other members.
 fn reorder_like_aws(text: &str) -> String {
     let declared = text
         .strip_prefix("<?xml")

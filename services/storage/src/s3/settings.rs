@@ -19,11 +19,12 @@ use super::{buckets, configurations, locks, versions};
 
 /// The longest document. Lifecycle rules are the largest: 1,000 rules.
 const DOCUMENT_MAX_BYTES: usize = 1 << 20;
-/// The header of lifecycle responses, and its only value here. Terraform waits for it.
+/// A header of lifecycle configuration responses, which always has the same value here. It must be
+/// sent because Terraform polls until it appears.
 const MINIMUM_SIZE: &str = "x-amz-transition-default-minimum-object-size";
 const MINIMUM_SIZE_VALUE: &str = "all_storage_classes_128K";
 
-/// The response for a bucket without a setting.
+/// The response to a request that reads a setting which the bucket does not have.
 #[derive(Clone, Copy, Debug)]
 enum UnsetResponse {
     /// The code and the message of an error with status 404.
@@ -33,7 +34,7 @@ enum UnsetResponse {
 
 /// A kind of setting.
 struct SettingKind {
-    /// The parameter in the query of requests.
+    /// The query parameter (subresource) that selects this setting.
     name: &'static str,
     unset: UnsetResponse,
     /// Validates a new document and returns the form to store.
@@ -132,7 +133,7 @@ const KINDS: [SettingKind; 15] = [
             "ReplicationConfigurationNotFoundError",
             "The replication configuration was not found",
         ),
-        // Objects are not replicated here.
+        // This server does not replicate objects, so a replication configuration is rejected.
         settle: documents::reject_unsupported,
     },
     SettingKind {
@@ -166,7 +167,8 @@ const KINDS: [SettingKind; 15] = [
     },
 ];
 
-/// The kinds that AWS does not delete. A bucket with Object Lock has it permanently.
+/// The kinds of settings for which AWS has no delete operation. Object Lock is one of them, because
+/// it is permanent once enabled.
 const UNDELETABLE: [&str; 6] = [
     "accelerate",
     LOGGING,
@@ -219,7 +221,7 @@ pub(super) fn delete(tx: &Transaction<'_>, bucket: &str, name: &str) -> Result<b
     Ok(tx.execute(delete, [bucket, name])? > 0)
 }
 
-/// Returns the bucket that a request without a key is for.
+/// Returns the bucket name from the URI of a bucket-level request, which has no object key.
 pub(super) fn bucket_of(uri: &Uri) -> Option<&str> {
     let bucket = uri.path().strip_prefix('/')?;
     let bucket = bucket.strip_suffix('/').unwrap_or(bucket);
@@ -264,7 +266,7 @@ fn check_against_other_settings(
         return Err(error::with(error, [("TargetBucket", &target)]).into());
     };
     if region != buckets::region(store, tx, bucket)? {
-        // The misspelt code is AWS's.
+        // AWS misspells this error code, and it is copied exactly.
         let (code, text) = (
             "CrossLocationLoggingProhibitted",
             "Cross S3 location logging not allowed. ",
@@ -275,7 +277,7 @@ fn check_against_other_settings(
     Ok(())
 }
 
-/// The route of requests for settings.
+/// The s3s route that handles requests for bucket settings.
 pub(super) struct SettingsRoute(pub(super) Arc<Store>);
 
 #[async_trait::async_trait]

@@ -41,7 +41,7 @@ CREATE TABLE IF NOT EXISTS parts (
 ) STRICT;
 ";
 
-/// The schema version. A newer schema gets a migration that changes the tables.
+/// The current schema version. Each new version needs a migration that changes the tables.
 const SCHEMA_VERSION: i64 = 3;
 /// The migration from the first schema.
 const SECOND_SCHEMA: &str = "ALTER TABLE parts ADD COLUMN sum TEXT;";
@@ -49,13 +49,15 @@ const SECOND_SCHEMA: &str = "ALTER TABLE parts ADD COLUMN sum TEXT;";
 const THIRD_SCHEMA: &str = "ALTER TABLE versions ADD COLUMN parts TEXT;
 ALTER TABLE uploads ADD COLUMN is_late INTEGER NOT NULL DEFAULT 0;";
 
-/// The key of the files' secret among the settings. No bucket has an empty name.
+/// The bucket name and setting name under which the file encryption secret is stored. No real
+/// bucket has the empty name, so it cannot collide.
 const SECRET: (&str, &str) = ("", "secret");
 
 /// The buckets of one directory.
 #[derive(Debug)]
 pub(super) struct Store {
-    /// Requests wait for it without a thread.
+    /// The connection to the SQLite index. The mutex is asynchronous, so that waiting requests do
+    /// not occupy a thread.
     index: Arc<Mutex<Connection>>,
     pub(super) files: FileStore,
     pub(super) node_env: NodeEnv,
@@ -64,7 +66,8 @@ pub(super) struct Store {
     pub(super) account: String,
 }
 
-/// The files that a transaction adds and removes. Both happen after its commit.
+/// The files that a transaction adds and removes. The changes take effect on disk only after the
+/// transaction commits.
 #[derive(Debug, Default)]
 pub(super) struct FileChanges {
     pub(super) committed: Vec<DraftFile>,
@@ -174,7 +177,8 @@ impl Store {
         let tx = index.transaction_with_behavior(TransactionBehavior::Immediate)?;
         let done = work(self, &tx, &mut changes)?;
         tx.commit()?;
-        // Deleting large files is slow, and other requests must be able to continue.
+        // Release the index lock first, because deleting large files is slow and would block other
+        // requests.
         drop(index);
         changes.committed.into_iter().for_each(DraftFile::keep);
         for name in &changes.removed {

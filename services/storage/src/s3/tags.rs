@@ -20,7 +20,7 @@ const TAGS_MAX: usize = 10;
 const KEY_MAX_CHARS: usize = 128;
 const VALUE_MAX_CHARS: usize = 256;
 
-/// Reads the header `x-amz-tagging`, which has the form of a query.
+/// Parses the header `x-amz-tagging`, which is encoded like a URL query string.
 pub(super) fn of_header(header: &str) -> S3Result<Tags> {
     let decoded = |text: &str| {
         let text = text.replace('+', " ");
@@ -77,7 +77,7 @@ fn check_count(tags: Tags) -> S3Result<Tags> {
     }
 }
 
-/// Reads the tags in a document. A bucket may have more than an object.
+/// Reads and validates the tags in an XML document. A bucket may have more tags than an object.
 pub(super) fn of_document(tags: TagSet, is_of_bucket: bool) -> S3Result<Tags> {
     let pairs = tags.into_iter().map(|tag| tag.key.zip(tag.value));
     let pairs: Option<Vec<_>> = pairs.collect();

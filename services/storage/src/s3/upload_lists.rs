@@ -17,7 +17,7 @@ use super::walk::ListQuery;
 /// The maximum number of entries in a list.
 const LIST_MAX: i32 = 1_000;
 
-/// Returns the account, which initiates all uploads.
+/// Returns the initiator that listings report for every upload, which is the owner account.
 fn initiator(store: &Store) -> Option<Initiator> {
     Some(Initiator {
         display_name: Some(store.account.clone()),

@@ -22,7 +22,7 @@ use super::versions::{Attributes, timestamp};
 /// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>
 const PART_NUMBER_MAX: i32 = 10_000;
 
-/// An upload in the index.
+/// A multipart upload in progress, as stored in the index.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Upload {
     #[serde(flatten)]
@@ -30,16 +30,18 @@ pub(super) struct Upload {
     /// The algorithm of the checksums that the client wants.
     #[serde(default)]
     pub(super) algorithm: Option<String>,
-    /// Whether the checksum of the object is that of the whole content. Otherwise it is that of the
-    /// parts' checksums.
+    /// Whether the object gets a full-object checksum. Otherwise it gets a composite one, which is
+    /// computed from the checksums of the parts.
     #[serde(default)]
     pub(super) is_whole: bool,
     #[serde(default)]
     pub(super) lock: Lock,
-    /// The customer whose key is needed for each part.
+    /// The SSE-C data of the upload. If it is set, each part must be sent with the same
+    /// customer-provided key.
     #[serde(default)]
     pub(super) customer: Option<CustomerEncryption>,
-    /// The secret of the customer's object, encrypted by the cluster. The completion has no key.
+    /// The file secret of an SSE-C upload, encrypted with the cluster's secret. This copy is needed
+    /// because `CompleteMultipartUpload` is sent without the customer's key.
     #[serde(default)]
     pub(super) secret: Option<String>,
 }
@@ -90,8 +92,8 @@ pub(super) fn find(
     Ok(serde_json::from_str(&attributes)?)
 }
 
-/// Checks that the whole object can have a checksum of a type. "FULL_OBJECT" needs a CRC, and
-/// "COMPOSITE" an algorithm other than CRC64NVME.
+/// Checks that the checksum type fits the algorithm: "FULL_OBJECT" needs a CRC, and "COMPOSITE"
+/// needs an algorithm other than CRC64NVME.
 fn check_kind(algorithm: Option<&str>, kind: Option<&ChecksumType>) -> S3Result<()> {
     let algorithm = algorithm.unwrap_or(DEFAULT_ALGORITHM);
     DeclaredDigests::with_algorithm(algorithm).hasher()?;
@@ -149,7 +151,8 @@ pub(super) async fn create(
         upload.kind(),
         EncryptionInfo::new(upload.customer.as_ref(), &upload.attributes),
     );
-    // Listings order a key's uploads by initiation time.
+    // The upload id starts with the current time, so that sorting by id lists a key's uploads in
+    // the order of their initiation.
     let id = format!("{:012x}{}", store.now(), &store.new_id()[12..]);
     let (bucket, key) = (input.bucket.clone(), input.key.clone());
     let upload_id = Some(id.clone());
@@ -224,7 +227,7 @@ async fn upload_of(store: &Arc<Store>, upload: &UploadRef, number: i32) -> S3Res
         .await
 }
 
-/// Checks that a part has the checksum that its upload has.
+/// Checks that a part uses the same checksum algorithm as its upload.
 fn check_algorithm(upload: &Upload, declared: &DeclaredDigests) -> S3Result<()> {
     match (&upload.algorithm, declared.requested_algorithm()) {
         (Some(wanted), Some(named)) if wanted != named => {
@@ -277,7 +280,8 @@ pub(super) async fn put_part(
     })
 }
 
-/// Returns the range to copy. Unlike that of a download, it has to be in the object.
+/// Parses the source range of `UploadPartCopy`. Unlike the range of a download, it must lie
+/// entirely within the object.
 fn copied_range(text: &str, size: u64) -> S3Result<std::ops::Range<u64>> {
     let invalid = |why: &str| {
         let name = "x-amz-copy-source-range";

@@ -36,7 +36,7 @@ const CLASSES: [&str; 8] = [
     StorageClass::STANDARD_IA,
 ];
 
-/// The part of an object that its writer chooses, besides its content.
+/// The attributes of an object that the client sets when it writes the object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Attributes {
@@ -45,7 +45,7 @@ pub(super) struct Attributes {
     pub(super) content_disposition: Option<String>,
     pub(super) content_language: Option<String>,
     pub(super) cache_control: Option<String>,
-    /// Seconds since 1970.
+    /// The value of the `Expires` header, in seconds since 1970.
     pub(super) expires: Option<i64>,
     pub(super) website_redirect_location: Option<String>,
     pub(super) storage_class: Option<String>,
@@ -53,7 +53,7 @@ pub(super) struct Attributes {
     pub(super) tags: BTreeMap<String, String>,
     /// The access control list. `None`: only the owner has access.
     pub(super) acl: Option<Vec<AclGrant>>,
-    /// The ARN of the KMS key that gateways check for each read.
+    /// The ARN of the object's KMS key. Gateways check on each read that the caller may use it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) kms_key: Option<String>,
 }
@@ -84,7 +84,7 @@ impl Attributes {
     }
 }
 
-/// The description of an object. A delete marker has an empty one.
+/// The metadata of an object version in the index. For a delete marker it is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct ObjectEntry {
@@ -94,7 +94,8 @@ pub(super) struct ObjectEntry {
     /// The time until which the content of an archived object can be read, in seconds since 1970.
     pub(super) restored_until: Option<i64>,
     pub(super) attributes: Attributes,
-    /// The customer whose key is needed to read the content.
+    /// The SSE-C data of the object. If it is set, reading the content requires the
+    /// customer-provided key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) customer: Option<CustomerEncryption>,
     #[serde(skip_serializing_if = "Lock::is_none")]
@@ -107,7 +108,7 @@ pub(super) struct Version {
     pub(super) id: i64,
     pub(super) key: String,
     pub(super) version: String,
-    /// Milliseconds since 1970.
+    /// The time of the last modification, in milliseconds since 1970.
     pub(super) modified: i64,
     /// The file of the content. A delete marker has none.
     pub(super) file: Option<String>,
@@ -135,7 +136,8 @@ impl Version {
     }
 }
 
-/// Returns a time of the index as S3 shows it. It has whole seconds, as in HTTP headers.
+/// Converts a time from the index to the timestamp that S3 reports. It is reduced to whole seconds,
+/// as in HTTP headers.
 pub(super) fn timestamp(ms: i64) -> Timestamp {
     let time = OffsetDateTime::from_unix_timestamp(ms / 1_000);
     time.unwrap_or(OffsetDateTime::UNIX_EPOCH).into()
@@ -157,7 +159,8 @@ pub(super) fn find(
     found.optional()?.transpose()
 }
 
-/// Returns the error for the version of an object in a bucket that never had versions.
+/// Returns the error for an invalid version id, such as any id in a bucket that never had
+/// versioning.
 pub(super) fn invalid_version(version: &str) -> S3Error {
     error::with(
         s3_error!(InvalidArgument, "Invalid version id specified"),
@@ -193,7 +196,7 @@ pub(super) fn not_allowed() -> StoreError {
     s3_error!(MethodNotAllowed, "{text}").into()
 }
 
-/// Returns an object whose description is to be changed.
+/// Finds an object version in order to change its metadata. A delete marker is rejected.
 pub(super) fn changeable(
     tx: &Transaction<'_>,
     bucket: &str,
@@ -221,7 +224,8 @@ fn unsupported_condition(header: &str, why: &str) -> S3Error {
 }
 
 impl WriteCondition {
-    /// Builds the condition of a new object: it replaces nothing, or the object with a given ETag.
+    /// Builds the precondition of a write. `If-None-Match: *` requires that no object exists, and
+    /// `If-Match` that the existing object has the given ETag.
     pub(super) fn new(
         if_match: Option<ETagCondition>,
         if_none_match: Option<ETagCondition>,
@@ -244,9 +248,9 @@ impl WriteCondition {
         }
     }
 
-    /// Returns the error for an upload that started before the object was changed. "If a
-    /// conflicting operation occurs during the upload, S3 returns a 409 ConditionalRequestConflict
-    /// response."
+    /// Fails if the write is conditional. It is called for a multipart upload whose object was
+    /// changed after the upload started: "If a conflicting operation occurs during the upload, S3
+    /// returns a 409 ConditionalRequestConflict response."
     pub(super) fn check_conflict(&self, key: &str) -> S3Result<()> {
         let condition = match (&self.if_match, &self.if_none_match) {
             (None, None) => return Ok(()),
@@ -329,7 +333,8 @@ pub(super) fn add(
     Ok(versioning.is_some().then_some(version))
 }
 
-/// Marks the uploads of an object that is changed. They can no longer be completed conditionally.
+/// Marks the multipart uploads in progress for a key whose object is being changed, so that a
+/// conditional completion of them fails.
 fn mark_uploads_conflicting(
     tx: &Transaction<'_>,
     bucket: &str,

@@ -9,7 +9,8 @@ use super::versions::{COLUMNS, Version};
 
 /// The maximum number of entries per page.
 const PAGE_MAX: i32 = 1_000;
-/// A character that sorts after all others, for the end of the keys with a prefix.
+/// The character that sorts after all others. Appending it to a prefix gives the upper bound of the
+/// keys with that prefix.
 const LAST: char = char::MAX;
 
 /// The requested part of a listing.
@@ -19,7 +20,8 @@ pub(super) struct ListQuery {
     pub(super) delimiter: Option<String>,
     /// The list continues after this key or common prefix.
     pub(super) after: String,
-    /// The list continues after this version of that key, by its id in the index.
+    /// The listing continues after this version of the key `after`. The version is given by its row
+    /// id in the index.
     pub(super) after_version: Option<i64>,
     pub(super) max_entries: i32,
     /// Whether old versions and delete markers are listed, too.
@@ -32,7 +34,8 @@ pub(super) struct Page {
     /// The versions, each with whether it is the newest of its key.
     pub(super) versions: Vec<(Version, bool)>,
     pub(super) prefixes: Vec<String>,
-    /// The last key or common prefix if more follows, and the last version.
+    /// The markers for the next page, if there is one: the last key or common prefix on this page,
+    /// and the last version id.
     pub(super) next: Option<(String, Option<String>)>,
 }
 
@@ -68,7 +71,8 @@ pub(super) fn page(
     let mut query = tx.prepare_cached(&query)?;
     let end = format!("{}{LAST}", wanted.prefix);
     let mut start = wanted.prefix.clone().max(wanted.after.clone());
-    // The key whose newest version was seen.
+    // The last key whose newest version has been read. Further rows with that key are older
+    // versions.
     let mut seen: Option<String> = None;
     let mut last = None;
     'seek: loop {
@@ -83,7 +87,8 @@ pub(super) fn page(
             }
             let is_hidden = !wanted.has_versions && (version.file.is_none() || !is_newest);
             let prefix = wanted.common_prefix(&version.key);
-            // A list that starts inside a group does not include the group.
+            // If the start marker lies within a common prefix, that prefix counts as already listed
+            // and is not returned again.
             let is_listed = prefix
                 .as_ref()
                 .is_some_and(|prefix| wanted.after.starts_with(prefix));
@@ -104,7 +109,7 @@ pub(super) fn page(
                 last = Some((prefix.clone(), None));
                 page.prefixes.push(prefix);
             }
-            // The other keys of the group need not be read.
+            // Seek past the common prefix instead of reading its remaining keys.
             continue 'seek;
         }
         return Ok(page);

@@ -1,7 +1,8 @@
-//! A 2xx response comes from a configuration that the function had at some time during the call. If
-//! an alias was called, the response comes from a version that the alias pointed to. A gateway or
-//! worker that is partitioned continues with its old data. So a partition, and the time to catch up
-//! after it, extends the call backwards.
+//! Invariant: a 2xx response comes from a configuration that the function had at some time during
+//! the call. If an alias was called, the response comes from a version that the alias pointed to.
+//!
+//! A partitioned gateway or worker keeps serving its old data. So during a partition, and until the
+//! nodes have caught up after it, configurations from before the partition are accepted too.
 
 use crate::ledger::{Invocation, InvocationOutcome, Observations, ValueWrite};
 
@@ -13,9 +14,8 @@ pub const SPREAD_MS: u64 = 6_000;
 /// The time covers a client's timeout and a controller's timeout.
 const OPEN_MS: u64 = 30_000;
 
-/// The times in which some node may not have the newest changes: the faults, and the time after a
-/// fault until every node has caught up. Faults that follow each other sooner count as one such
-/// time.
+/// The periods in which some node may have stale data: each fault, plus the time that the nodes
+/// need to catch up after it. Periods that overlap are merged.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FaultWindows {
     began_ms: u64,
@@ -46,7 +46,8 @@ impl FaultWindows {
     }
 }
 
-/// Whether a value may have been serving between two moments, by any write of the value.
+/// Whether a configuration with `value` may have been in effect at some time from `from_ms` to
+/// `to_ms`, through any write of that value.
 fn may_serve(values: &[ValueWrite], value: u64, from_ms: u64, to_ms: u64) -> bool {
     let mut giving = values
         .iter()
@@ -56,8 +57,8 @@ fn may_serve(values: &[ValueWrite], value: u64, from_ms: u64, to_ms: u64) -> boo
 
 /// Whether a write may have been in effect between two moments.
 fn may_count(values: &[ValueWrite], written: &ValueWrite, from_ms: u64, to_ms: u64) -> bool {
-    // The write was surely replaced if it was sent before a later write, and that later write was
-    // known to be done before the call.
+    // The write has certainly been replaced if a later write was sent after it took effect, and
+    // that later write was acknowledged before `from_ms`.
     let known_ms = written.acked_ms.unwrap_or(written.began_ms + OPEN_MS);
     let replaced = values
         .iter()

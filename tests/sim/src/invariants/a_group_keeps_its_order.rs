@@ -1,5 +1,5 @@
-//! The messages of a group come in order. A message is not received while an earlier one of its
-//! group is in the queue, unless both come together.
+//! Invariant: the messages of a FIFO group are received in order. A message is not received while
+//! an earlier one of its group is still in the queue, unless both are in the same response.
 
 use crate::ledger::{MessagePosition, Observations};
 

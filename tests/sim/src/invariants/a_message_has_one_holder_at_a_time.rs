@@ -5,12 +5,13 @@ use crate::ledger::{MessagePosition, Observations};
 
 /// The visibility timeout of the queues, in milliseconds.
 pub const HIDDEN_MS: u64 = 10_000;
-/// The time by which a timeout may be shorter, in milliseconds. It ends by the clock of the log's
-/// leader, which may be another one by then.
+/// The tolerance by which a visibility timeout may end early, in milliseconds. The timeout is
+/// measured by the clock of the message log's leader, and the leader may change in the meantime.
 const SLACK_MS: u64 = 4_000;
 
-/// Checks messages with their ids, which were requested and received at these times. A consumer
-/// holds a message from some moment between them.
+/// Checks that no other consumer held the received messages. The receive was requested at
+/// `requested_ms` and returned at `at_ms`, so the visibility timeout started at some moment between
+/// the two.
 pub fn on_receive(
     seen: &mut Observations,
     messages: &[(MessagePosition, String)],
@@ -32,8 +33,9 @@ pub fn on_receive(
     }
 }
 
-/// Records that a consumer deletes a message. If its sender still waits, the gateway may append the
-/// message again with the same id. A queue delivers at least once, so that copy is a new message.
+/// Records that a consumer deletes a message. If the sender is still waiting for its response, the
+/// gateway may append the message again with the same id. Queues deliver at least once, so that
+/// copy counts as a new message.
 pub fn on_delete(seen: &mut Observations, (place, id): &(MessagePosition, String)) {
     let message = seen.queued.entry(*place).or_default();
     message.is_deleted = true;
@@ -48,7 +50,7 @@ pub fn are_received(seen: &Observations) -> bool {
     accepted.all(|one| !one.received.is_empty())
 }
 
-/// Checks the messages after their allowed time has passed.
+/// Checks that all accepted messages were received, once the time allowed for that has passed.
 pub fn check(seen: &mut Observations, at_ms: u64) {
     let accepted = seen.queued.iter().filter(|(_, one)| one.is_accepted);
     let lost = accepted.filter(|(_, one)| one.received.is_empty());

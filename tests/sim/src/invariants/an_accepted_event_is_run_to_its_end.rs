@@ -10,8 +10,8 @@ pub fn holds(seen: &Observations) -> bool {
     accepted.all(|event| event.done > 0)
 }
 
-/// Checks the events after their allowed time has passed. An event that was sent after `healed_ms`
-/// is run once.
+/// Checks that all accepted events have run, once the time allowed for that has passed. An event
+/// that was sent after `healed_ms` must have run only once.
 pub fn check(seen: &mut Observations, healed_ms: u64, at_ms: u64) {
     let accepted = seen.events.iter().filter(|(_, e)| e.accepted_ms.is_some());
     let lost: Vec<_> = accepted.filter(|(_, event)| event.done == 0).collect();

@@ -1,17 +1,18 @@
-//! The grants of a pool sum to at most its limit, in every controller's copy of the state. Above a
-//! limit that was lowered, the grants only fall. The same holds for a pool together with the pools
-//! carved out of it (provisioned concurrency).
+//! Invariant: in every controller's copy of the state, the permits granted from a concurrency pool
+//! sum to at most its limit. After a limit is lowered the sum may exceed it, but must then only
+//! decrease. The same holds for a pool together with the pools carved out of it (provisioned
+//! concurrency).
 //!
-//! A controller that catches up applies many entries between two checks. In these entries a limit
-//! may have been raised, used and lowered again. So for many entries the check takes the highest
-//! limit that any controller had in between.
+//! A controller that catches up applies many log entries between two checks, in which a limit may
+//! have been raised, used and lowered again. In that case the check uses the highest limit that any
+//! controller had in between.
 
 use std::collections::BTreeMap;
 
 use crate::ledger::Observations;
 
-/// One replica at its last check: the last applied entry, and the sum and the limit of each pool.
-/// The record is empty after a restart of the replica.
+/// The state of one replica at its last check: the index of the last applied log entry, and each
+/// pool's sum of grants and limit. It is reset when the replica restarts.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaSnapshot {
     applied: u64,
@@ -21,7 +22,7 @@ pub struct ReplicaSnapshot {
 /// A pool in a replica: its name, the sum of its grants, its limit.
 pub type PoolGrants = (String, u64, u64);
 
-/// The limits of pools in any replica, by the applied entry.
+/// The limits that any replica has reported for each pool, by the index of the applied log entry.
 #[derive(Clone, Debug, Default)]
 pub struct PoolLimitHistory(BTreeMap<String, BTreeMap<u64, u64>>);
 
@@ -31,7 +32,8 @@ impl PoolLimitHistory {
         of_pool.insert(applied, limit);
     }
 
-    /// Returns the highest limit from the first entry to the second, both included.
+    /// Returns the highest limit that a pool had from log index `from` to log index `to`, both
+    /// included.
     fn highest(&self, pool: &str, from: u64, to: u64) -> u64 {
         let known = self.0.get(pool).into_iter();
         let limits = known.flat_map(|of_pool| of_pool.range(from..=to));

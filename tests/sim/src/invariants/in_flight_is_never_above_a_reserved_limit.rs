@@ -1,20 +1,24 @@
-//! The events in the sandboxes of a function with reserved concurrency are never more than its
-//! limit, with any fault. They are counted at each event that enters. A limit that was lowered
-//! counts once the permits above it can have drained. The permits of a silent worker are reclaimed
-//! only after its lease, the margin and the function's timeout.
+//! Invariant: under any fault, the number of events running in a function's sandboxes never exceeds
+//! its reserved concurrency. The number is checked whenever an event enters a sandbox.
+//!
+//! A lowered limit is enforced only once the permits above it have had time to drain. For an
+//! unresponsive worker, that takes its lease, the safety margin and the function's timeout.
 
 use crate::ledger::{AccountFunction, Observations, ValueWrite};
 
-/// The maximum time in which permits above a lowered limit may be used, in milliseconds. The time
-/// covers lease, margin, timeout, an election and the messages, with the clocks' drift.
+/// The maximum time for which permits above a lowered limit may still be used, in milliseconds. It
+/// covers a worker's lease, the safety margin, the function's timeout, a leader election, message
+/// latency and clock drift.
 pub const DRAIN_MS: u64 = 15_000;
 
 /// Returns the highest limit that may be in force.
 fn highest(limits: &[ValueWrite], now_ms: u64) -> Option<u64> {
-    // The last limit that surely was in force long enough, and all later writes.
+    // Find the last limit that has certainly been in force for the whole drain time. That limit and
+    // all later writes are candidates.
     let drained = |w: &ValueWrite| w.acked_ms.is_some_and(|at| at + DRAIN_MS < now_ms);
     let from = limits.iter().rposition(drained).unwrap_or(0);
-    // An earlier write without a response may have been applied after that limit.
+    // An earlier write without a response is a candidate too, because it may have been applied
+    // after that limit.
     let open = limits[..from].iter().filter(|w| w.acked_ms.is_none());
     let possible = limits[from..].iter().chain(open);
     possible.map(|w| w.value).max()

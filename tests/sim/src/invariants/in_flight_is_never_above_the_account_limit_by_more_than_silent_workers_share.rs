@@ -1,6 +1,7 @@
-//! The unreserved events of an account in sandboxes are never more than its unreserved limit plus
-//! the shares that silent workers lost. A worker that is partitioned continues with its share
-//! (static stability). Meanwhile the other workers may get that share.
+//! Invariant: an account's running unreserved events never exceed its unreserved concurrency limit
+//! plus the shares that were taken from unresponsive workers. The excess is allowed because a
+//! partitioned worker keeps using its share (static stability), while the controllers may give the
+//! same share to other workers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,11 +19,12 @@ pub struct CommittedPool {
 /// The part of an account's unreserved pool that may be in use.
 #[derive(Clone, Debug, Default)]
 pub struct AllowedUsage {
-    /// The highest limit until now. The limit changes by the functions' reserved concurrency, a few
-    /// at a time.
+    /// The highest unreserved limit so far. The limit changes in small steps, whenever the reserved
+    /// concurrency of a function changes.
     limit: u64,
     now: BTreeMap<String, u64>,
-    /// The highest share of each worker since its last contact.
+    /// The highest share that each worker was granted since it was last in contact with the
+    /// controllers.
     known: BTreeMap<String, u64>,
 }
 

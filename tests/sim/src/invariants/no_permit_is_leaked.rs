@@ -1,11 +1,11 @@
-//! The whole of every limit can be used at once, and no more than that, when everything has healed
-//! and nothing runs. No permit is lost or granted twice in a crash, with a worker that left, or
-//! between two messages.
+//! Invariant: once all faults have ended and the cluster is idle, every concurrency limit can be
+//! used in full, and not exceeded. So no permit is lost or granted twice through a crash, a worker
+//! that left, or a race between two messages.
 
 use crate::ledger::{AccountFunction, Observations};
 
-/// Checks the peak that was reached while more was offered than the limit. A peak in `least..=most`
-/// is correct.
+/// Checks the peak concurrency that a function reached while it got more invocations than its limit
+/// allows. The peak must be in `least..=max`.
 pub fn check(seen: &mut Observations, key: &AccountFunction, least: u64, max: u64, at_ms: u64) {
     let peak = seen.peaks.get(key).copied().unwrap_or(0);
     let peak = u64::try_from(peak).unwrap_or(u64::MAX);

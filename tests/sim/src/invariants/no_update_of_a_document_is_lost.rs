@@ -1,6 +1,6 @@
-//! The updates of one document happen sequentially, and each creates its own version. The last read
-//! returns the newest version that a client got in a response, or a later version. So no
-//! transaction condition passes on stale data.
+//! Invariant: the updates of one document are serialized, and each creates its own version. The
+//! final read returns the newest version that was acknowledged to a client, or a later one. This
+//! shows that no transaction condition passes on stale data.
 
 use std::collections::BTreeMap;
 

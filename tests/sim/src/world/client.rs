@@ -116,7 +116,8 @@ async fn send(
     })
 }
 
-/// Returns the members of a configuration that hold a value.
+/// Returns the `Environment` of a function's configuration. Its variable `VALUE` identifies the
+/// configuration, so that a response shows which one ran.
 pub(crate) fn environment(account: &str, name: &str, value: u64, init_ms: u64) -> Value {
     json!({"Variables": {
         "ACCOUNT": account,
@@ -126,7 +127,7 @@ pub(crate) fn environment(account: &str, name: &str, value: u64, init_ms: u64) -
     }})
 }
 
-/// Returns the value of a configuration.
+/// Returns the `VALUE` environment variable of a function's configuration.
 pub(crate) fn value_of(configuration: &Value) -> Option<u64> {
     let text = configuration["Environment"]["Variables"]["VALUE"].as_str()?;
     text.parse().ok()

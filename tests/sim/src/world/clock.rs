@@ -1,5 +1,5 @@
-//! The clocks of a host: a monotonic clock with its own rate, and a wall clock that is wrong and
-//! may be set.
+//! The simulated clocks of a host: a monotonic clock that drifts, and a wall clock that is skewed
+//! and can be stepped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -8,7 +8,8 @@ use hearth_node::clock::Clock;
 
 /// The wall clock at the start of a run: a day in 2030.
 const BEGIN_UNIX_MS: i64 = 1_900_000_000_000;
-/// The monotonic clock at the start of a run. The value is not 0, so that subtraction is tested.
+/// The value of the monotonic clock at the start of a run. It is not 0, so that code which forgets
+/// to subtract a start time fails.
 const BEGIN_MONOTONIC_US: u64 = 1_000_000_000;
 
 /// The clocks of one host. They keep running while the host's process is down.

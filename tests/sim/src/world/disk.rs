@@ -55,7 +55,8 @@ impl DatabaseContent {
 /// One database.
 #[derive(Default)]
 struct Database {
-    /// The content for the running process, and below it the content that survives any crash.
+    /// The content as the running process sees it. The next field, `durable`, has the content that
+    /// survives any crash.
     seen: DatabaseContent,
     durable: DatabaseContent,
     unsynced: Vec<Write>,
@@ -67,8 +68,8 @@ struct State {
     sync_max_ms: u64,
     /// The databases by directory.
     databases: BTreeMap<PathBuf, Database>,
-    /// The files by path: the content for the running process, and below it the files that survive
-    /// any crash.
+    /// The files as the running process sees them, by path. The next field, `durable_files`, has
+    /// those that survive any crash.
     files: BTreeMap<PathBuf, Vec<u8>>,
     durable_files: BTreeMap<PathBuf, Vec<u8>>,
 }
@@ -81,8 +82,8 @@ impl State {
         if is_there { seen } else { durable }.cloned()
     }
 
-    /// Returns a prefix of a snapshot, as after a crash during its write. A snapshot gets its final
-    /// name only when it is complete.
+    /// Returns a truncated copy of a snapshot file, as a crash during its write would leave it. It
+    /// has a temporary name, because a snapshot gets its final name only when it is complete.
     fn torn(&mut self) -> Option<(PathBuf, Vec<u8>)> {
         let (path, whole) = self.files.last_key_value()?;
         let length = u64::try_from(whole.len()).unwrap_or(u64::MAX);
@@ -120,7 +121,8 @@ impl SimDisk {
         self.state().sync_max_ms = sync_max_ms;
     }
 
-    /// Cuts the machine's power. A prefix of the unsynced writes may have reached the disk.
+    /// Simulates a power loss of the host. A prefix of the unsynced writes may have reached the
+    /// disk.
     pub(crate) fn crash(&self) {
         let state = &mut *self.state();
         for database in state.databases.values_mut() {

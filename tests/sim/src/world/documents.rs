@@ -1,5 +1,5 @@
-//! Updates of parameters, which are documents of the replicated store. Several clients change the
-//! same parameters at the same time.
+//! The load that updates Parameter Store parameters, in order to exercise the replicated document
+//! store. Several clients change the same parameters at the same time.
 
 use serde_json::{Value, json};
 
@@ -47,15 +47,15 @@ async fn update(users: &Users, gateway: &str, name: &str, number: u64) {
     }
 }
 
-/// Reads every parameter from the healed cluster, and compares it with the responses to the
-/// clients. Returns false if a parameter could not be read in time.
+/// Reads every parameter from the healed cluster, and compares it with the updates that were
+/// acknowledged to the clients. Returns false if a parameter could not be read in time.
 pub(super) async fn read_back(users: &Users, until_ms: u64) -> bool {
     let gateways = RunPlan::names('g', users.plan.size.gateways);
     for name in NAMES {
         let body = json!({ "Name": name });
         let (responded, found) = loop {
-            // The responses are copied before the read: an update that is acknowledged during the
-            // read may have happened after it.
+            // Copy the acknowledged updates before the read, because the read need not see an
+            // update that is acknowledged while it is in flight.
             let responded = users.ledger.seen().updates.get(name).cloned();
             let Some(responded) = responded else {
                 break (Vec::new(), Value::Null);

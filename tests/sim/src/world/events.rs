@@ -1,4 +1,5 @@
-//! The event invocations of the load. Their clients forget them once they are accepted.
+//! The asynchronous (`Event`) invocations of the load. A client does not track an event after it is
+//! accepted.
 
 use super::load::{Users, pause};
 use super::script::{ScriptedAction, ScriptedEvent};

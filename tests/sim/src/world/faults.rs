@@ -53,7 +53,7 @@ impl FaultInjector {
         self.controllers.insert(name.to_owned(), controller);
     }
 
-    /// Starts the plan: its times count from now.
+    /// Starts the fault schedule. The times of the planned faults count from `now`.
     pub(crate) fn begin(&mut self, now: u64) {
         self.began_ms = Some(now);
     }
@@ -97,8 +97,8 @@ impl FaultInjector {
         self.affected_workers()
     }
 
-    /// Returns the workers that may seem silent. A fault on a controller may make every worker seem
-    /// silent.
+    /// Returns the workers that the active faults may cut off from the controllers. A fault on a
+    /// controller may affect every worker.
     fn affected_workers(&self) -> Vec<String> {
         let workers = RunPlan::names('w', self.plan.size.workers);
         let hosts: BTreeSet<&str> = self
@@ -115,8 +115,8 @@ impl FaultInjector {
             .collect()
     }
 
-    /// Returns the fault with the name of the current leader in place of "the leader". Without a
-    /// leader, the fault targets the first controller.
+    /// Replaces a fault that targets the leader with one that names the current leader's host. If
+    /// there is no leader, the fault targets the first controller.
     fn resolve_leader(&self, kind: FaultKind) -> FaultKind {
         let leads = |(_, controller): &(&String, &Controller)| {
             let inside = controller.slot.inside();
@@ -201,8 +201,8 @@ impl FaultInjector {
         }
     }
 
-    /// Breaks the links again that another fault still breaks. The end of a fault repairs every
-    /// link of that fault.
+    /// Applies the network faults that are still active again. This is needed because ending a
+    /// fault repairs all its links, including those that another fault also breaks.
     fn restore_links(&mut self, sim: &mut Sim<'_>) {
         for (end, kind) in std::mem::take(&mut self.under_way) {
             if matches!(kind, FaultKind::Cut { .. } | FaultKind::Hold(..)) {

@@ -43,7 +43,7 @@ pub(crate) struct ControllerHandle(Arc<Mutex<ControllerProcess>>);
 #[derive(Debug, Default)]
 pub(crate) struct ControllerProcess {
     pub(crate) controller: Option<Arc<Controller>>,
-    /// The number of starts.
+    /// The number of times that the controller process has started.
     pub(crate) lives: u64,
     /// The reason why the process exited by itself.
     pub(crate) fatal: Option<String>,
@@ -184,7 +184,8 @@ pub(crate) async fn worker(host: Host, plan: Arc<RunPlan>, runtimes_dir: PathBuf
         idle_timeout: ms(6_000),
         max_cold_starts: Some(16),
         lease: ms(plan.timing.lease_ms),
-        // The logs are off: their writer works in threads and on a real disk.
+        // Function logs are disabled, because their writer uses real threads and a real disk, which
+        // the simulation does not control.
         logs: hearth_worker::LogsOptions {
             enabled: false,
             ..hearth_worker::LogsOptions::default()
@@ -243,7 +244,8 @@ pub(crate) async fn gateway(host: Host, plan: Arc<RunPlan>) {
     }
 }
 
-/// Creates the directory of the one runtime pack. The fake driver simulates its program.
+/// Creates the directory of the only runtime pack. It needs no real program, because the fake
+/// sandbox driver simulates one.
 pub(crate) fn create_runtimes(dir: &Path) -> std::io::Result<()> {
     let pack = dir.join(RUNTIME);
     std::fs::create_dir_all(pack.join("root/var/task"))?;

@@ -29,9 +29,9 @@ impl Users {
         record_write(seen.limits.entry(key.clone()).or_default(), written);
     }
 
-    /// Changes a function's limit, one change at a time. After some changes the user waits until no
-    /// event above the limit may run any more. Then the user sends more invocations than the limit
-    /// allows.
+    /// Changes a function's reserved concurrency repeatedly, one change at a time. After some of
+    /// the changes, it waits until the new limit must be fully in force, and then sends more
+    /// invocations than the limit allows.
     pub(crate) async fn vary_limit(self, f: FunctionPlan, mut rng: SimRng) {
         loop {
             pause(rng.between(500, 4_000)).await;
@@ -70,7 +70,8 @@ impl Users {
                 self.note_limit(&key, limit, began, Some(now_ms()));
                 true
             }
-            // The request was rejected, so the limit will never be in force.
+            // The request was rejected, so this limit will never be in force and its record is
+            // removed.
             Some(400..500) => {
                 let mut seen = self.ledger.seen();
                 if let Some(limits) = seen.limits.get_mut(&key) {

@@ -1,5 +1,5 @@
-//! The open-loop load: invocations and calls to the metadata sent without waiting for responses.
-//! The probes of the healed cluster start here too.
+//! The open-loop load: invocations and metadata calls that are sent without waiting for responses.
+//! The probes of the healed cluster are started from here too.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -20,10 +20,11 @@ use crate::rng::SimRng;
 
 /// The functions that are never invoked: only their metadata is used.
 pub(crate) const NAMES: [&str; 3] = ["m1", "m2", NEVER_DELETED];
-/// The function that is never deleted. No deletion of unknown outcome could explain its loss.
+/// The function that clients never delete. If it disappears, the loss cannot be explained by a
+/// deletion whose response was lost.
 const NEVER_DELETED: &str = "m3";
 
-/// The state that the world and its users share.
+/// The current phase of the run, shared between the simulation driver and the simulated clients.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SharedPhase(Arc<Mutex<Phase>>);
 
@@ -61,7 +62,7 @@ impl SharedPhase {
     }
 }
 
-/// All users of the cluster.
+/// The simulated clients of the cluster, which all run on one host.
 #[derive(Clone, Debug)]
 pub(crate) struct Users {
     pub(crate) plan: Arc<RunPlan>,
@@ -191,7 +192,8 @@ impl Users {
         self.record_values(key, value, None, began_ms, acked_ms);
     }
 
-    /// Records a write of a value. `also` is the value of a second version that serves too.
+    /// Records a write of a function's `VALUE` environment variable. For a weighted alias, `also`
+    /// is the value of the second version that it routes to.
     pub(crate) fn record_values(
         &self,
         key: &AccountFunction,
@@ -334,7 +336,7 @@ impl Users {
         );
     }
 
-    /// Changes a function's value, one change at a time.
+    /// Changes a function's `VALUE` environment variable repeatedly, one change at a time.
     async fn vary_value(self, f: FunctionPlan, mut rng: SimRng) {
         let key = (f.account.to_owned(), f.name.to_owned());
         let path = format!("{}/configuration", client::function_path(f.name));
@@ -353,7 +355,7 @@ impl Users {
         }
     }
 
-    /// Calls the metadata of the functions that are never invoked, with many calls at a time.
+    /// Sends many concurrent metadata calls for the functions that are never invoked.
     async fn metadata_load(self, mut rng: SimRng) {
         let mut value = 0;
         while !self.control.phase().is_load_over {
@@ -384,7 +386,7 @@ impl Users {
         }
     }
 
-    /// Sends one call to the metadata, and records it.
+    /// Sends one metadata call, and records it for the linearizability check.
     pub(crate) async fn call_metadata(
         &self,
         gateway: &str,
@@ -413,8 +415,8 @@ impl Users {
         };
         let at_ms = now_ms();
         let key = (account.to_owned(), name.to_owned());
-        // The call is recorded before it is sent. A call that is still in flight at the end of the
-        // run may have been applied.
+        // Record the call before it is sent, because a call that is still in flight at the end of
+        // the run may have been applied.
         let at = {
             let mut seen = self.ledger.seen();
             let began = seen.moment();
@@ -443,7 +445,8 @@ impl Users {
     }
 }
 
-/// Adds a write, or adds the completion to a write that was recorded when it was sent.
+/// Adds a write to `writes`. If it was already recorded when it was sent, the record is updated
+/// with its outcome.
 pub(crate) fn record_write(writes: &mut Vec<ValueWrite>, written: ValueWrite) {
     let same = |w: &&mut ValueWrite| w.value == written.value && w.began_ms == written.began_ms;
     match writes.iter_mut().find(same) {

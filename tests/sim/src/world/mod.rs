@@ -43,8 +43,8 @@ const QUIET_WITHIN_MS: u64 = 20_000;
 /// The maximum time until accepted events have run, in milliseconds. It covers the leases of lost
 /// gateways, and the delays after throttles and system errors.
 const EVENTS_WITHIN_MS: u64 = 240_000;
-/// The time after which the events that lost gateways had leased are run again, in milliseconds,
-/// even if they ran before. The probes must not overlap with these events.
+/// The lease of an asynchronous event, in milliseconds. Events that a crashed gateway had leased
+/// run again after this time, even if they ran before. The probes must not overlap with these runs.
 const LEASE_MS: u64 = 35_000;
 /// The maximum duration of the probes, in milliseconds.
 const PROBED_WITHIN_MS: u64 = 120_000;
@@ -73,9 +73,10 @@ pub struct Report {
     pub simulated_ms: u64,
     /// The number of invocations that were sent, and the number that ran and responded.
     pub invocations: (usize, usize),
-    /// The number of calls to the metadata.
+    /// The number of metadata calls.
     pub calls: usize,
-    /// The number of histories of such calls, and the number that were too large to be decided.
+    /// The number of metadata call histories that were checked for linearizability, and the number
+    /// that were too large to be decided.
     pub histories: (usize, usize),
     /// The number of faults.
     pub faults: usize,
@@ -91,9 +92,9 @@ struct World<'a> {
     replicas: Replicas,
     /// The last time at which a fault may have kept each worker from its controllers.
     touched: BTreeMap<String, u64>,
-    /// The allowed use of the unreserved pool, by account.
+    /// The number of unreserved concurrent executions that each account may have in use.
     allowed: BTreeMap<String, account_limit::AllowedUsage>,
-    /// Functions with a pool of their own.
+    /// The functions that have reserved concurrency, and so their own concurrency pool.
     reserved: BTreeSet<AccountFunction>,
 }
 
@@ -124,7 +125,8 @@ fn watch_panics(ledger: &Ledger) {
     let before = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         before(info);
-        // The panic has its own lock, as the task that panics may hold the ledger.
+        // `record_panic` uses a separate lock, because the panicking task may hold the ledger's
+        // main lock.
         let detail = info.to_string().replace('\n', " ");
         ledger.record_panic(&detail);
     }));
@@ -213,7 +215,8 @@ impl World<'_> {
         if !self.until(READY_WITHIN_MS, ready) {
             return self.report_timeout("the first functions are there");
         }
-        // Nothing was reserved until now.
+        // Discard the limits observed during setup, because no concurrency was reserved yet and
+        // they were too high.
         self.allowed.clear();
         let begin = self.now();
         self.faults.begin(begin);
@@ -281,8 +284,8 @@ impl World<'_> {
         !self.ledger.seen().broken.violations.is_empty()
     }
 
-    /// Reports that the run is late. A run that ended early, at an invariant violation, is not
-    /// late.
+    /// Reports that the run did not reach the state `what` in time. Nothing is reported if an
+    /// invariant violation ended the run early.
     fn report_timeout(&mut self, what: &str) {
         if self.is_broken() {
             return;
@@ -317,7 +320,8 @@ impl World<'_> {
     /// Checks the invariants after every step.
     fn check_invariants(&mut self) {
         let now = self.now();
-        // The replicas come first, as a crashed controller cannot be checked any more.
+        // Check the replicas before injecting faults, because a crashed controller can no longer be
+        // checked.
         self.replicas.check_replicas(&mut self.ledger.seen(), now);
         for host in self.faults.step(&mut self.sim, &self.ledger, now) {
             self.touched.insert(host, now);
@@ -373,8 +377,8 @@ async fn host_task(life: impl Future<Output = ()>) -> turmoil::Result {
     Ok(())
 }
 
-/// The time after the faults in which an invocation may still have no response, in milliseconds.
-/// Keep-alives need this time to find the connections that a partition broke.
+/// The time after the last fault in which an invocation may still get no response, in milliseconds.
+/// Keep-alive pings need this long to detect the connections that a partition broke.
 const SETTLED_MS: u64 = 5_000;
 
 fn host_seed(number: usize) -> u64 {

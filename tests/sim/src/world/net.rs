@@ -1,5 +1,6 @@
-//! The network seam on turmoil's TCP. Every address is bound on all interfaces. So a gateway
-//! without authentication can be reached, although it insists on a loopback address.
+//! The implementation of the nodes' network interface on turmoil's simulated TCP. Every listener is
+//! bound on all interfaces, whatever address it asks for. So other hosts can reach a gateway
+//! without authentication, although it accepts only a loopback address.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! The probes: the requests to the cluster after its faults.
+//! The probes: requests that verify that the cluster works again after its faults have ended.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -15,18 +15,19 @@ use crate::rng::SimRng;
 const SERVE_WITHIN_MS: u64 = 20_000;
 /// The maximum time until the provisioned sandboxes are ready, in milliseconds.
 const READY_WITHIN_MS: u64 = 10_000;
-/// The maximum time until a whole limit is in use, in milliseconds.
+/// The maximum time until a probe has used a concurrency limit in full, in milliseconds.
 const USE_WITHIN_MS: u64 = 15_000;
 const BETWEEN_TRIES: Duration = Duration::from_millis(250);
 /// The number of consecutive attempts that must all succeed.
 const IN_A_ROW: u32 = 5;
-/// The last limit of a function with a limit that varies.
+/// The reserved concurrency that the probes finally set on a function whose limit varied during the
+/// run.
 const LAST_LIMIT: u64 = 3;
-/// The time after the response to a lowered limit from which nothing new is admitted above the
-/// limit, in milliseconds.
+/// How long after a lowered limit is acknowledged new invocations may still be admitted above it,
+/// in milliseconds.
 const LOWERED_WITHIN_MS: u64 = 2_000;
-/// The highest reserved concurrency of an account's functions that are never invoked: three for
-/// each function.
+/// The most concurrency that an account's metadata-only functions can reserve in total: three for
+/// each function. The account's unreserved limit may be lower by this much.
 const TALKED_ABOUT: u64 = 9;
 
 /// Runs all probes, one after the other.
@@ -79,8 +80,8 @@ pub(crate) async fn run(users: &Users) {
     }
 }
 
-/// Returns the first gateway through which the function does not run in time. The gateways are
-/// tried one after the other, as some functions may run only once at a time.
+/// Returns the first gateway through which the function cannot be invoked in time. The gateways are
+/// tried sequentially, because some functions have a concurrency limit of one.
 async fn first_failing_gateway(
     users: &Users,
     function: &FunctionPlan,
@@ -113,7 +114,8 @@ async fn use_reserved_limit(
     use_whole_limit(users, function, limit..=limit, &mut rng).await;
 }
 
-/// Reads the metadata that was written, and writes again. The reads are part of the history.
+/// Whether metadata can be read and written through a gateway. The reads are recorded for the
+/// linearizability check.
 async fn metadata_works(users: &Users, gateway: &str, until: u64) -> bool {
     for account in ACCOUNTS {
         for name in NAMES {

@@ -1,5 +1,5 @@
-//! The messages of two queues. Each group of messages has one sender, and each queue has two
-//! consumers, which leave some messages to the others.
+//! The load on two SQS queues. Each message group has one sender, and each queue has two consumers.
+//! A consumer leaves some messages undeleted, so that they are received again.
 
 use serde_json::{Value, json};
 
@@ -20,7 +20,8 @@ const GROUPS: [&str; 2] = ["a", "b"];
 const PAUSE_MS: u64 = 300;
 /// The delay before a request without a response is resent, in milliseconds.
 const AGAIN_MS: u64 = 250;
-/// The share of messages that a consumer leaves to the others, in percent.
+/// The probability in percent that a consumer leaves a received message undeleted, so that it is
+/// received again.
 const LEFT_PERCENT: u64 = 15;
 
 /// Sends and receives until the load is over and all messages have been received.
@@ -126,7 +127,8 @@ async fn receive(users: Users, queue: &'static str, mut rng: SimRng) {
         }
         pause(rng.pause_ms(AGAIN_MS)).await;
         for (message, known) in messages.iter().zip(&received) {
-            // The later messages of a group wait for this one.
+            // Leave this message and the rest of the batch undeleted, because later messages of a
+            // group must not be deleted before it.
             if rng.percent(LEFT_PERCENT) {
                 break;
             }

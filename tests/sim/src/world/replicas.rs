@@ -12,9 +12,10 @@ use crate::invariants::{
 };
 use crate::ledger::Observations;
 
-/// The number of entries between two hashes of a replica's state. A hash is the most expensive part
-/// of a run. Each replica is hashed where it first stops in each stretch of this length. Usually
-/// all replicas stop at the same entry, and a difference persists until a later hash.
+/// The number of log entries between two hashes of a replica's state. Not every entry is hashed,
+/// because hashing is the most expensive part of a run. A replica is hashed the first time it is
+/// checked within each range of this many entries. That is enough, because all replicas are usually
+/// checked at the same entry, and a divergence persists until a later hash.
 const HASHED_EVERY: u64 = 8;
 
 #[derive(Debug, Default)]
@@ -25,15 +26,16 @@ struct Replica {
     last: grants_never_exceed_limits_in_any_replica::ReplicaSnapshot,
 }
 
-/// All controllers.
+/// The checker of all controllers' replicas of the state.
 #[derive(Debug, Default)]
 pub(crate) struct Replicas {
     by_name: BTreeMap<String, Replica>,
     limits: grants_never_exceed_limits_in_any_replica::PoolLimitHistory,
     known: replicas_of_the_same_log_are_equal::StateHashByIndex,
-    /// The highest entry that any controller has applied.
+    /// The highest log index that any controller has applied.
     furthest: u64,
-    /// The committed state of the unreserved pools at that entry, by account, until it is taken.
+    /// The committed state of each account's unreserved pool at log index `furthest`.
+    /// `take_unreserved` clears it.
     unreserved: Option<BTreeMap<String, CommittedPool>>,
 }
 
@@ -88,8 +90,8 @@ impl Replicas {
         for (name, replica) in &mut self.by_name {
             let inside = replica.slot.inside();
             if inside.lives != replica.life {
-                // The controller has crashed and started since the last check, and may have applied
-                // less than before.
+                // The controller has restarted since the last check, so its applied log index may
+                // be lower than before.
                 replica.life = inside.lives;
                 replica.applied = 0;
                 replica.last = Default::default();

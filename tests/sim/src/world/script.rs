@@ -28,7 +28,7 @@ pub(crate) enum ScriptedAction {
     Hang,
 }
 
-/// An event.
+/// The payload of an invocation, which tells the fake function what to do.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ScriptedEvent {
     pub(crate) nonce: u64,
@@ -38,7 +38,7 @@ pub(crate) struct ScriptedEvent {
     pub(crate) then: ScriptedAction,
 }
 
-/// A response of the function.
+/// The JSON body with which the fake function responds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ScriptedResponse {
     pub(crate) nonce: u64,

@@ -12,8 +12,8 @@ use crate::ledger::qualified;
 use crate::plan::{ALIAS, FunctionPlan};
 use crate::rng::SimRng;
 
-/// The number of attempts to publish a version. After a change, the configuration is in progress
-/// for a while.
+/// The number of attempts to publish a version. Several are needed, because publishing fails while
+/// a configuration update is still in progress.
 const TRIES: u32 = 20;
 /// The number of provisioned sandboxes at the end.
 pub(crate) const FINAL_PROVISIONED: u64 = 2;
@@ -42,9 +42,8 @@ impl Users {
         client::call(&gateway, f.account, method, path, body).await
     }
 
-    /// Publishes versions, and moves the alias to each of them, one after the other. An alias with
-    /// weights keeps a part of the calls on the previous version, or gives all calls to the new
-    /// one.
+    /// Repeatedly publishes a version and moves the alias to it. A weighted alias either keeps a
+    /// share of the invocations on the previous version, or routes them all to the new one.
     pub(crate) async fn vary_alias(self, f: FunctionPlan, mut rng: SimRng) {
         let mut before = None;
         let path = format!("{}/configuration", client::function_path(f.name));
@@ -97,7 +96,7 @@ impl Users {
         })
     }
 
-    /// Publishes a version, and returns its number if the version has this value.
+    /// Publishes a version. Returns its number if its `VALUE` environment variable equals `value`.
     async fn publish(&self, f: &FunctionPlan, value: u64, rng: &mut SimRng) -> Option<String> {
         let path = format!("{}/versions", client::function_path(f.name));
         for _ in 0..TRIES {
@@ -120,7 +119,8 @@ impl Users {
             if self.control.phase().is_load_over {
                 return;
             }
-            // One slot stays free for clients that invoke the function without the alias.
+            // Provision at most two sandboxes, so that one unit of concurrency stays free for
+            // clients that invoke the function without the alias.
             let provisioned = rng.below(3);
             self.provision(&f, provisioned, &mut rng).await;
         }

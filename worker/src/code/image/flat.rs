@@ -1,4 +1,5 @@
-//! An image as one plain tree outside the cache, for the root of a runtime pack.
+//! Unpacks a container image into a single directory tree outside the code cache, to serve as the
+//! root of a runtime pack.
 
 use std::fs::{self, File};
 use std::io;

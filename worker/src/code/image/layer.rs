@@ -55,7 +55,7 @@ pub enum LayerError {
     /// The layer is not a tar archive, or is a damaged one.
     #[error("a layer of the image cannot be read as an archive: {0}. Push the image again")]
     Archive(String),
-    /// The layer's content does not match the configuration.
+    /// The layer's content does not match its digest in the image's configuration.
     #[error(
         "a layer of the image has other content than its configuration says. Push the image again"
     )]
@@ -79,7 +79,6 @@ pub enum LayerError {
     Disk {
         /// The path that was written.
         path: PathBuf,
-        /// The cause.
         #[source]
         source: io::Error,
     },
@@ -92,14 +91,15 @@ impl LayerError {
     }
 }
 
-/// The resources used by all layers of one image that are being unpacked.
+/// The bytes and entries used so far by all layers of one image, which are checked against the
+/// image's limits during unpacking.
 #[derive(Debug, Default)]
 pub(super) struct UnpackBudget {
     bytes: AtomicU64,
     entries: AtomicU64,
     /// The bytes read from uncompressed tars, including those that are not written.
     read: AtomicU64,
-    /// The lock for unpacking one layer at a time.
+    /// Ensures that only one layer of the image is unpacked at a time.
     pub(super) lock: tokio::sync::Mutex<()>,
 }
 
@@ -178,7 +178,8 @@ pub(super) fn unpack(
         let rest = io::copy(&mut plain, &mut io::sink());
         read = rest.map(drop).map_err(archive);
     }
-    // The archive reader propagates only the text of an error, so the limit is checked here.
+    // Check the read limit here, because the tar reader passes on only the text of an I/O error, so
+    // an exceeded limit would look like a damaged archive.
     if budget.is_read_up() {
         return Err(LayerError::TooLarge);
     }
@@ -209,12 +210,13 @@ impl<R: Read> Read for HashingReader<'_, R> {
     }
 }
 
-/// The metadata that earlier entries provide for the next one.
+/// The values from extended tar headers (PAX and GNU long names), which override those in the next
+/// entry's header.
 #[derive(Default)]
 struct ExtendedHeaders {
     path: Option<Vec<u8>>,
     link: Option<Vec<u8>>,
-    /// The size of its content, in digits.
+    /// The size of the next entry's content, as decimal digits.
     size: Option<Vec<u8>>,
 }
 
@@ -237,7 +239,7 @@ impl ExtendedHeaders {
                 b"path" => self.path = Some(value.to_vec()),
                 b"linkpath" => self.link = Some(value.to_vec()),
                 b"size" => self.size = Some(value.to_vec()),
-                // These keys describe sparse files.
+                // These PAX keys describe sparse files, which are not supported.
                 key if key.starts_with(b"GNU.sparse") => return Err(reject(name, BAD_SIZE)),
                 _ => {}
             }
@@ -254,8 +256,9 @@ struct PaxRecord<'a> {
     rest: &'a [u8],
 }
 
-/// Returns the first record: `LENGTH KEY=VALUE` and a line feed. Only its length tells where it
-/// ends, because file capabilities and signatures contain line feeds.
+/// Parses the first PAX record, which has the form `LENGTH KEY=VALUE` and a line feed. Its end is
+/// found from the length, because values such as file capabilities and signatures may contain line
+/// feeds.
 fn pax_record(text: &[u8]) -> Option<PaxRecord<'_>> {
     let digits = text.iter().position(|byte| *byte == b' ')?;
     let length: usize = std::str::from_utf8(&text[..digits]).ok()?.parse().ok()?;
@@ -324,8 +327,8 @@ impl Unpacker<'_> {
     fn unpack(&mut self, plain: &mut impl Read) -> Result<(), LayerError> {
         let mut tar = Archive::new(plain);
         let mut notes = ExtendedHeaders::default();
-        // This reads raw entries. The library would otherwise read long names completely, for any
-        // length that they claim.
+        // Read raw entries and handle extended headers here. Otherwise the tar crate would load a
+        // long name into memory completely, whatever length it claims.
         for entry in tar.entries().map_err(archive)?.raw(true) {
             let mut entry = entry.map_err(archive)?;
             self.budget.take_entry()?;
@@ -355,8 +358,9 @@ impl Unpacker<'_> {
             String::from_utf8_lossy(&bytes).into_owned(),
             clean_path(&bytes)?,
         );
-        // Some builders give the size twice. For a file beyond 8 GiB only the extended header is
-        // correct, and the file's content would be mistaken for headers.
+        // Some image builders also give the size in an extended header, and it must agree with the
+        // plain header. For a file beyond 8 GiB only the extended header is correct, so the file's
+        // content would be mistaken for headers.
         let size = header.entry_size().map_err(archive)?.to_string();
         if notes.size.is_some_and(|noted| noted != size.as_bytes()) {
             return Err(reject(&name, BAD_SIZE));
@@ -473,7 +477,8 @@ impl Unpacker<'_> {
             self.budget.take_bytes(n as u64)?;
             file.write_all(&buffer[..n]).map_err(self.disk(path))?;
         }
-        // Python discards compiled code when the source's modification time has changed.
+        // Preserve the modification time, because Python discards compiled byte code when its
+        // source's time has changed.
         if let Some(modified) = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(modified_s))
         {
             // A timestamp that the file system cannot store is no reason to reject the image.
@@ -521,8 +526,8 @@ mod tests {
         Other(EntryType, &'a str),
     }
 
-    /// The names are written to the header unchanged. The library's own functions would reject
-    /// them.
+    /// Builds a tar header with the name written as raw bytes, because the tar crate's own setters
+    /// would reject the invalid names that these tests need.
     fn header(kind: EntryType, name: &str, mode: u32, size: u64) -> Header {
         let mut header = Header::new_gnu();
         header.as_mut_bytes()[..name.len()].copy_from_slice(name.as_bytes());
@@ -738,8 +743,8 @@ mod tests {
         }
     }
 
-    /// `setcap` leaves such extended headers on a program. npm's tar writes them beside every long
-    /// name.
+    /// Real images have such extended headers: `setcap` adds values with line feeds, and npm's tar
+    /// repeats the size beside every long name.
     #[test]
     fn notes_may_have_line_feeds_and_say_the_size_again() {
         let tar_with = |size: &[u8]| {
@@ -837,7 +842,7 @@ mod tests {
         };
         let right = diff_id(&tar);
         run(&gzip(&tar), true, right).unwrap();
-        // Parallel compressors write several members one after the other.
+        // Parallel gzip compressors write several gzip members one after the other.
         let members = [gzip(&tar[..1_000]), gzip(&tar[1_000..])].concat();
         run(&members, true, right).unwrap();
         assert!(matches!(

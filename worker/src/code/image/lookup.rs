@@ -71,7 +71,8 @@ mod tests {
         fs::set_permissions(root.join("opt/deep/python"), executable).unwrap();
         symlink("usr/bin", root.join("bin")).unwrap();
         symlink("/opt/deep/python", root.join("usr/bin/python")).unwrap();
-        // The host has these files.
+        // These links point to files that exist on the host but not in the image, so the lookup
+        // must not find them.
         symlink("/bin/sh", root.join("usr/bin/sh")).unwrap();
         symlink("../../../../../../../../etc", root.join("out")).unwrap();
         let find = |program: &str| find_program(root, program, "relative:/none:/bin/", "/w/");

@@ -43,8 +43,8 @@ const FILE: &str = "image.json";
 const ROOT: &str = "root";
 /// The number of layers fetched at a time for one image.
 const LAYERS_AT_A_TIME: usize = 3;
-/// The maximum number of retries for a layer whose unpacking was started by another image that ran
-/// out of budget.
+/// The maximum number of retries when a layer fails only because its unpacking was started by
+/// another image, which then exceeded its own size limit.
 const OTHERS_MAX: usize = 4;
 /// The number of layers unpacked at a time by the whole worker, each for a different image. The
 /// work needs CPU and disk, and each layer may have 70 MB of paths in memory.
@@ -59,8 +59,8 @@ fn key(domain: &[u8], digest: Digest) -> Digest {
     Digest(hash.finalize().into())
 }
 
-/// Returns the key of a layer's tree. It has its own hash domain, so that no archive can have the
-/// key of a layer.
+/// Returns the cache key of a layer's tree. The hash has its own prefix, so that the key can never
+/// equal the digest of a deployment package.
 fn layer_key(diff_id: Digest) -> Digest {
     key(b"hearth image layer\n", diff_id)
 }
@@ -69,9 +69,9 @@ fn image_key(digest: Digest) -> Digest {
     key(b"hearth image\n", digest)
 }
 
-/// Returns the key of the task that fetches an image or a layer. Besides the name, the task depends
-/// on the registry and on the requested blob. A registry may be slow or serve different content,
-/// and that must affect only its own images.
+/// Returns the key under which concurrent fetches of an image or a layer share one task. It
+/// includes the registry, the repository and the blob as well as `name`, so that a registry which
+/// is slow or serves wrong content affects only its own images.
 fn work_key(name: Digest, reference: &Reference, blob: Digest) -> Digest {
     let mut hash = sha2::Sha256::new_with_prefix(b"hearth image work\n");
     hash.update(name.0);
@@ -107,7 +107,8 @@ impl ImageDir {
     }
 }
 
-/// Whether an image ran out of budget for a layer. Such an error does not apply to other images.
+/// Whether unpacking a layer failed because its image exceeded the size or entry limit. The same
+/// layer may still succeed in another image.
 fn is_limit_error(error: &CodeError) -> bool {
     let CodeError::Image { source, .. } = error else {
         return false;
@@ -190,7 +191,8 @@ impl CodeStore {
             this.build_layer(reference, layer.clone(), diff_id, Arc::clone(&budget))
         };
         let mut created = self.ensure_with(digest, work, build()).await;
-        // The task may have been started by a larger image, whose other layers used up the budget.
+        // Retry after a limit error that is not this image's own. The shared task may have been
+        // started by a larger image, whose other layers used up that image's budget.
         for _ in 0..OTHERS_MAX {
             if budget.is_exhausted() || !created.as_ref().is_err_and(|error| is_limit_error(error))
             {
@@ -297,14 +299,15 @@ impl StagingArea {
     }
 }
 
-/// Returns the key of an image from the name of its directory, without the number.
+/// Parses an image's cache key from the name of its directory. The caller has already removed any
+/// numeric suffix.
 pub(super) fn key_from_dir_name(name: &str) -> Option<Digest> {
     name.strip_prefix(PREFIX)?.parse().ok()
 }
 
-/// Opens an image that an earlier process left, if it is complete. `find` returns layers by their
-/// keys. An earlier release may have built the image, and its sandboxes needed fewer files in their
-/// root.
+/// Opens an image that an earlier process left in the cache, if it is complete. `find` returns
+/// layers by their keys. Missing root files are added, because the image may come from an earlier
+/// Hearth release whose sandboxes needed fewer of them.
 pub(super) fn reopen(
     path: PathBuf,
     find: impl Fn(Digest) -> Option<Arc<CodeDir>>,
@@ -415,7 +418,8 @@ mod tests {
         }
     }
 
-    /// Returns the tree with this key and any number.
+    /// Returns the path of the cached tree whose name starts with `key`, with or without a numeric
+    /// suffix.
     fn tree_of(code: &Path, key: &str) -> Option<PathBuf> {
         let mut trees = fs::read_dir(code).unwrap().map(|tree| tree.unwrap());
         let tree = trees.find(|tree| tree.file_name().to_string_lossy().starts_with(key));
@@ -465,7 +469,8 @@ mod tests {
             (1_000_305..1_200_000).contains(&bytes),
             "{bytes} bytes: each file counts once"
         );
-        // An earlier release left the image like this. Its functions had no identity tokens.
+        // Simulate an image from an earlier release, which had no `run` directory because its
+        // functions had no identity tokens.
         fs::remove_dir_all(first.root().join("run")).unwrap();
         drop((first, second, store));
         let (store, registry) = fixture.open(1 << 22);
@@ -473,7 +478,8 @@ mod tests {
         ensure(&store, &a).await.unwrap();
         assert_eq!(registry.fetches.load(Ordering::SeqCst), 0);
         drop(store);
-        // An image that lacks a layer is useless. The registry has no content this time.
+        // A cached image with a missing layer must not be reused. The registry is empty this time,
+        // so the image cannot be fetched again.
         let (code, key) = (fixture.dir.path().join("code"), image_key(b.digest));
         let own = digest(&tar_of(&[("own", 200)]));
         let layer = tree_of(&code, &layer_key(own).to_string());
@@ -526,7 +532,8 @@ mod tests {
             let (store, reference) = (Arc::clone(&store), Arc::clone(&reference));
             store.ensure_layer(reference, layer.clone(), digest(&base), Arc::new(budget))
         };
-        // The first request starts the task that both need.
+        // The first request, whose budget is exhausted, starts the unpacking task that both
+        // requests share.
         let (large, small) = tokio::join!(
             ensure(UnpackBudget::exhausted()),
             ensure(UnpackBudget::default())

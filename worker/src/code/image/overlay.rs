@@ -23,11 +23,11 @@ pub(super) const OPAQUE: &str = ".wh..wh..opq";
 pub(super) enum EntryKind<'a> {
     /// An entry of the image.
     Plain,
-    /// Everything below this directory is removed.
+    /// An opaque whiteout: it removes everything that lower layers have in this directory.
     Opaque,
-    /// This name is removed.
+    /// A whiteout: it removes the entry with this name from the lower layers.
     Whiteout(&'a OsStr),
-    /// Bookkeeping of a storage driver that is no longer in use.
+    /// A metadata file of an obsolete storage driver, which is skipped.
     Ignored,
     /// A whiteout with an empty name, or for the directory itself or its parent.
     Bad,
@@ -58,8 +58,8 @@ fn hard_link(from: &Path, to: &Path) -> io::Result<()> {
 /// The state of merging one layer into the tree.
 struct LayerMerger {
     link: fn(&Path, &Path) -> io::Result<()>,
-    /// The copies of files that have reached the hard link limit, by the file's inode. A layer
-    /// never removes its own files.
+    /// The copies of files that have reached the hard link limit, by the original's inode. The
+    /// copies stay valid during the merge, because a layer never removes its own files.
     copies: HashMap<u64, PathBuf>,
 }
 
@@ -122,7 +122,8 @@ impl LayerMerger {
             return Ok(());
         }
         fs::copy(from, target)?;
-        // Python discards compiled code when the source's modification time has changed.
+        // Preserve the modification time, because Python discards compiled byte code when its
+        // source's time has changed.
         File::open(target)?.set_modified(meta.modified()?)?;
         self.copies.insert(meta.ino(), target.to_owned());
         Ok(())

@@ -1,5 +1,5 @@
-//! The files that a tree needs to be a sandbox's root, independent of the image. The root is
-//! mounted read-only, so nothing can be added later.
+//! Adds the files and directories that every sandbox root needs, whatever the image contains. They
+//! must be added in advance, because the root is mounted read-only.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -8,9 +8,9 @@ use std::path::Path;
 
 use crate::sandbox::hosts;
 
-/// The directories in which files are mounted or written, each after its parent. A link in their
-/// place would lead out of the tree while it is built. `pool/identity.rs` mounts the identity token
-/// in the last one.
+/// The directories in which files are mounted or written, each after its parent. They must be real
+/// directories, because a symbolic link could lead out of the tree while it is built.
+/// `pool/identity.rs` mounts the identity token in the last one.
 const DIRECTORIES: [&str; 7] = ["proc", "sys", "dev", "tmp", "etc", "run", "run/hearth"];
 
 /// The maximum size of an `/etc/hosts` that gets missing names added, in bytes. The limit is
@@ -35,8 +35,8 @@ pub(super) fn create_directories(root: &Path, names: &[&str]) -> io::Result<()> 
 pub(super) fn add_missing_files(root: &Path) -> io::Result<()> {
     fs::set_permissions(root, fs::Permissions::from_mode(0o755))?;
     create_directories(root, &DIRECTORIES)?;
-    // The worker mounts its own file over this one, so it must be a file. Some images have a link
-    // there, or nothing.
+    // The worker mounts its own `resolv.conf` here, so the path must be a regular file. Some images
+    // have a symbolic link there, or nothing.
     let resolv_conf = root.join("etc/resolv.conf");
     if !kind(&resolv_conf)?.is_some_and(|kind| kind.is_file()) {
         super::overlay::remove(&resolv_conf)?;
@@ -45,7 +45,8 @@ pub(super) fn add_missing_files(root: &Path) -> io::Result<()> {
     complete_hosts(&root.join("etc"))
 }
 
-/// Adds the names that the image's own `hosts` lacks. Builders leave this file empty, too.
+/// Adds the standard host names that the image's `/etc/hosts` lacks. Image builders may leave this
+/// file empty.
 fn complete_hosts(etc: &Path) -> io::Result<()> {
     let path = etc.join("hosts");
     let mut own = Vec::new();
@@ -55,7 +56,7 @@ fn complete_hosts(etc: &Path) -> io::Result<()> {
             let file = File::open(&path)?;
             file.take(HOSTS_MAX_BYTES + 1).read_to_end(&mut own)?;
         }
-        // The target of a link is valid inside the sandbox only.
+        // Leave a symbolic link alone, because its target can be resolved only inside the sandbox.
         Some(_) => return Ok(()),
     }
     let missing = hosts::missing_lines(&String::from_utf8_lossy(&own));
@@ -63,7 +64,8 @@ fn complete_hosts(etc: &Path) -> io::Result<()> {
         return Ok(());
     }
     own.extend_from_slice(missing.as_bytes());
-    // The file is shared with the layer, so this writes a new one.
+    // Write a new file instead of editing this one, because it is a hard link that is shared with
+    // the layer.
     let new = etc.join(".hosts.hearth");
     super::overlay::remove(&new)?;
     fs::write(&new, own)?;

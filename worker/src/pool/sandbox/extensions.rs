@@ -35,7 +35,7 @@ pub(super) struct ExtensionState {
     waiting: Vec<Option<oneshot::Sender<EventJson>>>,
     pub(super) shutdown: Option<Shutdown>,
     pub(super) is_runtime_alive: bool,
-    /// Whether the runtime has requested its first event and telemetry has the record.
+    /// Whether the runtime has requested its first event, and this was reported to telemetry.
     is_runtime_done: bool,
     /// The invocation that has its response but has not completed.
     pub(super) post: Option<Box<PostRuntimePhase>>,
@@ -52,8 +52,8 @@ pub(crate) struct PostRuntimePhase {
     pub(crate) runtime_done_us: Option<u64>,
     pub(crate) produced_bytes: u64,
     pub(crate) status: EndStatus,
-    /// The held response, if the caller wants the log. The log ends with the REPORT line, which
-    /// comes last.
+    /// The response, held back if the caller wants the log tail. The tail ends with the REPORT
+    /// line, which is written only when the extensions are done.
     pub(in crate::pool) held: Option<(CurrentInvocation, PostedResult)>,
     /// The permit that the invocation uses as long as this value exists.
     pub(in crate::pool) permit: Option<HeldPermit>,
@@ -97,7 +97,8 @@ pub(super) fn event_json(event: &impl Serialize) -> EventJson {
     EventJson(serde_json::to_vec(event).expect("plain structs serialise"))
 }
 
-/// Takes the post-response invocation when it completes without its extensions' next requests.
+/// Takes the invocation that is waiting for its extensions, if there is one, in order to complete
+/// it early with `status`.
 pub(super) fn take_post(
     life: &mut SandboxInner,
     status: EndStatus,
@@ -278,7 +279,8 @@ impl Sandbox {
                 let types = types.join(", ");
                 format!("TELEMETRY\tName: {name}\tState: Subscribed\tTypes: [{types}]\n")
             });
-            // The sandbox's task starts delivering.
+            // Wake the sandbox's task, so that it starts delivering telemetry to the new
+            // subscriber.
             self.wake.notify_one();
         }
     }
@@ -306,7 +308,7 @@ impl Sandbox {
         ext.rules.is_ready()
     }
 
-    /// Sends the event to the extensions too.
+    /// Sends the INVOKE event to the extensions that subscribe to it.
     pub(super) fn send_invoke(
         &self,
         life: &mut SandboxInner,
@@ -366,7 +368,7 @@ impl Sandbox {
         ext.post = Some(post);
     }
 
-    /// Returns the phase in which the init runs.
+    /// Returns whether the initialisation runs as a phase of its own or within an invocation.
     pub(super) fn init_phase(&self, life: &SandboxInner) -> InitPhase {
         if life.requests.pending.is_some() {
             InitPhase::Invoke

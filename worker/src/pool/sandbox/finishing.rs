@@ -1,28 +1,30 @@
-//! The time between a runtime's response and its request for the next event.
+//! Tracks the time between a runtime's response and its request for the next event.
 //!
 //! Most runtimes do nothing in this time, so the pool offers the sandbox as soon as it responds.
-//! But a runtime that writes data back or cleans up first would delay an invocation while other
-//! sandboxes are idle.
+//! But some runtimes first write data back or clean up, which would delay the next invocation while
+//! other sandboxes are idle. This module detects such runtimes.
 //!
-//! The module is pure. Its owner holds the sandbox's lock around all calls.
+//! The module is pure. The caller holds the sandbox's lock around all calls.
 
-/// The time after a response in which a runtime normally requests its next event. A runtime that
-/// needs longer has work of its own. The value is Hearth-specific, and equals a period of the CPU
-/// quota. The quota may throttle a small function for most of this period.
+/// The time after a response within which a runtime normally requests its next event. A runtime
+/// that needs longer is assumed to be doing work of its own. The value is Hearth-specific. It
+/// equals one period of the CPU quota, because the quota may throttle a small function for most of
+/// a period.
 const PROMPT_US: u64 = 100_000;
 
 /// The state of a runtime between its response and its next request.
 #[derive(Debug, Default)]
 pub(super) struct FinishTracker {
     responded_us: u64,
-    /// Whether the runtime was slow the last time.
+    /// Whether the runtime was slow to request its next event after its previous response.
     is_slow: bool,
-    /// The time at which the sandbox's task checks the waiting invocation.
+    /// The time at which the sandbox's task checks whether a waiting invocation must go to another
+    /// sandbox.
     pub(super) check_us: Option<u64>,
 }
 
 impl FinishTracker {
-    /// Returns the time from which the runtime counts as late.
+    /// Returns the time from which the runtime counts as late in requesting its next event.
     fn late_us(&self) -> u64 {
         self.responded_us.saturating_add(PROMPT_US)
     }
@@ -38,9 +40,9 @@ impl FinishTracker {
         self.is_slow = now_us >= self.late_us();
     }
 
-    /// Records that an invocation waits for the runtime. Returns whether the sandbox's task must be
-    /// notified. This is not necessary each time, because a busy sandbox has a waiting invocation
-    /// repeatedly.
+    /// Records that an invocation waits for the runtime to request its next event. Returns true if
+    /// the sandbox's task must be woken to schedule a check. An already scheduled check is reused,
+    /// because on a busy sandbox invocations wait like this all the time.
     pub(super) fn on_waited_for(&mut self) -> bool {
         if self.check_us.is_some() {
             return false;
@@ -58,7 +60,8 @@ impl FinishTracker {
         }
         let late_us = self.late_us();
         if now_us < late_us {
-            // That invocation came later.
+            // The check was scheduled for an earlier invocation. The current one has not waited
+            // long enough yet, so check again later.
             self.check_us = Some(late_us);
         }
         now_us >= late_us

@@ -4,8 +4,8 @@
 //! between invocations. Hearth does it a moment later. Otherwise a sandbox that is always busy
 //! would pay for a freeze and a thaw with each event.
 //!
-//! The module is pure except for its last part. Its owner holds the sandbox's lock around all
-//! calls, so that a thaw never overtakes a freeze.
+//! `FreezeTimer` is pure, and the `Sandbox` methods at the end of this file apply its decisions.
+//! They hold the sandbox's lock around all calls, so that a thaw never overtakes a freeze.
 
 use tracing::warn;
 
@@ -20,12 +20,12 @@ pub(super) struct FreezeTimer {
     after_us: u64,
     /// The time of the freeze.
     at_us: Option<u64>,
-    /// Whether the sandbox is on the worker's list of sandboxes to check.
+    /// Whether the sandbox is on the worker's list of sandboxes that are due to be frozen.
     is_listed: bool,
     is_frozen: bool,
 }
 
-/// The result of a check.
+/// The result of checking whether a sandbox is due to be frozen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FreezeCheck {
     Freeze,
@@ -43,8 +43,8 @@ impl FreezeTimer {
         }
     }
 
-    /// Records that the sandbox is idle. Returns the time of its check, if the sandbox is not on
-    /// the list yet.
+    /// Records that the sandbox is idle. If it is not on the freezer's list yet, returns the time
+    /// at which the freezer must check it.
     fn on_idle(&mut self, now_us: u64) -> Option<u64> {
         let at_us = now_us.saturating_add(self.after_us);
         self.at_us = Some(at_us);
@@ -58,7 +58,7 @@ impl FreezeTimer {
         std::mem::take(&mut self.is_frozen)
     }
 
-    /// Handles the sandbox's check.
+    /// Decides whether the sandbox must be frozen now, checked again later, or left alone.
     fn on_check(&mut self, now_us: u64) -> FreezeCheck {
         match self.at_us {
             Some(at_us) if at_us > now_us => FreezeCheck::Again(at_us),
@@ -78,8 +78,8 @@ impl Sandbox {
         }
     }
 
-    /// Handles the sandbox's check: freezes it, or returns the time of the next check. A sandbox
-    /// that cannot be frozen keeps running.
+    /// Freezes the sandbox if it has been idle long enough, or returns the time at which to check
+    /// again. A sandbox that cannot be frozen keeps running.
     pub(in crate::pool) fn freeze_or_wait(&self) -> Option<u64> {
         let now_us = self.clock.monotonic_us();
         let mut life = self.life();

@@ -14,7 +14,7 @@ use crate::rules::sandbox::{Event, TransitionAction as Step};
 use crate::rules::telemetry::event::{InitInfo, Record};
 
 impl Sandbox {
-    /// Whether the sandbox is assigned its first invocation before it runs.
+    /// Whether an invocation is already assigned to the sandbox and waits for it to start.
     pub(in crate::pool) fn is_taken(&self) -> bool {
         self.life().requests.pending.is_some()
     }
@@ -43,7 +43,7 @@ impl Sandbox {
             .map_err(|_| RuntimeApiRejection::InvalidState)?;
         life.state = step.next;
         if step.outcome != Step::KeepInitError {
-            // This is a last message from a sandbox that is terminating.
+            // The sandbox is already terminating, so its init error is ignored.
             return Ok(());
         }
         life.times.deadline_us = Some(now + INIT_ERROR_GRACE_US);
@@ -94,8 +94,8 @@ impl Sandbox {
         } else {
             life.has_failed = true;
             todo.pool.init_failed = true;
-            // An invocation that arrived during the program's start is treated as if it had arrived
-            // afterwards.
+            // An invocation that arrived early, while the program was starting, is rejected so that
+            // it is treated as if it had arrived after the failure.
             todo.lost = life.requests.early.take();
         }
         todo
@@ -141,8 +141,9 @@ impl Sandbox {
     }
 }
 
-/// Returns the usual limit, or the function's timeout when an invocation waits for the init phase.
-/// No invocation waits for provisioned concurrency.
+/// Returns the time limit of an init phase. This is the function's timeout if the phase runs within
+/// an invocation. Provisioned concurrency gets a longer limit, because no invocation waits for it.
+/// Otherwise the limit is `usual_us`.
 fn init_limit_us(is_taken: bool, is_provisioned: bool, timeout_us: u64, usual_us: u64) -> u64 {
     if is_taken {
         timeout_us

@@ -32,29 +32,31 @@ pub(crate) struct SandboxInner {
     pub(super) ext: Option<Box<ExtensionState>>,
     /// The semaphore with the sandbox's single [`BodyPermit`](super::BodyHold).
     pub(super) body: Arc<Semaphore>,
-    /// The span of the init phase. No code enters it.
+    /// The tracing span of the init phase. It is never entered, and only measures the phase's
+    /// duration.
     pub(super) init_span: Span,
 }
 
 /// The invocations of a sandbox, and the runtime's request for the next one.
 #[derive(Debug, Default)]
 pub(super) struct InvocationSlots {
-    /// The `GET /next` request that waits.
+    /// The runtime's pending `GET /next` request, which waits for an event.
     pub(super) waiting: Option<oneshot::Sender<RuntimeEvent>>,
-    /// The invocation that gets the first event.
+    /// The invocation that is delivered when the runtime next requests an event.
     pub(super) pending: Option<Invocation>,
-    /// An invocation that arrived before the runtime was ready, or even started. The sandbox was
-    /// already reported as free (`crate::rules::pool::is_soon_idle`). This invocation gets the
-    /// first event too. It returns to the queue if the init phase fails.
+    /// An invocation that arrived before the runtime was ready, or even started, because the
+    /// sandbox was reported as free in advance (`crate::rules::pool::is_soon_idle`). Like
+    /// `pending`, it is delivered when the runtime first requests an event. It returns to the queue
+    /// if the init phase fails.
     pub(super) early: Option<Invocation>,
     pub(super) current: Option<CurrentInvocation>,
     /// The request id of the last invocation with a response.
     pub(super) responded: String,
-    /// The token of the last response in streaming mode.
+    /// The token that is cancelled when the most recent streamed response has ended.
     pub(super) stream: Option<CancellationToken>,
-    /// The permit of an invocation whose response was sent while its function or runtime is still
-    /// working. It can also be from an invocation that would have had to wait for that work. It is
-    /// held until the runtime requests its next event.
+    /// A permit that is held until the runtime requests its next event, because the function or
+    /// runtime is still working after its response. The permit is from the invocation that was
+    /// responded to, or from one that would have had to wait for that work.
     pub(super) at_work: Option<HeldPermit>,
 }
 
@@ -67,7 +69,7 @@ pub(crate) struct SandboxTimes {
     /// The time of the next deadline check.
     pub(super) armed_us: Option<u64>,
     pub(super) started_us: u64,
-    /// The duration of the init phase, until the first REPORT line reports it.
+    /// The duration of the init phase. It is kept only until the first REPORT line has reported it.
     pub(crate) init_us: Option<u64>,
 }
 

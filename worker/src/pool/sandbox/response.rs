@@ -19,7 +19,7 @@ pub(crate) type BodyPermit = OwnedSemaphorePermit;
 /// The reason why the Runtime API rejects a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RuntimeApiRejection {
-    /// The state table does not allow the request.
+    /// The sandbox's current state does not allow the request.
     InvalidState,
     /// The request id is not that of the current event.
     InvalidRequestId,
@@ -60,8 +60,9 @@ impl Sandbox {
     /// Shell scripts do this, first for the event's headers and then for its body, and AWS supports
     /// it.
     ///
-    /// Returns `None` while a response is arriving. The same applies to a runtime that streams,
-    /// because it may request the next event before its response is read.
+    /// Returns `None` while a response is arriving. Also returns `None` for a runtime that streams
+    /// its responses, because such a runtime may request the next event before its response has
+    /// been read.
     pub(super) fn redeliver_event(&self, life: &SandboxInner, now_us: u64) -> Option<RuntimeEvent> {
         let is_responding = life.requests.stream.is_some() || life.body.available_permits() == 0;
         let current = life.requests.current.as_ref().filter(|_| !is_responding)?;
@@ -99,9 +100,9 @@ impl Sandbox {
         Ok((stream.drop_guard(), parts))
     }
 
-    /// Returns a token that is cancelled when the streamed response has ended. AWS's client for
-    /// Node.js requests the next event once it has written the end of a response. The worker may
-    /// not have read that end by then.
+    /// Returns a token that is cancelled when the streamed response has ended. It is needed because
+    /// AWS's client for Node.js requests the next event as soon as it has written the end of a
+    /// response, which the worker may not have read yet.
     pub(crate) fn stream(&self) -> Option<CancellationToken> {
         self.life().requests.stream.clone()
     }

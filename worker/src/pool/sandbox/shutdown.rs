@@ -35,8 +35,8 @@ impl Sandbox {
         if ext.shutdown.is_some() {
             return;
         }
-        // With the quota of a small function, a SIGTERM handler would not finish in time. The share
-        // stays that of the function, so its neighbours lose nothing.
+        // Raise the CPU quota, because with a small function's quota a SIGTERM handler would not
+        // finish in time. The CPU share (weight) is unchanged, so other sandboxes lose nothing.
         let share_millis = self.pool.cpu_millis();
         if let Err(error) = control.set_cpu(share_millis, share_millis.max(QUOTA_MILLIS)) {
             warn!(sandbox = self.id.0, %error, "the cpu quota cannot be set");
@@ -78,7 +78,7 @@ impl Sandbox {
             }
             ShutdownStep::NotifyExtensions => {
                 if let Some(processes) = self.launched.processes.get() {
-                    // A sandbox that has exited needs no kill.
+                    // An error is ignored, because a sandbox that has already exited needs no kill.
                     let _ = processes.kill_runtime();
                 }
                 for place in ext.rules.on_shutdown() {
@@ -98,7 +98,7 @@ impl Sandbox {
             }
             ShutdownStep::KillAll => control.kill(),
         }
-        // The next step has its own deadline.
+        // Wake the sandbox's task, because the next shutdown step has a new deadline.
         self.wake.notify_one();
     }
 

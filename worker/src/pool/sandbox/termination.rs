@@ -131,7 +131,8 @@ impl Sandbox {
         life.start_slot = None;
         life.requests.waiting = None;
         if life.has_failed && life.state != State::Stopping {
-            // The sandbox is kept for one invocation. The pool has it or is about to get it.
+            // A sandbox with a failed init phase is not removed yet, because the pool keeps it for
+            // one invocation, which runs the phase again.
             return todo;
         }
         todo.pool.failed_idle = self.is_provisioned && life.state == State::Idle;
@@ -199,8 +200,8 @@ impl Sandbox {
             .map(|c| (c, CompletionCause::Fault(FunctionFailure::Stopped)));
         todo.over = take_post(&mut life, FunctionFailure::Stopped.end_status());
         todo.permit = life.requests.at_work.take();
-        // The memory is released immediately. The evicting start needs it now, and the shutdown
-        // phase of extensions is short.
+        // The memory reservation is released before the processes have exited, because the start
+        // that evicts this sandbox needs it now, and the shutdown phase of extensions is short.
         life.memory = None;
         drop(life);
         self.perform(todo);

@@ -23,7 +23,7 @@ use std::fmt;
 pub(crate) const EXTENSIONS_MAX: usize = 10;
 
 /// The maximum length of an extension name, in bytes. The limit is Hearth-specific and equals the
-/// file name limit.
+/// maximum length of a file name.
 const NAME_MAX_BYTES: usize = 255;
 
 /// Where an extension runs.
@@ -107,13 +107,13 @@ impl Extension {
             .collect()
     }
 
-    /// Whether the extension's process may still do something.
+    /// Whether the extension's process may still be running.
     fn is_alive(&self) -> bool {
         !matches!(self.state, State::Exited | State::LaunchError)
     }
 }
 
-/// When an invocation's permit is released.
+/// The point at which an invocation's concurrency permit is released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PermitRelease {
     /// The permit is released with the runtime's response.
@@ -126,12 +126,13 @@ pub(crate) enum PermitRelease {
 /// Returns when an invocation's permit is released. AWS counts an environment as in use until the
 /// runtime and all extensions have signalled completion by requesting their next event.
 ///
-/// Without extensions, the runtime's response is enough. The next invocation then waits in the same
-/// sandbox for the runtime's request, so no more invocations run than the limit allows.
+/// Without extensions, Hearth already releases the permit with the runtime's response. This cannot
+/// exceed the concurrency limit, because the next invocation waits in the same sandbox for the
+/// runtime's request.
 ///
-/// This does not hold if the runtime keeps working (`goes_on`), as the next invocation would wait
-/// for that. After a streamed response the function may continue for a long time. A runtime that
-/// did so last time is expected to do so again.
+/// The permit is held longer if the runtime is expected to keep working (`goes_on`), because the
+/// next invocation would have to wait for that work. This is expected after a streamed response,
+/// and from a runtime that kept working last time.
 pub(crate) fn permit_release(extensions: Option<&Extensions>, goes_on: bool) -> PermitRelease {
     match extensions {
         None if !goes_on => PermitRelease::WithResponse,
@@ -148,9 +149,9 @@ pub(crate) enum ExtensionRejection {
     /// The extension subscribes to an event that does not exist.
     #[error("{event}: {why}")]
     InvalidEventType {
-        /// The event in the request.
+        /// The unknown event type that the extension requested.
         event: String,
-        /// AWS's term for the problem.
+        /// AWS's term for the problem, which is used in the error message.
         why: &'static str,
     },
     /// The init phase is over.
@@ -196,7 +197,7 @@ impl ExtensionRejection {
 /// How an extension caused its sandbox to terminate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExtensionFailure {
-    /// The extension exited, or was killed, without a report.
+    /// The extension exited, or was killed, without posting an error.
     Crash,
     /// The extension posted to `/init/error` and exited.
     InitError,
@@ -374,7 +375,7 @@ impl Extensions {
         if !is_allowed(extension.state) {
             return Err(not_allowed(extension, to, identifier));
         }
-        // The first error is kept.
+        // If the extension posts the same kind of error again, the first error type is kept.
         if extension.state != to {
             extension.state = to;
             extension.error_type = Some(error_type.to_owned());
@@ -388,8 +389,9 @@ impl Extensions {
         self.is_runtime_ready = true;
     }
 
-    /// Whether the phase is over. "The Init phase ends when the runtime and all extensions indicate
-    /// that they are ready by sending a Next API request", and the Invoke phase ends likewise.
+    /// Whether the current Init or Invoke phase is over. "The Init phase ends when the runtime and
+    /// all extensions indicate that they are ready by sending a Next API request", and the Invoke
+    /// phase ends likewise.
     pub(crate) fn is_ready(&self) -> bool {
         self.is_runtime_ready
             && self
@@ -416,9 +418,9 @@ impl Extensions {
         places
     }
 
-    /// Whether the extension wants the SHUTDOWN event and has not received it. Call this after
-    /// [`Extensions::next`]; the extension then has the event. An extension that asks again gets no
-    /// further event.
+    /// Whether the extension subscribes to the SHUTDOWN event and has not received it yet. Call
+    /// this after [`Extensions::next`]. A true result marks the event as delivered, so an extension
+    /// that asks again gets no further event.
     pub(crate) fn takes_shutdown_event(&mut self, place: usize) -> bool {
         let extension = &mut self.list[place];
         let is_new = extension.shutdown && !std::mem::replace(&mut extension.is_notified, true);
@@ -473,8 +475,8 @@ impl Extensions {
             .any(|extension| extension.shutdown && extension.is_alive())
     }
 
-    /// Returns the kinds of extensions, which set the duration of the shutdown phase: none,
-    /// internal ones only, or external ones.
+    /// Returns which kinds of extensions are registered: none, internal ones only, or external
+    /// ones. This determines the duration of the shutdown phase.
     pub(crate) fn presence(&self) -> shutdown::ExtensionPresence {
         if self
             .list

@@ -10,7 +10,8 @@
 //! registered internal extension; 2000 ms - A function with one or more registered external
 //! extensions." (AWS Lambda developer guide, Extensions API)
 
-/// The maximum CPU starvation time that is not counted, in microseconds.
+/// The maximum time by which the shutdown phase is extended because the sandbox was waiting for a
+/// CPU, in microseconds.
 const STARVED_MAX_US: u64 = 2_000_000;
 
 /// The maximum duration of the shutdown phase, in microseconds.
@@ -70,7 +71,7 @@ impl ShutdownReason {
     }
 }
 
-/// A step that the owner carries out.
+/// A shutdown action that the caller must carry out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ShutdownStep {
     /// Send SIGTERM to the runtime.
@@ -97,8 +98,8 @@ pub(crate) struct Shutdown {
     until_us: u64,
     /// The value of the CPU starvation counter at the start of the phase.
     starved_before_us: i64,
-    /// The time since then that the sandbox waited for a CPU, up to the maximum that is not
-    /// counted.
+    /// The time that the sandbox has waited for a CPU since the phase began, capped at
+    /// `STARVED_MAX_US`. The deadlines are extended by this time.
     starved_us: u64,
 }
 
@@ -165,8 +166,8 @@ impl Shutdown {
         (self.stage == ShutdownStage::Extensions).then(|| self.end())
     }
 
-    /// Ends the stage if its deadline has passed. Time without a CPU does not count. `starved_us`
-    /// is as for [`Shutdown::begin`].
+    /// Ends the current shutdown stage if its deadline has passed. Time spent waiting for a CPU
+    /// does not count towards the deadline. `starved_us` is as for [`Shutdown::begin`].
     pub(crate) fn on_time(
         &mut self,
         presence: ExtensionPresence,

@@ -7,11 +7,13 @@ use hearth_core::ids::MonotonicMs;
 const BUCKET_MS: u64 = 60_000;
 /// Number of buckets: four hours. Longer pauses are counted as out of bounds.
 const BUCKETS: usize = 240;
-/// Share of pauses that may be shorter than the wait before warming, per cent.
+/// The percentile of the pauses between invocations at which a sandbox is prewarmed. This share of
+/// pauses may end before the sandbox exists.
 const HEAD_PERCENT: u64 = 5;
-/// Share of pauses that should end while a sandbox is still kept, per cent.
+/// The percentile of the pauses between invocations up to which an idle sandbox is kept.
 const TAIL_PERCENT: u64 = 99;
-/// The margin by which both ends are moved outwards, per cent.
+/// The safety margin by which the prewarm time is made earlier and the keep-alive time later, in
+/// per cent.
 const MARGIN_PERCENT: u64 = 10;
 /// The number of pauses that a histogram needs for a recommendation. The value is Hearth-specific.
 const SAMPLES_MIN: u64 = 10;
@@ -19,11 +21,12 @@ const SAMPLES_MIN: u64 = 10;
 /// function that changes its behaviour. The value is Hearth-specific.
 const SAMPLES_MAX: u64 = 4_096;
 
-/// The recommendation derived from the earlier pauses.
+/// The recommended times for prewarming and keeping an idle sandbox, derived from the earlier
+/// pauses between invocations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeepAlive {
-    /// The time after the last invocation from which a sandbox is needed. 0: a sandbox is needed at
-    /// all times. Milliseconds.
+    /// The time after the last invocation at which a sandbox should be prewarmed, in milliseconds.
+    /// 0 means that a sandbox is needed at all times.
     pub(crate) prewarm_ms: u64,
     /// The time for which an idle sandbox is kept, from its last use or from its warming.
     /// Milliseconds.
@@ -39,7 +42,7 @@ pub(crate) struct ArrivalHistogram {
     /// The number of pauses in the buckets. `out_of_bounds` is the number of longer ones.
     counted: u64,
     out_of_bounds: u64,
-    /// Sum of the squares of the buckets.
+    /// The sum of the squared bucket counts, for computing the coefficient of variation.
     squares: u64,
 }
 
@@ -90,11 +93,12 @@ impl ArrivalHistogram {
         self.last.map(|last| now.since(last))
     }
 
-    /// Whether the histogram has a clear shape. It needs enough pauses, most of them within bounds,
-    /// and a coefficient of variation of its buckets of at least 2, as in the paper. A flat
-    /// histogram has 0.
+    /// Whether the histogram is reliable enough for predictions. That requires enough pauses, most
+    /// of them within bounds, and a coefficient of variation of the bucket counts of at least 2, as
+    /// in the paper "Serverless in the Wild". For a flat histogram the coefficient is 0.
     fn is_representative(&self) -> bool {
-        // cv >= 2  <=>  n * sum of squares / (sum)^2 - 1 >= 4
+        // The coefficient of variation is at least 2 exactly if `n * sum of squares / sum^2 - 1 >=
+        // 4`.
         let n = BUCKETS as u64;
         self.counted >= SAMPLES_MIN
             && self.out_of_bounds <= self.counted
@@ -128,15 +132,16 @@ impl ArrivalHistogram {
         let end = edge(tail + 1) * (100 + MARGIN_PERCENT) / 100;
         let begin = edge(head) * (100 - MARGIN_PERCENT) / 100;
         KeepAlive {
-            // Without this condition, a sandbox would be stopped just before another is started.
+            // Prewarming is used only if the pauses are longer than one bucket. Otherwise a sandbox
+            // would be stopped just before another is started.
             prewarm_ms: if begin > BUCKET_MS { begin } else { 0 },
             idle_ms: if begin > BUCKET_MS { end - begin } else { end },
         }
     }
 
     /// Returns the time for which a sandbox is kept after its last use. Normally that is the upper
-    /// end of the pause distribution. When the next invocation is far away and a sandbox is warmed
-    /// in time, it is one bucket only.
+    /// end of the pause distribution. If the next invocation is far away and a new sandbox will be
+    /// prewarmed for it, the time is only one histogram bucket (a minute).
     pub(crate) fn after_use_ms(&self, keep_alive: KeepAlive) -> u64 {
         if keep_alive.prewarm_ms > 0 {
             BUCKET_MS
@@ -152,7 +157,8 @@ impl ArrivalHistogram {
             u32::try_from((part * 1_000).checked_div(of).unwrap_or(0).min(1_000))
                 .expect("at most a thousand")
         };
-        // Without a clear histogram, a recent invocation makes another one likely.
+        // The fallback estimate if the histogram is not reliable: the more recent the last
+        // invocation, the more likely is another one.
         let recency = per_mille(within_ms, within_ms.saturating_add(quiet_ms));
         if !self.is_representative() {
             return recency;

@@ -1,5 +1,5 @@
-//! The number of wanted sandboxes, computed from the number that were recently busy at the same
-//! time.
+//! Computes the desired number of sandboxes from the recent concurrency, which is the number of
+//! sandboxes that were busy at the same time.
 
 use hearth_core::ids::MonotonicMs;
 
@@ -9,7 +9,8 @@ const STABLE_S: u64 = 60;
 /// The window over which a rush (a burst of load) is detected, in seconds (a tenth of the stable
 /// window).
 const PANIC_S: u64 = 6;
-/// The threshold for a rush: the ratio of wanted sandboxes to current ones (Knative's 200 %).
+/// A burst of load (a rush) begins when the desired number of sandboxes is this multiple of the
+/// current number (Knative's 200 %).
 const PANIC_FACTOR: u32 = 2;
 
 /// The peak concurrency of each second of the last minute.
@@ -25,8 +26,8 @@ pub(crate) struct ConcurrencyWindows {
     second: u64,
     since: Option<u64>,
     peaks: [u32; 60],
-    /// The last second in which the condition of the rush held, and the highest number wanted in
-    /// the rush.
+    /// During a burst of load: the last second in which the burst condition held, and the highest
+    /// number of sandboxes desired since the burst began.
     rush: Option<(u64, u32)>,
 }
 
@@ -74,8 +75,8 @@ impl ConcurrencyWindows {
         u32::try_from(sum.div_ceil(seconds.max(1))).unwrap_or(u32::MAX)
     }
 
-    /// Returns the number of wanted sandboxes, when there are `have`. Call this once a second,
-    /// after [`Self::on_busy`].
+    /// Returns the desired number of sandboxes, given that `have` exist now. Call this once a
+    /// second, after [`Self::on_busy`].
     pub(crate) fn desired(&mut self, have: u32) -> u32 {
         let (stable, panic) = (self.average(STABLE_S), self.average(PANIC_S));
         let max = stable.max(panic);
@@ -146,8 +147,8 @@ mod tests {
     }
 
     proptest! {
-        /// The number is never above the highest peak of the last two minutes, and never below the
-        /// average of the last minute.
+        /// The desired number of sandboxes is never above the highest peak of the last two minutes,
+        /// and never below the average of the last minute.
         #[test]
         fn wanted_is_between_the_average_and_the_peak(
             peaks in prop::collection::vec(0_u32..200, 1..300), have in 0_u32..100,
@@ -163,7 +164,7 @@ mod tests {
             }
         }
 
-        /// Within a rush the number of wanted sandboxes never shrinks.
+        /// During a burst of load, the desired number of sandboxes never decreases.
         #[test]
         fn a_rush_never_shrinks(peaks in prop::collection::vec(0_u32..200, 1..58)) {
             let mut windows = ConcurrencyWindows::default();

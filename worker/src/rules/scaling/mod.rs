@@ -18,22 +18,25 @@ mod concurrency;
 pub(crate) use arrivals::{ArrivalHistogram, KeepAlive};
 pub(crate) use concurrency::ConcurrencyWindows;
 
-/// The time for which the reuse of an idle sandbox is estimated, milliseconds: five minutes. The
-/// value is Hearth-specific: memory that an eviction frees is needed for about as long.
+/// The time horizon over which the probability of reusing an idle sandbox is estimated, in
+/// milliseconds: five minutes. The value is Hearth-specific: memory that an eviction frees is
+/// needed for about as long.
 pub(crate) const HORIZON_MS: u64 = 300_000;
 
-/// The sandboxes of one version that a worker keeps.
+/// How many idle sandboxes of one version a worker keeps, and for how long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RetentionPolicy {
-    /// The number of idle sandboxes that stay at any age up to `idle_limit_ms`.
+    /// The number of idle sandboxes that are kept until they have been idle for `idle_limit_ms`.
     pub(crate) desired_idle: u32,
-    /// The time after which other idle sandboxes are evicted, milliseconds.
+    /// The idle time after which sandboxes in excess of `desired_idle` are evicted, in
+    /// milliseconds.
     pub(crate) idle_ms: u64,
     /// The time after which all idle sandboxes are evicted, milliseconds. The operator sets it.
     pub(crate) idle_limit_ms: u64,
 }
 
-/// Returns the sandboxes to keep of a version that wants `desired` and has `busy` in use.
+/// Returns the retention policy for a version that should have `desired` sandboxes, of which `busy`
+/// are in use.
 pub(crate) fn keep(
     desired: u32,
     busy: u32,
@@ -47,10 +50,10 @@ pub(crate) fn keep(
     }
 }
 
-/// Whether a version without a sandbox should get one before the next expected invocation.
-/// `quiet_ms` is the time since the last invocation. Returns true from the time when a sandbox is
-/// worthwhile until the time when it would be evicted again. The caller starts one sandbox per
-/// pause.
+/// Whether a version without a sandbox should get one ahead of its next expected invocation.
+/// `quiet_ms` is the time since the last invocation. The result is true from the prewarm time until
+/// the prewarmed sandbox would be evicted again. The caller starts at most one sandbox per pause
+/// between invocations.
 pub(crate) fn prewarm_due(keep_alive: KeepAlive, quiet_ms: u64, idle_limit_ms: u64) -> bool {
     let end = keep_alive
         .prewarm_ms
@@ -58,10 +61,11 @@ pub(crate) fn prewarm_due(keep_alive: KeepAlive, quiet_ms: u64, idle_limit_ms: u
     keep_alive.prewarm_ms > 0 && (keep_alive.prewarm_ms..end).contains(&quiet_ms)
 }
 
-/// Returns the saving of an idle sandbox for each MB it holds. The saving is the avoided cold start
-/// (`cold_start_us`) times its probability (`reuse_per_mille`, within [`HORIZON_MS`]). `beyond`
-/// says that more sandboxes are idle than wanted. Then a long idle time lowers the saving, since
-/// the most recently used sandboxes are taken first.
+/// Returns the expected cold start time that an idle sandbox saves, per MB of its memory. This is
+/// the duration of a cold start (`cold_start_us`) times the probability of reuse
+/// (`reuse_per_mille`, within [`HORIZON_MS`]). `beyond` says that more sandboxes are idle than
+/// desired. In that case a long idle time lowers the result, because the most recently used
+/// sandboxes are reused first.
 pub(crate) fn worth(
     cold_start_us: u64,
     reuse_per_mille: u32,

@@ -46,8 +46,8 @@ impl Batcher {
         }
     }
 
-    /// Adds an event. If the queue is full, the new event is dropped: the older ones are closer to
-    /// being sent.
+    /// Adds an event. If the queue is full, the new event is dropped rather than an older one,
+    /// because the older ones are closer to being sent.
     pub(crate) fn push(&mut self, event: RenderedEvent, now_ms: u64) {
         let is_full = self.events.len() >= self.buffering.max_items * WAITING_BATCHES
             || self.bytes + event.len() > self.buffering.max_bytes * WAITING_BATCHES;
@@ -61,15 +61,15 @@ impl Batcher {
         self.events.push_back(event);
     }
 
-    /// Counts events that did not arrive.
+    /// Counts events that could not be delivered to the subscriber.
     pub(crate) fn count_dropped(&mut self, events: &[RenderedEvent]) {
         let lengths = events.iter().map(|event| event.len() as u64);
         self.dropped.records += events.len() as u64;
         self.dropped.bytes += lengths.sum::<u64>();
     }
 
-    /// Counts lost events again, because their report did not arrive either. The report is sent
-    /// with the next events: nothing is sent for it alone.
+    /// Adds dropped events back to the count, because the `platform.logsDropped` report about them
+    /// could not be delivered either. The report is retried with the next batch, never on its own.
     pub(crate) fn restore_dropped(&mut self, dropped: DroppedEvents) {
         self.dropped.records += dropped.records;
         self.dropped.bytes += dropped.bytes;

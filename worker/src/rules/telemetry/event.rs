@@ -13,7 +13,7 @@ use crate::rules::extensions::Extension;
 use crate::rules::metering::billed_ms;
 use crate::rules::report::EndStatus;
 
-/// The type and phase of an initialization.
+/// The initialization type and phase that the telemetry events of an init phase report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct InitInfo {
@@ -23,7 +23,7 @@ pub(crate) struct InitInfo {
     pub(crate) phase: &'static str,
 }
 
-/// A part of an invocation's time.
+/// A timed part of an invocation, as listed in the `spans` of a telemetry event.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Span {
@@ -115,7 +115,7 @@ pub(crate) enum Record<'a> {
         duration_us: u64,
         /// The length of the response, bytes.
         produced_bytes: u64,
-        /// Latency and overhead.
+        /// The spans with the response latency and the runtime's overhead.
         spans: Vec<Span>,
         /// X-Amzn-Trace-Id; may be empty.
         trace_id: &'a str,
@@ -133,7 +133,7 @@ pub(crate) enum Record<'a> {
     },
 }
 
-/// Returns microseconds as the milliseconds of events.
+/// Converts microseconds to fractional milliseconds, the unit of durations in telemetry events.
 #[expect(
     clippy::cast_precision_loss,
     reason = "a duration of a day has 37 bits"
@@ -151,7 +151,7 @@ fn status(status: &EndStatus) -> (&'static str, Option<&str>) {
     }
 }
 
-/// Adds the optional members.
+/// Adds the status to a record, and the error type, spans and tracing information if there are any.
 fn with(
     mut record: serde_json::Value,
     end: &EndStatus,
@@ -177,7 +177,7 @@ fn traced(mut record: serde_json::Value, trace_id: &str) -> serde_json::Value {
 }
 
 impl Record<'_> {
-    /// Returns the subscribers that get the event.
+    /// Returns the criteria that select the subscribers for this event.
     pub(crate) fn audience(&self) -> Audience {
         let has_logs = match self {
             Self::Start { .. }

@@ -1,4 +1,4 @@
-//! The levels of the platform's records, in a JSON log.
+//! The log levels of the platform's records, by which a JSON log is filtered.
 
 use hearth_core::logs::SystemLevel;
 
@@ -27,7 +27,8 @@ impl Record<'_> {
                 of_status(status, SystemLevel::Debug)
             }
             Self::InitReport { facts, status, .. } => {
-                // The report of an invocation includes the duration of the initialization too.
+                // A successful on-demand initialization is logged only at the debug level, because
+                // the invocation's report includes its duration too.
                 let is_in_report = facts.initialization_type == "on-demand";
                 let well = if is_in_report {
                     SystemLevel::Debug
@@ -51,7 +52,7 @@ impl Record<'_> {
         Some(level)
     }
 
-    /// Whether the record is in a log with this `SystemLogLevel`.
+    /// Whether a log with this `SystemLogLevel` includes the record.
     pub(crate) fn is_within(&self, chosen: SystemLevel) -> bool {
         self.level().is_some_and(|level| level >= chosen)
     }

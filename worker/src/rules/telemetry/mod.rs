@@ -1,5 +1,6 @@
 //! The Telemetry API of a sandbox: subscriptions ([`subscription`]), events ([`event`],
-//! [`runtime`]) and batches ([`batch`]). The module is pure; sockets and clocks are the worker's.
+//! [`runtime`]) and batches ([`batch`]). The module is pure: the calling code does the network IO
+//! and reads the clock.
 
 pub(crate) mod batch;
 pub(crate) mod event;

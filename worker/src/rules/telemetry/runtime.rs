@@ -4,8 +4,8 @@
 /// A managed runtime.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RuntimeVersion {
-    /// The runtime's name, for example `python:3.13`. AWS adds a build number, which this project
-    /// does not have.
+    /// The runtime's name, for example `python:3.13`. AWS appends a build number, but Hearth has
+    /// none.
     pub(crate) name: String,
     /// The ARN in the function's `RuntimeVersionConfig`.
     pub(crate) arn: String,

@@ -1,5 +1,5 @@
-//! The subscription that an extension requests with `PUT /2022-07-01/telemetry`, or with `PUT
-//! /2020-08-15/logs`, within AWS's ranges.
+//! Parses the subscription that an extension requests with `PUT /2022-07-01/telemetry` or `PUT
+//! /2020-08-15/logs`, and validates it against AWS's limits.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -10,8 +10,8 @@ pub(crate) enum SubscriptionApi {
     /// The Telemetry API.
     Telemetry,
     /// The Logs API, which the Telemetry API supersedes: "While the Logs API remains fully
-    /// functional, we recommend using only the Telemetry API". The Logs API has fewer events, and
-    /// its clients may know no others.
+    /// functional, we recommend using only the Telemetry API". Its subscribers get fewer event
+    /// types, because its clients may not understand the others.
     Logs,
 }
 
@@ -63,11 +63,11 @@ impl EventCategory {
 /// The limits of a batch. The batch is sent as soon as one is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Buffering {
-    /// The number of events.
+    /// The maximum number of events in a batch.
     pub(crate) max_items: usize,
-    /// The size of the events, bytes.
+    /// The maximum total size of a batch's events, in bytes.
     pub(crate) max_bytes: usize,
-    /// The time that the oldest event waits, milliseconds.
+    /// The maximum time that the oldest event of a batch waits, in milliseconds.
     pub(crate) timeout_ms: u64,
 }
 
@@ -107,10 +107,10 @@ impl Destination {
     }
 }
 
-/// The subscribers that get an event.
+/// The criteria that select which subscribers get an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Audience {
-    /// The category that they subscribe to.
+    /// The event category that a subscriber must have subscribed to.
     pub(crate) category: EventCategory,
     /// Whether subscribers of the Logs API get the event too.
     pub(crate) has_logs: bool,
@@ -275,7 +275,8 @@ fn http(uri: &str) -> Option<Destination> {
     let (authority, path) = rest.split_at(end);
     let (host, port) = authority.split_once(':').unwrap_or((authority, "80"));
     let port: u16 = port.parse().ok().filter(|port| *port > 0)?;
-    // A path must not terminate the request line that it is written into.
+    // The path is later written into an HTTP request line, so it must not contain spaces or control
+    // characters that would end the line.
     let is_plain = path.bytes().all(|byte| byte.is_ascii_graphic());
     (HOSTS.contains(&host) && is_plain).then(|| Destination::Http {
         port,
@@ -375,7 +376,7 @@ mod tests {
         );
     }
 
-    /// The request as New Relic's extension sends it, without a schema.
+    /// New Relic's extension sends this request, which names no schema version.
     #[test]
     fn the_logs_api_has_schemas_of_its_own_and_needs_none_named() {
         let of_schema = |schema: Option<&str>| {

@@ -61,8 +61,8 @@ fn restrict<'a>(writable: impl Iterator<Item = &'a Path>) -> Result<bool, Confin
         .scope(Scope::from_all(WRITTEN_FOR))?
         .create()?
         .add_rule(PathBeneath::new(PathFd::new("/")?, read_rights()))?
-        // This rule is for /dev/null and similar devices. /proc has no such rule, so no sysctl can
-        // be opened for writing.
+        // Allow writing to `/dev/null` and similar devices. There is deliberately no such rule for
+        // `/proc`, so that no sysctl can be opened for writing.
         .add_rule(PathBeneath::new(
             PathFd::new("/dev")?,
             make_bitflags!(AccessFs::{WriteFile | Truncate}),

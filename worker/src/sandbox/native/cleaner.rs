@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::cgroup::Cgroup;
 use super::scratch::ScratchMount;
 
-/// The maximum number of groups queued for removal. A removal takes about 80 us, so this is far
-/// more than can exit at once.
+/// The maximum number of cgroups queued for removal. A removal takes about 80 us, and far fewer
+/// sandboxes than this can exit at once.
 const BACKLOG: usize = 4096;
 
 /// The number of attempts to remove a group. A group can stay busy for a moment after its last
@@ -28,13 +28,14 @@ impl Leftover {
     fn remove(&self) -> io::Result<()> {
         match self {
             Self::Group(group) => group.remove(),
-            // Closing the descriptor does the rest.
+            // Only the contents are discarded here. The kernel frees the disk image when its
+            // descriptor is closed.
             Self::Scratch(scratch) => scratch.discard(),
         }
     }
 }
 
-/// The queue of resources that are no longer used.
+/// A handle that queues the cgroups and `/tmp` disk images of exited sandboxes for removal.
 #[derive(Debug, Clone)]
 pub(in crate::sandbox) struct Cleaner(SyncSender<Leftover>);
 
@@ -79,8 +80,8 @@ fn clean(heap: &Receiver<Leftover>) {
         while let Err(error) = rubbish.remove() {
             attempt += 1;
             if attempt == ATTEMPTS {
-                // The next incarnation of this worker removes a remaining group. The kernel removes
-                // an image with its last user.
+                // A warning is enough: the next start of this worker removes a leftover cgroup, and
+                // the kernel frees a disk image when its last user is gone.
                 tracing::warn!(?rubbish, %error, "a part of a terminated sandbox cannot be removed");
                 break;
             }
@@ -89,10 +90,10 @@ fn clean(heap: &Receiver<Leftover>) {
     }
 }
 
-/// A group that is removed when dropped.
+/// A sandbox's cgroup, which is removed when this value is dropped.
 #[derive(Debug)]
 pub(in crate::sandbox) struct OwnedGroup {
-    /// The group. `None` only during the drop.
+    /// The cgroup. It is `None` only while this value is being dropped.
     group: Option<Box<dyn Cgroup>>,
     cleaner: Cleaner,
 }
@@ -111,10 +112,10 @@ impl Drop for OwnedGroup {
     }
 }
 
-/// An image that is removed when dropped.
+/// The disk image of a sandbox's `/tmp`, which is removed when this value is dropped.
 #[derive(Debug)]
 pub(in crate::sandbox) struct OwnedScratch {
-    /// The image. `None` only during the drop.
+    /// The mounted disk image. It is `None` only while this value is being dropped.
     scratch: Option<ScratchMount>,
     cleaner: Cleaner,
 }

@@ -43,13 +43,13 @@ struct SandboxTable {
     entries: BTreeMap<u64, SandboxEntry>,
 }
 
-/// A sandbox, from the request until it exits.
+/// The record of one sandbox, kept from its start request until it exits.
 #[derive(Debug)]
 struct SandboxEntry {
     sandbox: Arc<Sandbox>,
     /// The sandbox's slot, released with this entry.
     _slot: Slot,
-    /// The sender of the start's result.
+    /// The channel on which the waiting caller gets the result of the start.
     starting: Option<oneshot::Sender<Result<LinuxControl, StartFailure>>>,
 }
 
@@ -71,7 +71,8 @@ impl SpawnerClient {
             .map_err(|errno| setup("create the spawner's socket non-blocking", errno.into()))?;
         let process = tokio::process::Command::new(&config.spawner.program)
             .args(&config.spawner.args)
-            // The ancestors of a sandbox must not hold any of the worker's environment.
+            // The spawner gets an empty environment, because sandboxes descend from it and must not
+            // hold any of the worker's variables.
             .env_clear()
             .stdin(Stdio::from(theirs))
             .kill_on_drop(true)
@@ -166,8 +167,8 @@ impl SpawnerClient {
             Ok(Ok(())) => unsent.forget(),
             Ok(Err(_)) | Err(_) => return Err(DriverError::Closed),
         }
-        // The deadline can pass, or the caller can drop this future. The control handle is then
-        // dropped on arrival, which kills the sandbox.
+        // If this wait times out or is cancelled, no sandbox leaks: its control handle is dropped
+        // when it arrives, which kills the sandbox.
         match tokio::time::timeout(START_DEADLINE, started).await {
             Ok(Ok(Ok(control))) => Ok(control),
             Ok(Ok(Err(StartFailure::Exec { errno }))) => Err(DriverError::Exec {
@@ -251,7 +252,8 @@ impl SpawnerClient {
         for entry in entries.values() {
             entry.sandbox.kill();
         }
-        // Once the spawner is reaped, the kernel has sent its children their parent death signal.
+        // Kill and reap the spawner. After that, the kernel is known to have sent the parent-death
+        // signal to the spawner's children.
         let _ = process.start_kill();
         let _ = process.wait().await;
         for entry in entries.into_values() {
@@ -275,8 +277,8 @@ impl SpawnerClient {
                     .starting
                     .take()
                     .map(|starting| starting.send(Ok(control)));
-                // Dropping a control handle without a waiting caller kills the sandbox. This must
-                // not happen under the lock.
+                // Release the lock first. If no caller waits any more, the control handle is
+                // dropped, which kills the sandbox, and that must not happen under the lock.
                 drop(table);
                 drop(unwanted);
             }
@@ -295,13 +297,14 @@ impl SpawnerClient {
                     drop(entry.sandbox.on_exit(end));
                 }
             }
-            // These are only ever the first reply, which `launch` consumes.
+            // The spawner sends these only as its first reply, which `launch` has already consumed.
             Reply::Ready | Reply::Unusable { .. } => {}
         }
     }
 }
 
-/// A guard that removes a sandbox from the table unless its request was sent.
+/// A guard that removes a sandbox from the table of running sandboxes, unless its start request was
+/// sent to the spawner.
 #[derive(Debug)]
 struct UnsentGuard<'a> {
     client: &'a SpawnerClient,

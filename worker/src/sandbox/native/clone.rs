@@ -1,10 +1,10 @@
-//! Clones a sandbox's init into its namespaces, as the host user that the kernel charges for their
-//! resources.
+//! Clones a sandbox's init process into its namespaces. The clone runs as a host user dedicated to
+//! the sandbox, so that the kernel charges per-user resources to that user.
 //!
-//! The kernel charges inotify instances and watches, pending signals and queued messages to their
-//! user. It also charges them to the user that created the user namespace, up to the limits of
-//! each. If that were root, one function could use up the resources of the host's daemons and all
-//! other sandboxes. So each sandbox has a host user of its own.
+//! Inotify instances and watches, pending signals and queued messages count against the limits of
+//! their own user, and also against those of the user that created the user namespace. If the
+//! creator were root, one function could use up the resources of the host's daemons and all other
+//! sandboxes.
 
 use std::io::{self, Write as _};
 use std::os::fd::BorrowedFd;
@@ -22,12 +22,13 @@ const NAMESPACES: libc::c_int = libc::CLONE_NEWUSER
     | libc::CLONE_NEWIPC
     | libc::CLONE_NEWUTS;
 
-/// Whether the log already says that this host does not charge sandboxes separately.
+/// Ensures that the warning is logged only once if this host cannot charge each sandbox's kernel
+/// resources to its own user.
 static LOGGED: Once = Once::new();
 
-/// Clones init, with `payer` as the creator of its user namespace. On a kernel that denies this,
-/// the creator is root. That weakens this one protection, but does not prevent any sandbox from
-/// starting.
+/// Clones the sandbox's init process, with the host user `payer` as the creator of its user
+/// namespace. If the kernel denies this, root is the creator instead. Sandboxes then still start,
+/// but share root's per-user resource limits.
 pub(super) fn clone_init(payer: u32, cgroup: Option<BorrowedFd<'_>>) -> io::Result<CloneSide> {
     let apart = seteuid(Uid::from_raw(payer))
         .map_err(io::Error::from)
@@ -36,7 +37,8 @@ pub(super) fn clone_init(payer: u32, cgroup: Option<BorrowedFd<'_>>) -> io::Resu
     if let Ok(CloneSide::Child) = apart {
         return Ok(CloneSide::Child);
     }
-    // The real user is always root, so this needs no privilege. It restores the capabilities.
+    // Switch the effective user back to root, which restores the capabilities. This needs no
+    // privilege, because the real user is always root.
     seteuid(Uid::from_raw(0))?;
     let rejected = match apart {
         Ok(cloned) => return Ok(cloned),
@@ -45,7 +47,7 @@ pub(super) fn clone_init(payer: u32, cgroup: Option<BorrowedFd<'_>>) -> io::Resu
     let shared = clone_process(NAMESPACES, cgroup);
     if let Ok(CloneSide::Parent(..)) = shared {
         LOGGED.call_once(|| {
-            // `eprintln` would panic when standard error is closed.
+            // `writeln` is used because `eprintln` would panic if standard error is closed.
             let _ = writeln!(
                 io::stderr(),
                 "hearth spawner: sandboxes share root's limits of inotify and pending signals: {rejected}"

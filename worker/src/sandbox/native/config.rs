@@ -25,10 +25,10 @@ pub struct SpawnerCommand {
 pub enum Network {
     /// Only the loopback device.
     Isolated,
-    /// The outside network. Without it the driver fails to open.
+    /// Sandboxes can reach the outside network. If that cannot be set up, the driver fails to open.
     Egress(NetworkConfig),
-    /// The outside network if possible. Otherwise there is only the loopback device, and a
-    /// diagnosis.
+    /// Sandboxes can reach the outside network if that can be set up. Otherwise they have only the
+    /// loopback device, and the driver reports the reason.
     EgressIfPossible(NetworkConfig),
 }
 
@@ -37,12 +37,13 @@ pub enum Network {
 pub struct NativeConfig {
     /// The command that starts the spawner.
     pub spawner: SpawnerCommand,
-    /// The name of the worker's cgroups, by which those of an earlier incarnation are found. It has
-    /// ASCII letters, digits, `-`, `_` and `.`.
+    /// The name of the worker's cgroup directory, by which a restarted worker finds its leftover
+    /// cgroups. It may contain ASCII letters, digits, `-`, `_` and `.`.
     pub worker_id: String,
     /// The directory for mount points. It is created if absent. Default `/run/hearth/<worker id>`.
     pub state_dir: PathBuf,
-    /// The first host uid and gid of the ranges for sandboxes, 65536 ids each. Default 100000.
+    /// The first host uid and gid that is assigned to sandboxes. Each sandbox gets a range of 65536
+    /// ids. Default 100000.
     pub uid_base: u32,
     /// The maximum number of concurrent sandboxes. Default 2048.
     pub sandboxes_max: u32,
@@ -57,8 +58,8 @@ pub struct NativeConfig {
     /// Without the directory, or where images cannot be created, `/tmp` is a tmpfs. A tmpfs is
     /// charged to the function's memory. Default `/var/lib/hearth/<worker id>/scratch`.
     pub scratch_dir: Option<PathBuf>,
-    /// The number of images of the common size created in advance. One more is always being
-    /// created. Default 4.
+    /// The number of `/tmp` disk images of the default size that are created in advance. One more
+    /// is always being created. Default 4.
     pub scratch_pool: usize,
     /// Whether the driver runs without memory, process and CPU limits on a host without cgroups.
     /// For development only. Default false.
@@ -100,7 +101,8 @@ impl NativeConfig {
                 "worker_id must be 1 to 64 of A-Z a-z 0-9 - _ . and not begin with a dot",
             );
         }
-        // No range may include host uid 0, or the uids of people and daemons.
+        // A sandbox's uid range must not include the host's root, or the uids of its login users
+        // and daemons.
         if self.uid_base < 65_536 {
             return invalid("uid_base must be at least 65536");
         }
@@ -121,7 +123,8 @@ impl NativeConfig {
         self.state_dir.join(CERTIFICATE_FILE)
     }
 
-    /// Creates the endpoint's key, and the file with its certificate. The key stays in memory.
+    /// Creates the TLS key and certificate of the functions' AWS endpoint. The certificate is
+    /// written to a file, and the key stays in memory.
     pub(crate) fn create_certificate(&self) -> io::Result<LoopbackTls> {
         let tls = LoopbackTls::generate("Hearth endpoint")?;
         std::fs::create_dir_all(&self.state_dir)?;
@@ -129,7 +132,7 @@ impl NativeConfig {
         Ok(tls)
     }
 
-    /// Returns the first host id of a slot.
+    /// Returns the first host uid and gid of the range that belongs to a sandbox slot.
     pub(crate) fn uid_base_of(&self, slot: u32) -> u32 {
         self.uid_base + slot * ID_RANGE
     }
@@ -138,21 +141,22 @@ impl NativeConfig {
 /// The name of the certificate's file in the state directory.
 pub(crate) const CERTIFICATE_FILE: &str = "endpoint.pem";
 
-/// The size limit of core files, in bytes.
+/// The size limit of core dumps, in bytes. It prevents them entirely.
 ///
-/// The host's kernel writes a core file to a host path, or pipes it to a host program. That program
-/// can keep the memory and the environment of the process. systemd-coredump does so, in the host's
-/// journal. A limit of 0 prevents only the files. At exactly 1 the kernel starts no program either
-/// (`fs/coredump.c`), and no core file is that small.
+/// The host's kernel either writes a core dump to a host path, or pipes it to a host program. That
+/// program may keep the function's memory and environment, as systemd-coredump does in the host's
+/// journal. A limit of 0 would prevent only the files. At exactly 1 the kernel does not start the
+/// program either (`fs/coredump.c`), and no core file is that small.
 pub(crate) const CORE_BYTES: u64 = 1;
 
-/// The number of ids in a sandbox's range.
+/// The number of host uids and gids in each sandbox's range.
 pub(crate) const ID_RANGE: u32 = 65_536;
 
 /// The smallest memory limit in MiB with which a sandbox can be created.
 const MEMORY_MIN_MIB: u32 = 8;
 
-/// Validates a specification and turns it into a request. The caller adds the descriptors.
+/// Validates a sandbox specification and converts it into a start request for the spawner. The
+/// caller adds the file descriptors.
 pub(crate) fn request(spec: &SandboxSpec) -> Result<StartRequest, DriverError> {
     if spec.argv.is_empty() {
         return Err(DriverError::InvalidSpec("argv is empty".to_owned()));

@@ -40,7 +40,8 @@ pub(in crate::sandbox) trait Killer: Debug + Send + Sync {
     }
 }
 
-/// The first process of the sandbox. Its death destroys the pid namespace.
+/// Kills a sandbox through the pidfd of its first process, whose death destroys the whole pid
+/// namespace.
 impl Killer for OwnedFd {
     fn kill(&self) -> io::Result<()> {
         sys::process::signal_process(self, SIGKILL)
@@ -95,8 +96,8 @@ impl Sandbox {
         self: &Arc<Self>,
         killer: Box<dyn Killer>,
     ) -> LinuxControl {
-        // A second report of the same start cannot come, because the table forgets the waiting
-        // caller with the first.
+        // The killer cannot be set already, because the spawner client delivers only the first
+        // start report of a sandbox.
         let _ = self.killer.set(killer);
         LinuxControl(Arc::clone(self))
     }
@@ -121,8 +122,8 @@ impl Sandbox {
         }
     }
 
-    /// Records that every process has exited. The image is removed here. The group is removed once
-    /// the caller drops it.
+    /// Records that every process of the sandbox has exited, and releases its `/tmp` disk image.
+    /// Returns its cgroup, which is removed once the caller drops it.
     pub(in crate::sandbox) fn on_exit(&self, end: Option<ProgramExit>) -> Option<OwnedGroup> {
         drop(
             self.scratch
@@ -145,8 +146,9 @@ impl Sandbox {
 
 /// Returns the reason for the sandbox's exit.
 ///
-/// The kernel's out-of-memory killer sends SIGKILL to the program. In the worst case it kills init,
-/// which then reports nothing. The worker's own kill always terminates init.
+/// `end` is the init process's report of how the program exited. The kernel's out-of-memory killer
+/// normally sends SIGKILL to the program, but it may kill init, and then there is no report. There
+/// is also none after the worker's own kill, which always terminates init.
 fn exit_status(end: Option<ProgramExit>, was_out_of_memory: bool, was_killed: bool) -> ExitStatus {
     match end {
         Some(ProgramExit::Signaled(SIGKILL)) if was_out_of_memory => ExitStatus::OutOfMemory,
@@ -172,11 +174,12 @@ async fn socket_inside(pidfd: OwnedFd) -> io::Result<TcpSocket> {
         })?;
     let socket = created.await.map_err(io::Error::other)??;
     socket.set_nonblocking(true)?;
-    // The socket is not connected yet, and both types accept that.
+    // The socket is not connected yet, but both the standard `TcpStream` and `TcpSocket` can hold
+    // an unconnected socket.
     Ok(TcpSocket::from_std_stream(socket.into()))
 }
 
-/// The control handle for the sandbox's owner. Dropping it kills the sandbox.
+/// The handle with which the worker controls a running sandbox. Dropping it kills the sandbox.
 #[derive(Debug)]
 pub(in crate::sandbox) struct LinuxControl(Arc<Sandbox>);
 
@@ -191,8 +194,8 @@ impl LinuxControl {
         user_namespace_of_pidfd(init.ok_or(io::ErrorKind::NotFound)?)
     }
 
-    /// Sets the limits of the sandbox's owner. The sandbox was created with the limits `before`,
-    /// when its owner was not known yet.
+    /// Applies the limits of the function that takes over a prepared sandbox. `before` are the
+    /// limits that the sandbox was created with.
     pub(super) fn set_limits(&self, limits: Limits, before: Limits) -> io::Result<()> {
         self.0
             .with_group(Ok(()), |group| group.change_limits(limits, before))
@@ -280,8 +283,8 @@ mod tests {
         assert_eq!(exit_status(None, true, false), ExitStatus::OutOfMemory);
         assert_eq!(exit_status(None, true, true), ExitStatus::Signaled(9));
         assert_eq!(exit_status(None, false, false), ExitStatus::Signaled(9));
-        // A child of the program was killed at the limit. The program continued and exited by
-        // itself.
+        // A child of the program was killed at the memory limit, but the program continued and
+        // exited by itself.
         assert_eq!(
             exit_status(Some(ProgramExit::Exited(3)), true, false),
             ExitStatus::Exited(3)

@@ -1,4 +1,5 @@
-//! The native [`Driver`]. It takes parts from the pools, and the spawner assembles them.
+//! The native [`Driver`]. It takes prebuilt parts (network namespace, cgroup, `/tmp` image) from
+//! pools, and the spawner process assembles them into a sandbox.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -34,11 +35,12 @@ use crate::sandbox::driver::{
 };
 use crate::sandbox::private::{PrivateInterface, PrivateNetworks};
 
-/// The descriptors that the worker or the spawner may need for one sandbox: listeners, output,
-/// process, image, freezer and connections. Two more are for extensions.
+/// The number of file descriptors that the worker or the spawner may need for one sandbox:
+/// listeners, output, process, image, freezer and connections, plus two for extensions.
 const DESCRIPTORS_EACH: u64 = 13;
 
-/// The descriptors for everything else: pools of parts, code, cluster connections.
+/// The number of file descriptors reserved for everything but sandboxes: pools of prebuilt parts,
+/// code, cluster connections.
 const DESCRIPTORS_OTHER: u64 = 512;
 
 /// The directory below the state directory with the name servers of private networks.
@@ -50,7 +52,7 @@ pub struct NativeDriver {
     config: NativeConfig,
     slots: SlotPool,
     diagnoses: Vec<Diagnosis>,
-    /// The pools. `None` after shutdown.
+    /// The pools of prebuilt sandbox parts. `None` after shutdown.
     parts: Mutex<Option<Arc<PartPools>>>,
     /// The live spawner. It is replaced when it is found dead.
     client: tokio::sync::Mutex<Option<Arc<SpawnerClient>>>,
@@ -169,9 +171,9 @@ impl NativeDriver {
     }
 }
 
-/// Raises this process's open file limit as far as possible, which the spawner inherits. Returns
-/// the number of sandboxes for which the limit is enough. A spawner that runs out of descriptors
-/// exits, and all sandboxes with it.
+/// Raises this process's open file limit as far as possible, and returns the number of sandboxes
+/// for which it is enough. The spawner inherits the limit. It must never run out of descriptors,
+/// because it would exit and take all sandboxes with it.
 fn sandboxes_with_descriptors() -> u32 {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else {
         return u32::MAX;
@@ -191,7 +193,8 @@ fn sandboxes_in_memory() -> u32 {
     u32::try_from(capacity).unwrap_or(u32::MAX)
 }
 
-/// Removes leftover groups, then keeps new groups ready.
+/// Removes the cgroups that an earlier worker process left, and starts the pool that creates new
+/// cgroups in advance.
 async fn group_pool(
     hierarchy: Arc<dyn CgroupHierarchy>,
     cleaner: Cleaner,
@@ -206,7 +209,7 @@ async fn group_pool(
     if swept > 0 {
         tracing::warn!(swept, "sandboxes of an earlier incarnation were killed");
     }
-    // The name is unique among the groups of this process. It also differs from groups of earlier
+    // Cgroup names include the process id, so that they also differ from those of earlier worker
     // processes that could not be removed.
     let process = std::process::id();
     let serial = AtomicU64::new(0);
@@ -217,8 +220,8 @@ async fn group_pool(
     PrebuiltPool::start("cgroups", size, make).map_err(setup("start the cgroup pool"))
 }
 
-/// Returns the pool of images, or `None` when the configuration has none. Returns a diagnosis when
-/// images are not supported.
+/// Returns the pool of disk images for `/tmp`, or `None` if the configuration has none. The error
+/// is a diagnosis if this host does not support such images.
 async fn scratch_pool(config: &NativeConfig) -> Result<Option<ScratchPool>, Diagnosis> {
     let Some(directory) = config.scratch_dir.clone() else {
         return Ok(None);
@@ -264,7 +267,7 @@ async fn egress(
     }
 }
 
-/// The parts of one sandbox.
+/// The resources from which one sandbox is assembled.
 #[derive(Debug)]
 pub(in crate::sandbox) struct SandboxParts {
     pub(in crate::sandbox) request: StartRequest,
@@ -276,13 +279,13 @@ pub(in crate::sandbox) struct SandboxParts {
     /// The image for `/tmp`. `None` when `/tmp` is a tmpfs.
     pub(in crate::sandbox) scratch: Option<OwnedScratch>,
     pub(in crate::sandbox) output: Receiver,
-    /// The sandbox's end of the output.
+    /// The write end of the sandbox's output pipe.
     pub(in crate::sandbox) output_write: OwnedFd,
 }
 
 impl NativeDriver {
-    /// Takes the parts of a sandbox from the pools. Its host ids start at `uid_base`, or else at
-    /// the first id of its slot.
+    /// Takes the parts of a sandbox from the pools of prebuilt parts. Its range of host uids starts
+    /// at `uid_base` if that is given, and otherwise at the first uid of its slot.
     pub(in crate::sandbox) async fn provide(
         &self,
         spec: &SandboxSpec,
@@ -346,7 +349,8 @@ impl Driver for NativeDriver {
         let listeners = listeners.map_err(setup("watch the listeners"))?;
         request.tasks = entrance.tasks.len();
         request.cgroup_dir = entrance.directory.is_some();
-        // The sandbox owns the image, so the message carries a descriptor of its own.
+        // The start request carries a duplicate of the `/tmp` image's descriptor, because the
+        // sandbox keeps the original.
         let mount = scratch
             .as_ref()
             .map(|owned| owned.scratch().descriptor().try_clone_to_owned());
@@ -402,7 +406,8 @@ impl Driver for NativeDriver {
             .take();
         let parts = parts.and_then(Arc::into_inner);
         if let Some(egress) = parts.and_then(|parts| parts.egress) {
-            // This logs a warning about everything that it cannot remove.
+            // The result can be ignored, because `remove` itself logs a warning about anything that
+            // it cannot remove.
             let _ = tokio::task::spawn_blocking(move || egress.remove()).await;
         }
         let client = self.client.lock().await.take();
@@ -415,13 +420,15 @@ impl Driver for NativeDriver {
             .unwrap_or_else(PoisonError::into_inner)
             .take();
         if let Some(cleaner) = cleaner {
-            // The thread exits by itself, because it gives up on each group after a while.
+            // This wait is bounded, because the cleaner thread gives up on each busy cgroup after a
+            // while and then exits.
             let _ = tokio::task::spawn_blocking(move || cleaner.join()).await;
         }
         if let Some(hierarchy) = &self.hierarchy {
             hierarchy.retire();
         }
-        // This removes empty directories where possible. The next incarnation would reuse them.
+        // Remove the mount point directories if they are empty. A failure is harmless, because the
+        // next start of the worker reuses them.
         for place in [
             self.config.state_dir.join("dev"),
             self.config.state_dir.join("stage"),

@@ -40,22 +40,23 @@ use super::{access, standby};
 use crate::sandbox::driver::{SANDBOX_GID, SANDBOX_UID};
 use crate::sandbox::sys;
 
-/// The resource limits for a function's processes. The worker's own limits do not change them. The
-/// control group limits the others (processes, memory).
+/// The resource limits (rlimits) for a function's processes. They do not depend on the worker's
+/// own. The number of processes and the memory are limited by the cgroup instead.
 const LIMITS: [(Resource, u64); 7] = [
     (Resource::RLIMIT_NOFILE, SANDBOX_DESCRIPTORS),
     (Resource::RLIMIT_CORE, CORE_BYTES),
-    // A sandbox has no priority over other sandboxes.
+    // A sandbox must not be able to raise its scheduling priority above that of other sandboxes.
     (Resource::RLIMIT_NICE, 0),
     (Resource::RLIMIT_RTPRIO, 0),
-    // These resources are kernel memory or pages that cannot be reclaimed. The values are the
-    // kernel's own defaults.
+    // These resources are limited because they use kernel memory or pages that cannot be reclaimed.
+    // The values are the kernel's own defaults.
     (Resource::RLIMIT_MEMLOCK, 8 << 20),
     (Resource::RLIMIT_MSGQUEUE, 819_200),
     (Resource::RLIMIT_SIGPENDING, 16_384),
 ];
 
-/// All input of init, prepared by the spawner before the clone.
+/// Everything that a sandbox's init process needs to build the sandbox. The spawner prepares it
+/// before the clone.
 #[derive(Debug)]
 pub(crate) struct InitPlan {
     pub(crate) trees: MountTrees,
@@ -70,7 +71,7 @@ pub(crate) struct InitPlan {
     pub(crate) filter: std::rc::Rc<Vec<seccompiler::sock_filter>>,
     /// The extensions, if there are any.
     pub(crate) supervised: Option<SupervisionPlan>,
-    /// The socket from which the owner's order comes, if the owner is not known yet.
+    /// For a prepared sandbox, the socket on which the worker later assigns a function to it.
     pub(crate) held: Option<OwnedFd>,
 }
 
@@ -127,25 +128,28 @@ pub(super) fn fail(socket: &OwnedFd, step: String, errno: i32) -> ! {
 }
 
 pub(super) fn report(socket: &OwnedFd, message: &InitReport) {
-    // The report cannot reach a spawner that has exited. PDEATHSIG then terminates this process.
+    // A send error is ignored. It means that the spawner has exited, and the parent-death signal
+    // then terminates this process.
     let _ = sys::net::send(socket, &encode(message), &[]);
 }
 
 /// Builds the sandbox, with the privileges that this needs.
 fn build(plan: &InitPlan, socket: &OwnedFd) -> Result<(), StepError> {
-    // A worker can be protected from the host's out-of-memory killer. Init must not inherit that: a
-    // group hangs at its memory limit if none of its processes can be killed. This is the first
-    // step, because this process still owns the file.
+    // If the worker is protected from the host's out-of-memory killer, init must drop that
+    // protection: a cgroup hangs at its memory limit if none of its processes can be killed. This
+    // is the first step, because this process can write `/proc/self/oom_score_adj` only before it
+    // changes its user.
     if plan.is_protected {
-        // The spawner's change of user, just before the clone, gave the file to the host's root.
+        // Become dumpable to own the files in `/proc/self` again. The spawner's change of user,
+        // just before the clone, gave them to the host's root.
         prctl::set_dumpable(true).step(|| "become dumpable".to_owned())?;
         std::fs::write("/proc/self/oom_score_adj", "0")
             .step(|| "reset oom_score_adj".to_owned())?;
     }
     await_maps(socket)?;
     become_user(0, 0)?;
-    // This cannot come earlier. Older kernels allow it only to root or the process's own user, and
-    // until here the process has two users.
+    // Init joins its cgroups only after the change of user. Older kernels allow the write only to
+    // root or the process's own user, and until here the process has two different user ids.
     for tasks in &plan.tasks {
         write(tasks, b"0").step(|| "join a cgroup".to_owned())?;
     }
@@ -158,8 +162,8 @@ fn build(plan: &InitPlan, socket: &OwnedFd) -> Result<(), StepError> {
 /// Drops every privilege that a function must not have.
 pub(super) fn drop_privileges(plan: &InitPlan, socket: &OwnedFd) -> Result<(), StepError> {
     access::confine(plan.trees.writable())?;
-    // This cannot come earlier. The spawner of many sandboxes passes on more descriptors than a
-    // function may have.
+    // The resource limits are applied only now, because a spawner with many sandboxes passes on
+    // more descriptors than a function's limit allows.
     for (resource, max) in LIMITS {
         limit(resource, max).step(|| format!("limit {resource:?}"))?;
     }
@@ -193,8 +197,9 @@ fn become_user(uid: u32, gid: u32) -> Result<(), StepError> {
     setresuid(uid, uid, uid).step(|| "set the user".to_owned())
 }
 
-/// Makes this process exit with the spawner. This comes last, because a change of user resets the
-/// parent-death signal. If the spawner died before this call, the socket is closed.
+/// Makes this process exit when the spawner does. This comes last, because a change of user resets
+/// the parent-death signal. If the spawner died before this call, that is detected by its closed
+/// socket.
 fn die_with_spawner(socket: &OwnedFd) -> Result<(), StepError> {
     prctl::set_pdeathsig(Signal::SIGKILL).step(|| "set the parent death signal".to_owned())?;
     let mut sockets = [PollFd::new(socket.as_fd(), PollFlags::empty())];

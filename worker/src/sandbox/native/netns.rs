@@ -47,8 +47,8 @@ impl BoundListeners {
     }
 }
 
-/// Keeps namespaces ready. A separate thread creates them, because it moves from each new namespace
-/// into the next. It never returns to the host's namespace.
+/// Starts a pool of prebuilt network namespaces. A dedicated thread creates them, because creating
+/// one moves the thread into it, and the thread never returns to the host's namespace.
 pub(crate) fn prebuilt(size: usize) -> io::Result<PrebuiltPool<Netns>> {
     PrebuiltPool::start("netns", size, create)
 }
@@ -110,9 +110,9 @@ impl RuntimeApiListener for NetnsListener {
         loop {
             match self.0.accept().await {
                 Ok((stream, _)) => {
-                    // The worker responds in small writes. Waiting for more data costs 40 ms with a
-                    // delayed acknowledgement. If the connection is already closed, the next read
-                    // reports it.
+                    // Disable Nagle's algorithm, because the worker responds in small writes, and
+                    // together with delayed acknowledgements it would add 40 ms. An error is
+                    // ignored, because the next read reports a closed connection.
                     let _ = stream.set_nodelay(true);
                     return Ok(Box::new(stream));
                 }
@@ -123,7 +123,7 @@ impl RuntimeApiListener for NetnsListener {
     }
 }
 
-/// The listeners at both addresses of the endpoint.
+/// The listeners of the functions' AWS endpoint in one sandbox, for its HTTP and its HTTPS address.
 #[derive(Debug)]
 pub(crate) struct EndpointListener([NetnsListener; 2]);
 

@@ -25,13 +25,14 @@ pub(super) fn write_id_maps(process: Pid, uid_base: u32) -> Result<(), StepError
     Ok(())
 }
 
-/// Creates a user namespace with the ids of a sandbox that has no namespace of its own yet. The
-/// caller must be single-threaded.
+/// Creates a user namespace with a sandbox's uid mapping, for use before the sandbox has its own
+/// namespace. The caller must be single-threaded.
 pub(in crate::sandbox) fn create_user_namespace(uid_base: u32) -> Result<File, StepError> {
     let (ours, mut inside) = UnixStream::pair().step(|| "create a socket pair".to_owned())?;
     let cloned = clone_process(libc::CLONE_NEWUSER, None).step(|| "clone3".to_owned())?;
     let CloneSide::Parent(process, _) = cloned else {
-        // The read returns when the other end of the socket closes.
+        // The child only keeps the new namespace alive: it blocks in the read until the parent
+        // closes its end of the socket.
         drop(ours);
         let _ = inside.read(&mut [0]);
         exit_now(0)
@@ -56,8 +57,9 @@ pub(super) fn user_namespace_of_pidfd(process: BorrowedFd<'_>) -> io::Result<Fil
     user_namespace_of(Pid::from_raw(pid.ok_or(io::ErrorKind::InvalidData)?))
 }
 
-/// Maps the owners of a detached tree through a user namespace. Kernels cannot do this for every
-/// file system. The files then have no owner in the sandbox, as they have without this call.
+/// Makes a detached mount idmapped through the user namespace `users`. If the kernel does not
+/// support this for the file system, the mount is left as it is, and its files have no owner in the
+/// sandbox.
 pub(in crate::sandbox) fn map(tree: impl AsFd, users: impl AsFd) -> io::Result<()> {
     match map_owners(tree, users) {
         Err(error) if is_unsupported(&error) => Ok(()),

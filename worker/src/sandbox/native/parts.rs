@@ -1,4 +1,5 @@
-//! The pools of parts that the native driver creates in advance: namespaces, cgroups and images.
+//! The pools of sandbox parts that the native driver creates in advance: network namespaces,
+//! cgroups and disk images for `/tmp`.
 
 use std::fs::File;
 use std::io;
@@ -21,7 +22,7 @@ use crate::sandbox::private::{PrivateLink, SandboxNetwork};
 /// The file with the name servers of a sandbox that has a network.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
-/// The pools of parts.
+/// The pools of prebuilt network namespaces, cgroups and `/tmp` disk images.
 #[derive(Debug)]
 pub(super) struct PartPools {
     pub(super) netns: PrebuiltPool<Netns>,
@@ -30,14 +31,14 @@ pub(super) struct PartPools {
     pub(super) egress: Option<Egress>,
     /// The pool of cgroups. `None` on a host without cgroups.
     pub(super) groups: Option<PrebuiltPool<OwnedGroup>>,
-    /// The pool of images. `None` when `/tmp` is a tmpfs.
+    /// The pool of disk images for `/tmp`. `None` when `/tmp` is a tmpfs.
     pub(super) scratch: Option<ScratchPool>,
     pub(super) cleaner: Cleaner,
 }
 
 impl PartPools {
-    /// Returns a group with its limits set, and the descriptors to join it. Adds the group to the
-    /// request, so that the sandbox sees it.
+    /// Returns a cgroup with its limits set, and the descriptors to join it. Adds mounts of the
+    /// cgroup to the start request, so that the sandbox can read its limits.
     pub(super) async fn group(
         &self,
         spec: &SandboxSpec,
@@ -52,7 +53,8 @@ impl PartPools {
             .set_limits(limits(spec))
             .map_err(setup("set limits"))?;
         let entrance = owned.group().entrance().map_err(setup("open a cgroup"))?;
-        // An image may have a link there. The link could lead anywhere, or nowhere.
+        // The cgroups are mounted only if `/sys` is a real directory. A container image may have a
+        // symbolic link there, which could lead anywhere, or nowhere.
         let place = std::fs::symlink_metadata(spec.root.join("sys"));
         if place.is_ok_and(|place| place.is_dir()) {
             let shown = owned.group().shown().into_iter();
@@ -141,7 +143,8 @@ pub(super) async fn join_private(
     Ok(Box::pin(async { assigned.await.map_err(setup(STEP)) }))
 }
 
-/// Mounts a file with name servers. An image without such a file chooses its own name servers.
+/// Adds a mount of `file` at `/etc/resolv.conf` to the start request. This is skipped for an image
+/// without such a file, which then chooses its own name servers.
 fn name_servers(spec: &SandboxSpec, file: &Path, request: &mut StartRequest) {
     let place = spec.root.join(RESOLV_CONF.trim_start_matches('/'));
     if place.is_file() {

@@ -8,7 +8,7 @@ use tokio::sync::{Mutex, mpsc};
 
 /// A bounded store of ready parts. The thread that fills the store exits when the store is dropped.
 pub(crate) struct PrebuiltPool<T> {
-    /// The results of the attempts, with their numbers.
+    /// The queue of created parts and failures, each with the sequence number of its attempt.
     ready: Mutex<mpsc::Receiver<(u64, io::Result<T>)>>,
     /// The number of attempts started.
     attempts: Arc<AtomicU64>,
@@ -21,9 +21,9 @@ impl<T> fmt::Debug for PrebuiltPool<T> {
 }
 
 impl<T: Send + 'static> PrebuiltPool<T> {
-    /// Keeps `size` parts ready, and one more that waits for room in the store. A failure is stored
-    /// like a part. The next attempt follows when the failure is taken, so failed attempts repeat
-    /// only as often as parts are requested.
+    /// Starts a thread that keeps `size` parts ready, plus one more that waits for room in the
+    /// queue. A failure is queued like a part. This limits retries: once the queue is full, the
+    /// next attempt is made only when a caller takes an entry.
     pub(crate) fn start(
         name: &str,
         size: usize,
@@ -76,7 +76,7 @@ mod tests {
             }
         };
         let parts = PrebuiltPool::start("parts", SIZE, make).unwrap();
-        // The store is full of failures, and one more waits for room.
+        // Wait until the pool's queue is full of failures, and one more waits for room.
         while parts.attempts.load(Ordering::SeqCst) <= SIZE as u64 {
             tokio::task::yield_now().await;
         }

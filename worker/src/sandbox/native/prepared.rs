@@ -1,5 +1,5 @@
-//! Sandboxes that are built before their owner is known, from the worker's side. The code that runs
-//! inside them is in [`super::held`].
+//! The worker's side of prepared sandboxes, which are built before they are assigned to a function.
+//! The code that runs inside them is in [`super::held`].
 
 use std::fs::File;
 use std::io;
@@ -28,11 +28,11 @@ use crate::sandbox::private::{PrivateInterface, PrivateLink};
 use crate::sandbox::sys;
 use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOSUID, ATTR_RDONLY, clone_tree};
 
-/// The time limit for an order. An order takes a fraction of a millisecond, so a host that needs
-/// this long is not usable.
+/// The time limit for assigning a function to a prepared sandbox. That normally takes a fraction of
+/// a millisecond, so a host that needs this long is not usable.
 const ORDER_DEADLINE: Duration = Duration::from_secs(10);
 
-/// A [`PreparedSandbox`] sandbox of the native driver.
+/// The native driver's implementation of [`PreparedSandbox`].
 #[derive(Debug)]
 struct NativePreparedSandbox {
     listeners: Listeners,
@@ -106,7 +106,8 @@ impl NativeDriver {
     }
 }
 
-/// Creates the socket pair for orders. Returns the worker's end and init's end.
+/// Creates the socket pair over which the worker assigns a function to a prepared sandbox. Returns
+/// the worker's end and the end for the sandbox's init.
 fn order_socket_pair() -> io::Result<(AsyncFd<OwnedFd>, OwnedFd)> {
     let kind = SockType::SeqPacket;
     let (ours, inside) = socketpair(AddressFamily::Unix, kind, None, SockFlag::SOCK_CLOEXEC)?;
@@ -153,7 +154,7 @@ impl PreparedSandbox for NativePreparedSandbox {
             )));
         }
         joined.await?;
-        // The socket is empty, so it has room for the message.
+        // The send cannot block, because this is the first message on the socket.
         sys::net::send(self.orders.get_ref(), &message, &descriptors)
             .map_err(|_| DriverError::Closed)?;
         let response = tokio::time::timeout(ORDER_DEADLINE, receive_report(&self.orders)).await;
@@ -198,9 +199,9 @@ fn clone(mount: &MountRequest, users: &File) -> io::Result<OwnedFd> {
     Ok(tree)
 }
 
-/// Returns the response to an order, or `None` when the sandbox has exited. The loader sends
-/// `Started`. The socket closes once the program was executed. If a step fails, the response is
-/// that failure.
+/// Returns a prepared sandbox's response to its assignment, or `None` when the sandbox has exited.
+/// On success the sandbox's loader process sends `Started`, and the socket closes once the program
+/// was executed. If a step fails, the response is that failure.
 async fn receive_report(orders: &AsyncFd<OwnedFd>) -> Option<OrderReport> {
     let mut buffer = [0; INIT_REPORT_MAX];
     let mut started = None;

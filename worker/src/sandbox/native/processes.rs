@@ -31,8 +31,8 @@ impl NativeProcesses {
         Ok((Self(sys::net::watch(ours)?), inside))
     }
 
-    /// Sends a command. Never waits: init reads the few commands that it gets, so a full socket
-    /// means that init does not read.
+    /// Sends a command to the sandbox's init without blocking. Init gets only a few commands, so a
+    /// full socket means that it has stopped reading.
     fn send(&self, command: InitCommand) -> io::Result<()> {
         sys::net::send(self.0.get_ref(), &encode(&command), &[])
     }

@@ -1,8 +1,8 @@
 //! The file system of a sandbox.
 //!
-//! The spawner clones the trees while it still has the host's privileges ([`prepare`]). The
-//! sandbox's init assembles them in its own mount namespace ([`assemble`]). Every path of the
-//! second half is resolved *below the new root*, so that a symbolic link in a hostile image cannot
+//! The spawner clones the mount trees while it still has the host's privileges ([`prepare`]). The
+//! sandbox's init then assembles them in its own mount namespace ([`assemble`]). During assembly
+//! every path is resolved *below the new root*, so that a symbolic link in a hostile image cannot
 //! lead out of it.
 
 use std::ffi::{CStr, CString, OsStr};
@@ -67,7 +67,8 @@ pub(crate) const MASKED_FILES: [&CStr; 17] = [
     c"/proc/timer_list",
 ];
 
-/// The directories of `/proc` that do the same. They are masked by an empty directory.
+/// The directories of `/proc` that reveal information about the host or its other tenants. They are
+/// masked by an empty directory.
 pub(crate) const MASKED_DIRECTORIES: [&CStr; 6] = [
     c"/proc/acpi",
     c"/proc/asound",
@@ -81,7 +82,7 @@ pub(crate) const MASKED_DIRECTORIES: [&CStr; 6] = [
 /// is.
 pub(crate) const SHM_MIB: u32 = 64;
 
-/// Returns a path in the form that the kernel needs.
+/// Converts a path to the NUL-terminated string that system calls need.
 pub(crate) fn c_string(text: &str) -> Result<CString, StepError> {
     CString::new(text).map_err(|_| StepError {
         step: format!("path with a NUL byte: {text:?}"),
@@ -126,7 +127,8 @@ impl SharedMountDirs {
             let mode = Mode::from_bits_truncate(0o666);
             mknod(&path, SFlag::S_IFCHR, mode, makedev(major, minor))
                 .step(|| format!("create device {name}"))?;
-            // The umask removed some mode bits.
+            // Set the mode again, because the umask removed some of its bits when the file was
+            // created.
             fchmodat(
                 nix::fcntl::AT_FDCWD,
                 &path,
@@ -163,9 +165,9 @@ fn create_directory(path: &Path) -> Result<(), StepError> {
         .step(|| format!("create {}", path.display()))
 }
 
-/// Creates the directories for control groups. Some exist only for a JVM
-/// ([`cgroup::mount_only_hierarchies`]). They show the groups of others, so an empty directory
-/// masks them.
+/// Creates the mount points for cgroups in the shared `/sys`. Some hierarchies are mounted only so
+/// that a JVM finds them ([`cgroup::mount_only_hierarchies`]). These would reveal other processes'
+/// cgroups, so an empty directory is mounted over them.
 fn create_sys(sys: &Path, empty: &Path) -> Result<(), StepError> {
     let groups = sys.join("fs/cgroup");
     for directory in [sys, sys.join("fs").as_path(), groups.as_path()] {
@@ -197,7 +199,8 @@ fn masks() -> impl Iterator<Item = (&'static CStr, &'static CStr)> {
         .filter(|(_, place)| Path::new(&*place.to_string_lossy()).exists())
 }
 
-/// All trees that init needs to build the root, cloned by the spawner.
+/// The detached mounts from which a sandbox's init builds its root file system. The spawner clones
+/// them.
 #[derive(Debug)]
 pub(crate) struct MountTrees {
     root: OwnedFd,
@@ -229,8 +232,8 @@ impl MountTrees {
         writable.map(|mount| Path::new(OsStr::from_bytes(mount.target.to_bytes())))
     }
 
-    /// Maps the files owned by the host's root user to the root user of the sandbox with this init.
-    /// Call it before the trees are attached.
+    /// Idmaps the mounts, so that files owned by the host's root belong to root in the user
+    /// namespace of the process `init`. Call it before the mounts are attached.
     pub(super) fn map_owners(&self, init: Pid) -> Result<(), StepError> {
         let users =
             owners::user_namespace_of(init).step(|| "open the user namespace".to_owned())?;
@@ -292,9 +295,10 @@ pub(crate) fn prepare(
 
 /// Makes the trees the root of the calling process. Call it in a new mount namespace.
 pub(crate) fn assemble(trees: &MountTrees) -> Result<(), StepError> {
-    // /proc is created now and attached later. The kernel gives a user namespace a proc only while
-    // a fully visible one is mounted, which is the host's. It must not be attached before the old
-    // root is detached: `..` at the new root leads into an old root stacked on it.
+    // The new `/proc` is created now and attached later. It must be created now, because the kernel
+    // gives a user namespace a procfs only while a fully visible one (the host's) is mounted. It
+    // must be attached after the old root is detached, because until then `..` at the new root
+    // leads into the old root stacked on it.
     let proc = new_file_system(c"proc", ATTR_NOSUID | ATTR_NODEV | ATTR_NOEXEC)
         .step(|| "create /proc".to_owned())?;
     attach_tree(&trees.root, &trees.stage).step(|| "attach the root".to_owned())?;
@@ -334,8 +338,8 @@ fn mount_tmpfs(target: &CStr, flags: MsFlags, options: &str) -> Result<(), StepE
 }
 
 fn mask_proc(masks: &[(&CStr, &CStr)]) -> Result<(), StepError> {
-    // /proc/sys needs no mask. Its files belong to a user that has no id in this namespace, and uid
-    // 993 has no capability.
+    // `/proc/sys` needs no mask, because the function cannot write there: the files belong to a
+    // user that has no id in this namespace, and the sandbox's user (uid 993) has no capability.
     for (cover, place) in masks {
         mount(
             Some(*cover),

@@ -1,8 +1,8 @@
 //! The `/tmp` of a sandbox on its own disk image: an ext4 file system in a sparse, already deleted
 //! file behind a loop device.
 //!
-//! A tmpfs would be charged to the function's memory, which AWS does not do. Project quotas are
-//! absent from many kernels.
+//! A tmpfs is not used, because it would count towards the function's memory, unlike `/tmp` on AWS.
+//! Project quotas are not used, because many kernels lack them.
 //!
 //! One descriptor keeps everything alive. When it and the sandbox's mount are closed, the kernel
 //! frees the loop device and the file, even after a crash of the worker.
@@ -28,7 +28,7 @@ use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOSUID};
 /// <https://docs.aws.amazon.com/lambda/latest/api/API_EphemeralStorage.html>.)
 const COMMON_MIB: u32 = 512;
 
-/// The smallest image. ext4 needs some room for itself.
+/// The minimum size of a `/tmp` disk image in MiB. ext4 needs some room for its own metadata.
 const SMALLEST_MIB: u32 = 8;
 
 /// The extension of the files in which images are created.
@@ -45,7 +45,8 @@ pub(in crate::sandbox) struct ScratchPool {
 }
 
 impl ScratchPool {
-    /// Creates one image as a test, then keeps `size` images of the common size ready.
+    /// Creates one disk image to test that the host supports them, then keeps `size` images of the
+    /// default size ready.
     pub(in crate::sandbox) fn start(directory: &Path, size: usize) -> io::Result<Self> {
         let builder = Arc::new(ImageBuilder::open(directory)?);
         drop(builder.create(COMMON_MIB)?);
@@ -74,8 +75,8 @@ impl ScratchPool {
     }
 }
 
-/// Removes the images that have a name. An image has a name only while it is being created, so
-/// these are from a worker that crashed at that moment.
+/// Removes the image files left in `directory`. An image file is unlinked right after its creation,
+/// so any that remain are from a worker that crashed at that moment.
 fn remove_leftovers(directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
@@ -93,8 +94,8 @@ fn remove_leftovers(directory: &Path) -> io::Result<()> {
 struct ImageBuilder {
     directory: PathBuf,
     serial: AtomicU64,
-    /// A formatted image of the common size that is never mounted. Copying its few blocks is
-    /// cheaper than mkfs, which also syncs the disk.
+    /// A formatted image of the default size, which is never mounted. New images are copied from
+    /// it, because copying its few blocks is cheaper than running mkfs, which also syncs the disk.
     template: File,
 }
 
@@ -124,7 +125,8 @@ impl ImageBuilder {
         let (device, name) = attach(&file)?;
         let attributes = ATTR_NOSUID | ATTR_NODEV;
         let mount = sys::mount::new_block_file_system(c"ext4", &name, attributes)?;
-        // The file system keeps the device open from here on.
+        // The loop device's descriptor can be closed, because the mounted file system keeps the
+        // device open.
         drop(device);
         let scratch = ScratchMount { mount };
         fs::set_permissions(scratch.path(), Permissions::from_mode(0o1777))?;
@@ -133,7 +135,7 @@ impl ImageBuilder {
     }
 }
 
-/// Creates a sparse file that keeps its name only until `prepare` returns.
+/// Creates a sparse file, runs `prepare` on it, and then unlinks it.
 fn create_unnamed(
     path: &Path,
     size_mib: u32,
@@ -151,7 +153,7 @@ fn create_unnamed(
     prepared.map(|()| file)
 }
 
-/// Copies the data between the holes. Both files have the same length.
+/// Copies a sparse file, skipping its holes. Both files must have the same length.
 fn copy_blocks(from: &File, to: &File) -> io::Result<()> {
     let mut buffer = vec![0; 128 * 1024];
     let mut hole = 0;
@@ -230,7 +232,7 @@ impl ScratchMount {
         self.mount.as_fd()
     }
 
-    /// Returns the path of its root for this process.
+    /// Returns a path by which this process can reach the root of the detached mount.
     fn path(&self) -> PathBuf {
         format!("/proc/self/fd/{}", self.mount.as_raw_fd()).into()
     }

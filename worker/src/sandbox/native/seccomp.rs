@@ -1,11 +1,12 @@
-//! The filter for a function's system calls, as a BPF program. It depends only on the tables in
-//! [`calls`].
+//! The seccomp filter for a function's system calls, as a BPF program. It depends only on the
+//! tables in [`calls`].
 //!
-//! The filter is an allow-list. A call that is in no table does not exist for a function. The same
-//! is true of any number beyond the tables, such as later kernels' calls and the x32 calls of x86.
+//! The filter is an allow-list. A system call that is in no table fails with `ENOSYS`. So does any
+//! number beyond the tables, such as later kernels' calls and the x32 calls of x86.
 //!
-//! seccompiler installs the program, but does not compile it. Its linear chain of comparisons costs
-//! about 150 us to load for this list. The binary tree of ranges costs less than a fifth of that.
+//! The seccompiler crate installs the program, but this module compiles it. seccompiler would
+//! generate a linear chain of comparisons, which takes about 150 us to load. The binary search tree
+//! generated here takes less than a fifth of that.
 
 mod calls;
 mod oci;
@@ -50,8 +51,8 @@ const ALLOW: u32 = 0x7FFF_0000;
 const KILL_PROCESS: u32 = 0x8000_0000;
 const ERRNO: u32 = 0x0005_0000;
 
-/// The offsets in `struct seccomp_data`. For each argument this is the low half, on little-endian
-/// machines.
+/// The byte offsets of the fields in `struct seccomp_data`. For a system call argument, the offset
+/// is that of its low 32 bits on little-endian machines.
 const NUMBER: u32 = 0;
 const ARCH: u32 = 4;
 const ARGUMENT: [u32; 3] = [16, 24, 32];
@@ -88,8 +89,8 @@ fn verdict_of_each_listed_call() -> BTreeMap<u32, Verdict> {
     for call in PRETENDED {
         set(*call, Verdict::Pretend);
     }
-    // The flags of `clone3` are behind a pointer, which BPF cannot read. C libraries then use
-    // `clone`.
+    // `clone3` is reported as not implemented, so that C libraries fall back to `clone`. The filter
+    // could not check its flags, because they are behind a pointer that BPF cannot follow.
     set(libc::SYS_clone3, Verdict::Reject(libc::ENOSYS));
     set(libc::SYS_clone, Verdict::Clone);
     set(libc::SYS_socket, Verdict::Socket);
@@ -163,7 +164,7 @@ fn leaf(verdict: Verdict) -> Vec<sock_filter> {
     }
 }
 
-/// Returns a binary search over `ranges`, which must not be empty.
+/// Returns BPF instructions that do a binary search over `ranges`, which must not be empty.
 fn tree(ranges: &[(u32, Verdict)]) -> Vec<sock_filter> {
     if let [(_, verdict)] = ranges {
         return leaf(*verdict);
@@ -171,8 +172,8 @@ fn tree(ranges: &[(u32, Verdict)]) -> Vec<sock_filter> {
     let (low, high) = ranges.split_at(ranges.len() / 2);
     let below = tree(low);
     let distance = u32::try_from(below.len()).expect("the kernel allows 4096 instructions");
-    // A conditional jump reaches only 255 instructions. So it skips an unconditional jump, or leads
-    // to it.
+    // A conditional BPF jump reaches only 255 instructions. So the branch just selects whether to
+    // take the following unconditional jump, which can reach further.
     let mut program = vec![
         branch(JUMP_IF_AT_LEAST, high[0].0, 0, 1),
         statement(JUMP, distance),
@@ -237,8 +238,9 @@ mod tests {
                 None => ERRNO | libc::ENOSYS.cast_unsigned(),
                 Some(Verdict::Reject(errno)) => ERRNO | errno.cast_unsigned(),
                 Some(Verdict::Pretend) => ERRNO,
-                // Argument 0 is 2, which means AF_INET or harmless clone flags. Argument 1 is not a
-                // terminal request.
+                // The remaining verdicts depend on the arguments, and the test's arguments are
+                // allowed: argument 0 is 2, which means `AF_INET` or harmless clone flags, and
+                // argument 1 is not a terminal request.
                 Some(_) => ALLOW,
             };
             assert_eq!(

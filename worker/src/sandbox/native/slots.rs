@@ -10,9 +10,9 @@ pub(in crate::sandbox) struct SlotPool(Arc<Mutex<State>>);
 #[derive(Debug)]
 struct State {
     limit: u32,
-    /// The first number that was never used.
+    /// The lowest slot number that has never been used.
     fresh: u32,
-    /// The released numbers below `fresh`.
+    /// The slot numbers below `fresh` that were released and can be reused.
     free: BTreeSet<u32>,
 }
 

@@ -7,9 +7,9 @@
 //! `SOCK_SEQPACKET` pair as standard input. `main` must call [`main`] before it creates any thread.
 //!
 //! The spawner exits when that socket closes, which the kernel does when the worker dies for any
-//! reason. A parent death signal would do harm instead, because it follows the *thread* that
-//! started the spawner. Each init requests a parent death signal from the spawner, so all sandboxes
-//! terminate with it.
+//! reason. It does not use a parent-death signal for this, because that fires when the *thread*
+//! that started the spawner exits. Each sandbox's init does request a parent-death signal, so all
+//! sandboxes terminate with the spawner.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -44,7 +44,7 @@ use crate::sandbox::driver::{SANDBOX_GID, SANDBOX_UID};
 use crate::sandbox::sys;
 use crate::sandbox::sys::process::CloneSide;
 
-/// The event number of the worker's socket. Sandboxes are numbered from 1.
+/// The epoll token of the worker's socket. The tokens of sandboxes start at 1.
 const WORKER: u64 = 0;
 
 /// The maximum number of events read from the kernel at once.
@@ -56,7 +56,8 @@ pub fn main() -> std::process::ExitCode {
     match serve() {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(error) => {
-            // The worker already has the error where possible. Standard error is the worker's own.
+            // If possible, the error was already sent to the worker. Print it too, to the standard
+            // error that the spawner shares with the worker.
             eprintln!("hearth spawner: {error}");
             std::process::ExitCode::FAILURE
         }
@@ -114,11 +115,11 @@ fn prepare(worker: &OwnedFd) -> Result<Option<Spawner>, StepError> {
     ]);
     sys::process::default_signals();
     ignored.thread_block().step(|| "block signals".to_owned())?;
-    // This fails for a process that leads its group already. Such a process needs no session of its
-    // own.
+    // The error is ignored: `setsid` fails only for a process that already leads its process group,
+    // and such a process needs no session of its own.
     let _ = setsid();
-    // The worker may have been started with a limit of 0, and sandboxes could not raise that to
-    // their own limit. If the spawner may not raise it either, it stays.
+    // Raise a hard core dump limit of 0 to `CORE_BYTES`, because sandboxes inherit the limit and
+    // could not raise it themselves. If the spawner may not raise it either, it stays 0.
     if let Ok((soft, 0)) = getrlimit(Resource::RLIMIT_CORE) {
         let _ = setrlimit(Resource::RLIMIT_CORE, soft, CORE_BYTES);
     }
@@ -197,7 +198,8 @@ struct Child {
     pidfd: OwnedFd,
     socket: OwnedFd,
     phase: ChildPhase,
-    /// Whether init closed its socket and its exit is awaited.
+    /// Whether the sandbox's init has closed its socket, so that the spawner now waits for it to
+    /// exit.
     closing: bool,
 }
 
@@ -244,8 +246,8 @@ impl Spawner {
             return Ok(false);
         }
         let request = serde_json::from_slice(&self.buffer[..length]);
-        // Every init is a copy of this process. The buffer is cleared, so that no init holds the
-        // request of another function.
+        // Clear the buffer, because every later sandbox's init is a fork of this process and must
+        // not hold another function's start request.
         self.buffer[..length].fill(0);
         match request {
             Ok(Request::Start(request)) => {
@@ -288,8 +290,8 @@ impl Spawner {
             .step(|| "enter the network namespace".to_owned())?;
         let cloned = clone_init(request.uid_base, cgroup.as_ref().map(AsFd::as_fd));
         if let Ok(CloneSide::Child) = cloned {
-            // Init must not hold the spawner's end itself, or it would never notice that the
-            // spawner has exited.
+            // Init closes its copy of the spawner's end of the socket. Otherwise it would never
+            // notice that the spawner has exited.
             drop(socket);
             init::run(plan, inside)
         }
@@ -316,8 +318,8 @@ impl Spawner {
         Ok(())
     }
 
-    /// Writes the id maps, which determine the owners of files. Then watches the child and lets it
-    /// continue.
+    /// Writes the uid and gid maps of a new init process, which determine the owners of its files.
+    /// Then registers it with epoll and lets it continue.
     fn release(
         &mut self,
         child: &Child,
@@ -438,9 +440,9 @@ impl Spawner {
         }
     }
 
-    /// Waits for the exit of init, which closed its socket. Init is dying, and with it everything
-    /// in its pid namespace. That takes a while when much memory is to be freed, so the exit is
-    /// awaited together with all other events.
+    /// Registers for the exit of a sandbox's init, which has closed its socket and is dying
+    /// together with its pid namespace. The spawner waits through epoll instead of blocking,
+    /// because freeing much memory takes a while.
     fn await_exit(epoll: &Epoll, child: &mut Child, serial: u64) -> Result<(), StepError> {
         // The signal is not needed when init exits by itself, but it guarantees termination.
         sys::process::signal_process(&child.pidfd, libc::SIGKILL)
@@ -460,7 +462,8 @@ impl Spawner {
         let Some(child) = self.children.remove(&serial) else {
             return Ok(());
         };
-        // The worker's copy of the descriptor keeps it open, so epoll would keep reporting it.
+        // Remove the pidfd from epoll explicitly. Closing it is not enough, because the worker's
+        // copy keeps it open and epoll would keep reporting it.
         self.epoll
             .delete(&child.pidfd)
             .step(|| "unwatch init's end".to_owned())?;

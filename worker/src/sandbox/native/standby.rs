@@ -33,10 +33,11 @@ use super::wire::{AssignOrder, InitReport, MESSAGE_MAX, OrderReport, StartFailur
 use crate::sandbox::sys;
 use crate::sandbox::sys::mount::attach_tree;
 
-/// The descriptor from which a stem reads its order.
+/// The file descriptor from which a pre-started runtime (stem cell) reads which function it is
+/// assigned.
 const CHANNEL: RawFd = 3;
 
-/// The size in bytes that fits most orders.
+/// The initial buffer size for an assignment message, in bytes. Most messages fit in it.
 const USUAL_BYTES: usize = 8 * 1_024;
 
 /// The socket ends that the processes of a waiting sandbox use.
@@ -48,7 +49,8 @@ struct SocketEnds {
     worker: OwnedFd,
 }
 
-/// Runs this init once the sandbox is built. `socket` leads to the spawner, `worker` to the worker.
+/// Runs the init process of a prepared sandbox, once the sandbox is built. `socket` leads to the
+/// spawner, `worker` to the worker.
 pub(super) fn run(plan: &InitPlan, worker: OwnedFd, socket: OwnedFd) -> ! {
     let (inside, channel) = match UnixStream::pair() {
         Ok(pair) => pair,
@@ -66,7 +68,8 @@ pub(super) fn run(plan: &InitPlan, worker: OwnedFd, socket: OwnedFd) -> ! {
     match sys::process::fork() {
         Ok(Some(_loader)) => {}
         Ok(None) => {
-            // With the socket open here, the spawner would not notice init's exit.
+            // The loader closes its copy of the spawner socket. Otherwise the spawner would not
+            // notice init's exit.
             drop(socket);
             run_loader(ends)
         }
@@ -94,7 +97,8 @@ pub(super) fn run(plan: &InitPlan, worker: OwnedFd, socket: OwnedFd) -> ! {
             watch(program, &socket)
         }
         Ok(None) if is_stem => {
-            // Init sees that the channel is closed.
+            // A failure needs no report, because init detects it when this process exits and the
+            // channel closes.
             let _ = become_stem(plan, &ends.inside);
             sys::process::exit_now(127)
         }
@@ -112,11 +116,12 @@ fn fail_with(socket: &OwnedFd, step: &str, error: &std::io::Error) -> ! {
 }
 
 fn send_report(worker: &OwnedFd, message: &OrderReport) {
-    // When the worker exits, so does the spawner, and then this process.
+    // A send error is ignored. It means that the worker has exited, which also terminates the
+    // spawner and then this process.
     let _ = sys::net::send(worker, &encode(message), &[]);
 }
 
-/// Executes the stem. Returns only on failure.
+/// Executes the stem cell (the pre-started runtime). Returns only on failure.
 fn become_stem(plan: &InitPlan, inside: &UnixStream) -> Result<(), StepError> {
     if inside.as_raw_fd() != CHANNEL {
         return Ok(());
@@ -140,8 +145,9 @@ fn await_ready(ends: SocketEnds) {
     }
 }
 
-/// Runs the loader. If the loader fails, or exits without an order, the program exits too, because
-/// it never receives its order.
+/// Runs the loader, the process that mounts the function's code and forwards the worker's
+/// assignment to the waiting program. If the loader fails or exits without an assignment, the
+/// program exits too.
 fn run_loader(ends: SocketEnds) -> ! {
     let SocketEnds {
         inside,
@@ -168,8 +174,9 @@ fn run_loader(ends: SocketEnds) -> ! {
     match carried {
         Ok(()) => {
             send_report(&worker, &OrderReport::Started);
-            // The kernel frees a process's memory before it closes its descriptors. So once the
-            // program sees the end of the channel, this process is no danger.
+            // Exiting closes the channel, which lets the program continue. This privileged process
+            // is no danger by then, because the kernel frees a process's memory before it closes
+            // its descriptors.
             sys::process::exit_now(0)
         }
         Err(StepError { step, errno }) => {
@@ -182,10 +189,10 @@ fn run_loader(ends: SocketEnds) -> ! {
     }
 }
 
-/// Runs the steps of an order once, with an order that has no effect.
+/// Processes a dummy assignment once, to warm up the code path.
 ///
 /// After a fork, the first use of each page of memory and of this executable is a page fault. This
-/// call takes these faults before the order arrives.
+/// call takes these faults before the real assignment arrives.
 fn prefault(buffer: &mut [u8]) {
     let words = ["/var/task", "NAME=value"].map(str::to_owned);
     let order = AssignOrder {
@@ -209,7 +216,7 @@ fn attach(order: &AssignOrder, trees: Vec<OwnedFd>) -> Result<(), StepError> {
     Ok(())
 }
 
-/// Returns the order in the format that the program reads.
+/// Serialises an assignment in the format that the waiting program reads.
 fn message(order: &AssignOrder) -> Vec<u8> {
     let mut message = Vec::new();
     let count = order.argv.len().to_string();
@@ -221,7 +228,8 @@ fn message(order: &AssignOrder) -> Vec<u8> {
     message
 }
 
-/// The owner's order, in the form that `execve` needs.
+/// The working directory, arguments and environment of the assigned function's program, in the form
+/// that `execve` needs.
 #[derive(Debug, PartialEq, Eq)]
 struct ExecOrder {
     cwd: CString,
@@ -230,8 +238,8 @@ struct ExecOrder {
 }
 
 impl ExecOrder {
-    /// Parses the order. Returns `None` if there is nothing to execute, because the loader exited
-    /// before it had sent a complete order.
+    /// Parses an assignment message. Returns `None` if it is incomplete, which means that the
+    /// loader exited while sending it.
     fn read(message: &[u8]) -> Option<Self> {
         let words = message.split_inclusive(|byte| *byte == 0);
         let mut words = words
@@ -247,8 +255,8 @@ impl ExecOrder {
     }
 }
 
-/// Runs a program that has no owner yet. It is already confined as the owner's program will be. It
-/// has only to execute that program.
+/// Waits in an empty prepared sandbox until a function is assigned, and then executes that
+/// function's program. The process is already confined as that program must be.
 fn await_owner(ends: SocketEnds) -> ! {
     let SocketEnds {
         mut inside,

@@ -1,8 +1,8 @@
-//! The init of a sandbox with extensions. It starts the extensions, then the runtime when the
-//! worker orders it. It reports the exit of each process to the worker.
+//! The init process of a sandbox with extensions. It starts the extensions, then the runtime when
+//! the worker orders it. It reports the exit of each process to the worker.
 //!
-//! Unlike [`super::init`]'s usual watch it does not exit with the runtime. The extensions still
-//! have work to do, and the worker decides for how long.
+//! Unlike the ordinary init in [`super::init`], it does not exit with the runtime, because the
+//! extensions still have work to do. The worker decides when the sandbox ends.
 
 use std::ffi::CString;
 use std::os::fd::{AsFd, OwnedFd};
@@ -48,9 +48,9 @@ pub(super) fn run(plan: &InitPlan, supervised: SupervisionPlan, socket: OwnedFd)
     let Ok([socket, worker, output]) = sys::process::keep_only([socket, worker, output]) else {
         sys::process::exit_now(1)
     };
-    // The privileges are dropped only now. `keep_only` first copies the descriptors that it keeps.
-    // With the many descriptors of the spawner, a function's limit would leave no room for the
-    // copies.
+    // Privileges are dropped only after `keep_only`, which first duplicates the descriptors that it
+    // keeps. A function's descriptor limit would leave no room for the duplicates beside the many
+    // descriptors inherited from the spawner.
     if let Err(error) = drop_privileges(plan, &socket) {
         fail(&socket, error.step, error.errno)
     }
@@ -82,7 +82,8 @@ pub(super) fn run(plan: &InitPlan, supervised: SupervisionPlan, socket: OwnedFd)
             ))
         });
     }
-    // The reader's stream ends with the last extension.
+    // Init closes its end of the extensions' output pipe, so that the worker sees EOF when the last
+    // extension exits.
     drop(output);
     report(&supervisor.socket, &InitReport::Started);
     supervisor.serve(&ends)
@@ -181,7 +182,8 @@ impl Supervisor<'_> {
             let (_, process) = self.running.swap_remove(place);
             let end = from_wait_status(status);
             if process == SandboxProcess::Runtime {
-                // The kernel may soon give this process id to another process.
+                // Stop forwarding SIGTERM to the runtime, because the kernel may soon give its
+                // process id to another process.
                 sys::process::forward_sigterm(Pid::from_raw(0));
                 report(&self.socket, &InitReport::Ended(end));
             }

@@ -17,7 +17,8 @@ pub(crate) const MESSAGE_MAX: usize = 128 * 1024;
 /// A request from the worker.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// The first message. The directories `dev` and `stage` below `state_dir` are the spawner's.
+    /// The first message. It names the state directory, in which the spawner uses the
+    /// subdirectories `dev` and `stage`.
     Configure { state_dir: String },
     /// The request to create a sandbox. Its descriptors come in this order:
     /// - the network namespace
@@ -33,12 +34,12 @@ pub(crate) enum Request {
 /// The description of one sandbox, validated by the driver.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StartRequest {
-    /// The key of the sandbox in replies.
+    /// The id by which the spawner's replies refer to this sandbox.
     pub(crate) key: u64,
     pub(crate) root: String,
     pub(crate) mounts: Vec<MountRequest>,
-    /// The control groups that the sandbox sees below `/sys`. Empty without groups, and where the
-    /// root has no `/sys`.
+    /// The cgroup directories to mount below `/sys`. Empty if the host has no cgroups, or if the
+    /// sandbox's root has no `/sys`.
     pub(crate) groups: Vec<MountRequest>,
     pub(crate) argv: Vec<String>,
     /// The environment as `NAME=value`.
@@ -48,23 +49,23 @@ pub(crate) struct StartRequest {
     pub(crate) tmp_mib: u32,
     /// The first host uid (and gid) of the sandbox's range.
     pub(crate) uid_base: u32,
-    /// The number of `tasks` descriptors that follow.
+    /// The number of cgroup v1 `tasks` file descriptors that are attached to the message.
     pub(crate) tasks: usize,
-    /// Whether a version 2 group follows.
+    /// Whether the descriptor of a cgroup v2 directory is attached to the message.
     pub(crate) cgroup_dir: bool,
-    /// Whether a detached mount for `/tmp` follows.
+    /// Whether the descriptor of a detached mount for `/tmp` is attached to the message.
     pub(crate) scratch: bool,
     /// The programs that start first. `argv` then waits for [`InitCommand::StartRuntime`].
     pub(crate) extensions: Vec<String>,
     /// The environment of the extensions as `NAME=value`.
     pub(crate) extension_env: Vec<String>,
-    /// Whether the sandbox waits for an [`AssignOrder`]. `argv`, if any, is then the program that
-    /// waits in it.
+    /// Whether this is a prepared sandbox, which waits for an [`AssignOrder`]. `argv`, if any, is
+    /// then the program that waits in it.
     pub(crate) held: bool,
 }
 
-/// The order that gives a held sandbox its owner. The worker sends it directly, not through the
-/// spawner, together with the trees for `targets`.
+/// The message that assigns a function to a prepared sandbox. The worker sends it directly, not
+/// through the spawner, together with the descriptors of the mounts for `targets`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AssignOrder {
     pub(crate) argv: Vec<String>,
@@ -74,8 +75,9 @@ pub(crate) struct AssignOrder {
     pub(crate) targets: Vec<String>,
 }
 
-/// The response to an [`AssignOrder`]. The loader responds with `Started` when its part is done, or
-/// the failure of its part. The program's failure follows if it cannot be executed.
+/// A prepared sandbox's response to an [`AssignOrder`]. The loader process sends `Started` once it
+/// has mounted the code, or else its failure. A second message follows if the program cannot be
+/// executed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum OrderReport {
     Started,

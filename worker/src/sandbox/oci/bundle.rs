@@ -15,7 +15,7 @@ use crate::sandbox::native::rootfs::{MASKED_DIRECTORIES, MASKED_FILES, SHM_MIB};
 use crate::sandbox::native::seccomp::oci_profile;
 use crate::sandbox::native::wire::StartFailure;
 
-/// The version of the specification in the file. Every recent runtime reads it.
+/// The OCI specification version written to `config.json`. Every recent OCI runtime supports it.
 const OCI_VERSION: &str = "1.0.2";
 
 /// The paths of a sandbox's parts on the host, inside the shim's mount namespace.
@@ -93,8 +93,8 @@ fn mounts(request: &ShimRequest, places: &BundlePaths) -> Vec<Value> {
             &["nosuid", "nodev", "noexec", "mode=1777", &shm],
         ),
     ];
-    // A kernel that the runtime provides has no more memory than the sandbox anyway, so it needs no
-    // `/sys`.
+    // `/sys` shows the sandbox its cgroup limits. An OCI runtime with its own kernel does not need
+    // it, because that kernel sees only the sandbox's memory anyway.
     if !request.start.groups.is_empty() && request.runtime.exit_status == ExitSource::Process {
         let options = ["nosuid", "nodev", "noexec", "ro"];
         mounts.extend([
@@ -106,8 +106,8 @@ fn mounts(request: &ShimRequest, places: &BundlePaths) -> Vec<Value> {
         Some(tmp) => bind(tmp, "/tmp", &["bind", "rw", "nosuid", "nodev"]),
         None => {
             let size = format!("size={}m", request.start.tmp_mib);
-            // Some runtimes give the tmpfs the mode of the directory below, with which only the
-            // owner could write.
+            // Make the sandbox's user the owner, because some OCI runtimes give the tmpfs the mode
+            // of the underlying directory, which lets only the owner write.
             let (uid, gid) = (format!("uid={SANDBOX_UID}"), format!("gid={SANDBOX_GID}"));
             tmpfs("/tmp", &["nosuid", "nodev", "mode=1777", &uid, &gid, &size])
         }
@@ -120,9 +120,9 @@ fn mounts(request: &ShimRequest, places: &BundlePaths) -> Vec<Value> {
     mounts
 }
 
-/// Returns the failure that a runtime's log describes. Runtimes have no error code for a program
-/// that cannot be executed. They only forward the message from the kernel or of Go's
-/// `exec.LookPath`.
+/// Classifies a failed start from the OCI runtime's log. The text has to be matched, because OCI
+/// runtimes have no error code for a program that cannot be executed. They only forward the message
+/// from the kernel or from Go's `exec.LookPath`.
 pub(super) fn failure(step: &str, log: &str, program: &str) -> StartFailure {
     let messages = errors(log);
     let is_about_program = |message: &&String| {
@@ -150,7 +150,7 @@ pub(super) fn has_error(log: &str) -> bool {
     !errors(log).is_empty()
 }
 
-/// Whether the output of `state` describes a program that was executed.
+/// Whether the output of the OCI runtime's `state` command shows that the program was executed.
 pub(super) fn is_running(state: &[u8]) -> bool {
     let state = serde_json::from_slice::<Value>(state).unwrap_or_default();
     matches!(state["status"].as_str(), Some("running" | "stopped"))
@@ -159,8 +159,8 @@ pub(super) fn is_running(state: &[u8]) -> bool {
 /// The maximum number of characters of a runtime's message that are forwarded.
 const MESSAGE_MAX: usize = 300;
 
-/// Returns the errors of a log. The log has concatenated JSON objects, with or without newlines
-/// between them. Any other log is returned as it is.
+/// Returns the error messages in an OCI runtime's log. The log should consist of concatenated JSON
+/// objects, with or without newlines between them. A log in any other format is returned unchanged.
 fn errors(log: &str) -> Vec<String> {
     let entries = serde_json::Deserializer::from_str(log).into_iter::<Value>();
     let errors: Vec<String> = entries

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OciConfig {
-    /// The executable.
+    /// The path of the OCI runtime's executable.
     pub program: PathBuf,
     /// The runtime's global options, before the subcommand.
     #[serde(default)]
@@ -17,13 +17,14 @@ pub struct OciConfig {
     /// its own kernel, such as gVisor. Default true.
     #[serde(default = "yes")]
     pub user_namespace: bool,
-    /// The source of the exit status. Default [`ExitSource::Process`].
+    /// How the shim learns the exit status of the sandbox's program. Default
+    /// [`ExitSource::Process`].
     #[serde(default)]
     pub exit_status: ExitSource,
 }
 
-/// The threads of a runtime's own kernel that exist even for an idle program. gVisor was seen with
-/// 45.
+/// The number of host threads reserved for an OCI runtime's own kernel, which needs them even for
+/// an idle program. gVisor was seen to use 45.
 const KERNEL_THREADS: u32 = 128;
 
 impl OciConfig {
@@ -48,10 +49,12 @@ fn yes() -> bool {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ExitSource {
-    /// The process in the pid file is the program (runc, crun).
+    /// The process in the OCI runtime's pid file is the program itself, so the shim waits for that
+    /// process (runc, crun).
     #[default]
     Process,
-    /// The process is the sandbox's kernel. The subcommand `run` keeps running until the program
-    /// exits and exits with the status (runsc).
+    /// The process in the pid file is the sandbox's kernel, not the program. The shim uses the
+    /// subcommand `run`, which keeps running until the program exits and then exits with its status
+    /// (runsc).
     Run,
 }

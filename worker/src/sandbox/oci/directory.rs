@@ -35,7 +35,7 @@ pub(super) fn create_empty(directory: &Path) -> io::Result<()> {
     }
     for bundle in fs::read_dir(directory)? {
         match fs::remove_dir_all(bundle?.path()) {
-            // The shim of this bundle is still running and removed the bundle first.
+            // The shim of this bundle was still running, and has removed the bundle itself.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             other => other?,
         }
@@ -43,8 +43,8 @@ pub(super) fn create_empty(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Mounts a directory (or file) at `place`, which is created. There, files owned by the host's root
-/// user belong to the root user of `users`.
+/// Bind-mounts a directory (or file) at `place`, which is created. The mount is idmapped, so that
+/// files owned by the host's root belong to root in the user namespace `users`.
 pub(super) fn bind_mount(
     source: &Path,
     place: &Path,
@@ -90,7 +90,8 @@ fn has_mounts(mountinfo: &str, directory: &Path) -> bool {
 /// contains credentials.
 pub(super) fn write_secret(file: &Path, text: &str) -> io::Result<()> {
     let mut options = OpenOptions::new();
-    // An existing file would keep its mode.
+    // `create_new` is required, because an existing file would keep its mode and might be readable
+    // by others.
     options.write(true).create_new(true).mode(0o600);
     options.open(file)?.write_all(text.as_bytes())
 }

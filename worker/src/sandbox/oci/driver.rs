@@ -27,12 +27,12 @@ use crate::sandbox::native::wire::{
 use crate::sandbox::native::{SpawnerCommand, cgroup};
 use crate::sandbox::sys;
 
-/// The time limit for a start. A start that takes longer is broken: a shim abandons a runtime call
-/// after 30 s, and there are two calls.
+/// The time limit for a sandbox start. It exceeds the longest regular start, which is two calls of
+/// the OCI runtime that the shim each abandons after 30 s.
 const START_DEADLINE: Duration = Duration::from_secs(70);
 
-/// The time limit for a shim's cleanup. Then the worker kills the shim, and the next worker process
-/// removes its group.
+/// The time limit for a shim's cleanup. After it the worker kills the shim, and the next worker
+/// process removes the sandbox's cgroup.
 const CLEAR_DEADLINE: Duration = Duration::from_secs(40);
 
 /// The search path for programs that runtimes may need (mkfs, ip...).
@@ -80,8 +80,8 @@ impl OciDriver {
         })
     }
 
-    /// Mounts the certificate of the endpoint. A runtime with a kernel of its own has a `/dev` in
-    /// which no file can be mounted, so its functions are not given the certificate.
+    /// Mounts the TLS certificate of the functions' AWS endpoint. This is skipped for an OCI
+    /// runtime with its own kernel, because no file can be mounted in its `/dev`.
     fn mount_certificate(&self, request: &mut StartRequest) {
         if self.runtime.exit_status == ExitSource::Process {
             request.mounts.push(self.native.certificate());
@@ -201,7 +201,8 @@ struct ShimSandbox {
 }
 
 impl ShimSandbox {
-    /// Runs the sandbox. Responds once the program was executed, and returns when nothing is left.
+    /// Runs the sandbox. Sends the control handle to the caller once the program was executed, and
+    /// returns when the sandbox has been cleaned up.
     async fn run(
         self,
         program: String,
@@ -245,7 +246,8 @@ impl ShimSandbox {
     async fn keep(self) {
         let end = match receive(&self.socket).await {
             Ok(Some(InitReport::Ended(end))) => Some(end),
-            // The shim was killed. The processes that it left are killed with its group.
+            // The shim was killed. Any processes that it left are killed when the sandbox's cgroup
+            // is cleared.
             Ok(_) | Err(_) => None,
         };
         self.end(end).await;
@@ -254,8 +256,9 @@ impl ShimSandbox {
     /// Records the sandbox's exit, then makes the shim clean up.
     async fn end(mut self, end: Option<ProgramExit>) {
         let group = self.sandbox.on_exit(end);
-        // The killer can hold the socket for as long as the control handle lives. So this shuts
-        // down the connection instead of dropping it.
+        // Shut the connection down explicitly to tell the shim to clean up. Dropping the socket
+        // would not close it, because the `ShimKiller` shares it for as long as the control handle
+        // lives.
         let raw = std::os::fd::AsRawFd::as_raw_fd(self.socket.get_ref());
         let _ = nix::sys::socket::shutdown(raw, nix::sys::socket::Shutdown::Write);
         let ended = tokio::time::timeout(CLEAR_DEADLINE, self.shim.wait()).await;
@@ -263,8 +266,8 @@ impl ShimSandbox {
             tracing::warn!("the shim of a sandbox did not end; it is killed");
             let _ = self.shim.kill().await;
         }
-        // A shim that was killed has cleaned up nothing. The group is removed after the runtime has
-        // finished with it.
+        // Kill any processes left in the cgroup, because a shim that was killed has cleaned up
+        // nothing. The cgroup is removed only now, after the OCI runtime has finished with it.
         let clear = move || group.is_none_or(|owned| cgroup::clear(owned.group()));
         if !matches!(hearth_node::blocking::run(clear).await, Ok(true)) {
             tracing::error!(
@@ -293,19 +296,21 @@ async fn receive(socket: &AsyncFd<OwnedFd>) -> io::Result<Option<InitReport>> {
     }
 }
 
-/// A killer that sends a message to the shim.
+/// Kills an OCI sandbox by sending a message to its shim.
 #[derive(Debug)]
 struct ShimKiller(Arc<AsyncFd<OwnedFd>>);
 
 impl Killer for ShimKiller {
     fn needs_thawed(&self) -> bool {
-        // The runtime kills through the sandbox's own kernel, which is frozen too.
+        // The OCI runtime may send the kill through the sandbox's own kernel, which cannot act
+        // while the sandbox is frozen.
         true
     }
 
     fn kill(&self) -> io::Result<()> {
         match sys::net::send(self.0.get_ref(), KILL, &[]) {
-            // The shim has exited, or has many unread kill messages already.
+            // These errors are harmless: either the shim has exited, or its socket is full of
+            // unread kill messages.
             Err(error)
                 if matches!(
                     error.kind(),

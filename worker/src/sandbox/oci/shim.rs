@@ -36,11 +36,12 @@ use crate::sandbox::native::wire::{InitReport, MESSAGE_MAX, ProgramExit, StartFa
 use crate::sandbox::sys;
 use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOSUID, ATTR_RDONLY, attach_tree};
 
-/// The time limit for one runtime call. A virtual machine boots within it.
+/// The time limit for one call of the OCI runtime. It is long enough for a runtime that boots a
+/// virtual machine.
 const CALL_DEADLINE: Duration = Duration::from_secs(30);
 
-/// The time between two checks of a running call. It is short compared with a call, which takes
-/// tens of milliseconds.
+/// The interval for polling whether a call of the OCI runtime has finished. It is short compared
+/// with a call, which takes tens of milliseconds.
 const CALL_PAUSE: Duration = Duration::from_millis(2);
 
 /// Runs the shim on the socket that is standard input. Returns the exit code of the process.
@@ -59,7 +60,8 @@ fn serve() -> Result<(), StepError> {
     let socket = nix::fcntl::fcntl(io::stdin(), nix::fcntl::FcntlArg::F_DUPFD_CLOEXEC(3))
         .step(|| "take the socket".to_owned())?;
     let socket = Arc::new(sys::process::adopt(socket));
-    // Terminal signals are for the worker, which shuts its sandboxes down cleanly.
+    // Start a new session, so that terminal signals reach only the worker, which shuts its
+    // sandboxes down cleanly.
     let _ = setsid();
     let mut buffer = vec![0; MESSAGE_MAX];
     let (length, descriptors) =
@@ -84,7 +86,8 @@ fn serve() -> Result<(), StepError> {
     let orders = listen(Arc::clone(&socket), Arc::clone(&shim))?;
     let end = shim.await_end(waiter);
     report(&socket, &InitReport::Ended(end))?;
-    // The worker reads the group's counters now. An error means that the worker has exited.
+    // Delay the cleanup until the worker closes the connection, because it first reads the cgroup's
+    // counters. An error means that the worker has exited.
     let _ = orders.recv();
     shim.clear();
     Ok(())
@@ -98,8 +101,8 @@ fn report(socket: &OwnedFd, message: &InitReport) -> Result<(), StepError> {
     }
 }
 
-/// Reads the worker's messages. Kills the sandbox on each message and when the connection closes.
-/// The channel reports the close.
+/// Starts reading the worker's messages. Each message, and the closing of the connection, kills the
+/// sandbox. The returned channel signals that the connection has closed.
 fn listen(socket: Arc<OwnedFd>, shim: Arc<Shim>) -> Result<Receiver<()>, StepError> {
     let (closed, is_closed) = channel();
     let receive = move || {
@@ -136,8 +139,8 @@ enum WaitTarget {
 struct Shim {
     request: ShimRequest,
     network: OwnedFd,
-    /// The output, until the program has it. Then `None`, so that the output ends with the last
-    /// process inside.
+    /// The write end of the sandbox's output pipe. It is `None` once it was passed to the program,
+    /// so that the pipe closes when the last process in the sandbox exits.
     output: Option<OwnedFd>,
     scratch: Option<OwnedFd>,
     /// The file that thaws the sandbox, and the text to write. It is opened at the start, because
@@ -204,7 +207,8 @@ impl Shim {
         Ok(waiter)
     }
 
-    /// Returns a call that creates the sandbox. The program inherits the output.
+    /// Returns the OCI runtime command that creates the sandbox. The program inherits the output
+    /// pipe from it.
     fn create_command(&mut self, subcommand: &str) -> Result<Command, StartFailure> {
         let mut making = self.runtime(subcommand);
         making.arg("--bundle").arg(self.directory());
@@ -216,8 +220,8 @@ impl Shim {
         Ok(making)
     }
 
-    /// Creates and starts a sandbox with a runtime that leaves the program as an ordinary process.
-    /// This process becomes a child of the shim.
+    /// Creates and starts a sandbox with an OCI runtime that runs the program as an ordinary host
+    /// process. That process becomes a child of the shim.
     fn create_and_start(&mut self) -> Result<Pid, StartFailure> {
         prctl::set_child_subreaper(true)
             .step(|| "become the parent of what a runtime leaves".to_owned())
@@ -225,7 +229,8 @@ impl Shim {
         let create = self.create_command("create")?;
         self.call("create", create)?;
         let pid = read_pid(&self.pid_file()).map_err(setup)?;
-        // This comes before the program is executed, so that the program starts in its groups.
+        // Join the remaining cgroup between `create` and `start`, so that the program is in all its
+        // cgroups from the beginning.
         self.join().map_err(setup)?;
         self.call("start", self.runtime("start"))?;
         Ok(pid)
@@ -286,7 +291,7 @@ impl Shim {
         output.is_ok_and(|output| bundle::is_running(&output.stdout))
     }
 
-    /// Moves the runtime's processes into the group that the runtime does not know.
+    /// Moves the sandbox's processes into the cgroup that the OCI runtime does not know about.
     fn join(&self) -> Result<(), StepError> {
         let Some((members, procs)) = &self.request.join else {
             return Ok(());
@@ -302,7 +307,8 @@ impl Shim {
         Ok(())
     }
 
-    /// Mounts the parts where the runtime finds them. The mounts are visible only to the shim.
+    /// Mounts the sandbox's root, code and other parts in the bundle directory, where the OCI
+    /// runtime finds them. The mounts are visible only to the shim.
     fn mount(&self) -> Result<BundlePaths, StepError> {
         let directory = self.directory();
         directory::create_container_directory(directory)
@@ -426,7 +432,8 @@ impl Shim {
             },
             WaitTarget::Run(mut child) => match child.wait().map(|status| status.code()) {
                 Ok(Some(code)) => from_exit_code(code),
-                // The call was killed, and it was the only source of the status.
+                // The OCI runtime's `run` process was killed, so the program's exit status is
+                // unknown.
                 Ok(None) | Err(_) => ProgramExit::Signaled(libc::SIGKILL),
             },
         }
@@ -455,8 +462,8 @@ impl Shim {
                 self.request.id
             );
         }
-        // The mounts disappear with this process. Their directories are removed without entering
-        // them.
+        // The bundle's mount points are removed without recursing into them. The mounts themselves
+        // disappear with this process.
         let _ = fs::remove_dir_all(self.directory().join("state"));
         for entry in fs::read_dir(self.directory())
             .into_iter()
@@ -482,8 +489,8 @@ fn read_pid(file: &Path) -> Result<Pid, StepError> {
     Ok(Pid::from_raw(pid))
 }
 
-/// Returns the program exit that an exit status of `run` describes. Signals are encoded as shells
-/// do.
+/// Converts the exit code of the OCI runtime's `run` command into the program's exit. Death by a
+/// signal is encoded as in shells.
 fn from_exit_code(code: i32) -> ProgramExit {
     match code {
         129..=192 => ProgramExit::Signaled(code - 128),

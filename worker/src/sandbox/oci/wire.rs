@@ -21,17 +21,19 @@ pub(super) struct ShimRequest {
     pub(super) id: String,
     /// This sandbox's private directory. The shim creates and removes it.
     pub(super) directory: PathBuf,
-    /// The group's path below the root of each hierarchy. `None` on a host without groups.
+    /// The path of the sandbox's cgroup below the root of each hierarchy. `None` on a host without
+    /// cgroups.
     pub(super) group: Option<PathBuf>,
-    /// Two `cgroup.procs` files: that of the group that the runtime joins, and that of the group
-    /// that it does not know.
+    /// The paths of two `cgroup.procs` files. The shim copies the processes from the first cgroup,
+    /// which the OCI runtime joins, to the second, which the runtime does not know.
     pub(super) join: Option<(PathBuf, PathBuf)>,
-    /// The file and the text to write to it before a kill. A frozen gVisor receives no message, and
-    /// its worker may have exited.
+    /// The cgroup file and the text to write to it to thaw the sandbox before a kill. The shim must
+    /// be able to do this itself, because a frozen gVisor receives no message and the worker may
+    /// have exited.
     pub(super) thaw: Option<(PathBuf, String)>,
     pub(super) start: StartRequest,
 }
 
-/// Every later message: the order to kill the sandbox. When the connection closes, the shim kills
-/// the sandbox and cleans up.
+/// The message that orders the shim to kill the sandbox. It is the only kind of message after the
+/// first. When the connection closes, the shim also kills the sandbox, and then cleans up.
 pub(super) const KILL: &[u8] = b"kill";

@@ -6,11 +6,12 @@ use std::os::fd::{AsFd, AsRawFd};
 
 const LOOP_CTL_GET_FREE: libc::c_ulong = 0x4C82;
 const LOOP_CONFIGURE: libc::c_ulong = 0x4C0A;
-/// The device releases its file when no process uses it any more.
+/// The loop device flag that makes the device release its backing file when no process uses the
+/// device any more.
 const LO_FLAGS_AUTOCLEAR: u32 = 4;
-/// `_IOR('X', 125, __u32)`.
+/// The `ioctl` request that shuts down an ext4 file system: `_IOR('X', 125, __u32)`.
 const EXT4_IOC_SHUTDOWN: libc::c_ulong = 0x8004_587D;
-/// Not even the journal is written.
+/// The ext4 shutdown flag that skips writing both the data and the journal.
 const EXT4_GOING_FLAGS_NOLOGFLUSH: u32 = 2;
 
 /// `struct loop_info64` of `linux/loop.h`.

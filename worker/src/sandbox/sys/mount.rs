@@ -5,7 +5,8 @@ use std::ffi::CStr;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
 
-/// The mount attributes of `mount_setattr`. They are not the `MS_` flags.
+/// Makes a mount read-only. This and the following constants are attributes for `mount_setattr`,
+/// not the `MS_` flags of `mount`.
 pub(crate) const ATTR_RDONLY: u64 = 0x1;
 /// Ignores set-uid bits.
 pub(crate) const ATTR_NOSUID: u64 = 0x2;
@@ -40,8 +41,8 @@ fn check(result: libc::c_long) -> io::Result<libc::c_long> {
     }
 }
 
-/// Returns a detached, private copy of the mount that holds `path`, with these attributes. The copy
-/// goes from `path` down, without the mounts below it.
+/// Returns a detached, private bind mount of the directory tree at `path`, with these attributes.
+/// Mounts below `path` are not included.
 pub(crate) fn clone_tree(path: &CStr, attributes: u64) -> io::Result<OwnedFd> {
     clone_mounts(path, attributes, 0)
 }
@@ -69,8 +70,8 @@ fn clone_mounts(path: &CStr, attributes: u64, depth: libc::c_int) -> io::Result<
     Ok(tree)
 }
 
-/// Maps the owner ids of a detached tree's files through the user namespace `users`. This must not
-/// be the host's. Works once for each tree.
+/// Makes a detached mount idmapped, so that the owners of its files are mapped through the user
+/// namespace `users`. That namespace must not be the host's. A mount can be mapped only once.
 pub(crate) fn map_owners(tree: impl AsFd, users: impl AsFd) -> io::Result<()> {
     let attr = MountAttr {
         attr_set: ATTR_IDMAP,

@@ -9,7 +9,7 @@ use tokio::io::unix::AsyncFd;
 /// The maximum number of descriptors in one message. The kernel allows 253.
 pub(crate) const DESCRIPTORS_MAX: usize = 16;
 
-/// Sends one message. Blocks only if the socket does.
+/// Sends one message with its descriptors. Blocks only if the socket is in blocking mode.
 pub(crate) fn send(
     socket: impl AsFd,
     message: &[u8],

@@ -11,15 +11,16 @@ use std::sync::atomic::{AtomicI32, Ordering};
 
 use nix::unistd::Pid;
 
-/// The flag for a start inside a cgroup. libc's constant is too narrow for it.
+/// The `clone3` flag that starts the child inside a cgroup. It is defined here because the type of
+/// libc's constant is too narrow for its value.
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 
-/// The side of a clone that the caller is on.
+/// The result of a clone, which says whether the caller is now the parent or the child.
 #[derive(Debug)]
 pub(crate) enum CloneSide {
     /// The new process.
     Child,
-    /// The old process, with the new one's id and descriptor.
+    /// The parent process, with the child's process id and pidfd.
     Parent(Pid, OwnedFd),
 }
 
@@ -31,8 +32,8 @@ fn check(result: libc::c_long) -> io::Result<libc::c_long> {
     }
 }
 
-/// Calls `clone3` with these namespace flags and a pid descriptor. If `cgroup` is given, the child
-/// starts inside that group of version 2.
+/// Calls `clone3` with these namespace flags, and requests a pidfd for the child. If `cgroup` is
+/// given, the child starts inside that v2 cgroup.
 pub(crate) fn clone_process(
     namespaces: libc::c_int,
     cgroup: Option<BorrowedFd<'_>>,
@@ -79,7 +80,7 @@ pub(crate) fn fork_and_hold() -> io::Result<Option<Pid>> {
     clone_by_flags(libc::CLONE_VFORK)
 }
 
-/// Calls the old `clone`, because the sandbox's seccomp filter does not allow `clone3`. The flags
+/// Calls `clone` instead of `clone3`, which the sandbox's seccomp filter does not allow. The flags
 /// must not contain CLONE_VM.
 fn clone_by_flags(flags: libc::c_int) -> io::Result<Option<Pid>> {
     let flags = libc::c_long::from(flags | libc::SIGCHLD);
@@ -96,7 +97,7 @@ fn clone_by_flags(flags: libc::c_int) -> io::Result<Option<Pid>> {
     )))
 }
 
-/// Replaces this process. Returns only on failure.
+/// Replaces this process with `program`, using `execve`. Returns only on failure.
 pub(crate) fn execute(program: &CString, argv: &[CString], env: &[CString]) -> io::Error {
     let pointers = |strings: &[CString]| -> Vec<*const c_char> {
         strings
@@ -118,10 +119,11 @@ pub(crate) fn exit_now(code: i32) -> ! {
     unsafe { libc::_exit(code) }
 }
 
-/// Moves these descriptors to the numbers from 3 on, in their order. Closes all others above them,
-/// whichever code owns them.
+/// Renumbers these file descriptors to 3, 4 and so on, in the given order. Closes all descriptors
+/// above them, even those that other values still own.
 ///
-/// This is for a process that never returns to the owners of those descriptors.
+/// So call this only in a forked process that never returns to the code that owns those
+/// descriptors.
 pub(crate) fn keep_only<const COUNT: usize>(
     kept: [OwnedFd; COUNT],
 ) -> io::Result<[OwnedFd; COUNT]> {
@@ -167,9 +169,10 @@ pub(crate) fn adopt(raw: RawFd) -> OwnedFd {
     unsafe { OwnedFd::from_raw_fd(raw) }
 }
 
-/// Waits for one child, or any child. Returns its id and raw wait status.
+/// Waits for the child `pid`, or for any child if it is `None`. Returns the child's id and raw wait
+/// status.
 ///
-/// This is not nix's function, because that one does not support real-time signals.
+/// This calls libc directly, because nix's `waitpid` does not support real-time signals.
 pub(crate) fn wait_for(pid: Option<Pid>) -> io::Result<(Pid, i32)> {
     let mut status = 0;
     // SAFETY: `status` outlives the call.
@@ -190,9 +193,10 @@ pub(crate) fn reap() -> io::Result<Option<(Pid, i32)>> {
 /// The program to which [`forward_sigterm`] forwards signals. 0 means none.
 static PROGRAM: AtomicI32 = AtomicI32::new(0);
 
-/// Makes this process forward a SIGTERM from outside to `program`. This process must be the first
-/// of its pid namespace. A signal from inside is ignored as before, because the kernel names its
-/// sender.
+/// Makes this process forward SIGTERM to `program` if the signal comes from outside the sandbox.
+/// This process must be the first of its pid namespace. A SIGTERM from inside is still ignored. The
+/// handler recognises it because the kernel reports the sender's pid only for a sender in the same
+/// namespace.
 pub(crate) fn forward_sigterm(program: Pid) {
     extern "C" fn hand_on(signal: i32, info: *mut libc::siginfo_t, _context: *mut libc::c_void) {
         // SAFETY: the kernel passes a valid record to a handler installed with SA_SIGINFO, and
@@ -221,7 +225,8 @@ pub(crate) fn forward_sigterm(program: Pid) {
         libc::sigaction(libc::SIGTERM, &raw const action, std::ptr::null_mut());
         let mut mask: libc::sigset_t = std::mem::zeroed();
         libc::sigaddset(&raw mut mask, libc::SIGTERM);
-        // The spawner blocks this signal.
+        // Unblock SIGTERM, because this process inherited a signal mask from the spawner that
+        // blocks it.
         libc::sigprocmask(libc::SIG_UNBLOCK, &raw const mask, std::ptr::null_mut());
     }
 }
@@ -243,9 +248,11 @@ pub(crate) fn signal_process(pidfd: impl AsFd, signal: i32) -> io::Result<()> {
 pub(crate) fn regain_capabilities() -> io::Result<()> {
     /// `_LINUX_CAPABILITY_VERSION_3`
     const VERSION: u32 = 0x2008_0522;
-    // The version, and the process id 0, which means the caller.
+    // The header for `capget`: the API version, and the process id 0, which means the calling
+    // process.
     let mut header = [VERSION, 0];
-    // The low halves of the effective, permitted and inheritable set, then the high halves.
+    // The capability sets as the kernel lays them out: the low 32 bits of the effective, permitted
+    // and inheritable sets, then their high 32 bits.
     let mut sets = [0_u32; 6];
     // SAFETY: both have the size and layout that the kernel knows by this version, and outlive the
     // call.
@@ -261,7 +268,8 @@ pub(crate) fn drop_bounding_set() -> io::Result<()> {
         // SAFETY: PR_CAPBSET_DROP takes integers only.
         if unsafe { libc::prctl(libc::PR_CAPBSET_DROP, capability, 0, 0, 0) } < 0 {
             let error = io::Error::last_os_error();
-            // The first number that the kernel does not know ends the list.
+            // `EINVAL` means that the kernel does not know this capability number, so all
+            // capabilities have been dropped.
             return if error.raw_os_error() == Some(libc::EINVAL) {
                 Ok(())
             } else {

@@ -119,7 +119,8 @@ impl CatalogApi for FakeController {
         Err(Status::unimplemented(""))
     }
 
-    /// Returns a rule that retains everything for a week and deletes all earlier events.
+    /// Returns a log group rule that retains events for a week, and deletes all events written so
+    /// far.
     async fn log_groups(
         &self,
         request: Request<pb::LogGroupsRequest>,
@@ -343,7 +344,8 @@ async fn a_worker_finds_the_leader_and_returns_its_permits_at_the_end() {
     leader.send(Order::Shrink(shrink)).await;
     assert_eq!(leader.next_report(shrink_response).await, (1, 5));
     worker.shutdown().await;
-    // The worker reports this without a request.
+    // On shutdown the worker reports that it is draining and returns its permits, without being
+    // asked.
     let mut is_draining = false;
     let returned = loop {
         match leader.next_report(Some).await {
@@ -355,7 +357,8 @@ async fn a_worker_finds_the_leader_and_returns_its_permits_at_the_end() {
     assert_eq!((is_draining, returned), (true, (0, 5)));
 }
 
-/// A restarted worker would supersede the other one, which would be restarted too, and so on.
+/// A worker that was replaced by another process with the same id must not restart. It would
+/// supersede the other process, which would restart too, and so on.
 #[tokio::test]
 async fn a_replaced_worker_restarts_unless_another_one_has_its_id() {
     for has_successor in [false, true] {
@@ -368,7 +371,8 @@ async fn a_replaced_worker_restarts_unless_another_one_has_its_id() {
         };
         leader.send(Order::Renewal(over)).await;
         if has_successor {
-            // The session's task, which was the last to report health, has exited.
+            // Wait until the session's task has exited, so that no later health report can mark the
+            // worker as failed.
             leader.order_sender.closed().await;
             let failed = futures::FutureExt::now_or_never(worker.failed());
             assert_eq!(failed, None);
@@ -418,7 +422,8 @@ async fn rules_of_log_groups_are_the_controllers() {
     store.append(&account, &group, &"s".parse().unwrap(), &[event]);
     store.flushed().await;
     assert_eq!(store.groups_started(), started + 1);
-    // The worker sends its query within a second, and then deletes the events here.
+    // Within a second the worker fetches the new group's rule from the controllers, and then
+    // deletes the group's events.
     let deleted = async {
         while !store.groups_all().is_empty() {
             tokio::task::yield_now().await;

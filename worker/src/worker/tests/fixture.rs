@@ -25,12 +25,12 @@ use crate::test_support::{
     Client, FakePackageSource, code_of, fake_runtimes, function, version, zip_of,
 };
 
-/// The number of lines that a flooding function prints. They are more than a pipe holds, and many
-/// events.
+/// The number of lines that a flooding function prints. They exceed a pipe's capacity, and produce
+/// many log events.
 pub(super) const FLOOD_LINES: usize = 50_000;
 
-/// The time limit for init phases that must take too long. The other init phases of such a test
-/// must stay below it on a busy host.
+/// The init timeout for tests in which an init phase must time out. It must still be long enough
+/// for the test's other init phases on a busy host.
 pub(super) const SHORT_INIT: HumanDuration = HumanDuration::from_secs(2);
 
 /// The system's clock, plus the time that a test adds.
@@ -67,7 +67,8 @@ pub(super) async fn script(mut inside: FakeSandbox) -> ExitStatus {
         "init-exit" => return ExitStatus::Exited(7),
         "init-exit-once" if inside.spec.id.ends_with("-1") => return ExitStatus::Exited(7),
         "init-hang" => std::future::pending().await,
-        // Only the first one is slow, as in a function with an init phase that fetches data.
+        // Only the first sandbox's init phase hangs, as can happen in a function that fetches data
+        // during init.
         "init-slow" if inside.spec.id.ends_with("-1") => std::future::pending().await,
         "init-slow" => tokio::time::sleep(Duration::from_millis(300)).await,
         _ => {}
@@ -127,8 +128,8 @@ pub(super) struct Fixture {
     pub(super) receiver: tonic::Streaming<pb::WorkerFrame>,
     /// The chunks of responses that are arriving.
     pub(super) parts: BTreeMap<u64, (pb::Response, Vec<u8>)>,
-    /// The number of bytes of a response that callers accept while it is produced. With 0 they
-    /// accept it only as a whole.
+    /// The flow-control window for streamed responses, in bytes. With 0, callers accept only
+    /// complete, buffered responses.
     pub(super) stream_window: u32,
     pub(super) dir: tempfile::TempDir,
 }
@@ -148,8 +149,8 @@ impl Fixture {
         Self::with(driver, handler, permits, memory_mib, |_, _| {}).await
     }
 
-    /// Returns a worker with a function that has one second for each invocation, so that a hanging
-    /// one ends soon.
+    /// Returns a worker with a function whose timeout is one second, so that a hanging invocation
+    /// ends soon.
     pub(super) async fn with_short_timeout(handler: &str, permits: u32, memory_mib: u64) -> Self {
         let driver = Arc::new(FakeDriver::new(script));
         Self::with(driver, handler, permits, memory_mib, |_, version| {
@@ -276,7 +277,8 @@ impl Fixture {
     pub(super) async fn idle(&mut self, idle: u32) {
         loop {
             if let FromWorker::Load(load) = self.next_frame().await {
-                // A complete report does not name versions without sandboxes.
+                // A complete load report omits versions without sandboxes, so an empty one means
+                // that none is free.
                 let has_none = load.complete && load.versions.is_empty();
                 if load.versions.iter().any(|v| v.idle == idle) || (idle == 0 && has_none) {
                     return;
@@ -370,8 +372,8 @@ impl Fixture {
         (response, String::from_utf8(payload).unwrap())
     }
 
-    /// Does the same as `call` on a sandbox with a failing init phase. Invocations that arrive
-    /// before the failure return to the queue.
+    /// Does the same as `call`, but retries, for a sandbox with a failing init phase. An invocation
+    /// that arrives before the failure is rejected, and a gateway would queue it again.
     pub(super) async fn call_again(&mut self, id: u64, event: &[u8]) -> (pb::Response, String) {
         self.invoke(id, event).await;
         match self.next_response().await {

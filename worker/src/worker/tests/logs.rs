@@ -39,8 +39,8 @@ async fn logging(config: &str) -> Fixture {
     f
 }
 
-/// Waits until everything is written. A reader waits for a second at most, and a busy host may need
-/// longer.
+/// Waits until all log events are written to the store. Tests cannot rely on a read for this,
+/// because it waits for a second at most and a busy host may need longer.
 async fn wait_until_written(f: &Fixture) {
     if let Some(store) = f.worker.engine.logs.store() {
         for _ in 0..20 {
@@ -55,7 +55,7 @@ async fn call(f: &mut Fixture, id: u64, event: &[u8]) {
     wait_until_written(f).await;
 }
 
-/// Sends an invocation without a request for the tail, and waits for nothing.
+/// Sends an invocation that does not request the log tail, and does not wait for its log lines.
 async fn call_only(f: &mut Fixture, id: u64, event: &[u8]) {
     f.send(ToWorker::Invoke(pb::Invoke {
         id,
@@ -132,10 +132,11 @@ async fn an_invocation_is_in_one_stream_in_order_as_soon_as_it_is_answered() {
     for id in 1..=20 {
         call_only(&mut f, id, b"print").await;
         let mut events = read(&f, all(GROUP)).await;
-        // The line of the init phase comes before them.
+        // Each invocation writes four lines, and one line from the init phase precedes them all.
         let first = usize::try_from(id - 1).unwrap() * 4 + 1;
         if events.len() < first + 4 {
-            // The writer may sometimes get no CPU for as long as a reader waits.
+            // A read can miss lines if the log writer gets no CPU for as long as the reader waits.
+            // Count such cases and read again.
             late += 1;
             wait_until_written(&f).await;
             events = read(&f, all(GROUP)).await;
@@ -196,7 +197,8 @@ async fn an_invocation_is_in_one_stream_in_order_as_soon_as_it_is_answered() {
 async fn a_flood_does_not_keep_its_response_and_has_its_end_last() {
     let mut f = logging("{}").await;
     call(&mut f, 1, b"flood").await;
-    // A reader waits for a second at most. A slow host has not written all of it then.
+    // Poll for the REPORT line, because a read waits for a second at most, and a slow host has not
+    // written everything by then.
     let written = async {
         loop {
             let texts = texts(&read(&f, all(GROUP)).await);
@@ -261,7 +263,7 @@ async fn a_tail_begins_at_once_and_hears_what_comes() {
     let first = parts.message().await.unwrap().unwrap();
     assert_eq!(first, pb::LogTailPart::default());
     call(&mut f, 1, b"print").await;
-    // The first lines of the sandbox may have been there before.
+    // Ignore the sandbox's INIT_START line, which may have been written before the tail began.
     let is_later = |event: &pb::LogEvent| !event.message.starts_with(INIT_START);
     let mut received = Vec::new();
     while received.len() < 4 {
@@ -290,7 +292,8 @@ async fn a_function_logs_again_after_its_group_was_deleted() {
     client(&f).await.delete_group(request).await.unwrap();
     assert!(read(&f, all(GROUP)).await.is_empty());
     assert!(groups(&f, "").await.is_empty());
-    // Events of the next millisecond are new ones.
+    // Repeat until events appear, because only events from a later millisecond than the deletion
+    // are kept.
     while read(&f, all(GROUP)).await.is_empty() {
         call(&mut f, 2, b"print").await;
     }
@@ -393,7 +396,7 @@ async fn a_reader_that_goes_gives_its_turn_back() {
     let mut f = logging("{}").await;
     call(&mut f, 1, b"flood").await;
     let mut client = client(&f).await;
-    // These are more readers than the limit, one after the other.
+    // Open and abandon more readers than the concurrency limit allows, one after the other.
     for _ in 0..70 {
         let mut parts = client.read(all(GROUP)).await.unwrap().into_inner();
         assert!(parts.message().await.unwrap().is_some());
@@ -407,8 +410,8 @@ async fn a_reader_that_goes_gives_its_turn_back() {
     f.worker.shutdown().await;
 }
 
-/// A sandbox's exit is reported immediately. The last output of its processes is still in the pipes
-/// then.
+/// A sandbox's exit is reported immediately, while the last output of its processes is still in the
+/// pipes. That output must not be lost.
 #[tokio::test]
 async fn the_last_words_of_a_function_and_its_extensions_are_kept() {
     const SANDBOXES: u32 = 30;

@@ -173,7 +173,8 @@ async fn an_init_that_takes_too_long_is_run_again_within_the_invocation() {
     let mut f = fixture("init-slow", 10).await;
     f.start(1).await;
     f.idle(1).await;
-    // The sandbox was expected to be ready soon, and is not.
+    // The sandbox was reported as free because it was expected to be ready soon, but its init phase
+    // hangs.
     f.invoke(9, b"early").await;
     assert_eq!(
         f.next_response().await.unwrap_err(),
@@ -234,7 +235,7 @@ async fn permits_and_memory_bound_what_runs() {
     f.worker.shutdown().await;
 }
 
-/// The number of versions that are published and replaced is unlimited.
+/// Unused versions must be dropped, because any number of versions can be published and replaced.
 #[tokio::test]
 async fn an_unused_version_is_not_reported_and_is_dropped_after_a_day() {
     const HOUR_MS: u64 = 3_600_000;
@@ -258,7 +259,8 @@ async fn an_unused_version_is_not_reported_and_is_dropped_after_a_day() {
     assert!(load.complete && load.versions.is_empty(), "{load:?}");
     assert_eq!(engine.all_pools().len(), 1, "what is known of it is kept");
     clock.advance_ms(24 * HOUR_MS);
-    // The task of its sandbox holds the last reference. The task is about to exit.
+    // The pool is removed once its sandbox's task, which holds the last reference to it, has
+    // exited.
     while !engine.all_pools().is_empty() {
         engine.sweep();
         tokio::task::yield_now().await;
@@ -297,7 +299,8 @@ async fn a_start_whose_image_does_not_come_gives_its_memory_back() {
     let mut f = Fixture::with_driver(driver, "app.handler", 1, 200).await;
     let (image, version) = silent_image("image");
     f.worker.inject_function(&function("image", version));
-    // Another start has waited in vain for the image, so this start waits only briefly.
+    // Simulate that an earlier start timed out waiting for the image, so that this start waits only
+    // briefly.
     let engine = &f.worker.engine;
     let runnable = engine.sources.catalog.find(&image).unwrap();
     let pool = engine.find_or_create_pool(&image, &runnable);
@@ -363,7 +366,8 @@ async fn gateways_are_notified_when_the_disk_stalls_and_recovers() {
     f.worker.shutdown().await;
 }
 
-/// Invocations that a worker reads after a pause may have been reassigned to another worker.
+/// A worker without a lease must start no invocation, because one that it reads after a pause may
+/// already have been reassigned to another worker.
 #[tokio::test]
 async fn nothing_is_begun_without_a_lease_where_heartbeats_are_answered() {
     let mut f = Fixture::new("app.handler", 2, 1_000).await;
@@ -422,7 +426,8 @@ async fn a_long_invocation_is_acknowledged_before_its_response() {
     f.worker.shutdown().await;
 }
 
-/// Another worker runs the invocations that were not acknowledged before the closing frame.
+/// Started invocations must be acknowledged before the closing frame. Otherwise the gateway would
+/// run them again on another worker.
 #[tokio::test]
 async fn new_invocations_are_acknowledged_before_a_stream_closes() {
     let mut f = Fixture::with_short_timeout("app.handler", 1, 1_000).await;
@@ -493,8 +498,8 @@ async fn a_function_at_work_after_a_streamed_response_is_busy() {
     f.worker.shutdown().await;
 }
 
-/// Reports a failed init phase too late. The first sandbox has an extension, so it is notified of
-/// its shutdown, and then reports the failure.
+/// Simulates a runtime that posts its init error too late. The first sandbox registers an extension
+/// so that it gets SIGTERM on shutdown, and posts the error only then.
 async fn fail_too_late(mut inside: FakeSandbox, output: Arc<Notify>) -> ExitStatus {
     let mut client = Client::connect(&inside.runtime_api).await;
     if inside.spec.id.ends_with("-1") {

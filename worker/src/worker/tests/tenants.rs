@@ -71,7 +71,8 @@ async fn a_sandbox_never_sees_two_tenants_whatever_a_gateway_asks_for() {
     let version = f.key.clone();
     let of = |tenant: &str| version.for_tenant(&tenant.parse().unwrap());
     started(&mut f, &of("blue")).await;
-    // One sandbox is free, and it belongs to this tenant alone.
+    // The only free sandbox belongs to the tenant `blue`, so invocations for another tenant or
+    // without a tenant are rejected.
     for (key, reason) in [
         (of("green"), Reason::NoSandbox),
         (version.clone(), Reason::UnknownVersion),

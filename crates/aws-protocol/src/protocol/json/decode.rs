@@ -16,7 +16,8 @@ const TARGET: &str = "x-amz-target";
 /// The content type of requests and responses, without the protocol's version.
 pub(super) const JSON: &str = "application/x-amz-json-";
 
-/// Returns the version of the protocol and the prefix of the service's targets.
+/// Returns the version of the JSON protocol that the service uses, and the prefix of its
+/// `X-Amz-Target` values.
 fn version_and_prefix(model: &Model) -> Option<(&'static str, &'static str)> {
     match model.protocol {
         Protocol::Json {
@@ -28,14 +29,15 @@ fn version_and_prefix(model: &Model) -> Option<(&'static str, &'static str)> {
     }
 }
 
-/// Returns the operation's name, if the target is one of the service's.
+/// Returns the operation name from the `X-Amz-Target` header, if the header has this service's
+/// prefix.
 fn operation_name<'a>(model: &Model, headers: &'a HeaderMap) -> Option<&'a str> {
     let (_, prefix) = version_and_prefix(model)?;
     let target = headers.get(TARGET)?.to_str().ok()?;
     target.strip_prefix(prefix)?.strip_prefix('.')
 }
 
-/// Whether the target of a request is one of the service's.
+/// Whether the request's `X-Amz-Target` header names an operation of this service.
 pub fn targets_service(model: &Model, parts: &Parts) -> bool {
     operation_name(model, &parts.headers).is_some()
 }
@@ -44,9 +46,10 @@ pub fn targets_service(model: &Model, parts: &Parts) -> bool {
 pub(crate) fn operation(model: &Model, parts: &Parts) -> Result<&'static Operation, ApiError> {
     let name = operation_name(model, &parts.headers)
         .filter(|_| parts.method == Method::POST)
-        // Some clients of a service with an older protocol still send to a resource URL.
+        // The path must be `/`, unless the service also has an older protocol, because some of its
+        // clients still send requests to a resource's URL.
         .filter(|_| parts.uri.path() == "/" || model.older.is_some())
-        // AWS's front ends also use this header to find the protocol.
+        // Require the JSON content type, because AWS also uses that header to detect the protocol.
         .filter(|_| is_json(model, &parts.headers));
     let found = name.and_then(|name| model.operation(name));
     found.ok_or_else(|| {
@@ -68,14 +71,15 @@ fn is_json(model: &Model, headers: &HeaderMap) -> bool {
     })
 }
 
-/// Returns the members of an input, without validating constraints. Callers use them to find the
-/// resource that a request is about.
+/// Parses the members of an input without validating their constraints. Callers use them to find
+/// the resource that a request is about.
 pub(crate) fn members(operation: &Operation, body: &Bytes) -> Result<Map<String, Value>, ApiError> {
     let shape = operation.input;
     shape.map_or_else(|| Ok(Map::new()), |shape| parse(shape, body))
 }
 
-/// Returns the body's members. Each has the type of its shape.
+/// Parses the JSON body into its members, and checks that each has the type that its shape
+/// declares.
 fn parse(shape: &'static Shape, body: &Bytes) -> Result<Map<String, Value>, ApiError> {
     if body.iter().all(u8::is_ascii_whitespace) {
         return Err(ApiError::serialization("The request has no body."));
@@ -84,7 +88,7 @@ fn parse(shape: &'static Shape, body: &Bytes) -> Result<Map<String, Value>, ApiE
     rest_json::check(shape, &value)?;
     match value {
         Value::Object(members) => Ok(members),
-        // The check above accepts null.
+        // The type check above lets `null` through, but the body must be an object.
         _ => Err(ApiError::serialization("Unexpected field type")),
     }
 }

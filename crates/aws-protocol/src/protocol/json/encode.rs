@@ -24,7 +24,8 @@ pub(crate) fn encode(
     request_id: &str,
 ) -> Response<Bytes> {
     let body = match operation.output {
-        // CloudWatch clients compare strings, and CloudWatch timestamps have a fractional part.
+        // An error prefix marks a service that also speaks CBOR, such as CloudWatch. Its timestamps
+        // need a fractional part as at AWS, because CloudWatch clients compare them as strings.
         Some(shape) if !model.error_prefix.is_empty() => {
             let mut members = Value::Object(output.members());
             with_fractions(shape, &mut members);
@@ -54,7 +55,8 @@ fn with_fractions(shape: &'static Shape, value: &mut Value) {
     }
 }
 
-/// Returns the header with the error's code in the query protocol.
+/// Returns the value of the header that carries the error's code in the query protocol, for clients
+/// that expect that code.
 pub(crate) fn query_error(error: &ApiError) -> Option<HeaderValue> {
     let (code, status) = error.code().in_query();
     HeaderValue::from_str(&format!("{code};{}", query::fault(status))).ok()
@@ -87,7 +89,8 @@ pub(crate) fn encode_error(model: &Model, error: &ApiError, request_id: &str) ->
     let body = serde_json::to_vec(&failure).unwrap_or_default();
     let mut response = respond(model, status, body.into(), request_id);
     if model.older.is_some() {
-        // Clients that know the older protocol's codes find them here.
+        // Add the query protocol's error code in a header, for clients that still expect the older
+        // protocol's codes.
         if let Some(value) = query_error(error) {
             response.headers_mut().insert(QUERY_ERROR, value);
         }

@@ -31,7 +31,8 @@ mod tests {
             response.body(),
             r#"{"__type":"ResourceNotFoundException","message":"The specified log group does not exist."}"#
         );
-        // A wrong signature has the same status as any other client error.
+        // In the JSON protocol, an invalid signature gets the same HTTP status as any other client
+        // error.
         let rejected = logs.error_response(&ApiError::new(codes::INVALID_SIGNATURE, ""), "id");
         assert_eq!(rejected.status(), 400);
         assert_eq!(rejected.body(), r#"{"__type":"InvalidSignatureException"}"#);

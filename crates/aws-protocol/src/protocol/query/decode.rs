@@ -1,5 +1,5 @@
-//! The parser of forms. A form has `Action`, `Version`, and members by their path:
-//! `Tags.member.1.Key`.
+//! Parses the form-encoded requests of the query protocol. A form has `Action`, `Version`, and one
+//! field per input value, named by its path: `Tags.member.1.Key`.
 
 use std::collections::BTreeMap;
 
@@ -17,14 +17,15 @@ use crate::shape::{Shape, ShapeKind};
 /// The maximum number of form fields. No client sends this many.
 const FIELDS_MAX: usize = 4_096;
 
-/// The fields of a request.
+/// The decoded form fields of a request in the query protocol.
 #[derive(Debug)]
 pub struct Form {
     fields: BTreeMap<String, String>,
     flat: Option<&'static FlattenedNames>,
-    /// The request URL, if it is a resource URL.
+    /// The request's URL, if the request was sent to a resource's own URL and not to the service's
+    /// root.
     address: Option<String>,
-    /// Whether the names are those of EC2's protocol.
+    /// Whether the field names follow the ec2Query protocol instead of awsQuery.
     is_ec2: bool,
 }
 
@@ -40,8 +41,8 @@ impl Form {
             return Err(malformed("The form has too many fields."));
         }
         let fields: Vec<(String, String)> = query_pairs(text).collect();
-        // A field that cannot be read must not be ignored: it may be the policy that limits a
-        // session.
+        // Reject the request if a field could not be decoded. Ignoring the field would be unsafe,
+        // because it might be a session policy that restricts permissions.
         if fields.len() < count {
             return Err(malformed("A field of the form is not in UTF-8."));
         }
@@ -53,7 +54,7 @@ impl Form {
         })
     }
 
-    /// Reads a request for a service. A request without a body has its form in the URL.
+    /// Parses a request's form from its body, or from the URL's query string if it has no body.
     pub(crate) fn from_request(
         model: &Model,
         parts: &Parts,
@@ -101,7 +102,8 @@ impl Form {
         })?;
         let found = model.operation(action);
         if let Some(flat) = self.flat {
-            // A resource URL accepts operations on that resource, and queries.
+            // A request sent to a resource's own URL may only call operations that take that
+            // resource as input, or `Get` operations.
             let has = |one: &&Operation| {
                 let mut members = one.input.into_iter().flat_map(Shape::members);
                 let has_address = members.any(|member| member.name == flat.address);
@@ -151,7 +153,8 @@ impl Form {
                 }
                 (Some(flat), ShapeKind::Map { value, .. }) => {
                     let key = flat.key(member.name);
-                    // AWS accepts the member's own name too.
+                    // AWS accepts the member's own name as the field prefix too, so fall back to it
+                    // if there are no entries under the flattened name.
                     match self.entries(value, &at(flat.entry_name(member.name)), key, "Value")? {
                         None => self.entries(value, &at(member.name), key, "Value")?,
                         entries => entries,
@@ -190,8 +193,8 @@ impl Form {
         }
     }
 
-    /// Returns a list. Its elements are counted from 1 without gaps. A list without elements is an
-    /// empty field with the list's own name.
+    /// Parses a list, whose elements are numbered from 1 without gaps. An empty list is sent as a
+    /// field with the list's name and an empty value.
     fn list(&self, member: &'static Shape, path: &str) -> Result<Option<Value>, ApiError> {
         let elements = self.elements(member, &format!("{path}.member"))?;
         let is_there = self.field(path).is_some();
@@ -206,10 +209,10 @@ impl Form {
         Ok((!elements.is_empty()).then_some(Value::Array(elements)))
     }
 
-    /// Returns a map. Its entries are counted like elements: `Attributes.entry.1.key` and
+    /// Parses a map, whose entries are numbered from 1: `Attributes.entry.1.key` and
     /// `Attributes.entry.1.value`.
     fn map(&self, of: &'static Shape, path: &str) -> Result<Option<Value>, ApiError> {
-        // SNS has other names for the parts of a message's attributes.
+        // SNS message attributes use `Name` and `Value` instead of `key` and `value`.
         let (key, value) = match self.field(&format!("{path}.entry.1.Name")) {
             Some(_) => ("Name", "Value"),
             None => ("key", "value"),

@@ -1,4 +1,5 @@
-//! The differences of EC2's protocol: the names in forms, and the XML of responses.
+//! The parts in which ec2Query differs from awsQuery: the names of form fields, and the XML of
+//! responses.
 //!
 //! Source: "AWS EC2 query protocol" in the specification of Smithy.
 

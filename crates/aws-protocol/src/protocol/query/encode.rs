@@ -31,7 +31,8 @@ pub(crate) fn encode(
         let mut inside = String::new();
         body(&mut inside, shape, &members, flat(model));
         if inside.is_empty() && flat(model).is_some() {
-            // Old clients look for the short form.
+            // Write an empty result as a self-closing element, because old clients look for exactly
+            // that text.
             result = format!("<{name}/>")
         } else {
             element(&mut result, &name, |out| out.push_str(&inside))
@@ -100,7 +101,8 @@ pub(crate) fn encode_error(model: &Model, error: &ApiError, request_id: &str) ->
     respond(status, out, request_id)
 }
 
-/// Returns the party at fault, by the status of an error.
+/// Returns whether an error is the sender's or the receiver's fault, as the text for the error's
+/// XML, based on its HTTP status.
 pub(crate) fn fault(status: StatusCode) -> &'static str {
     if status.is_client_error() {
         "Sender"
@@ -150,7 +152,8 @@ pub(super) fn element(out: &mut String, name: &str, inside: impl FnOnce(&mut Str
     out.push('>');
 }
 
-/// Writes a value. The members are in the model's order, and missing members are left out.
+/// Writes a value as XML. A structure's members are written in the API model's order, and absent
+/// members are omitted.
 pub(super) fn body(
     out: &mut String,
     shape: &'static Shape,
@@ -189,7 +192,8 @@ pub(super) fn body(
     }
 }
 
-/// Writes the elements of a flattened list or map. Returns false for any other member.
+/// Writes the elements of a flattened list or map, and returns `true`. Returns `false` without
+/// writing anything if the member is not flattened.
 fn write_flattened(
     out: &mut String,
     member: &Member,
@@ -229,7 +233,8 @@ pub(super) fn text(out: &mut String, text: &str) {
             '<' => out.push_str("&lt;"),
             '>' => out.push_str("&gt;"),
             '"' => out.push_str("&quot;"),
-            // Without this escape a reader would turn the character into a line feed.
+            // Escape carriage returns, because an XML parser would otherwise normalize them to line
+            // feeds.
             '\r' => out.push_str("&#xD;"),
             '\t' | '\n' => out.push(c),
             c if c < ' ' || c == '\u{FFFE}' || c == '\u{FFFF}' => out.push('\u{FFFD}'),

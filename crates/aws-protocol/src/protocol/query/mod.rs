@@ -1,4 +1,5 @@
-//! The query protocol: the operation and its members are a form, and the response is XML.
+//! The query protocol (awsQuery): the operation's name and its input are form-encoded, and the
+//! response is XML.
 
 mod decode;
 pub(crate) mod ec2;
@@ -59,8 +60,8 @@ mod tests {
         assert_eq!(members("iam", form).unwrap()["Tags"], json!([]));
     }
 
-    /// In Latin 1 an umlaut is `%FC`. Without its policy the session could do everything that the
-    /// role may.
+    /// `%FC` is an umlaut in Latin-1, but invalid UTF-8. If the policy field were dropped for that
+    /// reason, the session would get all of the role's permissions.
     #[test]
     fn a_field_that_cannot_be_read_is_not_left_out() {
         let request = "Action=AssumeRole&RoleArn=r&&Policy=%7B%22Sid%22%3A%22f";
@@ -166,7 +167,7 @@ mod tests {
         );
     }
 
-    /// SNS topics have attribute maps.
+    /// The test uses SNS topic attributes as an example of a map.
     #[test]
     fn a_map_is_a_list_of_entries() {
         let model = Model::read(

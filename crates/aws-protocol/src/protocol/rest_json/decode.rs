@@ -11,7 +11,8 @@ use crate::error::{ApiError, ErrorCode};
 use crate::router::{Label, query_pairs};
 use crate::shape::{Location, Member, Shape, ShapeKind};
 
-/// Returns the members of an input, and its raw payload if the body is one.
+/// Collects an input's members from the request. Also returns the raw body, if the input binds it
+/// as its payload.
 ///
 /// `malformed` is the error code for a body that is not JSON.
 pub(crate) fn assemble(
@@ -52,8 +53,8 @@ fn structured_payload(shape: &'static Shape) -> Option<&'static Member> {
     members.find(|member| member.location == Location::Payload)
 }
 
-/// Returns the body's members that the model knows. If the input has no body members, the body is
-/// ignored.
+/// Returns the members of the JSON body that the API model declares. If the input has no body
+/// members, the body is ignored.
 fn body_members(
     shape: &'static Shape,
     body: &Bytes,
@@ -99,7 +100,8 @@ pub(crate) fn document(body: &[u8], malformed: ErrorCode) -> Result<Value, ApiEr
     })
 }
 
-/// Returns the query parameters that are not bound to another member. Clients send a map this way.
+/// Returns the query parameters that are not bound to any named member. They are the entries of a
+/// map member, which clients send in the query.
 fn unbound_parameters(shape: &'static Shape, query: &[(String, String)]) -> Value {
     let is_other = |name: &str| {
         let mut members = shape.members().iter();

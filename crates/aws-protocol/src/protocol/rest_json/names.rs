@@ -1,5 +1,5 @@
-//! The names of members in bodies. Some models give a member another name there: API Gateway writes
-//! the member `items` as `item`, for example.
+//! Translates member names between the API model and JSON bodies. They differ for some services:
+//! API Gateway's member `items`, for example, is called `item` in bodies.
 
 use serde_json::{Map, Value};
 
@@ -14,7 +14,8 @@ pub(super) enum RenameDirection {
     Body,
 }
 
-/// Renames the members in a value of a body. Members that the model does not know keep their names.
+/// Renames the members inside a JSON value, in the direction `towards`. Members that the API model
+/// does not declare keep their names.
 pub(super) fn rename(shape: &Shape, value: &mut Value, towards: RenameDirection) {
     if !shape.is_renamed {
         return;

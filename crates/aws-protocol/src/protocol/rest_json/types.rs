@@ -9,7 +9,8 @@ use crate::error::ApiError;
 use crate::shape::{Shape, ShapeKind};
 use crate::types::Timestamp;
 
-/// Checks a value of the body with all values inside it. Null stands for an absent member.
+/// Recursively checks that a JSON value has the type that its shape declares. `null` is accepted as
+/// an absent member.
 pub(crate) fn check(shape: &'static Shape, value: &Value) -> Result<(), ApiError> {
     if value.is_null() {
         return Ok(());
@@ -48,8 +49,8 @@ fn check_scalar(shape: &'static Shape, value: &Value) -> Result<(), ApiError> {
         (ShapeKind::Timestamp, Value::Number(number)) => {
             number.as_f64().and_then(Timestamp::from_seconds).is_some()
         }
-        // The text may still be invalid base64. That is detected when the typed input is built,
-        // because a blob may be 50 MB.
+        // Do not validate the base64 here, because a blob may be 50 MB. Invalid base64 is detected
+        // later, when the typed input is built.
         (ShapeKind::Blob { .. }, Value::String(_)) => true,
         _ => false,
     };
@@ -63,7 +64,7 @@ fn check_scalar(shape: &'static Shape, value: &Value) -> Result<(), ApiError> {
     )))
 }
 
-/// Returns the token's name in AWS's error messages.
+/// Returns the name that AWS's error messages use for the JSON token type of this value.
 fn token(value: &Value) -> &'static str {
     match value {
         Value::Null => "NULL_VALUE",
@@ -91,7 +92,8 @@ fn java_type(shape: &Shape) -> &'static str {
     }
 }
 
-/// Converts a value from the text in the path, the query or a header.
+/// Parses the text of a path label, query parameter or header into a JSON value of the shape's
+/// type.
 pub(crate) fn from_text(shape: &'static Shape, text: &str) -> Result<Value, ApiError> {
     let value = match shape.kind {
         ShapeKind::Integer { .. } => text.parse::<i32>().ok().map(Value::from),
@@ -102,7 +104,8 @@ pub(crate) fn from_text(shape: &'static Shape, text: &str) -> Result<Value, ApiE
             "false" => Some(Value::Bool(false)),
             _ => None,
         },
-        // In path and query the default format is RFC 3339. Seconds are accepted, too.
+        // Timestamps in the path and the query are RFC 3339 by default. Seconds since 1970 are
+        // accepted too.
         ShapeKind::Timestamp => OffsetDateTime::parse(text, &Rfc3339)
             .ok()
             .and_then(|time| serde_json::to_value(Timestamp(time)).ok())

@@ -1,9 +1,11 @@
-//! The leader's volatile state: the time and session of each worker's last message, and the
-//! messages to send next. It is created at election and discarded at the next one.
+//! The Raft leader's in-memory state for permits: the time and session of each worker's last
+//! message, and the messages to send next. The state is created at an election and discarded at the
+//! next one.
 //!
-//! The owner calls the `plan_*` functions on a tick of about a second, which costs one pass over
-//! all grants. It calls `plan_grow` for each capacity request, and the `on_*` functions on events.
-//! It executes the [`PermitAction`]s. All changes of one tick go into one log entry.
+//! The controller calls the `plan_*` functions on a tick of about a second, which costs one pass
+//! over all grants. It calls `plan_grow` for each capacity request, and the `on_*` functions on
+//! events. It executes the returned [`PermitAction`]s. All changes of one tick go into one log
+//! entry.
 
 mod shrinks;
 
@@ -17,11 +19,11 @@ use super::{
 use crate::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
 use crate::planted::{self, PlantedBug};
 
-/// A task for the leader's owner.
+/// An action that the controller must execute for the permit leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PermitAction {
-    /// Propose the changes as an entry or as a part of one. Pass the outcomes to
-    /// [`LeaderPermits::on_committed`].
+    /// Propose the changes to the Raft log, alone or as part of a larger entry. Pass the outcomes
+    /// to [`LeaderPermits::on_committed`].
     Commit(Vec<GrantChange>),
     /// Send a grant.
     SendGrant {
@@ -44,9 +46,11 @@ type ShareKey = (NodeId, PoolKey);
 #[derive(Clone, Debug)]
 struct WorkerLiveness {
     incarnation: Incarnation,
-    /// Start of the worker's silence: the newest renewal, or the election.
+    /// The time from which the worker counts as silent: its newest renewal, or else this leader's
+    /// election.
     last_heard: MonotonicMs,
-    /// `None` until a renewal arrives, and again once the worker's share is being reclaimed.
+    /// The number of the worker's current session. It is `None` until a renewal arrives, and again
+    /// once the worker's share is being reclaimed.
     session: Option<u64>,
     /// Send time of the renewal with the newest reports, on the worker's clock.
     reported_at: MonotonicMs,
@@ -60,19 +64,22 @@ pub struct LeaderPermits {
     elected_at: MonotonicMs,
     workers: BTreeMap<NodeId, WorkerLiveness>,
     pub(super) draining: BTreeSet<NodeId>,
-    /// The time of the last message or proposal for each share. It limits repetition, and
+    /// The time of the last message or proposal for each share. It rate-limits resends, and
     /// determines the order in which shrinks are requested.
     attempted: BTreeMap<ShareKey, MonotonicMs>,
-    /// Shares that are being lowered, with their target sizes. Repairs must not raise them.
+    /// Shares that are being lowered, with their target sizes. `plan_repairs` must not raise these
+    /// shares again.
     shrinking: BTreeMap<ShareKey, u32>,
-    /// Idle permits to be moved: the target size of the share, and when the request expires.
+    /// Shares whose idle permits are to be moved to other workers, each with its target size and
+    /// the time when the move expires.
     pub(super) moves: BTreeMap<ShareKey, (u32, MonotonicMs)>,
     /// Pools whose shares must be rechecked, because the limit was lowered or a worker with a share
     /// started draining.
     lowered: BTreeSet<PoolKey>,
     /// Provisioned pools with uneven shares, and when they became uneven.
     pub(super) uneven: BTreeMap<PoolKey, MonotonicMs>,
-    /// Proposed reclaims: a grant up to this sequence must not be sent any more.
+    /// Shares for which a reclaim was proposed, with the reclaimed sequence number. A grant up to
+    /// that sequence number must not be sent any more.
     reclaiming: BTreeMap<ShareKey, GrantSequence>,
     /// Pools with a commit in flight, and its start time.
     pub(super) committing: BTreeMap<PoolKey, MonotonicMs>,
@@ -114,12 +121,13 @@ impl LeaderPermits {
         self.workers.insert(worker, liveness);
     }
 
-    /// Records that a worker reconnected. Messages on its last connection may be lost.
+    /// Records that a worker reconnected, so messages that were sent on its previous connection may
+    /// have been lost.
     pub fn on_reconnected(&mut self, worker: NodeId) {
         self.attempted.retain(|(w, _), _| *w != worker);
     }
 
-    /// Records that the operator declared a worker dead, as committed.
+    /// Handles the committed log entry in which the operator declared a worker dead.
     pub fn on_forgotten(&mut self, worker: NodeId) {
         self.forget_attempts(worker);
         self.workers.remove(&worker);
@@ -133,9 +141,9 @@ impl LeaderPermits {
         self.reclaiming.retain(|(w, _), _| *w != worker);
     }
 
-    /// Handles a renewal. The reply may be sent only after leadership has been confirmed later than
-    /// this call. Returns `None` for an incarnation that this leader has not seen registered: the
-    /// leader does not reply, and the worker retries.
+    /// Handles a worker's lease renewal. The caller may send the reply only after it has confirmed,
+    /// later than this call, that it is still the Raft leader. Returns `None` for an incarnation
+    /// whose registration this leader has not seen. No reply is sent then, and the worker retries.
     pub fn on_renewal(
         &mut self,
         table: &GrantTable,
@@ -164,8 +172,8 @@ impl LeaderPermits {
             liveness.reports = renewal.pools.into_iter().collect();
         }
         if is_new_session {
-            // Messages from the old session are void, so the leader does not wait for them to take
-            // effect.
+            // The worker ignores messages from its old session, so clear their resend timers
+            // instead of waiting for them to take effect.
             self.attempted.retain(|(w, _), _| *w != worker);
         }
         Some(RenewalReply::Renewed {
@@ -202,9 +210,9 @@ impl LeaderPermits {
         for outcome in outcomes {
             self.committing.remove(&outcome.pool);
             let key = (outcome.worker, outcome.pool.clone());
-            // This leader wants the share back from a worker that it believes silent. The worker
-            // may have returned meanwhile. It must not start to use permits that a pending proposal
-            // takes from it.
+            // Do not send a grant that this leader has proposed to reclaim. The worker seemed
+            // silent but may have returned, and it must not start to use permits that the pending
+            // proposal takes from it.
             if self
                 .reclaiming
                 .get(&key)
@@ -256,8 +264,8 @@ impl LeaderPermits {
         })
     }
 
-    /// Plans for a gateway that found no permit. `candidates` need no `idle_permits`: they are
-    /// filled in from the reports.
+    /// Plans how to provide permits for a gateway that found none free. The caller need not set
+    /// `idle_permits` in `candidates`, because it is filled in from the workers' reports.
     pub fn plan_grow(
         &mut self,
         table: &GrantTable,
@@ -273,10 +281,10 @@ impl LeaderPermits {
         plan
     }
 
-    /// Does the same as [`Self::plan_grow`] with some of the candidates: the least loaded ones with
-    /// room. The plan is as good as one with all candidates. Returns `None` when the decision needs
-    /// all candidates. `has_holders` says that all holders of the pool's permits are among the
-    /// given ones.
+    /// Does the same as [`Self::plan_grow`], but with only the least loaded candidates that have
+    /// room. Returns a plan only if it is as good as one made from all candidates, and otherwise
+    /// `None`. `has_holders` says whether the given candidates include all workers that hold
+    /// permits of the pool.
     pub fn plan_grow_with_subset(
         &mut self,
         table: &GrantTable,
@@ -291,7 +299,8 @@ impl LeaderPermits {
         let plan = plan_grow(table, need, &self.with_idle_permits(need, some, now));
         let is_as_good = match plan {
             GrowPlan::Commit(_) | GrowPlan::UseIdle(_) => true,
-            // Where no permit is free, only the unused permits of holders can help.
+            // If no permit is free, only idle permits of current holders can help. So the plan is
+            // final if all holders were among the candidates.
             GrowPlan::Move(_) | GrowPlan::Wait | GrowPlan::Throttle => {
                 has_holders && table.free(&need.pool) == 0
             }
@@ -337,7 +346,8 @@ impl LeaderPermits {
                 for (worker, n) in moves {
                     let key = (*worker, need.pool.clone());
                     let before = self.moves.insert(key.clone(), (*n, until));
-                    // The first shrink request after a grant is not a retry, so it has no delay.
+                    // Clear the resend timer for a new move, because the first shrink request after
+                    // a grant is not a retry and should be sent at once.
                     if before.is_none() {
                         self.attempted.remove(&key);
                     }
@@ -358,8 +368,8 @@ impl LeaderPermits {
         report.ceiling.saturating_sub(report.in_flight)
     }
 
-    /// Whether the leader heard from the worker within TTL_w. After a longer silence the worker
-    /// accepts nothing from reserved pools anyway.
+    /// Whether the leader heard from the worker within the lease duration (TTL_w). After a longer
+    /// silence, the worker itself stops accepting invocations from reserved pools.
     pub fn is_live(&self, worker: NodeId, now: MonotonicMs) -> bool {
         self.workers.get(&worker).is_some_and(|h| {
             h.session.is_some() && now.since(h.last_heard) < self.timing.worker_ttl_ms
@@ -380,8 +390,8 @@ impl LeaderPermits {
             || self.workers.values().all(|h| h.session.is_some())
     }
 
-    /// Whether this leader expects a worker that it has not heard from, at least not in its current
-    /// incarnation. Permits granted without that worker are unevenly distributed, and the sandboxes
+    /// Whether this leader still expects a worker whose current incarnation it has not heard from.
+    /// Permits that are granted without that worker end up unevenly distributed, and the sandboxes
     /// created for them are terminated when the shares are rebalanced.
     pub(super) fn is_any_worker_expected(&self, now: MonotonicMs) -> bool {
         self.workers.values().any(|liveness| {
@@ -389,10 +399,10 @@ impl LeaderPermits {
         })
     }
 
-    /// Plans to reclaim the shares of workers that were silent for longer than they could have kept
-    /// using them. `longest_timeout_ms` returns a pool's longest timeout that any invocation still
-    /// running may have been started with. So a timeout that was lowered a minute ago does not
-    /// count yet.
+    /// Plans to reclaim the shares of workers that have been silent for so long that they cannot be
+    /// using them any more. `longest_timeout_ms` returns, for a pool, the longest timeout with
+    /// which a still running invocation may have been started. So it must still return the old
+    /// value if a timeout was lowered only a minute ago.
     pub fn plan_reclaims(
         &mut self,
         table: &GrantTable,
@@ -433,7 +443,8 @@ impl LeaderPermits {
         changes
     }
 
-    /// A deliberately wrong rule for tests: permits that a report calls idle may be in use by now.
+    /// A planted bug for simulation tests: releases the permits that a heartbeat reports as idle.
+    /// This is wrong because they may be in use by now.
     fn unused_by_heartbeat(
         &self,
         worker: NodeId,
@@ -455,10 +466,11 @@ impl LeaderPermits {
             .is_some_and(|at| now.since(*at) < self.timing.resend_ms)
     }
 
-    /// Reconciles the workers with the table after lost messages and expired sessions. A share that
-    /// the worker does not hold in full is committed again, since simply resending it could revive
-    /// a reclaimed share. A ceiling without a share is lowered. A share above a lowered limit is
-    /// not reissued, since it must shrink.
+    /// Reconciles the workers' reports with the grant table after lost messages and expired
+    /// sessions. If a worker holds less than its committed share, the share is committed again,
+    /// because merely resending the grant could revive a reclaimed share. If a worker has a ceiling
+    /// but no committed share, the ceiling is lowered. A share that exceeds a lowered limit is not
+    /// reissued, because it must shrink.
     pub fn plan_repairs(&mut self, table: &GrantTable, now: MonotonicMs) -> Vec<PermitAction> {
         let mut commits = Vec::new();
         let mut sends = Vec::new();
@@ -490,8 +502,8 @@ impl LeaderPermits {
                 None if report.ceiling == 0 || !shrinks::fits_in_plan(&mut counts, key.0) => {
                     continue;
                 }
-                // The share is absent as of the newest entry; a share committed later has a higher
-                // sequence.
+                // The worker has no committed share. Tell it so with the table's newest sequence
+                // number, which any later grant exceeds.
                 None => sends.extend(self.send_grant(
                     &key,
                     0,
@@ -507,7 +519,8 @@ impl LeaderPermits {
         sends
     }
 
-    /// Returns every (worker, pool) in the table or in a report, with the committed share.
+    /// Returns every (worker, pool) that is in the grant table or in a worker's report, with its
+    /// committed share.
     fn shares_and_reports(
         &self,
         table: &GrantTable,
@@ -558,7 +571,8 @@ mod tests {
         MonotonicMs(at)
     }
 
-    /// Workers 1 and 2; worker 1 holds 4 of 8 as of index 10. Elected at 0.
+    /// Returns a table with workers 1 and 2, where worker 1 holds 4 of 8 permits as of index 10,
+    /// and a leader that was elected at time 0.
     fn setup() -> (GrantTable, LeaderPermits) {
         let mut table = GrantTable::default();
         table.set_limit(&pool(), 8, GrantSequence(1));
@@ -837,8 +851,9 @@ mod tests {
         );
     }
 
-    /// Moved permits and lowered limits are urgent, since invocations wait for them. A whole pool
-    /// on one worker can wait for the slow tick.
+    /// Shrinks for moved permits and lowered limits are urgent, because invocations wait for them.
+    /// Spreading a pool that one worker holds entirely is not urgent, and waits for the periodic
+    /// tick.
     #[test]
     fn an_idle_permit_moves_right_after_its_grant_and_is_asked_for_once() {
         let (mut table, mut leader) = setup();
@@ -915,8 +930,9 @@ mod tests {
         })
     }
 
-    /// Requests for all shares at once would close the worker's connection repeatedly. Here all
-    /// shares stay in use, so no request has any effect and each is due again at the next tick.
+    /// Shrink requests for all shares at once would overflow and close the worker's connection
+    /// repeatedly. In this test all shares stay in use, so no request has any effect and each is
+    /// due again at the next tick.
     #[test]
     fn many_shares_are_asked_about_in_turns() {
         let (mut table, mut leader) = setup();
@@ -991,7 +1007,7 @@ mod tests {
 
     #[test]
     fn a_lowered_limit_lets_nothing_in_while_what_was_in_flight_ends() {
-        // Worker 1 holds all 8 of 8 and runs 5; then the limit falls to 2.
+        // Worker 1 holds all 8 permits and runs 5 invocations. Then the limit is lowered to 2.
         let (mut table, _) = setup();
         let outcome = table.apply(&grow(8), GrantSequence(11)).unwrap();
         let mut leader = LeaderPermits::elected(TIMING, &table, ms(0));

@@ -7,13 +7,14 @@ use super::{LeaderPermits, PermitAction, ShareKey};
 use crate::ids::{MonotonicMs, NodeId, PoolKey};
 use crate::permits::{GrantChange, GrantOutcome, GrantTable, ShrinkRequest};
 
-/// The maximum number of shares per worker in one plan; the others wait for the next plan. A
-/// worker's connection is closed when it falls behind by 1,024 commands or 256 replies, and
-/// messages in flight are lost with it. Sending all shares at once could close the connection
-/// repeatedly.
+/// The maximum number of one worker's shares in one plan. The others wait for the next plan. The
+/// limit exists because a worker's connection is closed when it falls behind by 1,024 commands or
+/// 256 replies, and messages in flight are then lost. Sending all shares at once could close the
+/// connection repeatedly.
 pub(super) const AT_ONCE_MAX: usize = 128;
 
-/// Whether a plan may contain one more share of the worker; `counts` covers this plan.
+/// Whether the plan may include one more of the worker's shares. `counts` has the number of shares
+/// per worker that the plan includes so far.
 pub(super) fn fits_in_plan(counts: &mut BTreeMap<NodeId, usize>, worker: NodeId) -> bool {
     let count = counts.entry(worker).or_default();
     *count += 1;
@@ -21,9 +22,9 @@ pub(super) fn fits_in_plan(counts: &mut BTreeMap<NodeId, usize>, worker: NodeId)
 }
 
 impl LeaderPermits {
-    /// Returns a further shrink when the committed share is still larger than the target, because
-    /// its permits are in flight. A grant would raise the worker's ceiling, and new invocations
-    /// would replace completed ones indefinitely.
+    /// Returns another shrink request if the committed share is still larger than its target
+    /// because its permits are in use. Sending a grant instead would raise the worker's ceiling
+    /// again, so new invocations would replace completed ones and the share would never shrink.
     pub(super) fn follow_up_shrink(
         &self,
         key: &ShareKey,
@@ -45,8 +46,9 @@ impl LeaderPermits {
         })
     }
 
-    /// Sets whether a worker is to lose its permits as they become idle. Returns whether this is
-    /// new. Others may wait for the permits, so the shrinks that follow are urgent.
+    /// Sets whether a worker is draining, which means that it gives up its permits as they become
+    /// idle. Returns whether the state changed. The resulting shrinks are urgent, because other
+    /// workers may be waiting for the permits.
     pub fn set_draining(&mut self, worker: NodeId, draining: bool) -> bool {
         if !draining {
             self.draining.remove(&worker);
@@ -80,8 +82,8 @@ impl LeaderPermits {
         is_lower
     }
 
-    /// Plans to lower the shares that should be smaller. The reasons are a lowered limit, a
-    /// draining worker, a whole pool on one worker, and idle permits that are needed elsewhere. A
+    /// Plans shrink requests for the shares that should be smaller: because a limit was lowered, a
+    /// worker is draining, one worker holds an entire pool, or idle permits are needed elsewhere. A
     /// request that has no effect is resent after `resend_ms`.
     pub fn plan_shrinks(&mut self, table: &GrantTable, now: MonotonicMs) -> Vec<PermitAction> {
         self.moves.retain(|_, (_, until)| now < *until);
@@ -113,8 +115,8 @@ impl LeaderPermits {
         self.request_shrink(table, desired, now)
     }
 
-    /// Drops old attempts for shares that no longer exist. Attempts for the remaining shares
-    /// preserve the order of the requests.
+    /// Drops the last-attempt times of shares that no longer exist. Those of existing shares are
+    /// kept, because they determine the order of shrink requests.
     fn forget_old_attempts(&mut self, table: &GrantTable, now: MonotonicMs) {
         let resend_ms = self.timing.resend_ms;
         self.attempted.retain(|(worker, pool), at| {
@@ -122,8 +124,9 @@ impl LeaderPermits {
         });
     }
 
-    /// Returns the shares to send shrink requests for now. The share with the oldest request comes
-    /// first. A share in use by long invocations stays as it is, and must not delay the others.
+    /// Returns the shares for which to send shrink requests now. The share that was least recently
+    /// asked comes first, so that a share that long invocations keep from shrinking does not delay
+    /// the others.
     fn next_shrink_requests(
         &self,
         desired: BTreeMap<ShareKey, u32>,
@@ -168,8 +171,9 @@ impl LeaderPermits {
         actions
     }
 
-    /// Returns the smallest size that any reason requires, for each share of these pools that
-    /// exceeds it. Until this leader knows enough to move permits, only limits count as a reason.
+    /// Returns the target size of each share in these pools that must shrink. If several reasons
+    /// apply to a share, the smallest size wins. Until this leader has heard from enough workers to
+    /// move permits, only pool limits count as a reason.
     fn target_sizes<'a>(
         &self,
         table: &GrantTable,
@@ -184,7 +188,8 @@ impl LeaderPermits {
                 *smallest = n.min(*smallest);
             }
         };
-        // Two live workers are enough to know, for any worker, whether there is another.
+        // Collect at most two live workers. That is enough to tell, for any worker, whether another
+        // live worker exists.
         let live: Vec<NodeId> = self
             .workers
             .keys()
@@ -205,8 +210,8 @@ impl LeaderPermits {
                     want(key.clone(), granted.n, 0);
                 }
                 let has_other = live.iter().any(|w| *w != worker);
-                // Provisioned shares have a rule of their own (`provision`): each permit is a
-                // required sandbox.
+                // Provisioned shares are not spread here but in `provision`, because each of their
+                // permits stands for a sandbox that must be kept running.
                 let is_movable = pool.provisioned.is_none();
                 if is_movable && limit > 1 && granted.n >= limit && has_other {
                     want(key.clone(), granted.n, limit - 1);

@@ -9,16 +9,17 @@ use super::super::worker::Worker;
 use super::{InvokeError, State, VersionQueue, WorkerRow};
 use crate::rules::overload::{WAIT_MAX_MS, max_waiting, servable_in_time};
 
-/// The time for which memory must be short before that counts as overload, in milliseconds.
+/// How long the workers must lack memory for a new sandbox before the queue counts as overloaded,
+/// in milliseconds.
 const SATURATED_AFTER_MS: u64 = 500;
 
-/// The delay after which a client may try again when its requests are too fast for the sandboxes,
-/// in seconds.
+/// The retry delay, in seconds, for a client that is rejected because its requests arrive faster
+/// than the sandboxes serve them.
 const RETRY_AFTER_S: u32 = 1;
 
 impl VersionQueue {
-    /// Records how many sandboxes of the version a worker has started in total. Sandboxes that
-    /// other gateways requested count here too.
+    /// Applies a worker's total count of started sandboxes for this version. Starts that other
+    /// gateways requested are charged to the function's scale-out rate limit.
     pub(crate) fn on_sandboxes_started(
         &self,
         worker: &Arc<Worker>,
@@ -33,8 +34,9 @@ impl VersionQueue {
         }
     }
 
-    /// Handles the leader's response that the pool's limit is reached. The invocations without a
-    /// free permit are rejected, the last ones first. `workers` are all workers with permits.
+    /// Handles the leader's response that the pool's limit is reached. Waiting invocations for
+    /// which no permit is free are throttled, starting from the back of the queue. `workers` are
+    /// all workers that hold permits.
     pub(crate) fn throttle(&self, workers: &[Arc<Worker>], reason: &str, now: MonotonicMs) {
         let mut state = self.state();
         let pools = Arc::clone(&state.terms.pools);
@@ -44,8 +46,8 @@ impl VersionQueue {
         state.reject_beyond(retained, || InvokeError::Throttled {
             reason: reason.to_owned(),
         });
-        // Permits that no invocation here waits for are left to the other functions of the pool,
-        // wherever these may run.
+        // Count the free permits that this queue's invocations do not need. Other functions of the
+        // pool may use them, on any worker.
         let slots = workers
             .iter()
             .filter_map(|w| w.tables.pool(&pools.on_demand));
@@ -57,14 +59,15 @@ impl VersionQueue {
 }
 
 impl State {
-    /// Returns the reason why a new invocation cannot wait now.
+    /// Returns the error for a new invocation that may not wait in the queue, or `None` if it may
+    /// wait.
     pub(super) fn rejection(
         &mut self,
         deadline: MonotonicMs,
         now: MonotonicMs,
     ) -> Option<InvokeError> {
-        // A queue knows few workers, and a new queue knows none. Other workers may have spare
-        // permits.
+        // Check the pool's spare permits before throttling. This queue knows only a few workers, or
+        // none if it is new, and other workers may have free permits.
         if self.terms.quota.is_refused(now)
             && self.tickets.len() >= self.permits_free()
             && !self.terms.quota.take_spare()
@@ -91,8 +94,8 @@ impl State {
         max.min(servable_in_time(served, deadline.since(now)))
     }
 
-    /// Rejects the invocations that will get no sandbox in time: no sandbox can be added, or not
-    /// enough at once.
+    /// Rejects the waiting invocations that cannot get a sandbox in time, because sandboxes cannot
+    /// be added at all or not fast enough.
     pub(super) fn shed(&mut self, now: MonotonicMs) {
         if self.is_saturated(now) {
             let retained = self.may_wait(MonotonicMs(u64::MAX), now);
@@ -124,8 +127,9 @@ impl State {
         rows.filter(move |row| row.worker.tables.is_trusted() && self.terms.allow(&row.worker))
     }
 
-    /// Returns how many more sandboxes the version may have. Sandboxes that the version cannot use
-    /// do not count. Nor do idle sandboxes without a free permit, and starts on stalled disks.
+    /// Returns how many more sandboxes may be started before the version reaches its maximum.
+    /// Sandboxes that the version cannot use do not count towards the maximum. Nor do idle
+    /// sandboxes without a free permit, and starts on stalled disks.
     pub(super) fn sandboxes_left(&self, now: MonotonicMs) -> u32 {
         let Some(max) = self.terms.sandboxes_max else {
             return u32::MAX;
@@ -144,8 +148,8 @@ impl State {
         })
     }
 
-    /// Whether as many sandboxes are busy as the version may have. Sandboxes from before the
-    /// maximum was set may stay idle.
+    /// Whether the number of busy sandboxes has reached the version's maximum. Extra sandboxes that
+    /// were started before the maximum was set then stay idle.
     pub(super) fn is_at_maximum(&self) -> bool {
         let Some(max) = self.terms.sandboxes_max else {
             return false;
@@ -163,9 +167,10 @@ impl State {
         usize::try_from(free.fold(0, u32::saturating_add)).unwrap_or(usize::MAX)
     }
 
-    /// Records how many sandboxes could not be placed. The queue is not saturated if a worker has
-    /// memory for one more sandbox, or has not sent a report yet. The memory also counts if the
-    /// worker can only start the sandbox later.
+    /// Updates whether the queue is saturated, given that `unplaced` sandboxes could not be placed.
+    /// It is saturated only if every available worker has reported and lacks the memory for one
+    /// more sandbox. A worker that has the memory counts even if it cannot start a sandbox right
+    /// now.
     pub(super) fn record_saturation(&mut self, unplaced: u32, memory_mib: u32, now: MonotonicMs) {
         let mut open = self
             .rows
@@ -187,8 +192,8 @@ impl State {
         };
     }
 
-    /// Whether memory has been short for long enough. It is also short for a moment while idle
-    /// sandboxes are removed.
+    /// Whether the workers have lacked memory for long enough to count as overload. The delay
+    /// ignores the brief shortage while idle sandboxes are being evicted.
     fn is_saturated(&self, now: MonotonicMs) -> bool {
         self.saturated
             .is_some_and(|since| now.since(since) >= SATURATED_AFTER_MS)

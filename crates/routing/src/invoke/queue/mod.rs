@@ -29,13 +29,13 @@ use super::worker::Worker;
 use crate::rules::overload::ServiceRate;
 use crate::rules::queue::{SOON_MS, Ticket, WaitQueue};
 
-/// The time after which a requested start that no report shows is considered lost, and requested
-/// again.
+/// The time after which a requested sandbox start that has not appeared in a worker's report is
+/// considered lost, and is requested again.
 const START_REQUEST_TTL_MS: u64 = 1_000;
 
-/// The maximum number of blank rows: rows of workers about which nothing is known. The first limit
-/// is for an empty queue, the second one for a queue with waiting invocations. In a cluster with no
-/// more workers than that, all are checked each time.
+/// The maximum number of blank rows, which are rows of workers with no known state for this
+/// version. This constant applies to an empty queue, and the next one to a queue with waiting
+/// invocations. In a cluster with no more workers than that, all are checked each time.
 const BLANK_ROWS_IDLE: usize = 16;
 const BLANK_ROWS_MAX: usize = 96;
 
@@ -44,8 +44,8 @@ const NO_MEMORY_PAUSE_MS: u64 = 250;
 const UNKNOWN_VERSION_PAUSE_MS: u64 = 50;
 const NOT_RUNNABLE_PAUSE_MS: u64 = 2_000;
 
-/// The minimum time between two lookups of the function triggered by workers not knowing the
-/// awaited version.
+/// The minimum time between two lookups of the function at a controller. A lookup is triggered when
+/// a worker does not know the version that invocations wait for.
 const REFRESH_EVERY_MS: u64 = 1_000;
 
 /// The reason why a worker does not start a sandbox of this version now.
@@ -69,16 +69,16 @@ struct State {
     /// The time since which no sandbox can be added for the waiting invocations, because the memory
     /// of all workers is in use.
     saturated: Option<MonotonicMs>,
-    /// The time since which no worker is connected on which the version may run.
+    /// The time since which no connected worker has been allowed to run the version.
     unplaceable: Option<MonotonicMs>,
     served: ServiceRate,
-    /// The invocations that have just completed. They show the throughput at the start of a burst.
+    /// The completion rate over a short window, which gives a throughput estimate early in a burst.
     ended: ServiceRate<SOON_MS>,
     /// The time since which the queue has not been empty.
     queued_at: Option<MonotonicMs>,
-    /// The time of the last new lookup of the function.
+    /// The time at which this queue last triggered a lookup of the function at a controller.
     refreshed: Option<MonotonicMs>,
-    /// The number of rows created so far.
+    /// The number of worker rows created so far. It gives each row a unique number.
     streams: u64,
 }
 
@@ -93,7 +93,7 @@ pub(crate) enum AcquireResult {
         slot: oneshot::Receiver<Result<SandboxSlot, InvokeError>>,
         start_task: bool,
     },
-    /// No invocation can wait now.
+    /// The invocation is rejected, because the queue cannot take another one now.
     Refused(InvokeError),
 }
 
@@ -104,20 +104,20 @@ pub(crate) struct QueuePlan {
     pub(crate) need: Option<PermitRequest>,
 }
 
-/// A request for missing permits.
+/// A request to the leader for more concurrency permits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PermitRequest {
     pub(crate) pool: Arc<PoolKey>,
-    /// The workers on which the permits are useful.
+    /// The placement constraint of the version: the permits must go to workers that satisfy it.
     pub(crate) place: Option<Arc<WorkerPlacement>>,
     pub(crate) wanted: u32,
     /// The memory of one sandbox.
     pub(crate) memory_mib: u32,
     pub(crate) refused_by: Vec<NodeId>,
-    /// The rejecting workers that are lagging or unusable.
+    /// The subset of `refused_by` that is lagging or otherwise unusable for this version.
     pub(crate) ejected: Vec<NodeId>,
-    /// The workers on which a free sandbox lacks only a permit. If there is such a worker, permits
-    /// are useless on the others.
+    /// The workers that have an idle sandbox but no permit for it. If this set is not empty, the
+    /// permits must go to these workers only.
     pub(crate) free: BTreeSet<NodeId>,
 }
 
@@ -219,7 +219,8 @@ impl VersionQueue {
         }
     }
 
-    /// Returns a free sandbox on a worker that was not tried, for an invocation that was rejected.
+    /// Returns a free sandbox on a worker that is not in `tried`, for an invocation that another
+    /// worker rejected.
     pub(crate) fn acquire_elsewhere(
         self: &Arc<Self>,
         tried: &[NodeId],
@@ -264,7 +265,8 @@ impl VersionQueue {
         self.state().on_completed(self, worker, free, now);
     }
 
-    /// Does the same for an invocation that ran.
+    /// Records that an invocation ran and responded, and how many sandboxes are free on the worker
+    /// now. Unlike `on_completed`, this also updates the short-term completion rate.
     pub(crate) fn on_response(
         self: &Arc<Self>,
         worker: &Arc<Worker>,
@@ -276,8 +278,8 @@ impl VersionQueue {
         state.on_completed(self, worker, free, now);
     }
 
-    /// Records that the worker has no sandbox of the version any more. Invocations sent there
-    /// before are still counted.
+    /// Records that the worker has no sandbox of the version any more. Invocations already sent to
+    /// that worker remain counted.
     pub(crate) fn on_no_sandboxes(&self, worker: &Arc<Worker>) {
         let mut state = self.state();
         let row = state.row(worker);
@@ -297,8 +299,8 @@ impl VersionQueue {
         self.changed.notify_one();
     }
 
-    /// Records that the worker will not start a sandbox now. Returns whether to look the function
-    /// up again, because a newer version may serve.
+    /// Records that the worker refused to start a sandbox. Returns whether the caller should look
+    /// the function up again, because a newer version may have replaced this one.
     pub(crate) fn on_start_rejected(
         &self,
         worker: &Arc<Worker>,
@@ -328,8 +330,9 @@ impl VersionQueue {
     }
 
     /// Assigns free sandboxes to waiting invocations, fails those that have waited too long, and
-    /// returns the steps for the others. Returns `None` when no invocation waits: the task exits.
-    /// `workers` are all workers, and `nearby` those that are considered for a new sandbox.
+    /// returns the sandbox starts and permits to request for the rest. Returns `None` if no
+    /// invocation waits, so that the queue's task exits. `workers` are all workers, and `nearby`
+    /// those that are considered for a new sandbox.
     pub(crate) fn plan(
         self: &Arc<Self>,
         workers: &[Arc<Worker>],
@@ -384,14 +387,14 @@ impl VersionQueue {
         self.state().reject_all(error);
     }
 
-    /// Whether the queue can be dropped without loss.
+    /// Whether the queue holds no state that is still needed, so that it can be dropped.
     pub(crate) fn is_unused(&self, now: MonotonicMs) -> bool {
         let state = self.state();
         let mut rows = state.rows.values();
         state.tickets.is_empty() && !state.has_task && rows.all(|row| row.is_unused(now))
     }
 
-    /// Whether the leader is being asked, or was asked a moment ago.
+    /// Whether a permit request to the leader is in flight or has just completed.
     fn is_requesting(&self) -> bool {
         self.requesting.load(Ordering::Acquire)
     }
@@ -409,8 +412,8 @@ impl VersionQueue {
 
 impl State {
     fn row(&mut self, worker: &Arc<Worker>) -> &mut WorkerRow {
-        // A new incarnation of the worker is another `Worker`, so the row of the old one is
-        // invalid.
+        // A restarted worker is a different `Worker` value, so the row of its previous incarnation
+        // is replaced.
         let streams = &mut self.streams;
         let mut build = || {
             *streams += 1;
@@ -435,8 +438,9 @@ impl State {
         }
     }
 
-    /// Whether an invocation waits and the last lookup of the function is long enough ago. If so,
-    /// this counts as the new lookup.
+    /// Whether the function should be looked up again: an invocation is waiting, and enough time
+    /// has passed since the last lookup. If so, the current time is recorded as that of the last
+    /// lookup.
     fn is_refresh_due(&mut self, now: MonotonicMs) -> bool {
         let is_long_ago = |at| now.since(at) >= REFRESH_EVERY_MS;
         let is_due = !self.tickets.is_empty() && self.refreshed.is_none_or(is_long_ago);
@@ -448,11 +452,11 @@ impl State {
 
     /// Assigns free sandboxes to the waiting invocations, in order.
     fn serve(&mut self, queue: &Arc<VersionQueue>, now: MonotonicMs) {
-        // Without this, a worker that rejected for lack of a permit would be tried again after each
-        // report until the leader has responded.
+        // While the leader is being asked, use only sandboxes with a known permit. Otherwise a
+        // worker that rejected for lack of a permit would be tried again after each of its reports.
         let sure = queue.is_requesting();
-        // The random draws only keep many gateways from choosing the same fresh sandbox. Here the
-        // sandbox has just become free.
+        // Fixed values replace the random draws here. Randomness only keeps many gateways from
+        // choosing the same fresh sandbox, whereas this sandbox has just become free.
         while !self.tickets.is_empty() {
             let Some(picked) = self.reserve_best(&[], sure, now, [0, 1]) else {
                 return;
@@ -475,8 +479,8 @@ impl State {
                 Err(Err(_)) => return false,
             }
         }
-        // No invocation was left. The lock is held, so the reservation is released here and not on
-        // drop.
+        // No invocation is waiting any more. Release the reservation here, because the slot's
+        // `Drop` would try to take the queue lock that is already held.
         slot.queue = None;
         let row = self.row(&Arc::clone(&slot.worker));
         row.sent = row.sent.saturating_sub(1);
@@ -486,7 +490,7 @@ impl State {
 
     fn reject(&mut self, ticket: Ticket, error: InvokeError) {
         if let Some(waiter) = self.waiters.remove(&ticket) {
-            // A caller that has left needs no response.
+            // Sending fails if the caller has already left, which is harmless.
             let _ = waiter.send(Err(error));
         }
     }
@@ -500,9 +504,9 @@ impl State {
         }
     }
 
-    /// Removes the entries of callers that left without notice. Otherwise a queue of abandoned
-    /// entries would never become empty, and rejecting all waiting invocations would find none to
-    /// reject.
+    /// Removes the entries of callers that left without cancelling. Otherwise abandoned entries
+    /// would keep the queue from ever becoming empty, even after all waiting invocations were
+    /// rejected.
     fn remove_closed_waiters(&mut self) {
         let tickets = &mut self.tickets;
         self.waiters.retain(|ticket, waiter| {

@@ -15,7 +15,8 @@ use crate::rules::rate::RemoteCountTracker;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FreeSandboxes {
     pub(crate) idle: u32,
-    /// The number of the version's invokes that had arrived on the stream at the time of the count.
+    /// The number of this version's invokes that the worker had received on the stream when it
+    /// counted the free sandboxes.
     pub(crate) received: u64,
 }
 
@@ -30,23 +31,26 @@ pub(super) struct WorkerRow {
     /// The number of invokes on this stream that the report includes, or `None` before the first
     /// report.
     pub(super) received: Option<u64>,
-    /// The number of invokes reserved or sent on this stream. Those beyond `received` will be
-    /// subtracted from `reported`.
+    /// The number of invokes reserved or sent on this stream. Those beyond `received` are not
+    /// reflected in the last report, so they are subtracted from `reported` to get the free
+    /// sandboxes.
     pub(super) sent: u64,
     pub(super) starting: u32,
     /// The number of sandboxes that are busy or have an invoke in flight to them.
     pub(super) busy: u32,
-    /// The number of all sandboxes in the last report. New ones beyond this number are requested
-    /// starts.
+    /// The total number of sandboxes in the last report. An increase in the next report is
+    /// attributed to requested starts.
     pub(super) shown: u32,
     pub(super) requested: RequestedStarts,
-    /// The number of this gateway's starts that the worker has initiated or may have initiated.
+    /// The number of sandbox starts requested by this gateway that the worker has begun or may have
+    /// begun.
     pub(super) local_started: u64,
     pub(super) others_started: RemoteCountTracker,
     pub(super) last_rejection: Option<(StartRejection, MonotonicMs)>,
 }
 
-/// The requested starts that no report shows yet.
+/// The sandbox starts that this gateway has requested, but that have not appeared in the worker's
+/// reports yet.
 #[derive(Debug, Default)]
 pub(super) struct RequestedStarts {
     pub(super) starts: u32,
@@ -78,7 +82,7 @@ impl WorkerRow {
         self.sandboxes() == 0 && self.sent <= self.received.unwrap_or(0) && self.may_start(now)
     }
 
-    /// Whether the worker has no sandbox, and no requested start is still to appear.
+    /// Whether the worker has no sandbox of the version, and no requested start is outstanding.
     pub(super) fn is_unused(&self, now: MonotonicMs) -> bool {
         let is_awaited =
             self.requested.starts > 0 && now.since(self.requested.at) < START_REQUEST_TTL_MS;
@@ -103,20 +107,23 @@ impl WorkerRow {
         let more = shown.saturating_sub(self.shown);
         self.requested.starts = self.requested.starts.saturating_sub(more);
         self.on_free(free);
-        // The report counts sandboxes as free while invokes are still in flight to them.
+        // Count sandboxes as busy if an invoke is in flight to them, although the report still
+        // shows them as free.
         let promised = self.reported.saturating_sub(self.idle());
         (self.starting, self.busy) = (starting, busy.saturating_add(promised));
         self.shown = shown;
     }
 
-    /// Applies a count, unless a newer one arrived before it.
+    /// Applies the worker's count of free sandboxes, unless a newer count has already been applied.
     pub(super) fn on_free(&mut self, free: FreeSandboxes) {
         match self.received {
-            // The counts of this queue start with the first report of the row.
+            // This is the row's first report. Its count of received invokes becomes the baseline
+            // for `sent`.
             None => self.sent = self.sent.saturating_add(free.received),
             Some(received) if free.received < received => return,
-            // The worker may start its count again from a lower number. All the invokes that it
-            // counts came from here.
+            // Keep `sent` at least as high as the worker's count, because every invoke that the
+            // worker counts came from this gateway. The worker may restart its count from a lower
+            // number.
             Some(_) => self.sent = self.sent.max(free.received),
         }
         self.received = Some(free.received);
@@ -133,22 +140,23 @@ impl WorkerRow {
             permits_free: tables.permits_free(pools),
             draining: tables.is_draining(),
             health: tables.health(),
-            // Reports are sent when something changes. The keep-alive of the stream shows that the
-            // worker is alive.
+            // Treat the worker as just heard from. It reports only when something changes, and the
+            // stream's keep-alive shows that it is alive.
             last_heard: now,
         }
     }
 
-    /// Abandons the requested starts that no report shows, and returns their number. If such a
-    /// start appears later, it is counted like a start of another gateway.
+    /// Gives up on the requested starts that have not appeared in a report, and returns their
+    /// number. If such a start appears later, it is counted like a start of another gateway.
     pub(super) fn forget_requested_starts(&mut self) -> u32 {
         let request = std::mem::take(&mut self.requested.starts);
         self.local_started = self.local_started.saturating_sub(u64::from(request));
         request
     }
 
-    /// Returns the capacity for one more sandbox. Idle sandboxes of this version are not evicted
-    /// for another one of it.
+    /// Returns the worker's capacity to start one more sandbox. The memory of this version's own
+    /// idle sandboxes is excluded, because they are not evicted for another sandbox of the same
+    /// version.
     pub(super) fn start_capacity(&self, memory_mib: u32) -> StartCapacity {
         let has_code = self.idle() + self.busy + self.starting > 0;
         let capacity = self.worker.tables.start_capacity(self.worker.id, has_code);
@@ -159,7 +167,7 @@ impl WorkerRow {
         }
     }
 
-    /// Whether the worker has a permit for which no sandbox is starting.
+    /// Whether the worker has a free permit beyond those that its starting sandboxes will need.
     pub(super) fn has_permit(&self, pools: &Pools) -> bool {
         self.worker.tables.permits_free(pools) > self.starting + self.requested.starts
     }

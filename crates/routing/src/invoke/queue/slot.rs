@@ -12,8 +12,8 @@ use super::{FreeSandboxes, State, VersionQueue, WorkerRow};
 use crate::rules::choice::{Candidate, pick_warm};
 use crate::rules::queue::may_run_more;
 
-/// The maximum number of workers with a free sandbox among which one is picked. More workers hardly
-/// improve the choice, and the queue is locked meanwhile.
+/// The maximum number of workers with a free sandbox that are compared for one invocation. More
+/// would hardly improve the choice, and would hold the queue's lock longer.
 const CANDIDATES_MAX: usize = 16;
 
 /// A sandbox reserved for an invocation. Dropping an unused slot releases the reservation.
@@ -25,7 +25,7 @@ pub(crate) struct SandboxSlot {
 }
 
 impl SandboxSlot {
-    /// Returns the number of the row that counts the sandbox.
+    /// Returns the number of the queue's worker row in which the sandbox is counted.
     pub(crate) fn row(&self) -> u64 {
         self.stream
     }
@@ -44,7 +44,7 @@ impl Drop for SandboxSlot {
     }
 }
 
-/// A worker picked under the lock, before it becomes a [`SandboxSlot`].
+/// A worker that was picked while the queue's lock was held, before it becomes a [`SandboxSlot`].
 pub(super) struct PickedWorker {
     pub(super) worker: Arc<Worker>,
     pub(super) stream: u64,
@@ -75,8 +75,8 @@ impl State {
         self.serve(queue, now);
     }
 
-    /// Reserves the best free sandbox among the candidates. With `sure`, only a sandbox with a
-    /// permit in the tables is chosen.
+    /// Reserves the best free sandbox among the candidates. If `sure` is set, only workers that are
+    /// known to have a free permit are considered.
     pub(super) fn reserve_best(
         &mut self,
         tried: &[NodeId],
@@ -130,7 +130,8 @@ impl State {
     /// Returns all rows. If there are many, the iteration starts at a random one.
     fn rows_from_random_offset(&self, draw: u64) -> impl Iterator<Item = &WorkerRow> {
         let first = if self.rows.len() > CANDIDATES_MAX {
-            // The lower half of the draw picks among the candidates.
+            // Use the high 32 bits of the random number, because its low bits pick among the
+            // candidates.
             index_for_turn(draw >> 32, self.rows.len())
         } else {
             0

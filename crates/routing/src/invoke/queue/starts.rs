@@ -1,6 +1,6 @@
-//! The requests of a queue while invocations wait in it: sandboxes on workers with permits and
-//! memory, and permits for workers that could have sandboxes. The rules are in
-//! `crate::rules::{queue, placement}`.
+//! Plans what a queue requests for its waiting invocations. Workers with permits and memory are
+//! asked to start sandboxes. The leader is asked for permits for workers that could run sandboxes.
+//! The rules are in `crate::rules::{queue, placement}`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,13 +13,14 @@ use super::{PermitRequest, QueuePlan, START_REQUEST_TTL_MS, StartRejection, Stat
 use crate::rules::placement::{StartCapacity, place, stalled};
 use crate::rules::queue::{SandboxDemand, is_served_soon, may_be_saturated};
 
-/// The time after which a version's invocations are rejected if no worker of its capacity provider
-/// is connected, in milliseconds. A worker that restarts is back by then.
+/// How long a version's invocations wait while no worker of its capacity provider is connected, in
+/// milliseconds. Then they are rejected. The time is enough for a worker to restart.
 const HOMELESS_FOR_MS: u64 = 2_000;
 
 impl State {
-    /// Returns what a version with a capacity provider lacks while no worker of that provider is
-    /// connected. `workers` are those on which the version may run.
+    /// Returns an error message if the version has a capacity provider and none of the provider's
+    /// workers is connected, and records since when that is so. `workers` are those on which the
+    /// version may run.
     pub(super) fn lacking(&mut self, workers: &[Arc<Worker>], now: MonotonicMs) -> Option<String> {
         let place = self.terms.place.as_ref();
         let place = place.filter(|_| !workers.iter().any(|w| w.tables.is_connected()));
@@ -31,7 +32,8 @@ impl State {
         lacking
     }
 
-    /// Whether the version has had no worker for long enough.
+    /// Whether no worker of the version's capacity provider has been connected for so long that
+    /// invocations are rejected.
     pub(super) fn has_no_provider_worker(&self, now: MonotonicMs) -> bool {
         let since = self.unplaceable;
         since.is_some_and(|since| now.since(since) >= HOMELESS_FOR_MS)
@@ -92,14 +94,15 @@ impl State {
             }
         }
         self.record_saturation(requested, memory_mib, now);
-        // If CPUs are saturated, the busy sandboxes serve the other invocations.
+        // If workers have saturated CPUs, request no permits for the unplaced sandboxes, because
+        // the busy sandboxes will serve those invocations.
         let unplaced = if saturated.is_empty() { requested } else { 0 };
         let need = self.permit_request(&pools, &stalled, unplaced, now);
         QueuePlan { starts, need }
     }
 
-    /// Returns the workers on which starts are not awaited, because their disks stall and other
-    /// workers could take the starts.
+    /// Returns the workers whose disks stall, provided that other workers could start sandboxes
+    /// instead. The queue does not wait for starts on the returned workers.
     pub(super) fn stalled(&self, now: MonotonicMs) -> Vec<NodeId> {
         let memory_mib = self.terms.memory_mib;
         let could = |row: &WorkerRow| {
@@ -114,9 +117,10 @@ impl State {
         stalled(&rooms, memory_mib)
     }
 
-    /// Returns the workers that get no new sandboxes because their CPUs are saturated, while their
-    /// busy sandboxes serve the waiting invocations soon. Returns none if these workers lack
-    /// permits: the leader decides whether the invocations may wait at all.
+    /// Returns the workers that should get no new sandboxes, because their CPUs are saturated and
+    /// their busy sandboxes will soon serve the waiting invocations. The result is empty if these
+    /// workers lack permits, because the leader must then decide whether the invocations may wait
+    /// at all.
     fn saturated(&mut self, requested: u32, now: MonotonicMs) -> Vec<NodeId> {
         if !self.serves_soon(now) {
             return Vec::new();
@@ -153,7 +157,7 @@ impl State {
             queued: u32::try_from(self.tickets.len()).unwrap_or(u32::MAX),
             starting: rows().map(starting).fold(0, u32::saturating_add),
             busy: rows().map(|row| row.busy).fold(0, u32::saturating_add),
-            // During placement, each worker's permits are the limit.
+            // No overall limit is needed here, because placement limits each worker by its permits.
             limit: u32::MAX,
         }
     }
@@ -207,7 +211,8 @@ impl State {
         now: MonotonicMs,
     ) -> Option<PermitRequest> {
         let memory_mib = self.terms.memory_mib;
-        // A stalled disk does not slow down free sandboxes.
+        // A stalled disk matters only for starts, so a worker with a free sandbox does not count as
+        // stalled.
         let is_stalled = |row: &WorkerRow| row.idle() == 0 && stalled.contains(&row.worker.id);
         let lacks = |row: &&WorkerRow| !row.has_permit(pools);
         let has_room =
@@ -218,13 +223,14 @@ impl State {
                 .values()
                 .filter(|row| row.worker.tables.is_connected() && self.terms.allow(&row.worker))
         };
-        // A free sandbox does not count on a worker that gets no invocations.
+        // A free sandbox is usable only on a worker that accepts invocations: one that is trusted
+        // and not draining.
         let is_open = |row: &&WorkerRow| {
             let tables = &row.worker.tables;
             row.idle() > 0 && tables.is_trusted() && !tables.is_draining()
         };
-        // As long as memory is free anywhere, the leader grants permits to workers with free
-        // memory.
+        // As long as any worker has free memory, the leader grants permits only to such workers. So
+        // a free sandbox on a full worker can get a permit only if all workers are full.
         let has_memory = |row: &&WorkerRow| {
             row.start_capacity(memory_mib).free_memory_mib >= u64::from(memory_mib)
         };
@@ -238,10 +244,10 @@ impl State {
         if !reachable().filter(lacks).any(|row| could(&row)) {
             return None;
         }
-        // If no worker has both, a permit moves to a free sandbox, where it is used at once. For a
-        // starting sandbox it is used only later. No permit moves while a sandbox is busy, because
-        // the permit is needed there. Otherwise the permits of a busy function would accumulate on
-        // one worker, and be lost with it.
+        // If no worker has both a free sandbox and a permit, direct the permit to a free sandbox,
+        // which can use it sooner than a starting one. Do not do so while any sandbox is busy,
+        // because its permit is needed there. Otherwise the permits of a busy function would
+        // accumulate on one worker, and be lost with it.
         if reachable().any(|row| row.busy > 0 || (is_open(&row) && !lacks(&row))) {
             free.clear();
         }
@@ -250,9 +256,9 @@ impl State {
         let max = if idle > 0 { idle } else { u32::MAX };
         let free: BTreeSet<NodeId> = free.iter().map(|row| row.worker.id).collect();
         let starts_only = |row: &WorkerRow| !free.is_empty() && !free.contains(&row.worker.id);
-        // Permits are useless on a worker that does not keep up or has a stalled disk, even if the
-        // worker did not reject anything. The same is true for a worker that lacks what the version
-        // needs: the leader would pick it again and again.
+        // Exclude workers that do not keep up or have a stalled disk, even if they did not reject
+        // anything, because permits are useless there. Also exclude workers that cannot run the
+        // version, or the leader would pick them again and again.
         let is_unfit = |row: &WorkerRow| row.cannot_run(now) || starts_only(row);
         let ejected =
             |row: &&WorkerRow| !row.worker.tables.is_trusted() || is_stalled(row) || is_unfit(row);
@@ -277,8 +283,8 @@ impl State {
 }
 
 impl PermitRequest {
-    /// Adds all other workers on which permits are useless, because the queue has checked only some
-    /// workers.
+    /// Adds all workers on which permits are useless to the request's exclusion lists. This is
+    /// needed because the queue has built the request from only a sample of the workers.
     pub(crate) fn add_unusable_workers(&mut self, workers: &[Arc<Worker>], now: MonotonicMs) {
         let free = &self.free;
         let starts_only = |worker: &Worker| !free.is_empty() && !free.contains(&worker.id);

@@ -8,8 +8,8 @@ use hearth_core::versions::Pools;
 use super::super::quota::{PoolQuota, ScaleOutLimiter};
 use super::super::worker::Worker;
 
-/// The catalog data that a version's queue needs. A queue created from a load report gets it with
-/// the first invocation.
+/// The catalog data that a version's queue needs. If a queue was created by a worker's load report,
+/// it gets this data with its first invocation.
 #[derive(Clone, Debug)]
 pub(crate) struct VersionSettings {
     /// The pools that the version's invocations draw from.

@@ -19,24 +19,24 @@ pub enum DiscardReason {
     RetryAttemptsExhausted,
     /// The records are too old.
     RecordAgeExceeded,
-    /// A topic record exceeds the maximum event size.
+    /// A Kafka record is larger than the maximum event size.
     MaximumPayloadSizeExceeded,
 }
 
-/// Records that are discarded.
+/// A batch of stream records that is discarded, with the details for the on-failure destination.
 #[derive(Clone, Copy, Debug)]
 pub struct DiscardedBatch<'a> {
-    /// The time of the decision.
+    /// The time at which the records were discarded.
     pub at: UnixMs,
-    /// The reason.
+    /// Why the records are discarded.
     pub condition: DiscardReason,
-    /// The records.
+    /// The discarded records.
     pub batch: &'a Batch,
-    /// Their origin.
+    /// The stream and the shard that the records come from.
     pub origin: RecordOrigin<'a>,
     /// The ARN of the function with the qualifier of the mapping, or the ARN of the pipe.
     pub receiver_arn: &'a str,
-    /// The request id to report for records that were never sent in a request.
+    /// The request id to report if the records were never sent to the function.
     pub request_id: &'a str,
     /// The topic, if the source is a cluster of Apache Kafka.
     pub topic: Option<&'a KafkaTopic>,
@@ -84,7 +84,8 @@ struct RequestContext<'a> {
 struct ResponseContext<'a> {
     status_code: u16,
     executed_version: &'a str,
-    /// The kind of error. It is `null` if the function only reported records.
+    /// The kind of function error. It is `null` if the function returned normally but reported
+    /// failed records.
     function_error: Option<&'a str>,
 }
 
@@ -101,7 +102,8 @@ struct BatchInfo<'a> {
 }
 
 impl DiscardedBatch<'_> {
-    /// Returns the document, JSON. `event` is the whole event, which only buckets get.
+    /// Serializes the failure document as JSON. `event` is the whole event with the records, which
+    /// is included only for S3 destinations.
     pub fn document(&self, event: Option<&str>) -> String {
         let is_kinesis = Arn::parts(self.origin.source_arn).service == "kinesis";
         let time = |at: UnixMs| {

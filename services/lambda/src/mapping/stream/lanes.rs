@@ -26,19 +26,20 @@ use super::{
 /// The maximum bytes of records in memory before reading pauses. This is Hearth's own limit: it
 /// leaves room for the next event while one runs.
 const BYTES_MAX: usize = 2 * SYNC_REQUEST_MAX_BYTES;
-/// The maximum number of records that are read but not settled, besides running batches. This is
-/// Hearth's own limit: that many records are processed again if the reader dies while one key is
-/// failing.
+/// The maximum number of records that have been read but not settled, not counting running batches.
+/// The limit is Hearth's own. It bounds how many records are processed again if the reader dies
+/// while the records of one key keep failing.
 const OPEN_MAX: usize = 10_000;
-/// Bytes reserved in an event for everything but its records and the state of its window. The names
-/// of a cluster's servers take most of it.
+/// The bytes reserved in an event for everything except its records and its tumbling window's
+/// state. Most of them are for the names of a Kafka cluster's bootstrap servers.
 const FRAME_BYTES: usize = 4_096;
 /// Minimum and maximum backoff after a function error. AWS documents none.
 const FAILED_MS: RangeInclusive<u64> = 500..=30_000;
-/// Minimum and maximum backoff after a batch was rejected.
+/// The minimum and maximum backoff after a batch could not be run, because of a throttle or a
+/// system error.
 const REJECTED_MS: RangeInclusive<u64> = 100..=5_000;
 
-/// The current time on both clocks.
+/// The current time on the monotonic clock and on the wall clock.
 #[derive(Clone, Copy, Debug)]
 pub struct ClockReading {
     /// The time used for backoff.
@@ -67,14 +68,15 @@ struct LaneEntry {
     record: Record,
 }
 
-/// Records that a function gets together.
+/// Stream records that are sent to a function in one invocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
     entries: VecDeque<LaneEntry>,
     part: WindowPart,
-    /// Attempts that the function failed.
+    /// The number of attempts in which the function failed on this batch.
     attempts: u32,
-    /// Consecutive attempts that were rejected.
+    /// The number of consecutive attempts that could not run, because of a throttle or a system
+    /// error.
     rejections: u32,
     due: MonotonicMs,
     /// The function's last response to these records.
@@ -87,7 +89,7 @@ impl Batch {
         self.entries.iter().map(|entry| &entry.record)
     }
 
-    /// Returns each record as a batch of its own, with the attempts of this one.
+    /// Splits the batch into batches of one record each. They inherit this batch's attempt count.
     pub fn split_into_single_records(&self) -> impl Iterator<Item = Self> + '_ {
         self.entries.iter().map(|entry| Self {
             entries: VecDeque::from([entry.clone()]),
@@ -101,7 +103,7 @@ impl Batch {
         self.attempts
     }
 
-    /// Whether the function must return the state of the window.
+    /// Whether the function's response to this batch must include the state of the tumbling window.
     pub(super) fn needs_state(&self) -> bool {
         self.part == WindowPart::Records
     }
@@ -126,20 +128,20 @@ pub enum BatchAction {
     GiveUp(DiscardReason),
 }
 
-/// A batch with its action. It is handed back through [`ShardLanes::complete_job`].
+/// A batch together with the action to take on it. Its outcome is reported through
+/// [`ShardLanes::complete_job`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchJob {
-    /// The task.
+    /// The action to take on the batch.
     pub task: BatchAction,
-    /// The records.
     pub batch: Batch,
     lane: usize,
-    /// The window of the records.
+    /// The tumbling window that the records belong to, if any.
     window: Option<Window>,
 }
 
 impl BatchJob {
-    /// Returns the event, JSON.
+    /// Serializes the batch as the JSON event that the function receives.
     pub fn event(&self, origin: RecordOrigin<'_>) -> String {
         let records: Vec<&str> = self.batch.records().map(|one| one.json.as_str()).collect();
         let records = records.join(",");
@@ -156,7 +158,8 @@ impl BatchJob {
 #[derive(Debug, Default)]
 struct Lane {
     queue: VecDeque<LaneEntry>,
-    /// Batches to run before the records of the queue.
+    /// Batches that are already formed, such as those to retry. They run before the records in
+    /// `queue`.
     batches: VecDeque<Batch>,
     is_running: bool,
 }
@@ -166,15 +169,16 @@ struct Lane {
 pub struct ShardLanes {
     rules: Arc<StreamRules>,
     lanes: Vec<Lane>,
-    /// The sequence numbers of the records that are not settled, and of settled ones between them.
+    /// The sequence numbers of all records from the oldest unsettled one on, each with a flag that
+    /// says whether it is settled.
     open: VecDeque<(String, bool)>,
-    /// The number of the first of `open`.
+    /// The index, within the shard, of the first record in `open`.
     first: u64,
     /// The size of all records in memory.
     bytes: usize,
-    /// The position before `open`.
+    /// The shard position just before the first record in `open`. All earlier records are settled.
     position: ShardPosition,
-    /// The open window, with the position before its first record.
+    /// The current tumbling window, with the shard position before its first record.
     window: Option<(Window, ShardPosition)>,
     is_completed: bool,
     is_ok: Option<bool>,
@@ -226,7 +230,8 @@ impl ShardLanes {
         self.is_completed && self.open.is_empty() && self.window.is_none()
     }
 
-    /// Appends newly read records. Records without JSON did not pass the filters.
+    /// Appends newly read records. A record with empty JSON did not pass the filters, and is not
+    /// sent to the function.
     pub fn take(&mut self, records: Vec<Record>, now: ClockReading) {
         for record in records {
             let number = self.first + self.open.len() as u64;
@@ -246,14 +251,14 @@ impl ShardLanes {
         self.advance();
     }
 
-    /// Whether a record is older than those that the mapping wants. DynamoDB reports only whole
-    /// seconds.
+    /// Whether a record is older than the mapping's starting time. One second of tolerance is
+    /// allowed, because DynamoDB reports record times only in whole seconds.
     fn is_before(&self, record: &Record) -> bool {
         let since = self.rules.since;
         since.is_some_and(|since| record.at.0.saturating_add(1_000) <= since.0)
     }
 
-    /// Records that the shard has no records beyond those already added.
+    /// Marks the shard as closed: no more records will be added.
     pub fn end(&mut self) {
         self.is_completed = true;
     }
@@ -298,7 +303,8 @@ impl ShardLanes {
             rules.age_max_ms.is_some_and(|max_ms| age_ms > max_ms)
         };
         let old = batch.records().take_while(|record| is_old(record)).count();
-        // Only a successful invocation closes a window, so the final invocation is never abandoned.
+        // The final invocation of a tumbling window is never abandoned, because only a successful
+        // invocation closes the window.
         let is_exhausted = rules.retries_max.is_some_and(|max| batch.attempts > max);
         let (task, batch) = if old > 0 {
             let old = batch.take_first(old);
@@ -363,7 +369,8 @@ impl ShardLanes {
                 available = available.saturating_sub(bytes);
                 fits
             });
-        // A record that is too large on its own is rejected when the function is invoked.
+        // Take at least one record. If that record alone is too large, the invocation is rejected
+        // later.
         let count = fitting.count().max(1);
         let waited_ms = now.monotonic.since(queue.front()?.since);
         is_full |= count >= self.rules.batch_size || self.is_completed;
@@ -377,7 +384,7 @@ impl ShardLanes {
         })
     }
 
-    /// Returns the time until [`Self::next`] may have something new, milliseconds.
+    /// Returns the time, in milliseconds, until [`Self::next`] may return another batch.
     pub fn wait_ms(&self, now: ClockReading) -> Option<u64> {
         let idle = self.lanes.iter().filter(|lane| !lane.is_running);
         let waits = idle.filter_map(|lane| {
@@ -421,7 +428,8 @@ impl ShardLanes {
                 self.is_ok = Some(false);
                 batch.rejections = 0;
                 if done > 0 {
-                    // The rest is a new batch with its own attempt count, as in AWS.
+                    // The records after those that were processed form a new batch with its own
+                    // attempt count, as on AWS.
                     let settled = batch.take_first(done);
                     batch.attempts = 0;
                     self.end_part(batch.part, state);
@@ -440,7 +448,8 @@ impl ShardLanes {
         }
     }
 
-    /// Stores the state that the function returned, or closes the window.
+    /// Updates the tumbling window after an invocation: stores the state that the function
+    /// returned, or closes the window after its final invocation.
     fn end_part(&mut self, part: WindowPart, state: Option<String>) {
         match (part, &mut self.window) {
             (WindowPart::Final, window) => *window = None,
@@ -494,7 +503,8 @@ mod tests {
         ShardLanes::new(rules(members), begin)
     }
 
-    /// Records by their numbers, which are also their times in seconds and their keys.
+    /// Builds one record for each number. The number is also the record's time in seconds and its
+    /// key.
     fn records(numbers: impl IntoIterator<Item = u64>) -> Vec<Record> {
         let record = |number: u64| Record {
             sequence: number.to_string(),
@@ -709,7 +719,7 @@ mod tests {
         assert_eq!(read, 10_000);
     }
 
-    /// Windows of ten seconds. The state counts the records.
+    /// The test uses tumbling windows of ten seconds, whose state is the number of records so far.
     #[test]
     fn the_state_of_a_window_passes_on_until_its_end() {
         let members = json!({"TumblingWindowInSeconds": 10, "BatchSize": 2});

@@ -35,12 +35,12 @@ const BATCH_DEFAULT: usize = 100;
 /// 10 retry attempts".
 const TOPIC_RETRIES_MAX: u32 = 10;
 
-/// The settings of a mapping for its stream.
+/// The settings of an event source mapping that reads a stream.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamRules {
     /// The maximum number of records per batch.
     pub batch_size: usize,
-    /// Longest wait for more records of a batch, milliseconds.
+    /// The batching window: the longest time that a batch waits for more records, in milliseconds.
     pub wait_ms: u64,
     /// The maximum number of concurrent batches per shard: `ParallelizationFactor`.
     pub lanes: usize,
@@ -93,7 +93,8 @@ impl StreamRules {
             reports_failures: types.iter().any(|kind| kind == "ReportBatchItemFailures"),
             tumbling_ms,
             since: match ShardPosition::first(mapping) {
-                // Producers set the timestamps of a topic's records.
+                // Skip old records by their time only for streams. Kafka timestamps are set by the
+                // producers, so they do not reflect when a record arrived.
                 ShardPosition::Since(at) if !is_topic => Some(at),
                 ShardPosition::Since(_)
                 | ShardPosition::Oldest
@@ -106,8 +107,8 @@ impl StreamRules {
     }
 }
 
-/// Returns the ARN of the stream that a mapping reads. A mapping may name a consumer of the stream,
-/// which is a part of the same ARN: `.../stream/name/consumer/name:time`.
+/// Returns the ARN of the stream that a mapping reads. The mapping's ARN may be that of a stream
+/// consumer (`.../stream/name/consumer/name:time`), in which case the consumer part is removed.
 pub fn stream_arn(source_arn: &str) -> &str {
     match SourceKind::from_source(Some(source_arn), &super::ModelFields::default()) {
         Ok(SourceKind::Kinesis) => source_arn.split("/consumer/").next().unwrap_or(source_arn),

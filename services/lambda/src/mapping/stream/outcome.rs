@@ -14,14 +14,15 @@ use crate::mapping::queue::failed;
 pub enum BatchOutcome {
     /// All records are processed.
     Done {
-        /// The new state of the window, JSON. `None` if there is no window.
+        /// The new state of the tumbling window, as JSON. `None` if the mapping has no tumbling
+        /// windows.
         state: Option<String>,
     },
-    /// The function failed.
+    /// The function returned an error, or reported records that it could not process.
     Failed {
         /// The number of leading records that were processed despite the failure.
         done: usize,
-        /// The new state of the window, after these records.
+        /// The new state of the tumbling window, after the records that were processed.
         state: Option<String>,
     },
     /// The function did not accept the batch: it was throttled, or Hearth had an error.
@@ -35,13 +36,14 @@ struct WindowResponse<'a> {
 }
 
 impl BatchOutcome {
-    /// The function failed, and no record is processed.
+    /// The outcome when the function failed without processing any record.
     pub const FAILED: Self = Self::Failed {
         done: 0,
         state: None,
     };
 
-    /// Returns the result of a response without an error.
+    /// Determines the outcome of a batch from the response of a function that returned without an
+    /// error.
     ///
     /// "If your response returns multiple `batchItemFailures`, Lambda uses the lowest sequence
     /// number as the checkpoint. Lambda then retries all records starting from that checkpoint."

@@ -1,19 +1,22 @@
-//! The pauses between the reads of a shard. Some servers wait for records before they respond, so
-//! their readers need no pause. Other servers respond immediately, and limit the number of reads.
+//! Paces the reads of a shard. A stream server that long-polls waits for records before it
+//! responds, so its reader needs no pause. Other servers respond immediately and limit the rate of
+//! reads, so their readers pause between reads.
 
-/// The interval between two reads at a server that does not wait, in milliseconds. "Each shard can
-/// support up to five read transactions per second".
+/// The interval between two reads from a server that does not long-poll, in milliseconds. "Each
+/// shard can support up to five read transactions per second".
 const READ_EVERY_MS: u64 = 250;
-/// The maximum number of records that DynamoDB returns. After a full read, more may be waiting.
+/// The maximum number of records that DynamoDB Streams returns in one read. After a read of this
+/// size, more records may be waiting.
 const FULL: usize = 1_000;
 
 /// The read pacing of one shard's reader.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadPacer {
-    /// The shortest time of an empty read at a server that waits, in milliseconds.
+    /// The minimum duration of an empty read, in milliseconds, from which the server is considered
+    /// to long-poll.
     waited_ms: u64,
-    /// Whether the server long-polls. Only an empty read reveals that, and a busy shard on such a
-    /// server has none. So every server is assumed to long-poll until an empty read shows
+    /// Whether the server long-polls. Only the duration of an empty read reveals that, and a busy
+    /// shard may never have one. So a server is assumed to long-poll until an empty read shows
     /// otherwise.
     waits: bool,
 }

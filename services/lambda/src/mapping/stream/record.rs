@@ -12,21 +12,21 @@ use serde_json::{Map, Value};
 
 use crate::mapping::Filters;
 
-/// A record for a function.
+/// A stream record, prepared for delivery to a function.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
     /// The sequence number, which is unique in the shard.
     pub sequence: String,
     /// The time at which the stream received the record.
     pub at: UnixMs,
-    /// The hash of the key. Records with the same key keep their order.
+    /// The hash of the record's partition key. Records with the same key are processed in order.
     pub key: u64,
-    /// The entry of an event's `Records`, JSON. It is empty if the record does not pass the
-    /// filters.
+    /// The record serialized as an entry of the event's `Records` list. It is empty if the record
+    /// does not pass the filters.
     pub json: String,
 }
 
-/// The source of records, which each record includes.
+/// The stream and shard that records come from, as reported in each record of an event.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordOrigin<'a> {
     /// The ARN that the mapping names.
@@ -103,8 +103,9 @@ pub(super) fn text(value: &impl Serialize) -> String {
 }
 
 impl KinesisRecord {
-    /// Returns the record for a function. Filters see the fields of `kinesis`, with the data as
-    /// JSON. "Lambda drops the record" if its data is not JSON and a filter inspects it.
+    /// Converts the Kinesis record to the form that a function receives. Filters match against the
+    /// fields of `kinesis`, with the data parsed as JSON. "Lambda drops the record" if its data is
+    /// not JSON and a filter inspects it.
     pub fn record(&self, origin: RecordOrigin<'_>, filters: &Filters) -> Record {
         let part = KinesisPart {
             kinesis_schema_version: "1.0",
@@ -143,7 +144,7 @@ impl KinesisRecord {
 }
 
 impl DynamoDbRecord {
-    /// Returns the record for a function.
+    /// Converts the DynamoDB Streams record to the form that a function receives.
     pub fn record(mut self, origin: RecordOrigin<'_>, filters: &Filters) -> Record {
         let part = self.0.get("dynamodb").unwrap_or(&Value::Null);
         let (sequence, keys) = (part["SequenceNumber"].as_str(), text(&part["Keys"]));
@@ -154,7 +155,8 @@ impl DynamoDbRecord {
             key: hash(&keys),
             json: String::new(),
         };
-        // The API writes `PrincipalId` and `Type`, events `principalId` and `type`.
+        // Rename the fields `PrincipalId` and `Type` of the DynamoDB Streams API to `principalId`
+        // and `type`, as in Lambda's events.
         if let Some(Value::Object(identity)) = self.0.get_mut("userIdentity") {
             let renamed = std::mem::take(identity).into_iter();
             let renamed = renamed.map(|(name, value)| (lower_first(&name), value));

@@ -13,9 +13,8 @@ use crate::mapping::Mapping;
 /// A shard as its stream lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shard {
-    /// The id.
     pub id: String,
-    /// The ids of the shards that this one follows. They may no longer exist.
+    /// The ids of this shard's parent shards, which may no longer exist.
     pub parents: Vec<String>,
 }
 
@@ -24,7 +23,7 @@ pub struct Shard {
 pub enum ShardPosition {
     /// The oldest record.
     Oldest,
-    /// The first record of this time or later.
+    /// The first record whose time is at or after this time.
     Since(UnixMs),
     /// The record after the one with this sequence number.
     After(String),
@@ -37,7 +36,8 @@ pub enum ShardPosition {
 pub struct ShardProgress {
     /// The position before which all records are processed.
     pub position: ShardPosition,
-    /// Whether the function processed the last batch. `None`: there was none.
+    /// Whether the function processed the last batch successfully. `None`: there has been no batch
+    /// yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub is_ok: Option<bool>,
     /// The reason why the source cannot be read.
@@ -45,8 +45,8 @@ pub struct ShardProgress {
     pub problem: Option<String>,
 }
 
-/// The name that stands for the whole source in place of a shard. Its document has the result that
-/// the mapping shows. It sorts first in a listing.
+/// The pseudo shard id that stands for the source as a whole. Its document holds the processing
+/// result that the mapping shows. It sorts before all real shard ids.
 pub const SOURCE: &str = "-";
 
 impl DocumentType for ShardProgress {
@@ -54,12 +54,14 @@ impl DocumentType for ShardProgress {
 }
 
 impl ShardProgress {
-    /// Returns the name of the document for a shard. It starts with the id of the mapping.
+    /// Returns the name of the document that stores a mapping's progress in a shard. The name
+    /// starts with the mapping's id.
     pub fn name(mapping: &str, shard: &str) -> String {
         format!("{mapping}/{shard}")
     }
 
-    /// Returns the result of a source that has no position, or of a connection to it.
+    /// Creates a progress record that carries only a processing result and no meaningful position.
+    /// It is used for sources without positions, and for the result of connecting to a source.
     pub fn result(is_ok: Option<bool>, problem: Option<String>) -> Self {
         Self {
             position: ShardPosition::Oldest,
@@ -85,9 +87,9 @@ impl ShardProgress {
 }
 
 impl ShardPosition {
-    /// Returns the position in a shard that was never read. A mapping that starts with the latest
-    /// records gets all records since it was created. Otherwise the records before the first read
-    /// would be lost.
+    /// Returns the starting position in a shard that was never read. For a mapping that starts with
+    /// the latest records, this is the mapping's creation time, because records that arrive before
+    /// the first read would be lost otherwise.
     pub fn first(mapping: &Mapping) -> Self {
         let members = &mapping.members;
         let position: Option<String> = members.get("StartingPosition");
@@ -132,7 +134,8 @@ mod tests {
             id: id.to_owned(),
             parents: parents.iter().map(|id| (*id).to_owned()).collect(),
         };
-        // `a` splits, and `c` and `d` merge. The parent of `a` no longer exists.
+        // In this list, the shard `a` has split, and `c` and `d` have merged. The parent of `a` no
+        // longer exists.
         let listed = [
             shard("a", &["gone"]),
             shard("b", &["a"]),

@@ -15,7 +15,6 @@ use crate::mapping::{Filters, Mapping, header};
 /// The topic of a mapping.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KafkaTopic {
-    /// The name.
     pub name: String,
     /// The cluster's bootstrap servers, each as `host:port`.
     pub servers: Vec<String>,
@@ -32,11 +31,11 @@ pub struct KafkaRecord {
     pub offset: i64,
     /// The record's timestamp, in milliseconds since 1970.
     pub unix_ms: i64,
-    /// The key.
+    /// The record's key. `None` if the producer set none.
     pub key: Option<Vec<u8>>,
-    /// The value.
+    /// The record's payload. `None` if the producer set none.
     pub value: Option<Vec<u8>>,
-    /// The headers.
+    /// The record's headers, as names and values.
     pub headers: Vec<(String, Vec<u8>)>,
 }
 
@@ -77,7 +76,8 @@ impl KafkaTopic {
         self.event_of(shard, &records.join(","))
     }
 
-    /// Returns the event for records, which are JSON without brackets.
+    /// Builds the event for records that are already serialized as the items of a JSON array,
+    /// without the brackets.
     fn event_of(&self, shard: &str, records: &str) -> String {
         let source = match &self.arn {
             Some(arn) => format!(
@@ -113,8 +113,9 @@ impl KafkaTopic {
         info
     }
 
-    /// Returns a record for a function. Filters see the value as JSON: "Lambda drops the record" if
-    /// its value is not JSON and a filter inspects it.
+    /// Converts a Kafka record to the form that a function receives. Filters match against the
+    /// value parsed as JSON: "Lambda drops the record" if its value is not JSON and a filter
+    /// inspects it.
     pub fn record(&self, record: &KafkaRecord, filters: &Filters) -> Record {
         let encode = |bytes: &Option<Vec<u8>>| bytes.as_ref().map(|bytes| STANDARD.encode(bytes));
         let headers = record.headers.iter();
@@ -143,7 +144,8 @@ impl KafkaTopic {
         Record {
             sequence: record.offset.to_string(),
             at: UnixMs(u64::try_from(record.unix_ms).unwrap_or_default()),
-            // A partition has one lane.
+            // All records get the same key hash, because a Kafka partition is processed one batch
+            // at a time.
             key: 0,
             json: if passes { text(&entry) } else { String::new() },
         }

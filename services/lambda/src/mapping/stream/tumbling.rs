@@ -9,31 +9,31 @@ use hearth_core::ids::{UnixMs, timestamp};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-/// The largest state. "Your state can be a maximum of 1 MB per shard. If it exceeds that size,
-/// Lambda terminates the window early."
+/// The maximum size of a tumbling window's state, in bytes. "Your state can be a maximum of 1 MB
+/// per shard. If it exceeds that size, Lambda terminates the window early."
 pub(super) const STATE_MAX_BYTES: usize = 1 << 20;
 /// The grace period for a window's last records to arrive, in milliseconds.
 const LATE_MS: u64 = 1_000;
 const NO_STATE: &str = "{}";
 
-/// The part of a window that an invocation is for.
+/// The role of an invocation within a tumbling window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum WindowPart {
-    /// Records of the window, or records without a window.
+    /// An invocation with records. This is also used if the mapping has no tumbling windows.
     #[default]
     Records,
-    /// The end of the window.
+    /// The final invocation, which has no records and ends the window.
     Final,
     /// Early termination because the state is too large. The window continues with a new state.
     Early,
 }
 
-/// An open window.
+/// A tumbling window that has not ended yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Window {
     start_ms: u64,
     end_ms: u64,
-    /// The state, JSON.
+    /// The state that the function last returned for this window, as JSON.
     state: String,
 }
 
@@ -64,7 +64,7 @@ pub(super) fn in_seconds(unix_ms: u64) -> String {
 }
 
 impl Window {
-    /// Opens the window of a record.
+    /// Opens the tumbling window that contains the record time `at`.
     pub(super) fn containing(at: UnixMs, length_ms: u64) -> Self {
         let start_ms = at.0 - at.0 % length_ms;
         Self {
@@ -74,12 +74,13 @@ impl Window {
         }
     }
 
-    /// Whether a record belongs to the window. A late record of an earlier window does too.
+    /// Whether a record with this time is processed in this window. That includes late records from
+    /// earlier windows.
     pub(super) fn has(&self, at: UnixMs) -> bool {
         at.0 < self.end_ms
     }
 
-    /// Returns the time until the window ends without another record, milliseconds.
+    /// Returns the time, in milliseconds, until the window ends if no further record arrives.
     pub(super) fn left_ms(&self, now: UnixMs) -> u64 {
         self.end_ms.saturating_add(LATE_MS).saturating_sub(now.0)
     }

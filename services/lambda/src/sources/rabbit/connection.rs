@@ -45,22 +45,24 @@ pub(super) enum QueueError {
     Access(#[from] AccessError),
 }
 
-/// The consumer of a queue. Messages that are not settled go back to the queue on drop.
+/// An AMQP consumer of a RabbitMQ queue. When it is dropped, unacknowledged messages return to the
+/// queue.
 pub(super) struct QueueConsumer {
     channel: Channel,
     name: ShortString,
     consumer: Consumer,
-    /// The prefetch count: how many messages the broker sends before they are settled, less those
-    /// that stay unsettled.
+    /// The prefetch count, which limits how many unacknowledged messages the broker sends, minus
+    /// the messages that are deliberately left unacknowledged.
     pub(super) ahead: u16,
-    /// Messages that arrived before the last change of `ahead`.
+    /// Messages that the broker had already sent when the prefetch count was last changed, and that
+    /// have not been read yet.
     waiting: VecDeque<Delivery>,
     /// The connection, which is closed when this value is dropped.
     _connection: Connection,
 }
 
-/// Whether the prefetch count is close enough to the wanted one. Never true for a consumer that
-/// gets no more messages.
+/// Whether the prefetch count `ahead` is within a factor of two of `expected`. It is never true for
+/// a count of zero, with which the consumer would get no more messages.
 fn is_near(ahead: u16, expected: u16) -> bool {
     expected > ahead / 2 && expected / 2 < ahead
 }
@@ -83,7 +85,7 @@ async fn consume(
     with_timeout(channel.basic_qos(ahead, BasicQosOptions::default())).await?;
     let consuming = channel.basic_consume(
         name.clone(),
-        // The broker gives the consumer a name.
+        // An empty consumer tag makes the broker generate one.
         "".into(),
         BasicConsumeOptions::default(),
         FieldTable::default(),
@@ -137,13 +139,14 @@ impl QueueConsumer {
         Ok(message(next?))
     }
 
-    /// Changes the prefetch count, if the change is large. Messages from before the last change
-    /// must have been received.
+    /// Changes the prefetch count. Does nothing if the change is small, or if messages from before
+    /// the previous change are still unread.
     pub(super) async fn set_prefetch(&mut self, ahead: u16) -> Result<(), QueueError> {
         if is_near(self.ahead, ahead) || !self.waiting.is_empty() {
             return Ok(());
         }
-        // A consumer's prefetch count cannot be changed.
+        // Cancel the consumer and create a new one, because the prefetch count of an existing
+        // consumer cannot be changed.
         let cancelling = self
             .channel
             .basic_cancel(self.consumer.tag(), BasicCancelOptions::default());
@@ -183,7 +186,8 @@ fn message(delivery: Delivery) -> (u64, RabbitMessage) {
     (delivery.delivery_tag, message)
 }
 
-/// Returns the properties that the sender set, with the names of AWS's events.
+/// Returns the message properties that the sender set, under the names that AWS's events use for
+/// them.
 fn properties(all: &BasicProperties) -> Map<String, Value> {
     let text = |text: &Option<ShortString>| text.as_ref().map(|text| Value::from(text.as_str()));
     let named = [
@@ -232,7 +236,8 @@ fn value(value: &AMQPValue) -> Value {
             (digits / 10_f64.powi(value.scale.into())).into()
         }
         AMQPValue::ShortString(text) => text.as_str().into(),
-        // Java's client has an object for such a text.
+        // AWS's events show an AMQP long string as an object with its bytes, because that is how
+        // the Java client represents it.
         AMQPValue::LongString(text) => json!({ "bytes": header(text.as_bytes()) }),
         AMQPValue::FieldArray(items) => items.as_slice().iter().map(self::value).collect(),
         AMQPValue::Timestamp(unix_s) => time(*unix_s),

@@ -43,7 +43,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// The reader of a queue.
+/// Reads a RabbitMQ queue for one event source mapping.
 #[derive(Debug)]
 pub(super) struct Reader {
     events: Arc<EventRunner>,
@@ -56,17 +56,18 @@ pub(super) struct Reader {
     memory: Arc<BatchMemoryBudget>,
 }
 
-/// Messages that the function gets together.
+/// RabbitMQ messages that are sent to the function in one invocation.
 #[derive(Debug, Default)]
 struct Batch {
     /// The messages' delivery tags on the connection.
     numbers: Vec<u64>,
     records: Vec<String>,
-    /// The size of the records.
+    /// The total size of the serialized records, in bytes.
     bytes: usize,
 }
 
-/// The messages of one connection.
+/// The messages that arrive on one broker connection, with the state for assembling them into
+/// batches.
 struct IncomingMessages<'a> {
     reader: &'a Reader,
     queue: QueueConsumer,
@@ -74,13 +75,14 @@ struct IncomingMessages<'a> {
     next: Option<(u64, String)>,
     /// The size of the largest message since the last batch.
     largest: usize,
-    /// The count of messages that are too large for an event. The broker keeps them.
+    /// The number of messages that are too large for an event. They are left unacknowledged, so the
+    /// broker keeps them.
     too_large: usize,
 }
 
 impl IncomingMessages<'_> {
-    /// Waits for the next message that passes the filters. Others are removed from the queue.
-    /// Returns `None` after a message that is too large for an event.
+    /// Waits for the next message that passes the filters. Messages that do not pass are removed
+    /// from the queue. Returns `None` if a message is too large for an event.
     async fn receive(&mut self) -> Result<Option<(u64, String)>, QueueError> {
         let rules = &self.reader.rules;
         loop {
@@ -105,11 +107,12 @@ impl IncomingMessages<'_> {
         }
     }
 
-    /// Returns the next batch of at most `size` messages. It is empty after a message that is too
-    /// large.
+    /// Returns the next batch of at most `size` messages. The batch may be empty if a message was
+    /// too large for an event.
     async fn batch(&mut self, size: usize) -> Result<Batch, QueueError> {
         let wait = Duration::from_millis(self.reader.rules.wait_ms);
-        // No more messages arrive before these are settled.
+        // Limit the batch to the prefetch count, because the broker sends no more messages until
+        // these are acknowledged.
         let size = size.min(usize::from(self.queue.ahead).max(1));
         let mut window: Option<Pin<Box<Sleep>>> = None;
         let mut batch = Batch::default();
@@ -147,7 +150,7 @@ impl IncomingMessages<'_> {
         }
     }
 
-    /// Returns the problem that the mapping shows.
+    /// Returns the problem to report in the mapping's last processing result, if there is one.
     fn problem(&self) -> Option<String> {
         let count = self.too_large;
         (count > 0).then(|| {
@@ -309,8 +312,8 @@ impl Reader {
     }
 }
 
-/// Whether the receiver has processed a batch. A pipe names the events that must be redelivered.
-/// Functions cannot do that with broker messages.
+/// Whether the receiver has processed a whole batch. A pipe's response can name events that must be
+/// redelivered. A function cannot report such partial failures for broker messages.
 fn is_done(found: &ResolvedReceiver, response: &[u8]) -> bool {
     match found {
         ResolvedReceiver::Function(_) => true,

@@ -1,5 +1,6 @@
-//! Records of streams, in the JSON protocols of DynamoDB Streams and Kinesis. An iterator is the
-//! service's opaque token for a position in a shard. It is valid for a few minutes.
+//! A client that reads stream records with the JSON protocols of DynamoDB Streams and Kinesis. A
+//! shard iterator is the service's opaque token for a position in a shard, and is valid for a few
+//! minutes.
 
 use std::time::Duration;
 
@@ -15,19 +16,21 @@ use crate::mapping::stream::{
     DynamoDbRecord, KinesisRecord, Record, RecordOrigin, Shard, ShardPosition, stream_arn,
 };
 
-/// The largest response with records: 10 MB in base64, with some headroom.
+/// The maximum size of a response with records, in bytes. It fits 10 MB of records in base64, with
+/// some headroom.
 const RECORDS_MAX_BYTES: usize = 32 << 20;
-/// The largest list of shards.
+/// The maximum size of a response that lists shards, in bytes.
 const SHARDS_MAX_BYTES: usize = 4 << 20;
-/// The page limit when listing shards. Only a bug produces a longer list.
+/// The maximum number of pages to read when listing shards. It guards against a faulty server whose
+/// list never ends.
 const PAGES_MAX: usize = 1_000;
-/// The maximum time that a server waits for records.
+/// How long a stream server is asked to wait for records before it responds (long polling).
 pub(crate) const RECORDS_WAIT: Duration = Duration::from_secs(1);
 /// The header that requests long polling. The DynamoDB of `hearth up` supports it, other servers
 /// ignore it.
 const WAIT: &str = "x-hearth-wait-ms";
 
-/// One of the two protocols.
+/// The operations of one stream protocol: DynamoDB Streams or Kinesis.
 struct Protocol {
     service: Service,
     content_type: &'static str,
@@ -36,7 +39,7 @@ struct Protocol {
     records: Operation,
 }
 
-/// The target of an operation, and its action in policies.
+/// An operation's `X-Amz-Target` name, and its IAM action.
 type Operation = (&'static str, &'static str);
 
 const DYNAMODB: Protocol = Protocol {
@@ -125,7 +128,8 @@ impl Protocol {
     fn stream(&self, source_arn: &str) -> Value {
         let arn = stream_arn(source_arn);
         if self.is_kinesis() {
-            // Some vendors' servers know only the name.
+            // Send the stream's name as well as its ARN, because some Kinesis-compatible servers
+            // accept only the name.
             json!({"StreamARN": arn, "StreamName": arn.rsplit('/').next()})
         } else {
             json!({ "StreamArn": arn })
@@ -153,7 +157,8 @@ impl StreamClient<'_> {
         source_arn: &str,
     ) -> Result<Vec<Shard>, ServiceError> {
         let protocol = Protocol::of(source_arn)?;
-        // A reader needs these permissions next. Without them a new mapping is rejected.
+        // Also check the permissions for reading records, which a reader needs next, so that a new
+        // mapping without them is rejected.
         for (_, action) in [protocol.iterator, protocol.records] {
             self.0
                 .authorize(protocol.service, reader, action, stream_arn(source_arn))
@@ -169,7 +174,8 @@ impl StreamClient<'_> {
                     .call(&protocol, reader, protocol.list.1, source_arn, &call)
                     .await
                 {
-                    // Older policies allow only this action, which returns the shards too.
+                    // Fall back to describing the stream, which also returns the shards, because
+                    // older IAM policies allow only that action.
                     Err(error) if error.is_access_denied() => {
                         self.call(
                             &protocol,
@@ -204,7 +210,8 @@ impl StreamClient<'_> {
                 }
             }));
             match (page.next_token, page.last_evaluated_shard_id) {
-                // "You cannot specify this parameter if you specify the NextToken parameter."
+                // Send only the token, because AWS says of the stream's name: "You cannot specify
+                // this parameter if you specify the NextToken parameter."
                 (Some(token), _) => input = json!({ "NextToken": token }),
                 (None, Some(last)) => input["ExclusiveStartShardId"] = Value::from(last),
                 (None, None) => break,
@@ -241,7 +248,8 @@ impl StreamClient<'_> {
                 input["Timestamp"] = Value::from(Duration::from_millis(at.0).as_secs_f64());
                 "AT_TIMESTAMP"
             }
-            // DynamoDB has no iterators by time. The reader skips older records.
+            // DynamoDB Streams has no iterator for a timestamp, so start at the oldest record. The
+            // reader skips the records before the start time.
             ShardPosition::Oldest | ShardPosition::Since(_) => "TRIM_HORIZON",
         };
         input["ShardIteratorType"] = Value::from(kind);

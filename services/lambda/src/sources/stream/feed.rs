@@ -1,4 +1,4 @@
-//! The records of a shard, page after page.
+//! Reads the records of one shard, page by page.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -13,7 +13,7 @@ use crate::mapping::stream::{ReadPacer, Record, ShardPosition, ShardProgress};
 use crate::sources::memory::MemoryReservation;
 use crate::sources::stream::client::RECORDS_WAIT;
 
-/// The log message when a position is too old.
+/// The message that is logged when the stream no longer has the records at a stored position.
 const NO_POSITION: &str =
     "a stream no longer has the record that was read last, so its oldest records are next";
 
@@ -34,9 +34,9 @@ pub(super) struct ShardFeed {
 /// The next part of a shard.
 #[derive(Debug)]
 pub(super) enum FeedPage {
-    /// Records, with their memory. There may be none.
+    /// A page of records, possibly empty, with their memory reservation.
     Records(Vec<Record>, MemoryReservation),
-    /// No more records come after these.
+    /// The last page of the shard's records, with their memory reservation.
     Last(Vec<Record>, MemoryReservation),
     /// The shard no longer exists.
     Missing,
@@ -65,8 +65,8 @@ impl ShardFeed {
         }
     }
 
-    /// Reads the next page, however long that takes. Nothing is read for a function that cannot be
-    /// invoked.
+    /// Reads the next page, retrying for as long as it takes. Nothing is read while the function
+    /// cannot be invoked.
     pub(super) async fn next(mut self) -> (Self, FeedPage) {
         let stream = Arc::clone(&self.stream);
         let (mut pause, mut output) = (PAUSE_MIN, None);
@@ -107,7 +107,8 @@ impl ShardFeed {
             stream.events.metrics.source_failures.inc();
             warn!(stream = stream.arn, shard = %self.shard, %error, "a shard cannot be read");
             if stream.topic.is_some() {
-                // The user may see the topic, and not be allowed to read it.
+                // Show the error in the mapping's status, because a Kafka user may be allowed to
+                // list the topic's partitions but not to read them.
                 let problem = ShardProgress::result(None, Some(error.to_string()));
                 stream.positions().store_result(&mut output, problem).await;
             }

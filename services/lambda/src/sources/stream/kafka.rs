@@ -1,7 +1,7 @@
 //! The connection to a topic of Apache Kafka.
 //!
-//! The cluster's leader says which gateway reads a topic, and the replicated store has the position
-//! in each partition. So Kafka's own consumer groups are not needed.
+//! Kafka's consumer groups are not used, because Hearth's controller leader assigns each topic to a
+//! gateway, and Hearth's replicated store holds the position in each partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,13 +29,13 @@ use crate::sources::stream::client::{RECORDS_WAIT, RecordPage};
 
 /// The response timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the client retries by itself. After that the caller retries.
+/// How long the Kafka client library retries a request by itself. After that, the caller retries.
 const RETRY: Duration = Duration::from_secs(3);
 /// The maximum bytes per fetch. A larger record is returned alone.
 const FETCH_BYTES: i32 = 4 << 20;
 /// The response size limit. Kafka's own limit for a record is 1 MB unless the operator changed it.
 const RESPONSE_MAX_BYTES: usize = 64 << 20;
-/// The settings of connections that name secrets.
+/// The types of source access configuration whose value is the ARN of a secret.
 const LOGINS: [&str; 5] = [
     "BASIC_AUTH",
     "SASL_SCRAM_256_AUTH",
@@ -64,8 +64,8 @@ pub(super) enum TopicError {
 }
 
 impl TopicError {
-    /// Whether the partition does not have the offset that was asked for. It is too old, or a new
-    /// topic has the name of the old one.
+    /// Whether the error says that the partition does not have the requested offset. Either the
+    /// offset is too old, or the topic was recreated with the same name.
     pub(super) fn is_position_not_found(&self) -> bool {
         let Self::Client(error) = self else {
             return false;
@@ -97,7 +97,8 @@ pub(super) struct Topic {
     pub(super) rules: KafkaTopic,
     broker: BrokerOptions,
     access: Vec<(String, String)>,
-    /// The connection, until an error. The next one uses the current secrets.
+    /// The cached connection, which is dropped after an error. Reconnecting reads the secrets
+    /// again.
     client: Mutex<Option<Arc<Client>>>,
     partitions: Mutex<BTreeMap<String, Arc<PartitionClient>>>,
 }
@@ -152,11 +153,13 @@ impl Topic {
             ShardPosition::After(last) => last.parse::<i64>().unwrap_or(-1) + 1,
             ShardPosition::Oldest => self.find(secrets, shard, OffsetAt::Earliest).await?,
             ShardPosition::Since(at) => {
-                // A record that arrives between the two responses comes after this offset.
+                // Get the end offset before searching by time, so that a record that arrives
+                // between the two requests is not skipped.
                 let end = self.find(secrets, shard, OffsetAt::Latest).await?;
                 let at = OffsetAt::Timestamp(time(*at));
                 match self.find(secrets, shard, at).await? {
-                    // There is no such record yet.
+                    // A negative offset means that no record has this time or a later one yet, so
+                    // start at the end.
                     ..0 => end,
                     found => found,
                 }
@@ -200,9 +203,10 @@ impl Topic {
     ) -> Result<RecordPage, TopicError> {
         let mut next: i64 = offset.parse().unwrap_or_default();
         let (mut page, end) = self.fetch(secrets, shard, next).await?;
-        // The end of a transaction has an offset too, but the client returns no record for it. The
-        // records of an open transaction come later, and no offset of theirs may be skipped. So the
-        // end of the readable records must be known before the fetch that finds none.
+        // An empty page before the end of the partition can be due to a transaction marker, which
+        // has an offset but no record, and must be skipped. But the offsets of an open transaction
+        // must not be skipped, because its records become readable later. So first get the end of
+        // the readable records, and then fetch again.
         if page.is_empty() && end > next {
             let readable = self.find(secrets, shard, OffsetAt::Latest).await?;
             if readable > next {
@@ -226,8 +230,8 @@ impl Topic {
         Ok((records, Some(next.to_string())))
     }
 
-    /// Writes failure documents to another topic of the cluster. One that the topic rejects does
-    /// not stop the others.
+    /// Writes failure documents to another topic of the Kafka cluster. If the topic rejects one
+    /// document, the others are still written.
     pub(super) async fn write(
         &self,
         secrets: SecretReader<'_>,
@@ -301,7 +305,8 @@ impl Topic {
         Ok(Arc::clone(known.insert(created)))
     }
 
-    /// Connects to the cluster. A connection with any secret is encrypted, as at AWS.
+    /// Connects to the Kafka cluster. As on AWS, the connection uses TLS if the mapping names any
+    /// secret.
     async fn connect(&self, secrets: SecretReader<'_>) -> Result<Client, TopicError> {
         if let Some(support) = secrets.events.support.get() {
             let checked = support.check_servers(&self.rules.servers).await;
@@ -353,7 +358,7 @@ fn time(at: UnixMs) -> DateTime<Utc> {
     DateTime::from_timestamp_millis(unix_ms).unwrap_or_default()
 }
 
-/// Returns the number of the partition with an id.
+/// Extracts the partition number from a shard id.
 fn partition_number(shard: &str) -> i32 {
     let number = shard.rsplit('-').next();
     number
@@ -363,7 +368,8 @@ fn partition_number(shard: &str) -> i32 {
 
 /// The certificates for a connection, in PEM.
 struct Certificates {
-    /// The CA certificates for the servers. `None`: the system's.
+    /// The CA certificates for verifying the servers. `None`: the system's CA certificates are
+    /// used.
     roots: Option<String>,
     /// The client's own certificates, and their key.
     credentials: Option<(String, String)>,

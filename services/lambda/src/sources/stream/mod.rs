@@ -41,7 +41,8 @@ use crate::mapping::stream::{
 
 /// The interval between shard listings. Shards are also listed when one ends.
 const LIST_EVERY: Duration = Duration::from_secs(20);
-/// The same while no shard is read: a stream gets its first shard soon.
+/// The interval between shard listings while no shard is being read. It is short because a new
+/// stream gets its first shard soon.
 const LIST_SOON: Duration = Duration::from_secs(1);
 /// Bounds of the pause after a failure.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
@@ -53,7 +54,7 @@ pub(super) struct Stream {
     events: Arc<EventRunner>,
     mapping: Arc<Mapping>,
     receiver: EventReceiver,
-    /// The ARN, or the name of a topic.
+    /// The ARN of the stream, or the name of a Kafka topic.
     arn: String,
     rules: Arc<StreamRules>,
     memory: Arc<BatchMemoryBudget>,
@@ -61,7 +62,7 @@ pub(super) struct Stream {
     topic: Option<Topic>,
 }
 
-/// The reason why the shards are not known.
+/// The reason why the shards of a stream could not be listed.
 #[derive(Debug, thiserror::Error)]
 enum ShardListError {
     #[error("the function cannot be found")]
@@ -111,8 +112,9 @@ impl Stream {
         }
     }
 
-    /// Reads the shards until `stop`, and until the batches received by then have run. Records keep
-    /// their order, so an earlier reader of the mapping must finish first.
+    /// Reads the shards until `stop` is cancelled, then waits for running batches to finish. It
+    /// starts only after an earlier reader of the same mapping has finished, so that records are
+    /// processed in order.
     pub(super) async fn run(self, readers: Arc<AsyncCounter>, stop: CancellationToken) {
         let Some(_only) = stop.run_until_cancelled(readers.add_below(1)).await else {
             return;
@@ -153,7 +155,8 @@ impl Stream {
                 () = tokio::time::sleep(wait) => {}
                 Some(completed) = readers.tasks.join_next() => {
                     if !readers.end(completed.ok()) {
-                        // The same may happen again at once.
+                        // A shard's reader exited before the shard's end. Pause before restarting
+                        // it, because it may exit again immediately.
                         tokio::time::sleep(PAUSE_MIN).await;
                     }
                 }
@@ -163,8 +166,8 @@ impl Stream {
         info!(stream = stream.arn, %function, node, "this gateway no longer reads a stream");
     }
 
-    /// Starts reading the shards that are next. `was_shown` says that the mapping shows why they
-    /// could not be listed before.
+    /// Starts readers for the shards that are ready to be read. `was_shown` says whether the
+    /// mapping's status still shows an error from an earlier attempt to list the shards.
     async fn start_next_shards(
         self: &Arc<Self>,
         readers: &mut ShardReaders,
@@ -174,11 +177,13 @@ impl Stream {
         let found = self.receiver.find(&self.events).await;
         let found = found.map_err(|_| ShardListError::NoFunction)?;
         let listed = self.shards(found.role()).await?;
-        // Another gateway may have read them since.
+        // Reload the stored positions, because another gateway may have read the shards in the
+        // meantime.
         let known = self.positions().all().await?;
         let is_new = readers.reading.is_empty();
         if let Some((revision, _)) = known.get(SOURCE).filter(|_| is_new || was_shown) {
-            // The mapping no longer shows the problem. Readers of shards show their own.
+            // Clear the source's problem from the mapping's status, since listing the shards
+            // succeeded. The readers of shards report their own problems.
             drop(self.positions().store(SOURCE, Some(*revision), None).await);
         }
         let is_end = |(_, (_, progress)): &(&String, &StoredPosition)| {
@@ -213,8 +218,8 @@ impl Stream {
         }
     }
 
-    /// Returns the progress in a shard that was never read. The first offset in a topic is stored
-    /// at once, for the next reader.
+    /// Returns the starting progress for a shard that was never read. For a Kafka topic, the
+    /// starting offset is stored immediately, so that a later reader starts at the same offset.
     async fn initial_progress(
         &self,
         shard: &str,
@@ -229,11 +234,13 @@ impl Stream {
             return Ok((None, progress));
         }
         let stored = self.positions().store(shard, None, Some(&progress)).await?;
-        // After a conflict the reader exits soon, because another gateway reads the shard.
+        // A write conflict is ignored here. It means that another gateway reads the shard, so this
+        // shard's reader will exit soon.
         Ok((stored.ok(), progress))
     }
 
-    /// Deletes the positions in shards that no longer exist. An empty list may be a server error.
+    /// Deletes the stored positions of finished shards that the stream no longer lists. Nothing is
+    /// deleted if the list is empty, because that may be a server error.
     async fn delete_stale_positions(
         &self,
         listed: &[Shard],
@@ -244,7 +251,7 @@ impl Stream {
             progress.position == ShardPosition::End && !listed.is_empty() && !listed.contains(id)
         };
         for (id, (revision, _)) in known.iter().filter(is_removed) {
-            // The next list shows what is left.
+            // A failure is ignored, because the deletion is tried again after the next listing.
             drop(self.positions().store(id, Some(*revision), None).await);
         }
     }
@@ -261,7 +268,8 @@ impl ShardReaders {
     /// Records that a reader exited. Returns whether the shard has ended.
     fn end(&mut self, completed: Option<(String, ReaderExit)>) -> bool {
         let Some((shard, completed)) = completed else {
-            // A reader that panicked has no name. The next reader of the mapping reads its shard.
+            // The task panicked, so its shard is unknown and cannot be restarted. The shard is read
+            // again when the mapping's reader is replaced.
             return false;
         };
         self.reading.remove(&shard);

@@ -1,4 +1,5 @@
-//! The servers of streams: DynamoDB and Kinesis by their clients, and clusters of Apache Kafka.
+//! A common interface to the servers of streams: DynamoDB Streams, Kinesis, and Apache Kafka
+//! clusters.
 
 use hearth_aws_client::ServiceError;
 
@@ -8,7 +9,7 @@ use crate::mapping::stream::{Shard, ShardPosition};
 use crate::sources::access::SecretReader;
 use crate::sources::stream::client::{RecordPage, StreamClient};
 
-/// The error of a server.
+/// An error from reading a stream or a Kafka topic.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReadError {
     #[error("{0}")]
@@ -26,12 +27,14 @@ impl ReadError {
         }
     }
 
-    /// Whether the shard does not exist any more. A topic that was deleted may be recreated.
+    /// Whether the shard no longer exists. This is never true for Kafka, because a deleted topic
+    /// may be recreated.
     pub(super) fn is_resource_not_found(&self) -> bool {
         matches!(self, Self::Service(error) if error.is_resource_not_found())
     }
 
-    /// Whether a topic has no record at an offset. Services reject such a position earlier.
+    /// Whether a Kafka partition has no record at the requested offset. Kinesis and DynamoDB
+    /// Streams report an invalid position earlier, when the iterator is requested.
     pub(super) fn is_offset_not_found(&self) -> bool {
         matches!(self, Self::Topic(error) if error.is_position_not_found())
     }
@@ -95,8 +98,9 @@ impl Stream {
             .await?)
     }
 
-    /// Returns the position in a shard that was never read. Senders set the times of a topic's
-    /// records, so the first record since a time may change later. Its offset is used.
+    /// Returns the starting position in a shard that was never read. For Kafka, a start time is
+    /// converted to an offset, because producers set the timestamps, so the first record since a
+    /// given time could change later.
     pub(super) async fn first(&self, shard: &str, role: &str) -> Result<ShardPosition, ReadError> {
         let first = ShardPosition::first(&self.mapping);
         let (Some(topic), ShardPosition::Since(_)) = (&self.topic, &first) else {

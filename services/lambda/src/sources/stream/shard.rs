@@ -20,13 +20,13 @@ use super::feed::{FeedPage, ShardFeed};
 use crate::mapping::stream::{BatchJob, BatchOutcome, ShardLanes, ShardProgress};
 use crate::sources::memory::MemoryReservation;
 
-/// The shortest interval between two writes of a position, milliseconds. The records of this
-/// interval may run again if this gateway dies.
+/// The minimum interval between two writes of a shard's position, in milliseconds. If this gateway
+/// dies, the records processed since the last write may be processed again.
 const STORE_EVERY_MS: u64 = 1_000;
-/// The longest wait of the loop. It bounds the work of a loop that has nothing to wait for.
+/// The maximum time that the reader's loop sleeps. It is used when no timer is due earlier.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Why a reader exited.
+/// Why the reader of a shard exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReaderExit {
     /// All records of the shard are processed.
@@ -35,7 +35,8 @@ pub(super) enum ReaderExit {
     Reader,
 }
 
-/// A write of a position. The outer error is that of the controllers.
+/// A pending write of a shard's position. The outer error is a failure of the controllers, and the
+/// inner one is a write conflict.
 type StorePositionFuture =
     BoxFuture<'static, (ShardProgress, Result<std::result::Result<u64, Conflict>>)>;
 
@@ -49,14 +50,14 @@ pub(super) struct ShardReader {
     stored_at: MonotonicMs,
     storing: Option<StorePositionFuture>,
     reading: Option<BoxFuture<'static, (ShardFeed, FeedPage)>>,
-    /// The feed while it does not read.
+    /// The source of the shard's records. It is `None` while a read is in progress.
     feed: Option<ShardFeed>,
     /// Whether no records are in memory.
     is_idle: Arc<AtomicBool>,
-    /// The memory of the records.
+    /// The memory reservation for the records that are in memory.
     reservation: Option<MemoryReservation>,
     running: FuturesUnordered<BoxFuture<'static, (BatchJob, BatchOutcome)>>,
-    /// Whether the shard is no longer this reader's.
+    /// Whether this reader has lost the shard and must exit.
     is_lost: bool,
 }
 
@@ -86,7 +87,8 @@ impl ShardReader {
         }
     }
 
-    /// Reads the shard until its end or until `stop`. The batches that run by then are finished.
+    /// Reads the shard until its end or until `stop` is cancelled. Running batches are finished
+    /// first.
     pub(super) async fn run(mut self, stop: CancellationToken) -> (String, ReaderExit) {
         loop {
             let is_stopped = stop.is_cancelled() || self.is_lost;
@@ -113,7 +115,8 @@ impl ShardReader {
                 () = tokio::time::sleep(wait) => {}
             }
         }
-        // First the write in progress, then the final one.
+        // Loop twice: first to finish a write of the position that is in progress, then to write
+        // the final position.
         for _ in 0..2 {
             self.store(0);
             if self.storing.is_some() {
@@ -171,7 +174,8 @@ impl ShardReader {
         }
     }
 
-    /// Starts storing the position if it has moved, and if the last time was `every_ms` ago.
+    /// Starts storing the position if it has moved and at least `every_ms` has passed since the
+    /// last write.
     fn store(&mut self, every_ms: u64) {
         let progress = self.lanes.progress();
         let waited_ms = self.stream.events.functions.now().since(self.stored_at);
@@ -206,7 +210,8 @@ impl ShardReader {
         }
     }
 
-    /// Returns the time after which something may be due.
+    /// Returns how long the reader's loop may sleep before a batch or a write of the position may
+    /// be due.
     fn wait(&self, is_stopped: bool) -> Duration {
         let now = self.stream.now();
         let batch_ms = self.lanes.wait_ms(now).filter(|_| !is_stopped);
@@ -221,7 +226,7 @@ impl ShardReader {
     }
 }
 
-/// Waits for a future that may not be there, and removes it.
+/// Awaits the future if there is one, and then clears the option.
 async fn await_optional<T>(future: &mut Option<BoxFuture<'static, T>>) -> T {
     let result = match future {
         Some(future) => future.await,

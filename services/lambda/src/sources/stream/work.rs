@@ -1,5 +1,5 @@
-//! The work on a batch of records: a run of the function, or a document for the on-failure
-//! destination.
+//! Executes the action that was decided for a batch of stream records: invokes the function, or
+//! sends a failure document to the on-failure destination.
 
 use std::sync::Arc;
 
@@ -86,8 +86,8 @@ impl Stream {
         }
     }
 
-    /// Notifies the destination of records that are discarded. "If Lambda can't send a record to a
-    /// destination", the records are lost all the same.
+    /// Notifies the on-failure destination of discarded records. "If Lambda can't send a record to
+    /// a destination", the records are discarded anyway.
     async fn give_up(
         &self,
         shard: &str,
@@ -129,8 +129,8 @@ impl Stream {
             request_id: &random,
             topic: self.topic.as_ref().map(|topic| &topic.rules),
         };
-        // "Each message contains both metadata about the failure and the actual record content." A
-        // topic accepts small messages only, so each record has its own.
+        // "Each message contains both metadata about the failure and the actual record content."
+        // Each record gets its own message, because a Kafka topic accepts only small messages.
         if let (Some(topic), Some(name)) = (&self.topic, arn.strip_prefix("kafka://")) {
             let documents = job.batch.split_into_single_records().map(|one| {
                 let event = topic.rules.event(shard, &one);

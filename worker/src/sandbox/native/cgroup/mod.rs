@@ -1,12 +1,12 @@
 //! Control groups: memory, process and CPU limits, and the freezer.
 //!
-//! Each sandbox has one group below `hearth/<worker id>` of each hierarchy. A group is used once,
-//! so its counters are those of one sandbox. A host has the limits in version 1 or in version 2,
-//! and the trait hides the difference. The freezer is that of version 2 on both.
+//! Each sandbox has one cgroup below `hearth/<worker id>` in each hierarchy. A cgroup is used only
+//! once, so its counters are those of one sandbox. A host enforces the limits with either cgroup v1
+//! or v2, and the trait hides the difference. The v2 freezer is used in both cases.
 //!
 //! Processes are never moved from outside through `cgroup.procs`, because that waits for an RCU
-//! grace period (7.6 ms measured). Init joins version 1 by itself through inherited `tasks` files,
-//! and is created in the group of version 2.
+//! grace period (7.6 ms measured). Instead, the sandbox's init joins its v1 cgroups itself through
+//! inherited `tasks` files, and is created directly in its v2 cgroup.
 
 use std::fmt::Debug;
 use std::os::fd::OwnedFd;
@@ -20,11 +20,11 @@ mod v2;
 
 use mountinfo::CgroupMounts;
 
-/// The directory in which programs look for their limits.
+/// The path in a sandbox at which programs read their cgroup limits.
 const SHOWN_AT: &str = "/sys/fs/cgroup";
 
-/// The directories in [`SHOWN_AT`], one for each hierarchy of version 1 in which a sandbox sees its
-/// own group.
+/// The directories in [`SHOWN_AT`], one for each cgroup v1 hierarchy in which a sandbox sees its
+/// own cgroup.
 pub(super) const SHOWN: [&str; 2] = ["memory", "cpu"];
 
 /// The limits of one sandbox.
@@ -32,16 +32,16 @@ pub(super) const SHOWN: [&str; 2] = ["memory", "cpu"];
 pub struct Limits {
     /// The memory in MiB. There is no swap.
     pub memory_mib: u32,
-    /// The number of processes and threads.
+    /// The maximum number of processes and threads.
     pub pids_max: u32,
 }
 
-/// The descriptors that init needs to join a group.
+/// The file descriptors with which a sandbox's init process joins its cgroups.
 #[derive(Debug, Default)]
 pub struct JoinDescriptors {
-    /// The `tasks` files of version 1, open for writing.
+    /// The `tasks` files of the v1 cgroups, open for writing.
     pub tasks: Vec<OwnedFd>,
-    /// The directory of a version 2 group.
+    /// The directory of the v2 cgroup.
     pub directory: Option<OwnedFd>,
 }
 
@@ -64,9 +64,10 @@ pub trait CgroupHierarchy: Debug + Send + Sync {
     fn retire(&self);
 }
 
-/// The groups of one sandbox.
+/// The cgroups of one sandbox, one in each hierarchy.
 pub trait Cgroup: Debug + Send + Sync {
-    /// Sets the limits, and the CPU share of the init phase. Call it before init joins.
+    /// Sets the limits, and the CPU share for the function's init phase. Call it before the
+    /// sandbox's init process joins the cgroup.
     ///
     /// # Errors
     /// The kernel's error.
@@ -77,8 +78,8 @@ pub trait Cgroup: Debug + Send + Sync {
     /// # Errors
     /// The kernel's error.
     fn set_init_share(&self) -> io::Result<()>;
-    /// Changes the limits from `before` to `limits`. Limits that are already correct are not
-    /// written again, because a request waits.
+    /// Changes the limits from `before` to `limits`. Unchanged limits are not written again, to
+    /// save time while an invocation waits for the sandbox.
     ///
     /// # Errors
     /// The kernel's error.
@@ -89,13 +90,13 @@ pub trait Cgroup: Debug + Send + Sync {
             self.set_limits(limits)
         }
     }
-    /// Sets the smallest CPU share possible, until the share of the init phase is set. This is for
-    /// work that no request waits for yet.
+    /// Sets the smallest possible CPU share, which applies until the share of the init phase is
+    /// set. This is for background work that no invocation waits for yet.
     ///
     /// # Errors
     /// The kernel's error.
     fn set_background(&self) -> io::Result<()>;
-    /// Returns the descriptors that init needs to join.
+    /// Returns the descriptors with which the sandbox's init process joins this cgroup.
     ///
     /// # Errors
     /// The kernel's error.
@@ -109,8 +110,9 @@ pub trait Cgroup: Debug + Send + Sync {
     fn thaw(&self) -> Option<(PathBuf, &'static str)>;
     /// Returns the file that lists the group's processes.
     fn processes(&self) -> PathBuf;
-    /// Returns two `cgroup.procs` files. An OCI runtime puts processes into the group of the first.
-    /// It does not know the group of the second, so the shim must put them there.
+    /// Returns the paths of two `cgroup.procs` files. The first belongs to a cgroup into which an
+    /// OCI runtime puts the sandbox's processes. The second belongs to a cgroup that the OCI
+    /// runtime does not know, so the shim must add those processes to it.
     fn unknown_to_runtimes(&self) -> Option<(PathBuf, PathBuf)>;
     /// Sets the share and a hard quota, both in thousandths of a CPU, at the end of the init phase.
     ///
@@ -168,11 +170,12 @@ pub fn detect(worker_id: &str) -> Result<Box<dyn CgroupHierarchy>, String> {
     }
 }
 
-/// Returns the hierarchies of version 1 without groups of sandboxes, by controller. A JVM must see
-/// them mounted before it trusts the limits of other hierarchies.
+/// Returns the cgroup v1 hierarchies that are mounted in sandboxes only for the JVM, by controller.
+/// Sandboxes have no cgroups of their own in them, but a JVM must see them mounted before it trusts
+/// the limits in the other hierarchies.
 ///
-/// The list is empty unless this process is in the root group, because its sandboxes are then in
-/// the root group too. A JVM fails at a path that is not its own group's.
+/// A hierarchy is included only if this process, and so each sandbox, is in its root cgroup.
+/// Otherwise the mounted path would not be the sandbox's own cgroup, which makes a JVM fail.
 pub(super) fn mount_only_hierarchies() -> Vec<(&'static str, PathBuf)> {
     let text = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let own = std::process::id().to_string();
@@ -222,7 +225,8 @@ fn cgroup_path(directory: &Path) -> PathBuf {
 
 fn write(directory: &Path, file: &str, value: &str) -> io::Result<()> {
     let path = directory.join(file);
-    // `fs::write` would try to create files that the kernel does not have.
+    // `fs::write` is not used, because it would try to create a control file that this kernel does
+    // not have.
     let write = || {
         io::Write::write_all(
             &mut fs::OpenOptions::new().write(true).open(&path)?,
@@ -240,21 +244,21 @@ fn write(directory: &Path, file: &str, value: &str) -> io::Result<()> {
 /// The names of fields in `memory.stat`, which differ between version 1 and version 2.
 #[derive(Debug, Clone, Copy)]
 struct StatNames {
-    /// All pages of files, with tmpfs and shared memory.
+    /// The field for the whole page cache, including tmpfs and shared memory.
     cache: &'static str,
     /// The part of the cache that is mapped, such as programs and libraries.
     mapped: &'static str,
     /// The part of the cache that is tmpfs and shared memory, which cannot be dropped.
     shmem: &'static str,
-    /// The memory of processes.
+    /// The field for anonymous memory, such as the heaps and stacks of processes.
     anonymous: &'static str,
 }
 
-/// Returns the peak memory that a sandbox used for itself.
+/// Returns the peak memory use of a sandbox without the reclaimable page cache.
 ///
-/// The kernel's peak also counts the cache of files that were read and written. The kernel would
-/// drop this cache on demand, and AWS does not report it. Cache that was dropped before this call
-/// still counts.
+/// The kernel's peak also counts the cache of files that were read and written. This is subtracted,
+/// because the kernel would drop it on demand and AWS does not report it. Cache that was dropped
+/// before this call cannot be subtracted, and still counts.
 fn peak_without_cache(peak: u64, stat: &str, names: StatNames) -> u64 {
     let field = |name: &str| {
         let value = |line: &str| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok();
@@ -294,13 +298,14 @@ fn remove_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Kills the listed processes that this process can see. Returns whether there were any.
+/// Kills the processes in a cgroup's process list that are visible in this pid namespace. Returns
+/// whether there were any.
 fn kill_listed(list: &Path) -> bool {
     let pids = read_words(list);
     let pids = pids.iter().filter_map(|word| word.parse().ok());
     let mut found = false;
-    // Zero stands for a process outside our pid namespace. As a target of `kill`, zero is our own
-    // process group.
+    // Skip pid 0, which the list shows for a process outside our pid namespace. Passing it to
+    // `kill` would kill our own process group.
     for pid in pids.filter(|pid: &i32| *pid > 0) {
         found = true;
         let _ = nix::sys::signal::kill(
@@ -311,8 +316,8 @@ fn kill_listed(list: &Path) -> bool {
     found
 }
 
-/// Kills all remaining processes of a group in any state. Returns whether the group is empty.
-/// Blocks for half a second at most.
+/// Kills all remaining processes of a cgroup, whatever their state. Returns whether the cgroup is
+/// empty afterwards. Blocks for half a second at most.
 pub(in crate::sandbox) fn clear(group: &dyn Cgroup) -> bool {
     let list = group.processes();
     for _ in 0..SWEEP_ATTEMPTS {
@@ -373,7 +378,8 @@ mod tests {
     fn a_leftover_group_does_not_make_the_worker_kill_itself() {
         let group = tempfile::tempdir().unwrap();
         fs::write(group.path().join("cgroup.procs"), "0\n-1\n").unwrap();
-        // The directory is not empty, so it stays. The test's own process survives too.
+        // The sweep must not kill the test's own process because of the listed pids 0 and -1. The
+        // directory stays, because it is not empty.
         sweep_group(group.path(), "cgroup.procs");
         assert!(group.path().exists());
     }
@@ -390,7 +396,8 @@ mod tests {
         // Of the 500 bytes of cache, 30 are shared memory and 20 are mapped. The kernel could drop
         // the other 450.
         assert_eq!(peak_without_cache(600, stat, names), 150);
-        // The peak was before the cache grew, so the result is at least the current use.
+        // The peak was reached before the cache grew, so subtracting the cache would give too
+        // little. The result is never below the current use.
         assert_eq!(peak_without_cache(500, stat, names), 70);
         assert_eq!(peak_without_cache(50, stat, names), 50);
         assert_eq!(peak_without_cache(50, "", names), 50);

@@ -39,9 +39,9 @@ impl CgroupMounts {
         mounts
     }
 
-    /// Returns the other hierarchies that a JVM expects to see, by controller. This concerns hosts
-    /// with the memory limit in version 1. Hierarchies that are mounted together with the CPU
-    /// limits are omitted.
+    /// Returns the `cpuacct` and `cpuset` hierarchies, which a JVM expects to see mounted, by
+    /// controller. The list is empty unless the host uses cgroup v1 for memory. A hierarchy that is
+    /// mounted together with `cpu` is omitted.
     pub(super) fn other_jvm_hierarchies(&self) -> Vec<(&'static str, PathBuf)> {
         if !self.v1.contains_key("memory") {
             return Vec::new();

@@ -1,5 +1,5 @@
-//! Version 1 of control groups, with a directory for each controller. A version 2 directory beside
-//! them freezes and kills.
+//! The cgroup v1 implementation, with a directory for each controller. An additional cgroup v2
+//! directory is used to freeze and kill.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -12,20 +12,21 @@ use super::{
     peak_without_cache, read_field, read_number, remove_directory, sweep_group, unwritable, write,
 };
 
-/// The worker's directories.
+/// The worker's directories in the cgroup v1 hierarchies.
 #[derive(Debug)]
 pub(super) struct HierarchyV1 {
     memory: PathBuf,
     cpu: PathBuf,
     pids: PathBuf,
-    /// The hierarchy that freezes and kills. `None` where it cannot be mounted: nothing is frozen
-    /// there.
+    /// The cgroup v2 hierarchy, used to freeze and kill. `None` if it cannot be mounted; sandboxes
+    /// are then never frozen.
     ///
-    /// The freezer of version 1 is not used, because a process frozen by it cannot be killed. A
-    /// worker can be the first process of a container. When such a worker is killed, it waits for
-    /// every other process of the container. No process is then left to thaw a frozen one.
+    /// The v1 freezer is not used, because a process frozen by it cannot be killed. That would hang
+    /// a worker that is the first process of a container: when it is killed, it waits for all other
+    /// processes of the container, and no process is left to thaw the frozen ones.
     unified: Option<HierarchyV2>,
-    /// The groups of releases that used the freezer of version 1, if there are any.
+    /// The directory with the v1 freezer cgroups that earlier Hearth releases created, if there is
+    /// one.
     old_freezer: Option<PathBuf>,
 }
 
@@ -60,7 +61,8 @@ impl HierarchyV1 {
         limits.into_iter().chain(&self.old_freezer).collect()
     }
 
-    /// Thaws the processes that an earlier release froze. They cannot be killed until then.
+    /// Thaws the processes that an earlier Hearth release froze with the v1 freezer, because they
+    /// cannot be killed while frozen.
     fn thaw_old(&self) -> io::Result<()> {
         let Some(base) = &self.old_freezer else {
             return Ok(());
@@ -95,7 +97,8 @@ impl CgroupHierarchy for HierarchyV1 {
     fn sweep(&self) -> io::Result<usize> {
         let mut swept = 0;
         if let Some(unified) = &self.unified {
-            // This comes first, because it kills frozen or forking processes as a whole.
+            // Sweep the v2 hierarchy first, because it can kill a whole cgroup at once, even if its
+            // processes are frozen or forking.
             unified.sweep()?;
         }
         self.thaw_old()?;
@@ -126,7 +129,7 @@ const STAT_NAMES: StatNames = StatNames {
     anonymous: "rss",
 };
 
-/// The directories of one sandbox.
+/// The cgroup v1 directories of one sandbox.
 #[derive(Debug)]
 struct CgroupV1 {
     memory: PathBuf,
@@ -144,8 +147,8 @@ impl CgroupV1 {
 impl Cgroup for CgroupV1 {
     fn set_limits(&self, limits: Limits) -> io::Result<()> {
         let bytes = (u64::from(limits.memory_mib) << 20).to_string();
-        // This limit is for memory and swap together, and is never below the limit of memory alone.
-        // The file is absent when the kernel does not account for swap.
+        // The `memsw` limit covers memory and swap together, and the kernel never lets it be below
+        // the memory limit. Its file is absent when the kernel does not account for swap.
         let has_swap = self.memory.join("memory.memsw.limit_in_bytes").exists();
         let swap = || write(&self.memory, "memory.memsw.limit_in_bytes", &bytes);
         let raised = write(&self.memory, "memory.limit_in_bytes", &bytes);
@@ -153,8 +156,8 @@ impl Cgroup for CgroupV1 {
             swap()?;
         }
         if raised.is_err() {
-            // The first write failed because the new memory limit was above the old limit of memory
-            // and swap.
+            // Retry the memory limit. The first write failed because it exceeded the old limit for
+            // memory plus swap, which has now been raised.
             write(&self.memory, "memory.limit_in_bytes", &bytes)?;
         }
         write(&self.pids, "pids.max", &limits.pids_max.to_string())?;
@@ -259,7 +262,7 @@ impl Cgroup for CgroupV1 {
 mod tests {
     use super::*;
 
-    /// The test uses a plain directory in place of the kernel's.
+    /// The test uses a plain directory in place of the cgroup file system.
     #[test]
     fn the_share_ignores_the_quota_and_throttling_is_no_starvation() {
         let root = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
-//! Version 2 of control groups, with one directory for each sandbox. On hosts with the limits in
-//! version 1 it only freezes and kills.
+//! The cgroup v2 implementation, with one directory for each sandbox. On hosts that enforce limits
+//! with cgroup v1, it is used only to freeze and kill.
 
 use std::fs::{self, File};
 use std::io;
@@ -21,8 +21,8 @@ use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOEXEC, ATTR_NOSUID, new_file_
 #[derive(Debug)]
 pub(super) struct HierarchyV2 {
     base: PathBuf,
-    /// The worker's own mount of the hierarchy, if there is no other. It is released when this
-    /// process exits.
+    /// The worker's own mount of the cgroup v2 hierarchy, if the host has not mounted it. It is
+    /// released when this process exits.
     _mount: Option<OwnedFd>,
 }
 
@@ -31,7 +31,8 @@ impl HierarchyV2 {
     pub(super) fn with_limits(root: &Path, below: &Path) -> io::Result<Self> {
         let base = root.join(below);
         fs::create_dir_all(&base)?;
-        // A controller must be enabled on every level above the groups.
+        // A controller is available to the sandboxes' cgroups only if it is enabled in all their
+        // ancestors.
         let mut level = root.to_owned();
         enable_root_controllers(root)?;
         for part in below {
@@ -89,18 +90,20 @@ fn detached_mount() -> io::Result<OwnedFd> {
 /// The controllers that are enabled for the groups below.
 const CONTROLLERS: &str = "+memory +pids +cpu";
 
-/// The group for the processes of a container that has its own cgroup namespace.
+/// The name of the cgroup into which a container's own processes are moved, so that controllers can
+/// be enabled in the container's root cgroup.
 const OWN_PROCESSES: &str = "hearth.own";
 
-/// The maximum number of rounds of moving processes. Processes that start during a round make
-/// another one necessary.
+/// The maximum number of passes for moving processes out of the root cgroup. Another pass is
+/// necessary if new processes start during one.
 const MOVE_ROUNDS: usize = 16;
 
-/// Enables the controllers in the root group.
+/// Enables the controllers in the root cgroup.
 ///
-/// In a container with its own cgroup namespace, the visible root is not the real root. It enables
-/// nothing while processes are in it (cgroups(7), "no internal processes"). So all its processes,
-/// this one among them, move into a group beside those of the sandboxes.
+/// In a container with its own cgroup namespace, the visible root is not the real root, so the
+/// kernel refuses to enable controllers while it contains processes (cgroups(7), "no internal
+/// processes"). All its processes, including this one, are therefore moved into a cgroup beside
+/// those of the sandboxes.
 fn enable_root_controllers(root: &Path) -> io::Result<()> {
     let hand_down = || write(root, "cgroup.subtree_control", CONTROLLERS);
     let mut handed = hand_down();
@@ -114,7 +117,9 @@ fn enable_root_controllers(root: &Path) -> io::Result<()> {
             _ => {}
         }
         for pid in read_words(&root.join("cgroup.procs")) {
-            // The next attempt finds processes that have exited or belong to another pid namespace.
+            // Moving fails for a process that has exited or belongs to another pid namespace. The
+            // error is ignored, because the next attempt to enable the controllers shows whether
+            // any process is left.
             let _ = write(&own, "cgroup.procs", &pid);
         }
         handed = hand_down();
@@ -150,17 +155,18 @@ const STAT_NAMES: StatNames = StatNames {
     anonymous: "anon",
 };
 
-/// Returns the weight for these shares. This is the kernel's own conversion of shares (2..262144)
-/// to weights (1..10000).
+/// Converts cgroup v1 CPU shares (2..262144) to a cgroup v2 CPU weight (1..10000), with the
+/// kernel's own formula.
 fn weight(shares: u64) -> u64 {
     1 + (shares - 2) * 9999 / 262_142
 }
 
-/// The directory of one sandbox.
+/// The cgroup v2 directory of one sandbox.
 #[derive(Debug)]
 pub(super) struct CgroupV2 {
     path: PathBuf,
-    /// The open file `cgroup.freeze`. It is written before and after each pause of a sandbox.
+    /// The file `cgroup.freeze`. It is kept open, because it is written on every freeze and thaw of
+    /// the sandbox.
     freezer: OnceLock<File>,
 }
 
@@ -236,13 +242,14 @@ impl Cgroup for CgroupV2 {
     }
 
     fn starved_us(&self) -> i64 {
-        // The line is `full avg10=0.00 avg60=0.00 avg300=0.00 total=0`. A kernel with `psi=0` has
-        // no such file.
+        // The relevant line of `cpu.pressure` has the format `full avg10=0.00 avg60=0.00
+        // avg300=0.00 total=0`. A kernel booted with `psi=0` has no such file.
         let text = fs::read_to_string(self.path.join("cpu.pressure")).unwrap_or_default();
         let full = text.lines().find(|line| line.starts_with("full "));
         let total = full.and_then(|line| line.rsplit_once("total="));
         let waited_us: i64 = total.map_or(0, |(_, total)| total.parse().unwrap_or(0));
-        // The pressure includes the time in which the group's own quota throttled it.
+        // Subtract the time in which the cgroup's own quota throttled it, because the CPU pressure
+        // includes that time.
         let throttled_us = read_field(&self.path.join("cpu.stat"), "throttled_usec ");
         waited_us.saturating_sub_unsigned(throttled_us.unwrap_or(0))
     }
@@ -280,8 +287,8 @@ impl Cgroup for CgroupV2 {
 mod tests {
     use super::*;
 
-    /// The test uses a plain directory in place of the kernel's, and checks the values in its
-    /// files.
+    /// The test uses a plain directory in place of the cgroup file system, and checks the values
+    /// written to its files.
     #[test]
     fn limits_quota_and_freezer_are_written_as_the_kernel_reads_them() {
         let root = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Attaches one sandbox to the router: a veth pair, an address and a route.
+//! Attaches one sandbox to the worker's router namespace, with a veth pair, an address and a route.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -18,13 +18,15 @@ const BASE: u32 = u32::from_be_bytes([198, 19, 0, 0]);
 /// The router's address, the same for every sandbox.
 const GATEWAY: Ipv4Addr = Ipv4Addr::new(198, 19, 0, 1);
 
-/// The number of addresses for sandboxes: all but the network's, the router's and the last.
+/// The number of IP addresses available to sandboxes: the whole /16 except the network address, the
+/// router's address and the broadcast address.
 const ADDRESSES: u32 = 65_536 - 3;
 
-/// The index of `eth0`. Index 1 is the loopback device.
+/// The interface index of `eth0` in a sandbox. Index 1 is the loopback device.
 pub(super) const INSIDE: u32 = 2;
 
-/// The number of addresses tried when the count wraps around to those of long-lived sandboxes.
+/// The maximum number of addresses tried for a new sandbox. An address can be in use when the
+/// address counter has wrapped around to those of long-lived sandboxes.
 const TRIES_MAX: u32 = 4_096;
 
 /// The two ends of the link between a sandbox and a router.
@@ -38,8 +40,8 @@ pub(super) struct LinkEnds {
 }
 
 impl LinkEnds {
-    /// Returns the index of the router's interface. The kernel accepts numbers that the caller
-    /// chooses, so no lookup is needed.
+    /// Returns the interface index of the link's end in the router. It is computed instead of
+    /// looked up, because the kernel lets the creator of an interface choose its index.
     fn outside(&self) -> u32 {
         1_000 + self.serial
     }
@@ -71,7 +73,7 @@ pub(super) fn attach(router: &Router, serial: &mut u32) -> io::Result<()> {
     })
 }
 
-/// Creates the link, with the router's address.
+/// Creates the veth pair between a sandbox and a router, and gives the router's end its address.
 pub(super) async fn create_pair(
     router: &Router,
     inside: &Handle,
@@ -94,8 +96,8 @@ pub(super) async fn create_pair(
     gateway.execute().await.map_err(io_error)
 }
 
-/// Gives the sandbox its address, and adds routes in both directions. The route to an exited
-/// sandbox with the same address is replaced.
+/// Gives the sandbox its address, and adds routes in both directions. If an exited sandbox had the
+/// same address, its route is replaced.
 pub(super) async fn assign(
     router: &Router,
     inside: &Handle,

@@ -13,15 +13,18 @@ use super::rules::{DENIED, NetworkPolicy};
 /// The name of the uplink in the router.
 pub(super) const UPLINK: &str = "eth0";
 
-/// Rejects explicitly, so that a function learns immediately that its connection is forbidden.
+/// The nftables action for forbidden packets. It rejects instead of dropping, so that a function
+/// learns immediately that its connection is forbidden.
 const REJECT: &str = "reject with icmp admin-prohibited";
 
-/// Returns the router's table. It allows DNS lookups and nothing else. A prepared sandbox still has
-/// its earlier address, so the table checks the source.
+/// Returns the router's initial nftables table, which allows DNS lookups and nothing else. The
+/// table checks source addresses, because a prepared sandbox still has its address from the
+/// worker's default network.
 pub(super) fn table(policy: &NetworkPolicy, subnet: &Subnet) -> String {
     let (declarations, rates) = (policy.declarations(), policy.rates(UPLINK));
     let (counted, range, denied) = (policy.flow_count_rules(), subnet.range, DENIED.join(", "));
-    // The addresses of the default VPC exist only on this worker.
+    // In the default VPC, outgoing packets are masqueraded and packets between sandboxes are
+    // rejected, because the VPC's addresses exist only on this worker.
     let (unreachable, translate) = match subnet.link {
         Some(_) => (String::new(), String::new()),
         None => (
@@ -29,7 +32,8 @@ pub(super) fn table(policy: &NetworkPolicy, subnet: &Subnet) -> String {
             "chain postrouting { type nat hook postrouting priority 100; masquerade; }".to_owned(),
         ),
     };
-    // The worker's router rejects these addresses for the default VPC, unless they are allowed.
+    // Reject the addresses that are denied by default. The default VPC needs no such rule, because
+    // its traffic passes the worker's router, which rejects them unless the operator allows them.
     let denied = match subnet.link {
         Some(_) => format!("ip daddr != {range} ip daddr {{ {denied} }} {REJECT}"),
         None => String::new(),

@@ -7,26 +7,28 @@ use hearth_core::limits::MEMORY_MIN_MIB;
 
 use super::rules::{OTHER_FLOWS_MAX, TCP_FLOWS_MAX};
 
-/// The file with the table's maximum number of entries. 0 means no limit.
+/// The sysctl file with the maximum number of entries in the conntrack table. 0 means no limit.
 const TABLE_MAX: &str = "/proc/sys/net/netfilter/nf_conntrack_max";
 
-/// The maximum number of entries to which a table is enlarged. An entry takes about 320 bytes, and
-/// the router's table has another entry for the same flow. That is 1.3 GB if all are used.
+/// The maximum number of entries to which the host's conntrack table is enlarged. An entry takes
+/// about 320 bytes, and each flow has a second entry in the router's conntrack table. That is 1.3
+/// GB if all are used.
 const RAISED_MAX: u64 = 2_000_000;
 
-/// Returns the number of entries needed for all flows of as many sandboxes as the host has memory
-/// for, whichever worker they belong to.
+/// Returns the number of conntrack entries needed if the host's memory is full of sandboxes, of any
+/// worker, and each uses all its flows.
 fn needed(memory_mib: u64) -> u64 {
     memory_mib / u64::from(MEMORY_MIN_MIB) * (TCP_FLOWS_MAX + OTHER_FLOWS_MAX)
 }
 
-/// Returns the new size of a table with `entries`. It never gets smaller.
+/// Returns the new size of a conntrack table that has room for `entries`. The size is never
+/// reduced.
 fn enlarged(entries: u64, needed: u64) -> u64 {
     entries.max(needed.min(RAISED_MAX))
 }
 
-/// Enlarges the table of a host with `memory_mib` to the size that it needs, up to [`RAISED_MAX`].
-/// Logs a message if the table stays too small. Blocks.
+/// Enlarges the conntrack table to the size that a host with `memory_mib` needs, up to
+/// [`RAISED_MAX`]. Logs a message if the table stays too small. Blocks.
 pub(super) fn ensure_table_size(memory_mib: u64) {
     let needed = needed(memory_mib);
     match enlarge(needed) {
@@ -44,7 +46,7 @@ pub(super) fn ensure_table_size(memory_mib: u64) {
     }
 }
 
-/// Enlarges the table if necessary. Returns its current number of entries.
+/// Enlarges the conntrack table if necessary. Returns its resulting maximum number of entries.
 fn enlarge(needed: u64) -> io::Result<u64> {
     let text = fs::read_to_string(TABLE_MAX)?;
     let before = match text.trim().parse::<u64>().map_err(io::Error::other)? {
@@ -71,7 +73,8 @@ mod tests {
             (8_192, usual, 64 * 10_240),
             (65_536, usual, RAISED_MAX),
             (65_536, 4_000_000, 4_000_000),
-            // This is the case in which /proc had no value.
+            // A memory size of 0 means that it could not be read from `/proc`. The conntrack table
+            // then keeps its size.
             (0, usual, usual),
         ] {
             let entries = enlarged(before, needed(memory_mib));

@@ -1,5 +1,5 @@
 //! The nftables table of a worker in the host's namespace, and the settings that all workers of a
-//! host share: forwarding and the guard.
+//! host share: IP forwarding and the guard table, which restricts forwarding to Hearth's traffic.
 
 use std::fs::{self, File};
 use std::io;
@@ -10,20 +10,20 @@ use super::with_step;
 
 pub(super) const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
 
-/// The host's table for one worker. All its methods work in the namespace of the calling thread,
-/// which is the host's.
+/// One worker's nftables table on the host. Its methods must be called from a thread that is in the
+/// host's network namespace.
 #[derive(Debug)]
 pub(super) struct HostTable {
-    /// The name of the table, which is also that of the interface.
+    /// The name of the nftables table, which is also the name of the worker's uplink interface.
     name: String,
     rules: String,
-    /// Whether the guard existed at the last check. It means that the host forwards only for
-    /// Hearth.
+    /// Whether the guard table existed at the last check. That nftables table makes the host
+    /// forward only Hearth's traffic.
     is_guarded: bool,
 }
 
 impl HostTable {
-    /// Loads the table and enables forwarding on the host.
+    /// Loads the worker's nftables table, and enables IP forwarding on the host.
     pub(super) fn load(name: &str, rules: String) -> io::Result<Self> {
         let _lock = lock()?;
         let mut table = Self {
@@ -35,18 +35,19 @@ impl HostTable {
         Ok(table)
     }
 
-    /// Loads the table again if it was deleted. Returns whether it was.
+    /// Loads the worker's nftables table again if it was deleted. Returns whether it had been
+    /// deleted.
     pub(super) fn restore(&mut self) -> io::Result<bool> {
         let _lock = lock()?;
         self.restore_tables()
     }
 
-    /// Removes the table. If the host did not forward before the first worker, the last worker
-    /// disables forwarding.
+    /// Removes the worker's nftables table. The last worker also disables IP forwarding, if it was
+    /// disabled before the first worker started.
     pub(super) fn remove(&mut self) -> io::Result<()> {
         let _lock = lock()?;
-        // The guard shows whether the host forwards for others too. So it must be restored first if
-        // it was deleted by accident.
+        // Restore the tables first if they were deleted by accident, because the existence of the
+        // guard table decides below whether IP forwarding is disabled again.
         self.restore_tables()?;
         run_nft(&delete_table_rules(&self.name))?;
         if is_guard_alone(&tables()?) {
@@ -56,10 +57,11 @@ impl HostTable {
         Ok(())
     }
 
-    /// Restores the tables if the worker's table is missing.
+    /// Restores the worker's nftables table and the guard table, if the worker's table is missing.
     ///
-    /// If all tables were deleted, the operator did not mean Hearth's. If only the guard was
-    /// deleted, the operator wants the host to forward for others.
+    /// In that case the operator has probably flushed all tables without meaning to remove
+    /// Hearth's. If only the guard table is missing, it is not restored, because the operator wants
+    /// the host to forward other traffic too.
     fn restore_tables(&mut self) -> io::Result<bool> {
         let tables = tables()?;
         if has_table(&tables, &self.name) {
@@ -70,11 +72,12 @@ impl HostTable {
         Ok(true)
     }
 
-    /// Loads the worker's table, and the guard if the host did not forward.
+    /// Loads the worker's nftables table. If IP forwarding was disabled on the host, also loads the
+    /// guard table, which restricts forwarding to Hearth's traffic.
     ///
-    /// The guard is loaded before forwarding is enabled, so that such a host never forwards for
-    /// others. Both tables are loaded or none, because a kernel may lack a feature that the
-    /// worker's table needs.
+    /// The guard is loaded before forwarding is enabled, so that such a host never forwards other
+    /// traffic. Both tables are loaded in one transaction, so that neither remains if the kernel
+    /// lacks a feature that the worker's table needs.
     fn load_tables(&mut self) -> io::Result<()> {
         let load = |rules: &str| run_nft(rules).map_err(with_step("load the host's rules"));
         let is_forwarding = fs::read_to_string(FORWARDING)?.trim() != "0";

@@ -60,7 +60,7 @@ pub struct NetworkConfig {
 pub(crate) struct Egress {
     pub(crate) netns: PrebuiltPool<Netns>,
     pub(crate) resolv_conf: PathBuf,
-    /// The name servers in that file.
+    /// The name servers listed in the sandboxes' `resolv.conf`.
     pub(crate) dns: Vec<Ipv4Addr>,
     watch: RuleWatcher,
 }
@@ -90,8 +90,8 @@ impl Egress {
             bandwidth_bytes: config.bandwidth_bytes,
             has_brief_lookups: router::run_nft(&rules::brief_lookups()).is_ok(),
         };
-        // The thread that creates namespaces also creates the router, because this thread can stay
-        // in another namespace. It reports the result over the channel.
+        // The router is created on the thread that creates network namespaces, because that thread
+        // may stay outside the host's namespace. It reports the result over this channel.
         let (sender, receiver) = mpsc::channel();
         let mut router = None;
         let mut serial = 0;
@@ -99,7 +99,8 @@ impl Egress {
             if router.is_none() {
                 match router::create_router(&policy) {
                     Ok((created, watched)) => {
-                        // The receiver is closed if the start was abandoned.
+                        // A send error is ignored, because it only means that the start was
+                        // abandoned.
                         let _ = sender.send(Ok(watched));
                         router = Some(created);
                     }
@@ -118,7 +119,8 @@ impl Egress {
         let watched = receiver
             .recv()
             .map_err(|_| io::Error::other("the thread that creates networks has exited"))??;
-        // The kernel is only guaranteed to have the table after the router has started.
+        // The conntrack table is resized only now, because the kernel may not have one before the
+        // router's rules are loaded.
         flows::ensure_table_size(host_memory_mib());
         Ok(Self {
             netns,
@@ -128,13 +130,14 @@ impl Egress {
         })
     }
 
-    /// Removes the host's table and the file. The interface disappears with the last descriptor.
+    /// Removes the worker's nftables table on the host and the `resolv.conf` file. The uplink
+    /// interface disappears by itself when the last descriptor of the router's namespace is closed.
     /// Blocks.
     pub(crate) fn remove(self) {
         if let Err(error) = self.watch.stop() {
             tracing::warn!(%error, "an unused nftables table cannot be deleted from the host");
         }
-        // The next start rewrites it.
+        // A failure is harmless, because the next start of the worker rewrites the file.
         let _ = std::fs::remove_file(&self.resolv_conf);
     }
 }

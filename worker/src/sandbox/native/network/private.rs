@@ -35,18 +35,18 @@ use super::rules::NetworkPolicy;
 use super::{resolv, with_step};
 use crate::sandbox::private::{PrivateInterface, PrivateLink};
 
-/// The number of serial numbers for the links to sandboxes. Links of exited sandboxes stay for a
-/// moment, so their numbers are not reused soon.
+/// The number of serial numbers for the veth links to sandboxes. The range is large so that a
+/// number is not reused soon, because the link of an exited sandbox stays for a moment.
 const SERIALS: u32 = 1 << 30;
 
-/// The router of one interface.
+/// The router namespace that implements one network interface in a private network.
 #[derive(Debug)]
 pub(crate) struct PrivateRouter {
     kernel: Arc<RouterResources>,
     resolv_conf: PathBuf,
     serial: AtomicU32,
-    /// The guard that stops the threads of waiting links. They would keep the namespace alive, and
-    /// with it an address that another worker may get.
+    /// On drop, stops the threads of links that still wait for an address. Those threads would keep
+    /// the router's namespace alive, and with it an IP address that another worker may get.
     alive: DropGuard,
 }
 
@@ -59,7 +59,7 @@ struct RouterResources {
     announcer: Option<(OwnedFd, [u8; 6])>,
 }
 
-/// Starts work on a dedicated thread, because the work moves its thread to other namespaces.
+/// Starts `work` on a dedicated thread, because it switches its thread to other network namespaces.
 fn spawn<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<oneshot::Receiver<io::Result<T>>> {
@@ -141,32 +141,36 @@ impl RouterResources {
         })
     }
 
-    /// Links a sandbox's namespace to the router. Returns the connections to both namespaces.
+    /// Links a sandbox's network namespace to the router with a veth pair. Returns netlink
+    /// connections to both namespaces.
     fn link(&self, sandbox: &File, ends: &LinkEnds) -> io::Result<(Router, Handle)> {
         setns(&self.namespace, CloneFlags::CLONE_NEWNET)?;
         let router = Router::for_current_namespace()?;
         setns(sandbox, CloneFlags::CLONE_NEWNET)?;
         let inside = connect(&router.runtime)?;
         router.runtime.block_on(async {
-            // A prepared sandbox has the worker's network, which it must lose.
+            // A prepared sandbox is still connected to the worker's default network, so bring that
+            // interface down first.
             down(&inside).await?;
             attach::create_pair(&router, &inside, ends).await
         })?;
         Ok((router, inside))
     }
 
-    /// Announces to the network's hosts that an address is here.
+    /// Sends an ARP announcement, so that the network's hosts send packets for `address` to this
+    /// router.
     fn announce(&self, address: Ipv4Addr) {
         if let Some((socket, mac)) = &self.announcer {
             let frame = announcement(*mac, address);
-            // The send fails while the operator's device is down. Hosts then ask for the address.
+            // The send fails while the operator's network device is down. That is harmless, because
+            // hosts later resolve the address with an ARP request.
             let _ = socket::send(socket.as_raw_fd(), &frame, MsgFlags::empty());
         }
     }
 }
 
-/// A link whose thread waits for the address. The thread exits when the link or its router is
-/// dropped.
+/// A link between a sandbox and a router that has no address yet. A thread waits to assign the
+/// address, and exits when the link or its router is dropped.
 #[derive(Debug)]
 struct WaitingLink {
     address: oneshot::Sender<Ipv4Addr>,
@@ -176,7 +180,8 @@ struct WaitingLink {
 impl PrivateLink for WaitingLink {
     fn assign(self: Box<Self>, address: Ipv4Addr) -> BoxFuture<'static, io::Result<()>> {
         let (provided, assigned) = (self.address, self.assigned);
-        // A thread that has exited does not respond.
+        // A send error means that the link's thread has exited. The wait for its result below then
+        // fails.
         let _ = provided.send(address);
         Box::pin(async { assigned.await.map_err(io::Error::other)? })
     }
@@ -191,7 +196,8 @@ async fn down(handle: &Handle) -> io::Result<()> {
     }
 }
 
-/// Gives the router's namespace a device with its own MAC address on the operator's device.
+/// Creates a macvlan device on the operator's network device, and puts it in the router's
+/// namespace.
 async fn macvlan(host: &Handle, link: &NetworkLink, namespace: &File) -> io::Result<()> {
     let parent = nix::net::if_::if_nametoindex(link.device.as_str())?;
     let device = LinkMacVlan::new(UPLINK, parent, MacVlanMode::Bridge)
@@ -234,10 +240,11 @@ fn arp_socket() -> io::Result<(OwnedFd, [u8; 6])> {
     Ok((socket, link.addr().ok_or(io::ErrorKind::NotFound)?))
 }
 
-/// Returns the frame of an ARP announcement (RFC 5227, section 2.3). Without it, hosts would send
-/// to the interface that had the address before.
+/// Returns the Ethernet frame of an ARP announcement (RFC 5227, section 2.3). Without the
+/// announcement, hosts would keep sending to the interface that had the address before.
 fn announcement(mac: [u8; 6], address: Ipv4Addr) -> Vec<u8> {
-    // The type of the frame, then Ethernet, IPv4, the lengths of their addresses, and "request".
+    // The fixed fields of an ARP request: the EtherType, the hardware type (Ethernet), the protocol
+    // type (IPv4), the two address lengths and the operation.
     const HEAD: [u8; 10] = [0x08, 0x06, 0, 1, 0x08, 0, 6, 4, 0, 1];
     let address = address.octets();
     let parts: [&[u8]; 7] = [&[0xff; 6], &mac, &HEAD, &mac, &address, &[0; 6], &address];
@@ -279,12 +286,13 @@ impl PrivateInterface for PrivateRouter {
                 kernel.announce(address);
                 Ok(())
             });
-            // The start does not wait until the connections to the kernel are closed.
+            // Send the result before the netlink connections are closed, so that the sandbox's
+            // start does not wait for that.
             let _ = done.send(result);
             Ok(())
         })?;
         if is_linked.await.is_err() {
-            // The thread has exited, and its result is the reason.
+            // The thread exited without creating the link, so return its error.
             ended.await.map_err(io::Error::other)??;
         }
         Ok(Box::new(WaitingLink { address, assigned }))

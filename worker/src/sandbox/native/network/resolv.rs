@@ -5,15 +5,15 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// The files in which hosts name their servers. With systemd-resolved the first names a server on
-/// loopback, and the second names the real servers.
+/// The files that list a host's name servers. With systemd-resolved the first lists only a stub on
+/// loopback, and the second lists the real servers.
 const FILES: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
 /// The maximum number of servers in the file. A stub resolver uses the first three.
 const SERVERS_MAX: usize = 3;
 
-/// Returns the IPv4 servers of a `resolv.conf`, without loopback addresses. Those belong to the
-/// host itself.
+/// Returns the IPv4 name servers of a `resolv.conf`. Loopback addresses are left out, because they
+/// are valid only on the host itself.
 fn servers(text: &str) -> Vec<Ipv4Addr> {
     text.lines()
         .filter_map(|line| line.trim().strip_prefix("nameserver"))
@@ -23,7 +23,7 @@ fn servers(text: &str) -> Vec<Ipv4Addr> {
         .collect()
 }
 
-/// Returns the servers of this host that other machines can reach too. The list can be empty.
+/// Returns the host's name servers, except those on loopback. The list can be empty.
 pub(super) fn host_servers() -> io::Result<Vec<Ipv4Addr>> {
     for file in FILES {
         let text = match fs::read_to_string(file) {

@@ -17,25 +17,28 @@ use super::rules::{NetworkPolicy, PREFIX, UPLINK, host_addresses};
 use super::watch::{WatchedRules, addresses_here};
 use super::{current_namespace, with_step};
 
-/// The number of uplinks, with four addresses each. They have the lower half of 198.18.0.0/15. RFC
-/// 2544 reserves this range for device benchmarking, so no network uses it.
+/// The number of possible uplinks (veth pairs between a worker's router and the host), with four
+/// addresses each. They use the lower half of 198.18.0.0/15. RFC 2544 reserves this range for
+/// device benchmarking, so no real network uses it.
 const UPLINKS: u32 = 16_384;
 const UPLINK_BASE: u32 = u32::from_be_bytes([198, 18, 0, 0]);
 
-/// The number of uplinks tried before the start fails. A host can have this many workers.
+/// The number of uplink numbers tried before the worker's start fails. Each worker needs one, so
+/// this is also the maximum number of workers on a host.
 const TRIES_MAX: u32 = 512;
 
-/// The router, for the thread that created it.
+/// A netlink connection to the router's namespace, for use on the thread that created it.
 pub(super) struct Router {
-    /// The async runtime for the connections to the kernel.
+    /// The async runtime that drives the netlink connections.
     pub(super) runtime: Runtime,
     pub(super) namespace: File,
-    /// The connection to the router's namespace, whichever namespace the thread is in.
+    /// The netlink connection to the router's namespace. It stays bound to it, whichever namespace
+    /// the thread is in.
     pub(super) handle: Handle,
 }
 
 impl Router {
-    /// Returns a connection to the namespace that the calling thread is in.
+    /// Returns a netlink connection to the network namespace that the calling thread is in.
     pub(super) fn for_current_namespace() -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_io()
@@ -56,7 +59,7 @@ pub(super) fn io_error(error: rtnetlink::Error) -> io::Error {
     }
 }
 
-/// Opens a connection to the namespace that the calling thread is in.
+/// Opens a netlink connection to the network namespace that the calling thread is in.
 pub(super) fn connect(runtime: &Runtime) -> io::Result<Handle> {
     let _inside = runtime.enter();
     let (connection, handle, _) = rtnetlink::new_connection()?;
@@ -111,16 +114,18 @@ fn address(number: u32, host: u32) -> Ipv4Addr {
     Ipv4Addr::from_bits(UPLINK_BASE + 4 * (number % UPLINKS) + host)
 }
 
-/// Brings an interface up. The second interface of a pair cannot be created in the up state.
+/// Brings an interface up. This is a separate step, because the second interface of a veth pair
+/// cannot be created in the up state.
 pub(super) async fn up(handle: &Handle, index: u32) -> io::Result<()> {
     let change = LinkUnspec::new_with_index(index).up().build();
     handle.link().set(change).execute().await.map_err(io_error)
 }
 
 /// Creates the veth pair between host and router, and gives both ends their addresses. It uses the
-/// first free number.
+/// first uplink number that no other worker has.
 async fn uplink(host: &Handle, router: &Handle, namespace: &File) -> io::Result<u32> {
-    // The index is far above those of other programs. It identifies both ends without a lookup.
+    // The interface index is derived from the uplink number, so that both ends are found without a
+    // lookup. The offset keeps it far above the indexes that other programs use.
     let index = |number: u32| 1_000_000 + number;
     for number in 0..TRIES_MAX {
         let peer = LinkUnspec::new_with_name(UPLINK)
@@ -158,7 +163,7 @@ async fn uplink(host: &Handle, router: &Handle, namespace: &File) -> io::Result<
     )))
 }
 
-/// Loads rules into the namespace of the calling thread. It loads all of them or none.
+/// Atomically loads nftables rules into the network namespace of the calling thread.
 pub(super) fn run_nft(rules: &str) -> io::Result<()> {
     nft(&["-f", "-"], rules).map(drop)
 }

@@ -20,8 +20,8 @@ pub(super) const DENIED: [&str; 8] = [
     // Alibaba's metadata service.
     "100.100.100.200/32",
     "127.0.0.0/8",
-    // Azure's WireServer. It is also a name server, and can be reached as such where functions use
-    // it.
+    // Azure's WireServer. It is also a name server, so its DNS port stays reachable if it is one of
+    // the functions' name servers.
     "168.63.129.16/32",
     "169.254.0.0/16",
     "198.18.0.0/15",
@@ -30,20 +30,21 @@ pub(super) const DENIED: [&str; 8] = [
 ];
 
 /// The maximum number of concurrent TCP connections per sandbox, so that no sandbox fills the
-/// host's connection tracking table. This is twice the number of its descriptors, because the table
-/// keeps a connection for a while after its socket is closed.
+/// host's conntrack table. This is twice a sandbox's file descriptor limit, because the conntrack
+/// table keeps a connection for a while after its socket is closed.
 pub(super) const TCP_FLOWS_MAX: u64 = 2 * SANDBOX_DESCRIPTORS;
 
-/// The maximum number of other flows per sandbox, counted separately. The table keeps a UDP flow
-/// for half a minute.
+/// The maximum number of non-TCP flows per sandbox. It is higher than the TCP limit, because the
+/// conntrack table keeps a UDP flow for half a minute.
 pub(super) const OTHER_FLOWS_MAX: u64 = 4 * TCP_FLOWS_MAX;
 
-/// The maximum number of flows from one sandbox to name servers, counted among the other flows. All
-/// sandboxes of a host send lookups from its address, which has 64,512 ports towards one server.
-/// About 125 sandboxes at this limit use up these ports.
+/// The maximum number of DNS flows from one sandbox. They also count towards the limit for non-TCP
+/// flows. The limit exists because all sandboxes send lookups from the host's address, which has
+/// only 64,512 source ports per name server. About 125 sandboxes at this limit use up these ports.
 const LOOKUPS_MAX: u64 = 512;
 
-/// The counted kinds of flows: the match, the nftables set and the limit.
+/// The kinds of flows that are limited per sandbox. Each entry has the nftables match expression,
+/// the name of the nftables set that counts the flows, and the limit.
 const FLOWS: [(&str, &str, u64); 3] = [
     (
         "meta l4proto { tcp, udp } th dport 53",
@@ -54,13 +55,15 @@ const FLOWS: [(&str, &str, u64); 3] = [
     ("meta l4proto != tcp", "other_flows", OTHER_FLOWS_MAX),
 ];
 
-/// The rule that expires DNS lookups from the table after 5 s without a packet. That is longer than
-/// a resolver waits. With it, 100 lookups a second stay below their limit.
+/// The rule that removes a DNS lookup from the conntrack table after 5 s without a packet, which is
+/// longer than a resolver waits. With this timeout, a sandbox can do 100 lookups a second and stay
+/// below `LOOKUPS_MAX`.
 const BRIEF: &str =
     "ct timeout brief { protocol udp; l3proto ip; policy = { unreplied : 5, replied : 5 }; }";
 
-/// Returns a table that is deleted as soon as it is loaded. A kernel rejects it if it cannot expire
-/// lookups sooner than other flows.
+/// Returns nftables rules that test whether the kernel supports a shorter conntrack timeout for DNS
+/// lookups. They load a table with that timeout and delete it again. A kernel without support
+/// rejects them.
 pub(super) fn brief_lookups() -> String {
     format!("table ip hearth_probe {{\n{BRIEF}\n}}\ndelete table ip hearth_probe\n")
 }
@@ -132,7 +135,7 @@ impl fmt::Display for Destination {
 }
 
 impl Destination {
-    /// Returns the destination as the match of a rule.
+    /// Returns the nftables match expression for this destination.
     fn matching(&self) -> String {
         let network = format!("ip daddr {}/{}", self.address, self.prefix);
         match self.port {
@@ -142,20 +145,22 @@ impl Destination {
     }
 }
 
-/// The input for the rules.
+/// The settings from which the nftables rules are generated.
 #[derive(Debug, Clone)]
 pub(super) struct NetworkPolicy {
     pub(super) dns: Vec<Ipv4Addr>,
     pub(super) allow: Vec<Destination>,
     pub(super) deny: Vec<Destination>,
     pub(super) bandwidth_bytes: u64,
-    /// Whether the kernel accepts [`brief_lookups`]. Both tables use it or none, because each has
-    /// its own ports that can run out.
+    /// Whether the kernel accepts [`brief_lookups`], and so supports a short conntrack timeout for
+    /// DNS lookups. If so, both the router's and the host's nftables table use it, because each can
+    /// run out of source ports.
     pub(super) has_brief_lookups: bool,
 }
 
 impl NetworkPolicy {
-    /// Returns the policy of a router in a private network. Security groups decide the rest there.
+    /// Returns the policy of a router in a private network. It has no allow or deny lists, because
+    /// security groups control access there.
     pub(super) fn for_private_network(dns: Vec<Ipv4Addr>, bandwidth_bytes: u64) -> Self {
         Self {
             dns,
@@ -196,7 +201,8 @@ impl NetworkPolicy {
         text
     }
 
-    /// Returns the rules that drop a packet above a sandbox's rate. TCP adapts to that.
+    /// Returns the rules that drop packets above a sandbox's bandwidth limit. TCP responds to the
+    /// loss by slowing down.
     pub(super) fn rates(&self, uplink: &str) -> String {
         let rate = self.bandwidth_bytes.max(1);
         let burst = (rate / 8).clamp(65_536, u64::from(u32::MAX));
@@ -207,9 +213,9 @@ impl NetworkPolicy {
         )
     }
 
-    /// Returns the rules that count a sandbox's new flows, and then accept those of
-    /// [`Self::accepted`]. The packet still has the sandbox's own address, and the sandbox cannot
-    /// send from another.
+    /// Returns the rules that count a sandbox's new flows, and then accept those to the
+    /// destinations of [`Self::accepted`]. Flows are counted by source address. That is reliable,
+    /// because the packet is not masqueraded yet and a sandbox cannot send from another address.
     pub(super) fn flow_count_rules(&self) -> String {
         let mut rules = Vec::from(FLOWS.map(|(flows, set, max)| {
             format!("{flows} ct state new add @{set} {{ ip saddr ct count over {max} }} reject with icmp admin-prohibited")
@@ -224,8 +230,8 @@ impl NetworkPolicy {
         rules.join("\n")
     }
 
-    /// Returns the router's table. A forbidden packet is explicitly rejected, so that the function
-    /// learns of it immediately.
+    /// Returns the router's nftables table. A forbidden packet is rejected rather than dropped, so
+    /// that the function learns of it immediately.
     pub(super) fn router(&self) -> String {
         let mut rules = format!("table ip hearth {{\n{}", self.declarations());
         let mut line = |text: &str| {
@@ -241,7 +247,8 @@ impl NetworkPolicy {
             "oifname != \"{UPLINK}\" reject with icmp admin-prohibited"
         ));
         line(&self.flow_count_rules());
-        // The host rejects these packets itself, but not while its rules are deleted.
+        // Reject packets to the host's own addresses. The host's nftables table rejects them too,
+        // but a firewall reload can delete that table.
         line(&format!(
             "ip daddr @{HOST} reject with icmp admin-prohibited"
         ));
@@ -257,7 +264,7 @@ impl NetworkPolicy {
         ));
         line("accept");
         line("}");
-        // The router replies only to report that a packet is forbidden.
+        // The router itself accepts no packets. It only replies to sandboxes with an ICMP error.
         line("chain input { type filter hook input priority 0; policy drop;");
         line(&format!(
             "iifname != \"{UPLINK}\" reject with icmp admin-prohibited"
@@ -270,7 +277,8 @@ impl NetworkPolicy {
         rules
     }
 
-    /// Returns the host's table for one worker. The worker's uplink is the interface `name`.
+    /// Returns the host's nftables table for one worker. The worker's uplink is the interface
+    /// `name`.
     pub(super) fn host(&self, name: &str, network: &str) -> String {
         let mut rules = delete_table_rules(name);
         let mut line = |text: &str| {
@@ -281,12 +289,12 @@ impl NetworkPolicy {
         if self.has_brief_lookups {
             line(BRIEF);
         }
-        // This chain rejects packets to the host itself: to its services, and to other nodes of the
-        // cluster on it.
+        // This chain rejects packets to the host itself, which protects its services and other
+        // cluster nodes on it.
         //
-        // The check comes before the host redirects packets. A published port counts as the host's
-        // service, whichever process or container listens on it. An address that is not the host's
-        // own does not count, such as that of a Kubernetes service.
+        // The check runs before the host's destination NAT. So a published port counts as a service
+        // of the host, whichever process or container listens on it. An address that is not the
+        // host's own, such as that of a Kubernetes service, is not rejected here.
         line("chain prerouting { type filter hook prerouting priority -150; policy accept;");
         if self.has_brief_lookups {
             line(&format!(
@@ -319,8 +327,8 @@ impl NetworkPolicy {
         ));
         line("}");
         line("chain forward { type filter hook forward priority -10; policy accept;");
-        // The route to the outside may have a smaller packet size than a sandbox's interface. ICMP
-        // does not report this to every peer.
+        // Clamp the TCP maximum segment size, because the route to the outside may have a smaller
+        // MTU than a sandbox's interface, and ICMP does not report this to every peer.
         for direction in ["iifname", "oifname"] {
             line(&format!(
                 "{direction} \"{name}\" tcp flags syn tcp option maxseg size set rt mtu"
@@ -342,7 +350,7 @@ impl NetworkPolicy {
     }
 }
 
-/// The name of the router's set of the host's own addresses.
+/// The name of the nftables set in the router that holds the host's own IP addresses.
 const HOST: &str = "host";
 
 /// Returns rules that set the host's own addresses in the router's table.
@@ -359,17 +367,17 @@ pub(super) fn host_addresses(addresses: &BTreeSet<Ipv4Addr>) -> String {
 /// The name prefix of all uplinks on a host.
 pub(super) const PREFIX: &str = "hearth";
 
-/// The name of the table that all workers of a host share. It exists where the host forwards only
-/// for Hearth.
+/// The name of the guard table, an nftables table that all workers of a host share. It restricts IP
+/// forwarding to Hearth's traffic, and exists only on hosts that forward for nothing else.
 pub(super) const GUARD: &str = "hearth";
 
-/// Returns rules that delete a table. Rules that replace a table begin with these. The table is
-/// added first, so that its deletion is not an error where it does not exist.
+/// Returns the nftables commands that delete a table, which also precede the commands that replace
+/// one. The table is added first, so that deleting it does not fail if it did not exist.
 pub(super) fn delete_table_rules(table: &str) -> String {
     format!("table ip {table} {{}}\ndelete table ip {table}\n")
 }
 
-/// Returns rules that make a host forward only the packets from workers and to workers.
+/// Returns the nftables guard table, which makes a host forward only packets from and to workers.
 pub(super) fn guard() -> String {
     format!(
         "{}table ip {GUARD} {{\nchain forward {{ type filter hook forward priority -10; policy accept;\n\
@@ -378,7 +386,7 @@ pub(super) fn guard() -> String {
     )
 }
 
-/// Returns the names in the output of `nft list tables ip`.
+/// Returns the table names in the output of `nft list tables ip`.
 fn names(tables: &str) -> impl Iterator<Item = &str> {
     let lines = tables.lines();
     lines.filter_map(|line| line.strip_prefix("table ip "))

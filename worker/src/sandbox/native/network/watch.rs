@@ -18,8 +18,9 @@ use super::host::HostTable;
 use super::router::run_nft;
 use super::rules::host_addresses;
 
-/// The time between two checks. A check takes about 10 ms. Until the next check, most connections
-/// of functions fail, but functions cannot reach the host either.
+/// The time between two checks of whether the worker's nftables rules still exist. A check takes
+/// about 10 ms. While the rules are missing, most connections of functions fail, but functions
+/// still cannot reach the host.
 const PERIOD: Duration = Duration::from_secs(5);
 
 /// The rules and addresses that the thread checks.
@@ -30,16 +31,18 @@ pub(super) struct WatchedRules {
     pub(super) host: File,
     /// The router's namespace.
     pub(super) router: File,
-    /// The host's addresses that the router's table has.
+    /// The host's IP addresses, as currently listed in the router's nftables table.
     pub(super) addresses: BTreeSet<Ipv4Addr>,
 }
 
 impl WatchedRules {
-    /// Checks the rules once. Leaves the calling thread in either namespace.
+    /// Checks the nftables rules once, and restores them if necessary. Leaves the calling thread in
+    /// either the host's or the router's network namespace.
     fn check(&mut self) -> io::Result<()> {
         setns(&self.host, CloneFlags::CLONE_NEWNET)?;
         let restored = self.table.restore();
-        // If the restore fails, only the router's rules protect the host.
+        // Update the router's list of host addresses even if the restore failed, because then only
+        // the router's rules protect the host.
         let addresses = addresses_here()?;
         if addresses != self.addresses {
             setns(&self.router, CloneFlags::CLONE_NEWNET)?;
@@ -87,8 +90,8 @@ impl RuleWatcher {
         Ok(Self { alive, thread })
     }
 
-    /// Stops the thread and removes the host's table. The calling thread is in the host's
-    /// namespace. Blocks.
+    /// Stops the thread and removes the worker's nftables table on the host. The calling thread
+    /// must be in the host's network namespace. Blocks.
     pub(super) fn stop(self) -> io::Result<()> {
         drop(self.alive);
         let ended = self.thread.join();
@@ -116,7 +119,8 @@ mod tests {
             unshare(CloneFlags::CLONE_NEWNET).unwrap();
             let (_router, mut watched) = create_router(&NetworkPolicy::example()).unwrap();
             let known = || nft(&["list", "set", "ip", "hearth", "host"], "").unwrap();
-            // The host's end of the uplink is created after the router's rules.
+            // The router does not know the host's uplink address yet, because the uplink is created
+            // after the router's rules.
             assert!(!known().contains("198.18.0.1"), "{}", known());
             watched.check().unwrap();
             setns(&watched.router, CloneFlags::CLONE_NEWNET).unwrap();

@@ -1,5 +1,5 @@
-//! The tables of system calls. A call that is in no table does not exist for a function (`ENOSYS`).
-//! So a new call of a later kernel is denied until a developer has reviewed it.
+//! The tables of system calls for the seccomp filter. A call that is in no table fails with
+//! `ENOSYS`. So a new call of a later kernel is denied until a developer has reviewed it.
 
 /// The highest call number in the tables: `mseal`, the same on every architecture.
 pub(super) const LAST_KNOWN: u32 = 462;
@@ -238,9 +238,9 @@ pub(super) const ALLOWED: &[libc::c_long] = &[
     libc::SYS_timer_getoverrun,
     libc::SYS_timer_delete,
     libc::SYS_getrandom,
-    // System V objects, in the sandbox's own IPC namespace. POSIX queues are files to Landlock,
-    // which denies them. They are not allowed here either, so that the result does not depend on
-    // the kernel's Landlock support.
+    // System V IPC objects, which are confined to the sandbox's own IPC namespace. POSIX message
+    // queues are left out: Landlock treats them as files and denies them, and the result should not
+    // depend on whether the kernel has Landlock.
     libc::SYS_shmget,
     libc::SYS_shmat,
     libc::SYS_shmdt,
@@ -255,7 +255,7 @@ pub(super) const ALLOWED: &[libc::c_long] = &[
     libc::SYS_msgctl,
 ];
 
-/// The calls that only x86 has. They are older forms of the calls above.
+/// The allowed system calls that only x86 has. They are older forms of those in `ALLOWED`.
 #[cfg(target_arch = "x86_64")]
 pub(super) const ALLOWED_HERE: &[libc::c_long] = &[
     libc::SYS_open,
@@ -311,8 +311,9 @@ pub(super) const ALLOWED_HERE: &[libc::c_long] = &[
     452, // fchmodat2
 ];
 
-/// The calls that report success without effect. They would write back the file systems of the
-/// whole host. Nothing in a sandbox has to survive a crash anyway.
+/// The system calls that report success without being executed. If executed, they would flush the
+/// file systems of the whole host. Skipping them is safe, because nothing in a sandbox has to
+/// survive a crash.
 pub(super) const PRETENDED: &[libc::c_long] = &[libc::SYS_sync, libc::SYS_syncfs];
 
 /// The calls that are denied with EPERM, as a program expects of a call that needs a privilege.
@@ -344,7 +345,7 @@ pub(super) const DENIED: &[libc::c_long] = &[
     libc::SYS_setns,
     libc::SYS_sethostname,
     libc::SYS_setdomainname,
-    // Other processes.
+    // Access to other processes.
     libc::SYS_ptrace,
     libc::SYS_process_vm_readv,
     libc::SYS_process_vm_writev,
@@ -370,7 +371,7 @@ pub(super) const DENIED: &[libc::c_long] = &[
     libc::SYS_mbind,
     libc::SYS_set_mempolicy,
     SET_MEMPOLICY_HOME_NODE,
-    // The machine.
+    // Administration of the host machine.
     libc::SYS_kexec_load,
     libc::SYS_kexec_file_load,
     libc::SYS_init_module,
@@ -402,8 +403,8 @@ pub(super) const DENIED_HERE: &[libc::c_long] = &[
 #[cfg(not(target_arch = "x86_64"))]
 pub(super) const DENIED_HERE: &[libc::c_long] = &[];
 
-// The numbers that the libc crate does not name on every C library. They are the same on every
-// architecture.
+// The system call numbers that the libc crate does not define for every C library. They are the
+// same on every architecture.
 const SET_MEMPOLICY_HOME_NODE: libc::c_long = 450;
 const CACHESTAT: libc::c_long = 451;
 const MAP_SHADOW_STACK: libc::c_long = 453;

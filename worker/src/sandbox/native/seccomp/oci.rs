@@ -1,11 +1,11 @@
-//! The same rules as the `seccomp` object of an OCI runtime's configuration, for sandboxes that
-//! another program creates.
+//! Expresses the native driver's seccomp rules as the `seccomp` object of an OCI runtime's
+//! configuration, for sandboxes that such a runtime creates.
 //!
 //! The OCI format cannot express two details:
-//! - A denied namespace returns `ENOSYS`, not `EPERM`, because a call can have only one denial
-//!   action.
-//! - Of the terminal requests only `TIOCSTI` is denied, because conditions on one argument are
-//!   alternatives.
+//! - Creating a namespace fails with `ENOSYS` instead of `EPERM`, because a system call can have
+//!   only one denial action.
+//! - Of the terminal `ioctl` requests only `TIOCSTI` is denied, because several conditions on one
+//!   argument are treated as alternatives.
 
 use serde_json::{Value, json};
 use syscalls::Sysno;

@@ -1,14 +1,16 @@
-//! Describes malformed JSON in Jackson's wording, because AWS's error messages quote Jackson.
+//! Describes malformed JSON in the wording of Jackson, the Java JSON parser, because AWS's error
+//! messages quote Jackson.
 
 mod scan;
 
 use self::scan::{Scanner, SourcePosition};
 
-/// The number of bytes of the document that Jackson shows.
+/// Maximum number of bytes of the document that Jackson quotes in an error message.
 const QUOTED_MAX_BYTES: usize = 500;
 
-/// How much of the document an error message may quote. Only events are quoted: a request body may
-/// contain secret environment variables, and messages are logged.
+/// How much of a malformed document an error message may quote. Only invocation payloads (events)
+/// are quoted, because other request bodies may contain secret environment variables, and error
+/// messages are logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum QuotePolicy {
     Document,
@@ -45,7 +47,7 @@ fn source(document: &[u8], quote: QuotePolicy) -> String {
 mod tests {
     use super::*;
 
-    /// Returns Jackson's description without the document, and the position of the parser.
+    /// Returns Jackson's error message without the quoted document, and the position of the error.
     fn message_and_position(document: &[u8]) -> (String, String) {
         let text = describe_error(document, "(byte[])", QuotePolicy::Document);
         let (what, place) = text.rsplit_once("\n at [Source: (byte[]); ").unwrap();
@@ -182,7 +184,7 @@ mod tests {
         let pieces: [&[u8]; 12] = [
             b"{", b"}", b"[", b"]", b"\"", b",", b":", b"\\", b"1", b"-", b"\xc3", b"t",
         ];
-        // The test tries all documents of four pieces.
+        // Try every document that is a concatenation of four of these pieces.
         for number in 0..pieces.len().pow(4) {
             let digits = (0..4).map(|place| number / pieces.len().pow(place) % pieces.len());
             let document: Vec<u8> = digits.flat_map(|digit| pieces[digit].to_vec()).collect();

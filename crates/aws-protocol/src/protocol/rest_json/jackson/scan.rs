@@ -5,7 +5,7 @@ use super::QuotePolicy;
 
 const VALUES: &str = "(JSON String, Number, Array, Object or token 'null', 'true' or 'false')";
 
-/// The maximum number of characters shown of a token.
+/// Maximum number of characters of an unrecognized token that an error message quotes.
 const TOKEN_MAX_CHARS: usize = 256;
 /// The maximum nesting depth of arrays and objects. Jackson has this limit since 2.15.
 const NESTING_MAX: usize = 1_000;
@@ -31,13 +31,13 @@ impl OpenContainer {
     }
 }
 
-/// A scan of one document.
+/// Scans one malformed JSON document to find the error that Jackson would report.
 pub(super) struct Scanner<'a> {
     text: &'a [u8],
     /// The number of bytes that were read.
     read: usize,
     line: usize,
-    /// The offset at which the line starts.
+    /// The byte offset at which the current line starts.
     line_start: usize,
     open: Vec<OpenContainer>,
     /// Whether tokens from the document may be shown.
@@ -46,7 +46,7 @@ pub(super) struct Scanner<'a> {
     format_position: &'a dyn Fn(SourcePosition) -> String,
 }
 
-/// The result of a step. The error describes the syntax error.
+/// The result of one scanning step. The error is Jackson's description of the syntax error.
 type ScanResult<T = ()> = Result<T, String>;
 
 impl<'a> Scanner<'a> {
@@ -75,7 +75,8 @@ impl<'a> Scanner<'a> {
         let what = loop {
             match self.next() {
                 Ok(true) => {}
-                // The error is in a part that Jackson would not read.
+                // The scan found no error, so the problem is in a part of the document that Jackson
+                // would not read. Use a generic message.
                 Ok(false) => break format!("Unexpected end-of-input: expected a value {VALUES}"),
                 Err(what) => break what,
             }
@@ -124,7 +125,8 @@ impl<'a> Scanner<'a> {
         found.ok_or_else(|| format!("Unexpected end-of-input within/between {kind} entries"))
     }
 
-    /// Reads one value, one name with its value, or one end marker. Returns whether there was any.
+    /// Reads the next value, field name with its value, or closing bracket. Returns `false` if
+    /// there is nothing more to read.
     fn next(&mut self) -> ScanResult<bool> {
         let Some(mut byte) = self.skip_space()? else {
             return match self.open.last() {
@@ -221,7 +223,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Reads the rest of a word. Its first letter was read before.
+    /// Reads the rest of a keyword such as `true`, whose first letter has already been consumed.
     fn word(&mut self, word: &str) -> ScanResult {
         for (index, letter) in word.bytes().enumerate().skip(1) {
             if self.text.get(self.read) != Some(&letter) {
@@ -236,7 +238,8 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Reads the rest of an unknown word, and the byte after it. Returns the error message.
+    /// Reads the rest of an unrecognized token and the byte after it, and returns Jackson's error
+    /// message for that token.
     fn token(&mut self, mut started: String) -> String {
         while let Some(byte) = self.take() {
             if !byte.is_ascii() {
@@ -266,8 +269,8 @@ impl<'a> Scanner<'a> {
         self.string("field name")
     }
 
-    /// Reads up to the closing quote. `what` names the text in the message if there is no closing
-    /// quote.
+    /// Reads a string up to its closing quote. If that quote is missing, the error message refers
+    /// to the string as `what`.
     fn string(&mut self, what: &str) -> ScanResult {
         loop {
             let byte = self.take();
@@ -327,7 +330,8 @@ impl<'a> Scanner<'a> {
                 None => return Err("Unexpected end-of-input in VALUE_STRING".to_owned()),
             }
         }
-        // Jackson accepts unpaired surrogates and overlong encodings. Functions do not accept them.
+        // Reject unpaired surrogates and overlong UTF-8 encodings. Jackson accepts them, but
+        // functions do not.
         let character = &self.text[self.read - more - 1..self.read];
         match std::str::from_utf8(character) {
             Ok(_) => Ok(()),

@@ -14,7 +14,7 @@ fn of_many_workers_some_are_looked_at_beginning_anywhere() {
         other => panic!("{other:?}"),
     };
     assert_eq!([picked(0), picked(50), picked(99)], [1, 51, 1]);
-    // Workers that accept no invocations are not counted among them.
+    // Draining workers accept no invocations, so they do not count as candidates.
     for worker in &workers[50..] {
         worker.tables.set_draining(true);
     }

@@ -1,5 +1,5 @@
-//! Tests of the queue with workers that are only tables: no stream, and no runtime except oneshot
-//! channels.
+//! Tests of the queue with fake workers that have only their state tables. The tests use no streams
+//! and no async runtime, only oneshot channels.
 
 mod many;
 mod starts;
@@ -282,8 +282,8 @@ fn a_lost_worker_is_not_chosen() {
     ));
 }
 
-/// A report may be older than the worker's last reply. If the tables show no free permit, a free
-/// sandbox is tried once, and not again after the worker rejected it.
+/// The gateway's permit counts may be out of date. So a free sandbox is tried once even if no
+/// permit seems free, but not again after the worker has rejected it.
 #[test]
 fn tables_that_lag_do_not_throttle_and_the_workers_word_does() {
     let (queue, a) = (queue(), worker(1, 1, 8_192));
@@ -319,7 +319,7 @@ fn sandboxes_that_invokes_are_on_their_way_to_are_not_promised_again() {
     };
     used(acquire());
     used(acquire());
-    // This report is older than the arrival of both invokes: both are free in it.
+    // The worker sent this report before either invoke arrived, so it shows both sandboxes as free.
     queue.on_report(&a, free(2, 0), [0, 0], NOW);
     let mut waiting = wait(&queue);
     assert_eq!(bound(&mut waiting.1), None);
@@ -342,7 +342,8 @@ fn a_promise_that_is_not_used_is_taken_back() {
     ));
 }
 
-/// A rejected invocation has waited longer than those in the queue, however many there are.
+/// An invocation that a worker rejected goes to the front, because it has waited longer than all
+/// those in the queue.
 #[test]
 fn one_that_waits_again_is_served_first() {
     let (queue, a) = (queue(), worker(1, 10, 4_096));
@@ -452,7 +453,8 @@ fn no_more_sandboxes_are_asked_for_than_a_function_may_add() {
         "1,000 in 10 s, less what others asked for"
     );
     assert_eq!(queue.waiting(), 300, "the rest is told at once");
-    // A tenth of a second later there is room for ten more. Starts for others count.
+    // A tenth of a second later the rate limit allows ten more starts. Starts requested by other
+    // gateways count against it too.
     queue.on_sandboxes_started(&a, 0, NOW);
     queue.on_sandboxes_started(&a, 305, NOW);
     let later = NOW.plus(100);
@@ -497,8 +499,9 @@ fn sandboxes_between_two_invocations_are_no_room_for_more_of_the_same() {
     assert_eq!(plan.starts[0].1, 1, "another version's gives way");
 }
 
-/// The task of a replaced version rejects invocations until the queue is empty. An abandoned entry
-/// made it spin until that entry's deadline. The simulation found this.
+/// Regression test for a bug that the simulation found. The task of a replaced version rejects
+/// invocations until its queue is empty, and an abandoned entry made it spin until that entry's
+/// deadline.
 #[test]
 fn a_caller_that_left_without_a_word_leaves_no_place_behind() {
     let queue = queue();
@@ -509,7 +512,8 @@ fn a_caller_that_left_without_a_word_leaves_no_place_behind() {
     assert_eq!(queue.waiting(), 0);
 }
 
-/// Rows of workers without a sandbox of the version cost memory for each version.
+/// Rows of workers without a sandbox of the version must be dropped, because they would cost memory
+/// in every version's queue.
 #[test]
 fn rows_that_say_nothing_are_dropped_and_those_with_sandboxes_stay() {
     let queue = queue();

@@ -4,7 +4,8 @@ use hearth_core::worker_health::WorkerHealth;
 
 use super::*;
 
-/// A reserved sandbox counts as one sandbox, so the first report with a start shows that start.
+/// A reserved sandbox must be counted only once. Otherwise the first report that includes a new
+/// sandbox would not be recognized as showing the requested start.
 #[test]
 fn a_start_that_a_report_shows_is_not_awaited_any_more() {
     let (queue, a) = (queue(), worker(1, 10, 8_192));
@@ -53,8 +54,8 @@ fn starts_that_a_worker_rejected_or_lost_are_no_part_of_the_rate() {
     assert!(terms.scale_out.allows_start(NOW));
     let later = NOW.plus(NO_MEMORY_PAUSE_MS);
     assert_eq!(starts(later), 1);
-    // A start that no report shows does not count twice when it is requested again. 125 starts are
-    // available by then, and other gateways take them.
+    // A start that never appeared in a report is not charged twice to the rate limit when it is
+    // requested again. The limit allows 125 starts by then, and other gateways use them all.
     let lost = later.plus(START_REQUEST_TTL_MS);
     terms.scale_out.on_others(125, lost);
     assert!(!terms.scale_out.allows_start(lost));
@@ -80,8 +81,8 @@ fn a_sandbox_without_a_known_permit_is_not_tried_while_the_leader_is_asked() {
     assert_eq!(bound(&mut waiting), Some(Ok(1)));
 }
 
-/// A function with a reserved concurrency of one has its permit on one worker. That worker may have
-/// another kind of machine.
+/// A function with a reserved concurrency of one has its only permit on one worker. If that
+/// worker's kind of machine cannot run the version, the permit must move.
 #[test]
 fn a_permit_moves_away_from_where_the_version_cannot_run() {
     let (queue, a, b) = (queue(), worker(1, 1, 8_192), worker(2, 0, 8_192));
@@ -97,7 +98,8 @@ fn a_permit_moves_away_from_where_the_version_cannot_run() {
     assert_eq!(later.starts[0].0.id, a.id, "it may have that by then");
 }
 
-/// An invocation that a worker rejected has the highest number, but has waited longest.
+/// An invocation that a worker rejected gets the newest ticket number when it waits again, although
+/// it has waited longest.
 #[test]
 fn one_that_waits_again_is_the_last_to_be_rejected() {
     let (queue, a) = (queue(), worker(1, 1, 8_192));
@@ -222,8 +224,8 @@ fn the_only_permit_moves_from_a_start_to_a_free_sandbox() {
     assert_eq!(plan.need, None, "nobody would send there");
 }
 
-/// Otherwise the leader would grant the permit to a worker that was not named, and then revoke it
-/// again.
+/// The permit request must exclude all other workers. Otherwise the leader would grant the permit
+/// to one of them, and then have to revoke it.
 #[test]
 fn while_a_free_sandbox_lacks_a_permit_all_others_are_named() {
     let (queue, a) = (queue(), worker(1, 0, 8_192));
@@ -243,7 +245,7 @@ fn while_a_free_sandbox_lacks_a_permit_all_others_are_named() {
         )
     };
     assert_eq!(named(), (1, 99, false));
-    // The leader would not give this worker a permit.
+    // The worker now has no free memory, so the leader would not give it a permit.
     a.tables.on_report(WorkerLoadReport {
         free_memory_mib: 0,
         idle_memory_mib: 8_192,
@@ -273,7 +275,8 @@ fn workers_of_no_use_are_named_though_the_queue_does_not_look_at_them() {
     assert_eq!(named(NOW.plus(1_000)), [NodeId(51), NodeId(52)]);
 }
 
-/// A worker with memory for one of two starts sends no response about the other one.
+/// A worker that has memory for only one of two requested starts sends no rejection for the other
+/// one.
 #[test]
 fn a_start_that_never_showed_does_not_keep_the_queue() {
     let (queue, a) = (queue(), worker(1, 9, 8_192));
@@ -300,8 +303,8 @@ fn starts_go_where_room_and_permits_are_left_by_those_before() {
     assert_eq!(starts, [(1, 1), (2, 2)]);
 }
 
-/// The updates of the catalog may have stopped. Then invocations wait for a version that does not
-/// serve any more.
+/// If catalog updates have stopped, invocations may wait for a version that was replaced. Only a
+/// new lookup reveals that.
 #[test]
 fn a_function_whose_version_workers_do_not_know_is_asked_for_anew_once_a_second() {
     let (queue, a) = (queue(), worker(1, 9, 8_192));
@@ -389,7 +392,7 @@ fn a_free_sandbox_on_saturated_cpus_waits_while_others_serve_the_queue() {
     let (queue, mut waiting) = busy(&a);
     queue.on_report(&a, free(3, 600), [0, 8], NOW);
     assert_eq!(queue.waiting(), 20, "eight run, and they are fast");
-    // One of the eight completes, and another invocation takes its place.
+    // One of the eight running invocations completes, and a waiting one takes its sandbox.
     queue.on_completed(&a, free(4, 600), NOW);
     assert_eq!(queue.waiting(), 19);
     a.tables.set_saturated_cpus(0);
