@@ -13,7 +13,7 @@ use hearth_core::store::{DocumentType as _, Key};
 use tokio::sync::{broadcast, watch};
 
 use crate::document::{DocumentCache, FunctionDocument};
-use crate::raft::{Machine, RestoreError, SwapState, WriteSnapshot, check_level};
+use crate::raft::{Machine, RestoreError, StateInstaller, WriteSnapshot, check_level};
 use crate::shares::{FunctionSizes, Usage};
 use crate::state::State;
 use crate::state::command::{self, ClusterRole, Command};
@@ -250,7 +250,7 @@ impl Machine for ReplicatedState {
         })
     }
 
-    fn thaw(bytes: &[u8]) -> Result<SwapState<Self>, RestoreError> {
+    fn thaw(bytes: &[u8]) -> Result<StateInstaller<Self>, RestoreError> {
         let StoredMachine { applied, snapshot } =
             serde_json::from_slice(bytes).map_err(|e| RestoreError(e.to_string()))?;
         let state = snapshot.into_state();

@@ -44,7 +44,7 @@ impl<'a> QuotaService<'a> {
 
 /// The bytes that a command adds to one service of one account.
 #[derive(Debug)]
-pub(crate) struct Growth<'a> {
+pub(crate) struct StateGrowth<'a> {
     pub(crate) account: &'a AccountId,
     pub(crate) service: QuotaService<'a>,
     pub(crate) bytes: u64,
@@ -73,8 +73,12 @@ pub(crate) struct Usage<'a> {
 
 impl Usage<'_> {
     /// Checks that a state of at most `capacity` bytes has room for the growth.
-    pub(crate) fn check(self, growth: &Growth<'_>, capacity: u64) -> Result<(), ShareExceeded> {
-        let (Growth { account, .. }, QuotaService(service)) = (growth, growth.service);
+    pub(crate) fn check(
+        self,
+        growth: &StateGrowth<'_>,
+        capacity: u64,
+    ) -> Result<(), ShareExceeded> {
+        let (StateGrowth { account, .. }, QuotaService(service)) = (growth, growth.service);
         let pool = capacity / 2;
         let (in_pool, in_service) = self.sums(None, growth.service);
         let (in_account, of_account) = self.sums(Some(account), growth.service);

@@ -28,7 +28,7 @@ use crate::api::backup::RunningBackup;
 use crate::blob_gc::BlobCollector;
 use crate::blobs::{BlobError, BlobPeers, BlobStore, LocalBlobs, ObjectBlobs, ReplicatedBlobs};
 use crate::encryption::KeyError;
-use crate::leader::{self, Deps, LeaderOptions};
+use crate::leader::{self, LeaderDependencies, LeaderOptions};
 use crate::machine::ReplicatedState;
 use crate::messages::log::MessageLog;
 use crate::metrics::ControllerMetrics;
@@ -407,14 +407,14 @@ struct ControllerComponents {
 }
 
 impl ControllerComponents {
-    fn deps(&self) -> Deps {
+    fn deps(&self) -> LeaderDependencies {
         let workers = self.options.workers;
         let timing = PermitTiming {
             worker_ttl_ms: workers.lease.as_millis(),
             margin_ms: workers.margin.as_millis(),
             ..PermitTiming::default()
         };
-        Deps {
+        LeaderDependencies {
             consensus: self.consensus.clone(),
             clock: self.node_env.clock.clone(),
             random: self.node_env.random.clone(),

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use hearth_controller::raft::{
     Consensus, MAX_COMMAND_BYTES, Machine, MemberStatus, MembershipError, Options, Progress,
-    ProposeError, RestoreError, SwapState,
+    ProposeError, RestoreError, StateInstaller,
 };
 use raft_support::journal::{Journal, TIMEOUT, until};
 use raft_support::{Cluster, propose_until_applied, started};
@@ -412,7 +412,7 @@ impl Machine for PanickingMachine {
     fn snapshot(&self) -> Vec<u8> {
         Vec::new()
     }
-    fn thaw(_bytes: &[u8]) -> Result<SwapState<Self>, RestoreError> {
+    fn thaw(_bytes: &[u8]) -> Result<StateInstaller<Self>, RestoreError> {
         Ok(Box::new(|_: &mut Self| ()))
     }
 }
@@ -450,7 +450,7 @@ impl Machine for NewerJournal {
     fn snapshot(&self) -> Vec<u8> {
         self.0.snapshot()
     }
-    fn thaw(bytes: &[u8]) -> Result<SwapState<Self>, RestoreError> {
+    fn thaw(bytes: &[u8]) -> Result<StateInstaller<Self>, RestoreError> {
         let mut journal = Journal::thaw(bytes)?;
         Ok(Box::new(move |later: &mut Self| journal(&mut later.0)))
     }

@@ -27,7 +27,7 @@ pub(crate) struct App {
     pub(crate) node_env: NodeEnv,
     /// The owner of the tasks that outlive a request.
     pub(crate) tasks: Shutdown,
-    pub(crate) admission: Admission,
+    pub(crate) admission: AdmissionControl,
     pub(crate) auth: Authenticator,
     pub(crate) iam: Arc<Iam>,
     /// The AWS services from `services/`, which are built on `hearth_kit`.
@@ -54,7 +54,7 @@ impl App {
 /// The state for admitting requests: the budgets that all requests share, the drain state, the
 /// request metrics and the authorization cache.
 #[derive(Debug)]
-pub(crate) struct Admission {
+pub(crate) struct AdmissionControl {
     pub(crate) drain: DrainHandle,
     pub(crate) metrics: Metrics,
     /// The budget for the number of requests in flight.
@@ -69,7 +69,7 @@ pub(crate) struct Admission {
     pub(crate) authorizations: AuthorizationCache,
 }
 
-impl Admission {
+impl AdmissionControl {
     pub(crate) fn new(options: &Options, drain: DrainHandle, metrics: Metrics) -> Self {
         let body_memory = Budget::new(options.max_body_memory.as_usize());
         Self {

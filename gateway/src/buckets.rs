@@ -43,7 +43,7 @@ const CONTENT_MD5: &str = "content-md5";
 
 /// The target bucket and key of a request whose head is canonical and authorized.
 #[derive(Debug)]
-pub(crate) struct AuthorizedAddress(S3Target);
+pub(crate) struct AuthorizedS3Target(S3Target);
 
 /// Rewrites the head of a request to its canonical form, and authorizes it. If the permissions
 /// depend on the body, [`send`] checks them.
@@ -52,7 +52,7 @@ pub(crate) async fn authorize(
     cx: &Context,
     mut address: S3Target,
     head: &mut Parts,
-) -> Result<AuthorizedAddress, ApiError> {
+) -> Result<AuthorizedS3Target, ApiError> {
     address.canonicalize(head)?;
     let needed = match address.document(&head.method) {
         Some(_) => address
@@ -61,7 +61,7 @@ pub(crate) async fn authorize(
         None => address.required_permissions(head),
     };
     proxy::authorize(app, cx, proxy::unless_owner(app, cx, needed)?).await?;
-    Ok(AuthorizedAddress(address))
+    Ok(AuthorizedS3Target(address))
 }
 
 /// Sends a request to the S3 server. If it causes bucket events, this returns only after they have
@@ -69,7 +69,7 @@ pub(crate) async fn authorize(
 pub(crate) async fn send(
     app: &Arc<App>,
     cx: &Context,
-    AuthorizedAddress(address): &AuthorizedAddress,
+    AuthorizedS3Target(address): &AuthorizedS3Target,
     request: Request<Body>,
 ) -> Result<Response<Body>, ApiError> {
     let (mut head, mut body) = request.into_parts();

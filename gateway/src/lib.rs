@@ -36,7 +36,7 @@ use hearth_aws_client::Services;
 use hearth_ce::Billing;
 use hearth_core::ids::{AccountId, NodeId};
 use hearth_iam::Vaults;
-use hearth_kit::{ClusterNames, Directory, Mirror, NodeComponents};
+use hearth_kit::{ClusterHostNames, Directory, Mirror, NodeComponents};
 pub use hearth_lambda::ProfilesError;
 pub use hearth_lambda::events::EventOptions;
 use hearth_lambda::events::{EventRunner, EventsConfig, TokenIssuer};
@@ -56,7 +56,7 @@ use hearth_routing::{BlobClient, Dialer, DrainHandle, Routing, RoutingConfig};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::app::{Admission, App};
+use crate::app::{AdmissionControl, App};
 use crate::auth::Authenticator;
 use crate::http::discovery::Discovery;
 use crate::http::metrics::Metrics;
@@ -241,13 +241,13 @@ struct Node<'a> {
 }
 
 /// Returns the cluster's own host names, which no account may use as a custom domain.
-fn reserved_names(options: &Options) -> ClusterNames {
+fn reserved_names(options: &Options) -> ClusterHostNames {
     let issuer = reqwest::Url::parse(&options.iam.issuer).ok();
     let issuer = issuer.and_then(|url| url.host_str().map(str::to_owned));
     let named = [&options.advertise, &options.url_domain].into_iter();
     let named = named.chain(&issuer);
     let names = named.chain(&options.names).filter(|name| !name.is_empty());
-    ClusterNames(names.cloned().collect())
+    ClusterHostNames(names.cloned().collect())
 }
 
 fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), StartError> {
@@ -311,7 +311,7 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
         options: options.clone(),
         node_env: node_env.clone(),
         tasks: shutdown.clone(),
-        admission: Admission::new(options, routing.drain.clone(), metrics),
+        admission: AdmissionControl::new(options, routing.drain.clone(), metrics),
         auth: Authenticator::new(options, root, Arc::clone(&iam), table.names()),
         iam,
         services: table,

@@ -47,7 +47,7 @@ use crate::pool::memory::MemoryBudget;
 use crate::pool::prepared_pool::PreparedPool;
 use crate::pool::{
     BackgroundTasks, ColdStartState, Engine, EngineSettings, SandboxSources, SharedPoolState,
-    VersionPools, WorkerCondition,
+    VersionPools, WorkerStatusFlags,
 };
 use crate::runtimes::RuntimePacks;
 use crate::sandbox::driver::Driver;
@@ -378,7 +378,7 @@ fn engine(
         prepared_pool: PreparedPool::new(&options.pools, offered_mib),
         metrics,
         logs,
-        condition: WorkerCondition {
+        condition: WorkerStatusFlags {
             draining: AtomicBool::new(false),
             drain_ordered: AtomicBool::new(false),
             disk_stalls: AtomicBool::new(false),

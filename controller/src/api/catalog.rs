@@ -250,7 +250,7 @@ impl SnapshotPart {
 }
 
 /// The error that ends a catalog stream because its reader has disconnected.
-struct Disconnected;
+struct ReaderDisconnected;
 
 /// The values last sent to a reader that are not part of the catalog, such as the controllers'
 /// addresses. They need not be sent again after a new snapshot.
@@ -291,11 +291,11 @@ impl CatalogFeed {
         }
     }
 
-    async fn send(&self, update: pb::CatalogUpdate) -> Result<(), Disconnected> {
+    async fn send(&self, update: pb::CatalogUpdate) -> Result<(), ReaderDisconnected> {
         self.updates
             .send(Ok(update))
             .await
-            .map_err(|_| Disconnected)
+            .map_err(|_| ReaderDisconnected)
     }
 
     /// Adds the controllers' addresses and the reader's drain flag to `update`, if they have
@@ -315,7 +315,7 @@ impl CatalogFeed {
 
     /// Sends a full snapshot and then each change. Returns when the reader needs a new snapshot,
     /// because the change feed has dropped changes or the whole state was replaced.
-    async fn snapshot_and_changes(&self, sent: &mut SentValues) -> Result<(), Disconnected> {
+    async fn snapshot_and_changes(&self, sent: &mut SentValues) -> Result<(), ReaderDisconnected> {
         let (index, mut changes, functions, workers, documents) = self.consensus.read(|m| {
             m.watch_kinds(&self.kinds);
             let (index, changes) = m.subscribe();
@@ -379,7 +379,7 @@ impl CatalogFeed {
         &self,
         changes: &mut broadcast::Receiver<CatalogChange>,
         sent: &mut SentValues,
-    ) -> Result<(), Disconnected> {
+    ) -> Result<(), ReaderDisconnected> {
         let mut idle = tokio::time::interval(IDLE);
         idle.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

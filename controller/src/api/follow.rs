@@ -260,7 +260,7 @@ enum FunctionLookup {
 }
 
 /// The error that ends a subscription stream because its worker has disconnected.
-struct Disconnected;
+struct FollowerDisconnected;
 
 impl FollowFeed {
     /// Serves the reader until it closes the stream or violates the protocol.
@@ -297,7 +297,7 @@ impl FollowFeed {
         following: &FollowerGuard,
         sent: &mut SentValues,
         is_idle: bool,
-    ) -> Result<(), Disconnected> {
+    ) -> Result<(), FollowerDisconnected> {
         let mut update = self.empty();
         if is_idle {
             update.behind = self.freshness.is_behind();
@@ -347,11 +347,11 @@ impl FollowFeed {
         }
     }
 
-    async fn send(&self, update: pb::FollowUpdate) -> Result<(), Disconnected> {
+    async fn send(&self, update: pb::FollowUpdate) -> Result<(), FollowerDisconnected> {
         self.updates
             .send(Ok(update))
             .await
-            .map_err(|_| Disconnected)
+            .map_err(|_| FollowerDisconnected)
     }
 
     fn build_response(&self, key: &Key, sent: &mut SentValues) -> FunctionLookup {

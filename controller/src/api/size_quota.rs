@@ -13,7 +13,7 @@ use hearth_core::store::{DocumentSizes, Documents, Transaction};
 
 use super::operations::Operations;
 use crate::machine::ReplicatedState;
-use crate::shares::{self, Growth, QuotaService};
+use crate::shares::{self, QuotaService, StateGrowth};
 use crate::state::command::Command;
 
 /// A transaction that changes or deletes a document may exceed its size quota (use the overdraft)
@@ -54,9 +54,9 @@ fn check(machine: &ReplicatedState, command: &Command, capacity: u64) -> Result<
 }
 
 /// Returns the bytes that a command adds to each service. Deletions add none.
-fn growth_of<'a>(command: &'a Command, documents: &Documents) -> Vec<Growth<'a>> {
+fn growth_of<'a>(command: &'a Command, documents: &Documents) -> Vec<StateGrowth<'a>> {
     let of_function = |account: &'a AccountId| {
-        vec![Growth {
+        vec![StateGrowth {
             account,
             service: QuotaService::LAMBDA,
             bytes: shares::json_bytes(command),
@@ -111,7 +111,10 @@ fn growth_of<'a>(command: &'a Command, documents: &Documents) -> Vec<Growth<'a>>
     }
 }
 
-fn growth_of_documents<'a>(transaction: &'a Transaction, documents: &Documents) -> Vec<Growth<'a>> {
+fn growth_of_documents<'a>(
+    transaction: &'a Transaction,
+    documents: &Documents,
+) -> Vec<StateGrowth<'a>> {
     let account = &transaction.account;
     // If a transaction writes a key more than once, only the last write counts.
     let writes = transaction.writes.iter();
@@ -128,7 +131,7 @@ fn growth_of_documents<'a>(transaction: &'a Transaction, documents: &Documents) 
     }
     let total: i64 = added.values().sum();
     added.retain(|_, bytes| total > 0 && *bytes > 0);
-    let growth = |(service, bytes): (QuotaService<'a>, i64)| Growth {
+    let growth = |(service, bytes): (QuotaService<'a>, i64)| StateGrowth {
         account,
         service,
         bytes: bytes.unsigned_abs(),

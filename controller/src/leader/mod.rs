@@ -29,7 +29,7 @@ use hearth_core::versions::ProvisionedStatus;
 use hearth_proto::internal::v1 as pb;
 pub(crate) use needs::NEED_DEADLINE_MS;
 pub(crate) use term::{LeaderTerm, TaskResult};
-pub(crate) use terms::{Deps, LeaderWatch, run};
+pub(crate) use terms::{LeaderDependencies, LeaderWatch, run};
 use tokio::sync::{mpsc, oneshot};
 
 /// Maximum events queued for the leader task. When the queue is full, senders wait. The task

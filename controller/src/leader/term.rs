@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::commits::GrantCommitQueue;
 use super::needs::CapacityRequests;
 use super::sessions::Sessions;
-use super::terms::Deps;
+use super::terms::LeaderDependencies;
 use super::{LeaderEvent, WorkerStatus};
 use crate::machine::CatalogChange;
 use crate::proposals;
@@ -74,7 +74,7 @@ pub(crate) enum TaskResult {
 /// All in-memory state of the leader for one term.
 #[derive(Debug)]
 pub(crate) struct LeaderTerm {
-    pub(crate) deps: Deps,
+    pub(crate) deps: LeaderDependencies,
     pub(super) elected: Election,
     pub(crate) permits: LeaderPermits,
     pub(crate) observed: ObservedWorkers,
@@ -83,7 +83,7 @@ pub(crate) struct LeaderTerm {
     pub(crate) preparations: Preparations,
     pub(crate) without_worker: UnplacedPools,
     pub(super) confirmation: LeadershipConfirmation,
-    pub(super) next_tick: NextTick,
+    pub(super) next_tick: PendingTickWork,
     pub(super) proposals: Proposals,
 }
 
@@ -114,7 +114,7 @@ pub(super) struct LeadershipConfirmation {
 
 /// Flags that request additional work from the next fast tick.
 #[derive(Debug, Default)]
-pub(super) struct NextTick {
+pub(super) struct PendingTickWork {
     /// Whether idle permits must be taken back from the workers that hold them. If so, the tick
     /// plans which shares to shrink.
     pub(super) is_move_needed: bool,
@@ -135,7 +135,7 @@ pub(super) struct Proposals {
 
 impl LeaderTerm {
     /// Starts a term. The state must have everything that was committed before the term.
-    pub(crate) fn begin(deps: Deps, term: u64) -> Self {
+    pub(crate) fn begin(deps: LeaderDependencies, term: u64) -> Self {
         let now = MonotonicMs(deps.clock.monotonic_ms());
         let timing = deps.options.timing;
         let permits = deps
@@ -154,7 +154,7 @@ impl LeaderTerm {
                 searched_at: now,
             },
             confirmation: LeadershipConfirmation::default(),
-            next_tick: NextTick::default(),
+            next_tick: PendingTickWork::default(),
             proposals: Proposals::default(),
         }
     }

@@ -27,7 +27,7 @@ pub(crate) type LeaderWatch = watch::Receiver<Option<LeaderHandle>>;
 
 /// The leader's dependencies.
 #[derive(Clone, Debug)]
-pub(crate) struct Deps {
+pub(crate) struct LeaderDependencies {
     pub(crate) consensus: Consensus<ReplicatedState>,
     pub(crate) clock: SharedClock,
     pub(crate) random: SharedRandom,
@@ -40,7 +40,7 @@ pub(crate) struct Deps {
 /// Runs the leader task for each term in which this controller leads, and publishes the task's
 /// handle. Returns when `stop` is cancelled.
 pub(crate) async fn run(
-    deps: Deps,
+    deps: LeaderDependencies,
     current: watch::Sender<Option<LeaderHandle>>,
     stop: CancellationToken,
 ) {
@@ -81,7 +81,7 @@ async fn wait_for_term_end(leadership: &mut watch::Receiver<crate::raft::Leaders
 /// Runs the leader task for one term. It returns before the term ends only if consensus fails, and
 /// the caller then restarts it.
 async fn lead(
-    deps: &Deps,
+    deps: &LeaderDependencies,
     term: u64,
     current: &watch::Sender<Option<LeaderHandle>>,
     stop: CancellationToken,
@@ -107,7 +107,7 @@ async fn lead(
 
 /// Commits the command that starts this leader's term. It is rejected if a newer term has started.
 /// The caller's retry loop is then cancelled, because this controller loses the leadership.
-async fn begin_term(deps: &Deps, term: u64) -> Result<(), String> {
+async fn begin_term(deps: &LeaderDependencies, term: u64) -> Result<(), String> {
     let reply = deps.consensus.commit(&Command::BeginTerm { term }).await;
     match reply.map_err(|e| e.to_string())? {
         Reply::Done => Ok(()),
@@ -117,7 +117,7 @@ async fn begin_term(deps: &Deps, term: u64) -> Result<(), String> {
 
 /// Writes the operator's settings into the replicated state if they differ from the stored ones.
 /// The region is an exception: it never changes once it is set.
-async fn configure(deps: &Deps) {
+async fn configure(deps: &LeaderDependencies) {
     let (region, limits) = deps
         .consensus
         .read(|m| (m.state().region.clone(), m.state().limits));

@@ -12,7 +12,7 @@ use prost::Message as _;
 use tokio::sync::watch;
 
 use super::retry_elsewhere_error;
-use crate::raft::{Consensus, Machine, ProposeError, RestoreError, SwapState, WriteSnapshot};
+use crate::raft::{Consensus, Machine, ProposeError, RestoreError, StateInstaller, WriteSnapshot};
 
 /// Format of the log and of snapshots. A snapshot of another format is rejected.
 const FORMAT: u32 = 1;
@@ -122,7 +122,7 @@ impl Machine for MessageMachine {
         })
     }
 
-    fn thaw(bytes: &[u8]) -> Result<SwapState<Self>, RestoreError> {
+    fn thaw(bytes: &[u8]) -> Result<StateInstaller<Self>, RestoreError> {
         let stored = pb::MessageLogSnapshot::decode(bytes);
         let stored = stored.map_err(|error| RestoreError(error.to_string()))?;
         if stored.format_version != FORMAT {

@@ -485,7 +485,7 @@ fn open<M: Machine>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::machine::{RestoreError, SwapState};
+    use crate::raft::machine::{RestoreError, StateInstaller};
 
     #[derive(Debug)]
     struct NoopMachine;
@@ -497,7 +497,7 @@ mod tests {
         fn snapshot(&self) -> Vec<u8> {
             Vec::new()
         }
-        fn thaw(_bytes: &[u8]) -> Result<SwapState<Self>, RestoreError> {
+        fn thaw(_bytes: &[u8]) -> Result<StateInstaller<Self>, RestoreError> {
             Ok(Box::new(|_: &mut Self| ()))
         }
     }

@@ -40,7 +40,7 @@ pub trait Machine: Sized + Send + Sync + 'static {
 
     /// Deserializes a state that [`Machine::snapshot`] wrote, which is as slow as serializing it.
     /// It does not borrow the state machine, so readers can use the current state meanwhile.
-    fn thaw(bytes: &[u8]) -> Result<SwapState<Self>, RestoreError>;
+    fn thaw(bytes: &[u8]) -> Result<StateInstaller<Self>, RestoreError>;
 
     /// Replaces the state by one that [`Machine::snapshot`] wrote. After an error the state is as
     /// before.
@@ -60,7 +60,7 @@ pub type WriteSnapshot = Box<dyn FnOnce() -> Vec<u8> + Send + Sync>;
 
 /// A function that swaps a deserialized state into the state machine. Afterwards the function owns
 /// the old state, so drop it on a blocking thread.
-pub type SwapState<M> = Box<dyn FnMut(&mut M) + Send>;
+pub type StateInstaller<M> = Box<dyn FnMut(&mut M) + Send>;
 
 /// The error for a snapshot that the state machine cannot read.
 #[derive(Debug, thiserror::Error)]

@@ -10,7 +10,7 @@ use hearth_node::blocking;
 use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 
-use super::machine::{Machine, MachineCell, RestoreError, SwapState, WriteSnapshot};
+use super::machine::{Machine, MachineCell, RestoreError, StateInstaller, WriteSnapshot};
 use super::snapshot::SnapshotStore;
 use super::types::{LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, TypeConfig};
 
@@ -45,7 +45,7 @@ impl<M: Machine> StateMachine<M> {
         Ok(machine)
     }
 
-    fn install(&mut self, meta: &SnapshotMeta, state: &mut SwapState<M>) {
+    fn install(&mut self, meta: &SnapshotMeta, state: &mut StateInstaller<M>) {
         self.cell.write(state);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
@@ -189,7 +189,7 @@ mod tests {
         fn snapshot(&self) -> Vec<u8> {
             Vec::new()
         }
-        fn thaw(_bytes: &[u8]) -> Result<SwapState<Self>, RestoreError> {
+        fn thaw(_bytes: &[u8]) -> Result<StateInstaller<Self>, RestoreError> {
             let reader = thread::current().id();
             Ok(Box::new(move |machine: &mut Self| machine.0 = Some(reader)))
         }

@@ -163,9 +163,7 @@ pub enum Command {
         draining: bool,
     },
     /// Removes a worker that the operator declared dead.
-    ForgetWorker {
-        worker: NodeId,
-    },
+    ForgetWorker { worker: NodeId },
     /// Starts a leader's term, after which grant changes proposed by earlier leaders are ignored.
     /// Without this command, a deposed leader could forward a command that reclaims a silent
     /// worker's permits, although the new leader has heard from that worker in the meantime.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use hearth_controller::raft::{Machine, RestoreError, SwapState};
+use hearth_controller::raft::{Machine, RestoreError, StateInstaller};
 
 /// Time within which every awaited condition becomes true.
 pub const TIMEOUT: Duration = Duration::from_secs(20);
@@ -43,7 +43,7 @@ impl Machine for Journal {
         self.commands.join("\n").into_bytes()
     }
 
-    fn thaw(bytes: &[u8]) -> Result<SwapState<Self>, RestoreError> {
+    fn thaw(bytes: &[u8]) -> Result<StateInstaller<Self>, RestoreError> {
         let text = std::str::from_utf8(bytes).map_err(|error| RestoreError(error.to_string()))?;
         let mut commands: Vec<String> = text.lines().map(str::to_owned).collect();
         Ok(Box::new(move |journal: &mut Self| {

@@ -32,7 +32,7 @@ const ACCOUNT: &str = "x-amz-account-id";
 /// An AWS service for which Hearth has no API model, with the protocol in which its clients expect
 /// errors.
 #[derive(Debug)]
-pub struct OtherService {
+pub struct UnmodeledService {
     name: String,
     protocol: Protocol,
 }
@@ -54,7 +54,7 @@ enum Protocol {
     RestJson,
 }
 
-impl OtherService {
+impl UnmodeledService {
     /// Returns the value for S3, for use with unsigned requests, which do not name their service.
     pub fn s3() -> Self {
         Self {
@@ -228,7 +228,7 @@ mod tests {
 
     fn response_of(uri: &str, service: &str, headers: &[(&str, &str)]) -> (String, String) {
         let other =
-            OtherService::from_request(&parts(uri, service, headers), &LOCAL_SERVICES).unwrap();
+            UnmodeledService::from_request(&parts(uri, service, headers), &LOCAL_SERVICES).unwrap();
         let response = other.rejection(&LOCAL_SERVICES, "id-1");
         assert_eq!(response.status(), 501);
         assert_eq!(response.headers()["x-amzn-requestid"], "id-1");
@@ -330,7 +330,7 @@ mod tests {
     fn own_services_and_requests_that_name_none_are_not_others() {
         for (service, headers) in [("lambda", &[][..]), ("iam", &[]), ("", &[])] {
             assert!(
-                OtherService::from_request(&parts("/", service, headers), &LOCAL_SERVICES)
+                UnmodeledService::from_request(&parts("/", service, headers), &LOCAL_SERVICES)
                     .is_none()
             );
         }

@@ -191,7 +191,7 @@ pub struct ConfigPatch {
     pub sealed_environment: Option<String>,
     /// The layers that replace the current ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub layers: Option<NamedLayers>,
+    pub layers: Option<ReferencedLayers>,
     /// The worker selector of the capacity provider, if `kept` names a provider. See
     /// [`FunctionConfig::place`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -203,7 +203,7 @@ pub struct ConfigPatch {
 
 /// Layer versions that a function references.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NamedLayers {
+pub struct ReferencedLayers {
     /// See [`FunctionConfig::layers`].
     pub arns: Vec<String>,
     /// See [`FunctionConfig::layer_contents`].

@@ -32,8 +32,8 @@ pub type AuthorizeFuture<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + 
 /// A function that reads the tags of one of the service's resources, in the context of the
 /// resource's owner. A missing resource has no tags. A result of `None` means that the tags are
 /// unknown.
-pub type ReadTags = for<'a> fn(&'a Context, Arn<'a>) -> TagsFuture<'a>;
-/// The result of [`ReadTags`].
+pub type ReadResourceTagsFn = for<'a> fn(&'a Context, Arn<'a>) -> TagsFuture<'a>;
+/// The result of [`ReadResourceTagsFn`].
 pub type TagsFuture<'a> = Pin<Box<dyn Future<Output = Result<Option<Tags>, Error>> + Send + 'a>>;
 
 /// The parts of a service that authorization needs.
@@ -41,7 +41,7 @@ pub(crate) struct AccessRules {
     resources: ResourceArnsFn,
     authorize: Option<AuthorizeFn>,
     keys: ConditionKeys,
-    tags: Option<ReadTags>,
+    tags: Option<ReadResourceTagsFn>,
     /// Maps each create operation to the tagging operation whose permission it needs if the request
     /// has tags.
     tag_on_create: BTreeMap<&'static str, &'static str>,
@@ -78,7 +78,7 @@ impl Service {
     /// Sets the function that reads a resource's tags for the condition key `aws:ResourceTag`.
     /// Without such a function, the key is unknown.
     #[must_use]
-    pub fn with_resource_tags(mut self, tags: ReadTags) -> Self {
+    pub fn with_resource_tags(mut self, tags: ReadResourceTagsFn) -> Self {
         self.access.tags = Some(tags);
         self
     }
@@ -133,7 +133,7 @@ impl Service {
         if let Some(tag) = self.access.tag_on_create.get(operation.name)
             && has_tags(&members.named)
         {
-            with_keys.permissions = Permissions::shared(Arc::new(TagOnCreate {
+            with_keys.permissions = Permissions::shared(Arc::new(TagOnCreatePermissions {
                 permissions: with_keys.permissions.clone(),
                 create_action: format!("{service}:{}", operation.name),
                 tag_action: format!("{service}:{tag}"),
@@ -199,13 +199,13 @@ impl Context {
 }
 
 /// The permissions of a request that creates a resource with tags.
-struct TagOnCreate {
+struct TagOnCreatePermissions {
     permissions: Permissions,
     create_action: String,
     tag_action: String,
 }
 
-impl PermissionEvaluator for TagOnCreate {
+impl PermissionEvaluator for TagOnCreatePermissions {
     fn check(&self, question: &AccessQuery<'_>) -> Result<(), Error> {
         self.permissions.check_access(question)?;
         if question.action == self.create_action {

@@ -12,7 +12,7 @@ use time::OffsetDateTime;
 
 use crate::documents::{DocumentType, StoredDocument, TransactionBuilder};
 use crate::{
-    ArnScope, CallError, Caller, ClusterNames, Error, Permissions, Platform, ServiceCall,
+    ArnScope, CallError, Caller, ClusterHostNames, Error, Permissions, Platform, ServiceCall,
     WatchedDocument, journal,
 };
 
@@ -67,7 +67,7 @@ impl Context {
             let host = host.strip_suffix(port).unwrap_or(host);
             host.trim_end_matches(':').to_ascii_lowercase()
         };
-        let named = self.platform.parts().get::<ClusterNames>();
+        let named = self.platform.parts().get::<ClusterHostNames>();
         let mut host_names = vec![
             host(&self.request.origin),
             host(&self.platform.address()),

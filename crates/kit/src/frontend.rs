@@ -100,7 +100,7 @@ pub struct StreamedInvocation {
 /// those of load balancers. No account may claim one as its own domain, because it would then
 /// receive other accounts' requests.
 #[derive(Clone, Debug, Default)]
-pub struct ClusterNames(pub Vec<String>);
+pub struct ClusterHostNames(pub Vec<String>);
 
 #[cfg(test)]
 mod tests {

@@ -65,7 +65,9 @@ mod target;
 mod tests;
 mod usage;
 
-pub use authorization::{AuthorizeFn, AuthorizeFuture, ReadTags, ResourceArnsFn, TagsFuture};
+pub use authorization::{
+    AuthorizeFn, AuthorizeFuture, ReadResourceTagsFn, ResourceArnsFn, TagsFuture,
+};
 pub use caller::{Caller, Identity, SessionPolicies};
 pub use components::NodeComponents;
 pub use conditions::{ConditionKeys, Tags};
@@ -75,7 +77,7 @@ pub use directory::{Directory, DirectoryEntry};
 pub use documents::{DocumentType, NewDocument, StoredDocument, TransactionBuilder};
 pub use failure::CallError;
 pub use frontend::{
-    ClusterNames, FrontendFuture, HttpFrontend, RawRequestHead, Signer, StreamedInvocation,
+    ClusterHostNames, FrontendFuture, HttpFrontend, RawRequestHead, Signer, StreamedInvocation,
 };
 pub use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
 pub use hearth_aws_protocol::{ApiError as Error, ErrorCode};

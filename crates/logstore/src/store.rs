@@ -60,9 +60,9 @@ impl SharedStoreState {
 /// The guard that all clones of a store handle share. It closes the write queue when the last clone
 /// is dropped.
 #[derive(Debug)]
-struct Handle(Arc<SharedStoreState>);
+struct QueueCloseGuard(Arc<SharedStoreState>);
 
-impl Drop for Handle {
+impl Drop for QueueCloseGuard {
     fn drop(&mut self) {
         self.0.queue.close();
     }
@@ -72,7 +72,7 @@ impl Drop for Handle {
 /// [`Writer`] writes the remaining events and exits.
 #[derive(Clone, Debug)]
 pub struct LogStore {
-    handle: Arc<Handle>,
+    handle: Arc<QueueCloseGuard>,
 }
 
 /// A query for events of a group.
@@ -137,7 +137,7 @@ impl LogStore {
             tail: tail.downgrade(),
         });
         let writer = Writer::new(Arc::clone(&shared), tail, found.last_seq);
-        let handle = Arc::new(Handle(shared));
+        let handle = Arc::new(QueueCloseGuard(shared));
         Ok((Self { handle }, writer))
     }
 

@@ -17,7 +17,7 @@ use tonic::transport::server::Connected;
 
 use crate::listen::{self, ListenError};
 use crate::tls::NodeName;
-use crate::tls::plain::{self, LoggedOnce};
+use crate::tls::plain::{self, TlsMismatchLogFlag};
 
 /// The traits that a connection must have.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -66,7 +66,7 @@ pub struct NetStream {
     caller: Caller,
     /// `Some` on a plaintext connection until its first byte has been checked for TLS. The inner
     /// flag, if there is one, records whether a TLS peer has already been logged.
-    unheard: Option<Option<Arc<LoggedOnce>>>,
+    unheard: Option<Option<Arc<TlsMismatchLogFlag>>>,
     /// A server's slot for this connection. It is free again when the connection is dropped.
     place: Option<OwnedSemaphorePermit>,
 }
@@ -92,7 +92,7 @@ impl NetStream {
 
     /// Makes the first read fail if the peer speaks TLS on this plaintext connection.
     #[must_use]
-    pub(crate) fn expecting_plaintext(mut self, logged: Option<Arc<LoggedOnce>>) -> Self {
+    pub(crate) fn expecting_plaintext(mut self, logged: Option<Arc<TlsMismatchLogFlag>>) -> Self {
         self.unheard = Some(logged);
         self
     }

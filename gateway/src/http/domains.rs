@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use hearth_aws_protocol::sigv4;
 use hearth_core::ids::AccountId;
-use hearth_kit::{ClusterNames, Mirror, Service};
+use hearth_kit::{ClusterHostNames, Mirror, Service};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use http::request::Parts;
 use http::uri::{Authority, Uri};
@@ -71,7 +71,7 @@ pub(super) fn route<'a>(app: &'a App, parts: &mut Parts) -> Option<(&'a Arc<Serv
         [_, "auth", region, ..] if region == app.options.region => return query(USER_POOLS, parts),
         _ => {}
     }
-    let names = app.parts.get::<ClusterNames>();
+    let names = app.parts.get::<ClusterHostNames>();
     let names = names.map_or(&[][..], |names| &names.0);
     if is_cluster_host(&host, names) || is_cluster_request(parts) {
         return None;

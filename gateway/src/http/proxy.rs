@@ -9,7 +9,7 @@ use std::task::{Context as Polled, Poll, ready};
 use bytes::Bytes;
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::ApiError;
-use hearth_aws_protocol::other_service::OtherService;
+use hearth_aws_protocol::other_service::UnmodeledService;
 use hearth_aws_protocol::sigv4::{CONTENT_SHA256, ChunkDecoder, StreamedBody, UNSIGNED_PAYLOAD};
 use hearth_kit::{BodyLimit, Context, RequestInfo};
 use http::header::{
@@ -29,7 +29,7 @@ use super::public::{self, AnonymousClient, website};
 use super::signed::{self, SignedRequestRejection};
 use super::{body, origin};
 use crate::app::App;
-use crate::buckets::{self, AuthorizedAddress};
+use crate::buckets::{self, AuthorizedS3Target};
 use crate::proxy::website::PageRequest;
 use crate::proxy::{json, s3};
 use crate::{platform, proxy};
@@ -49,7 +49,7 @@ pub(super) struct ProxyTarget {
     name: &'static str,
     service: Service,
     /// The service's protocol, which determines the format of error responses.
-    protocol: OtherService,
+    protocol: UnmodeledService,
 }
 
 /// Returns the external server for a signed request.
@@ -59,8 +59,8 @@ pub(super) struct ProxyTarget {
 pub(super) fn find_target(
     app: &App,
     parts: &Parts,
-    protocol: OtherService,
-) -> Result<ProxyTarget, OtherService> {
+    protocol: UnmodeledService,
+) -> Result<ProxyTarget, UnmodeledService> {
     let services = &app.lambda.events.services;
     match proxy::of(parts).filter(|(_, service)| services.has(*service)) {
         Some((name, service)) => Ok(ProxyTarget {
@@ -80,7 +80,7 @@ pub(super) fn find_unsigned_s3(app: &App, parts: &Parts) -> Option<ProxyTarget> 
     is_s3.then(|| ProxyTarget {
         name: "s3",
         service: Service::S3,
-        protocol: OtherService::s3(),
+        protocol: UnmodeledService::s3(),
     })
 }
 
@@ -133,7 +133,7 @@ async fn browser_request(
     };
     let response = request.upload(boundary, body, audit).await;
     let mut response = response.unwrap_or_else(|error| {
-        OtherService::s3()
+        UnmodeledService::s3()
             .error_response(&error, &request_info.id)
             .map(Body::from)
     });
@@ -275,7 +275,7 @@ async fn prepare(
     parts: &mut Parts,
     request: RequestInfo,
     audit: &mut AuditRecord,
-) -> Result<(StreamedBody, Option<(Context, AuthorizedAddress)>), ApiError> {
+) -> Result<(StreamedBody, Option<(Context, AuthorizedS3Target)>), ApiError> {
     let mut address = address(app, parts)?;
     if is_preflight {
         address.canonicalize(parts)?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hearth_aws_protocol::other_service::OtherService;
+use hearth_aws_protocol::other_service::UnmodeledService;
 use hearth_core::ids::AccountId;
 use hearth_kit::Service;
 use hearth_lambda::function_url::address::FunctionUrlTarget;
@@ -37,7 +37,7 @@ pub(super) enum Destination {
     /// S3, DynamoDB, Kinesis or SQS on another server.
     Proxy(ProxyTarget),
     /// An AWS service that Hearth does not have.
-    UnknownService(OtherService),
+    UnknownService(UnmodeledService),
 }
 
 /// Returns the destination of a request. It may rewrite the URL into the form that the destination
@@ -65,7 +65,7 @@ pub(super) fn route(app: &App, parts: &mut Parts) -> Destination {
     if let Some((service, source)) = app.services.find(parts) {
         return Destination::Service(Arc::clone(service), source);
     }
-    if let Some(service) = OtherService::from_request(parts, app.auth.services()) {
+    if let Some(service) = UnmodeledService::from_request(parts, app.auth.services()) {
         return proxy::find_target(app, parts, service)
             .map_or_else(Destination::UnknownService, Destination::Proxy);
     }

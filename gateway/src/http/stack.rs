@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use hearth_aws_protocol::other_service::OtherService;
+use hearth_aws_protocol::other_service::UnmodeledService;
 use hearth_aws_protocol::protocol::rest_json::encode_error;
 use hearth_lambda::errors::too_busy;
 use hearth_routing::Budget;
@@ -285,7 +285,7 @@ async fn dispatch(request: Box<RoutedRequest>) -> Result<HandledResponse, Infall
 /// Rejects a request to a service that Hearth does not have, in that service's protocol.
 async fn reject_unknown_service(
     app: &App,
-    service: &OtherService,
+    service: &UnmodeledService,
     parts: &Parts,
     body: &mut Incoming,
     request_id: &str,

@@ -9,7 +9,7 @@ use super::expression::{add_attributes, split, tokenize_statement};
 
 /// A parsed statement.
 #[derive(Debug, Default)]
-pub(super) struct Statement<'a> {
+pub(super) struct PartiqlStatement<'a> {
     /// The action without its service, such as `PartiQLSelect`.
     pub(super) action: &'static str,
     pub(super) table: &'a str,
@@ -27,13 +27,13 @@ pub(super) struct Statement<'a> {
 const CLAUSES: [&str; 6] = ["ORDER", "REMOVE", "RETURNING", "SET", "VALUE", "WHERE"];
 
 /// Parses a statement. `None` unless it has exactly one table.
-pub(super) fn parse<'a>(text: &'a str, parameters: &'a [Json]) -> Option<Statement<'a>> {
+pub(super) fn parse<'a>(text: &'a str, parameters: &'a [Json]) -> Option<PartiqlStatement<'a>> {
     let tokens = tokenize_statement(text, parameters)?;
     let tokens = match tokens.strip_suffix(&[Symbol(';')]).unwrap_or(&tokens) {
         [exists, Symbol('('), inner @ .., Symbol(')')] if exists.is("EXISTS") => inner,
         tokens => tokens,
     };
-    let mut statement = Statement::default();
+    let mut statement = PartiqlStatement::default();
     let (action, rest) = match tokens {
         [verb, rest @ ..] if verb.is("SELECT") => {
             let from = rest.iter().position(|token| token.is("FROM"))?;
@@ -72,7 +72,7 @@ pub(super) fn parse<'a>(text: &'a str, parameters: &'a [Json]) -> Option<Stateme
     before.is_empty().then_some(statement)
 }
 
-impl<'a> Statement<'a> {
+impl<'a> PartiqlStatement<'a> {
     fn add_projection(&mut self, projection: &[Token<'a>]) -> Option<()> {
         self.has_projection = projection != [Symbol('*')];
         if self.has_projection {

@@ -8,7 +8,7 @@ use hearth_kit::{Context, Error, InputWithMembers, NewDocument, too_many_writers
 use serde_json::{Map, Value, json};
 
 use crate::account::TAGS;
-use crate::definition::{Definition, LoadedApi, change};
+use crate::definition::{LoadedApi, RestApiDefinition, change};
 use crate::documents::{BasePath, Deployment, RestApi, Stage};
 use crate::entity::{Entity, EntityPage, limit, new_id, now};
 use crate::errors::{bad_request, no_api, too_many};
@@ -93,14 +93,14 @@ pub(crate) async fn create_rest_api(
 }
 
 /// Returns the settings and the definition of a new API.
-pub(crate) fn new_api(cx: &Context, id: &str) -> (Entity, Definition) {
+pub(crate) fn new_api(cx: &Context, id: &str) -> (Entity, RestApiDefinition) {
     let root = new_id(cx, 10);
     let api = json!({
         "id": id, "createdDate": now(cx), "rootResourceId": root, "apiKeySource": "HEADER",
         "disableExecuteApiEndpoint": false,
         "endpointConfiguration": { "types": ["EDGE"], "ipAddressType": "ipv4" },
     });
-    let definition = Definition::new(cx, &root);
+    let definition = RestApiDefinition::new(cx, &root);
     (api.into(), definition)
 }
 
@@ -108,7 +108,7 @@ pub(crate) fn new_api(cx: &Context, id: &str) -> (Entity, Definition) {
 pub(crate) async fn create(
     cx: &Context,
     api: Entity,
-    definition: Definition,
+    definition: RestApiDefinition,
     tags: &BTreeMap<String, String>,
 ) -> Result<Entity, Error> {
     let id = api.text("id").unwrap_or_default().to_owned();

@@ -15,7 +15,7 @@ use crate::large_values;
 
 /// The definition of an API.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Definition {
+pub(crate) struct RestApiDefinition {
     /// The resources by id.
     pub(crate) resources: BTreeMap<String, Resource>,
     /// The models by name.
@@ -56,7 +56,7 @@ pub(crate) struct Resource {
 /// creates.
 const DEPTH_MAX: usize = 200;
 
-impl Definition {
+impl RestApiDefinition {
     /// Returns the definition of a new API: a root without methods, and the two models that every
     /// API has.
     pub(crate) fn new(cx: &Context, root: &str) -> Self {
@@ -158,7 +158,7 @@ pub(crate) struct LoadedApi {
     /// The API's stored document, with its settings.
     pub(crate) found: StoredDocument<RestApi>,
     /// The API's resources, models and other parts.
-    pub(crate) definition: Definition,
+    pub(crate) definition: RestApiDefinition,
 }
 
 /// The maximum attempts to read an API while writers keep replacing it.

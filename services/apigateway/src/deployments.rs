@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use hearth_kit::{Context, Error, NewDocument, TransactionBuilder, too_many_writers};
 use serde_json::{Map, Value, json};
 
-use crate::definition::{Definition, LoadedApi};
+use crate::definition::{LoadedApi, RestApiDefinition};
 use crate::documents::{Deployment, Stage};
 use crate::entity::{Entity, EntityPage, limit, new_id, now};
 use crate::errors::{bad_request, missing, no_api, too_many};
@@ -64,7 +64,7 @@ pub(crate) async fn create_deployment(
 }
 
 /// Checks that an API can be deployed.
-fn check(definition: &Definition) -> Result<(), Error> {
+fn check(definition: &RestApiDefinition) -> Result<(), Error> {
     let mut methods = definition.methods().peekable();
     if methods.peek().is_none() {
         return Err(bad_request("The REST API doesn't contain any methods"));
@@ -82,7 +82,7 @@ async fn stage(
     plan: &mut TransactionBuilder,
     api: &str,
     deployment: &str,
-    definition: &Definition,
+    definition: &RestApiDefinition,
     input: &CreateDeploymentRequest,
 ) -> Result<(), Error> {
     let name = input.stage_name.as_deref().filter(|name| !name.is_empty());
@@ -167,7 +167,7 @@ pub(crate) async fn get_deployment(
 }
 
 /// Returns the methods of a deployment by path and name.
-fn summary(definition: &Definition) -> Value {
+fn summary(definition: &RestApiDefinition) -> Value {
     let mut paths = Map::new();
     for (path, name, method) in definition.methods() {
         let methods = paths.entry(path).or_insert_with(|| json!({}));

@@ -5,7 +5,7 @@ use hearth_kit::{Context, Error};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::definition::{Definition, LoadedApi, change};
+use crate::definition::{LoadedApi, RestApiDefinition, change};
 use crate::entity::{Entity, EntityPage, new_id, page};
 use crate::errors::{bad_request, missing, no_api};
 use crate::model::{
@@ -145,7 +145,7 @@ pub(crate) async fn import_documentation_parts(
 /// default for path-related parts that specify none.
 pub(crate) fn import(
     cx: &Context,
-    definition: &mut Definition,
+    definition: &mut RestApiDefinition,
     document: &Value,
     path: Option<&str>,
 ) -> Vec<String> {

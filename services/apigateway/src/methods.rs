@@ -3,7 +3,7 @@
 use hearth_kit::{Context, Error, InputWithMembers};
 use serde_json::{Map, Value};
 
-use crate::definition::{Definition, LoadedApi, change};
+use crate::definition::{LoadedApi, RestApiDefinition, change};
 use crate::entity::Entity;
 use crate::errors::{bad_request, conflict, missing, no_resource};
 use crate::model::{
@@ -39,7 +39,7 @@ pub(crate) fn no_method() -> Error {
 
 /// Returns a method.
 pub(crate) fn method<'a>(
-    definition: &'a Definition,
+    definition: &'a RestApiDefinition,
     resource: &str,
     name: &str,
 ) -> Result<&'a Entity, Error> {
@@ -51,7 +51,7 @@ pub(crate) fn method<'a>(
 
 /// Returns a method for modification.
 pub(crate) fn method_mut<'a>(
-    definition: &'a mut Definition,
+    definition: &'a mut RestApiDefinition,
     resource: &str,
     name: &str,
 ) -> Result<&'a mut Entity, Error> {
@@ -103,7 +103,7 @@ pub(crate) async fn put_method(
 
 /// Checks that the entities that a method refers to exist, such as its authorizer. Also removes the
 /// members that AWS does not return.
-fn check(definition: &Definition, method: &mut Entity) -> Result<(), Error> {
+fn check(definition: &RestApiDefinition, method: &mut Entity) -> Result<(), Error> {
     let kind = method
         .text("authorizationType")
         .unwrap_or("NONE")
@@ -151,7 +151,10 @@ fn check(definition: &Definition, method: &mut Entity) -> Result<(), Error> {
 }
 
 /// Checks that models exist. `models` has their names by content type.
-fn check_models(definition: &Definition, models: Option<&Map<String, Value>>) -> Result<(), Error> {
+fn check_models(
+    definition: &RestApiDefinition,
+    models: Option<&Map<String, Value>>,
+) -> Result<(), Error> {
     let names = models.into_iter().flat_map(Map::values);
     let mut names = names.filter_map(Value::as_str);
     match names.find(|name| !definition.models.contains_key(*name)) {

@@ -3,7 +3,7 @@
 use hearth_kit::{Context, Error};
 use serde_json::{Value, json};
 
-use crate::definition::{Definition, LoadedApi, Resource, change};
+use crate::definition::{LoadedApi, Resource, RestApiDefinition, change};
 use crate::entity::{Entity, EntityPage, new_id, page};
 use crate::errors::{bad_request, conflict, no_api, no_resource, too_many};
 use crate::model::{
@@ -46,7 +46,7 @@ pub(crate) async fn create_resource(
 }
 
 /// Validates a resource's position in the tree.
-fn check(definition: &Definition, id: &str, resource: &Resource) -> Result<(), Error> {
+fn check(definition: &RestApiDefinition, id: &str, resource: &Resource) -> Result<(), Error> {
     let parent = resource.parent.as_deref().unwrap_or_default();
     let above = definition.resources.get(parent);
     let above = above.ok_or_else(bad_resource)?;
@@ -104,7 +104,7 @@ pub(crate) enum MethodDetail {
 
 /// Returns a resource as AWS returns it.
 pub(crate) fn to_response_entity(
-    definition: &Definition,
+    definition: &RestApiDefinition,
     id: &str,
     embedded: MethodDetail,
 ) -> Entity {

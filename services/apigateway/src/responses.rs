@@ -4,7 +4,7 @@
 use hearth_kit::{Context, Error, InputWithMembers};
 use serde_json::{Value, json};
 
-use crate::definition::{Definition, LoadedApi, change};
+use crate::definition::{LoadedApi, RestApiDefinition, change};
 use crate::entity::{Entity, EntityPage, page};
 use crate::errors::{bad_request, missing, no_api};
 use crate::model::{
@@ -65,7 +65,7 @@ pub(crate) fn fallback_type(kind: &str) -> &'static str {
 }
 
 /// Returns a gateway response as AWS returns it.
-fn to_response_entity(definition: &Definition, kind: &str) -> Entity {
+fn to_response_entity(definition: &RestApiDefinition, kind: &str) -> Entity {
     let of = |kind: &str| definition.responses.get(kind).cloned();
     let is_general = status(kind).is_none();
     let general = || of(fallback_type(kind)).filter(|_| !is_general);

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::definition::Definition;
+use crate::definition::RestApiDefinition;
 use crate::entity::Entity;
 
 /// An API as it was when it was deployed.
@@ -11,5 +11,5 @@ pub(crate) struct Snapshot {
     /// The API's settings at the time of the deployment.
     pub(crate) api: Entity,
     /// The API's resources, models and other parts at the time of the deployment.
-    pub(crate) definition: Definition,
+    pub(crate) definition: RestApiDefinition,
 }

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::account::{TAGS, log_role};
-use crate::definition::{Definition, LoadedApi};
+use crate::definition::{LoadedApi, RestApiDefinition};
 use crate::documents::{Deployment, Stage};
 use crate::entity::{Entity, now};
 use crate::errors::{bad_request, conflict, missing, no_api, too_many};
@@ -116,7 +116,7 @@ pub(crate) async fn authorize_change(
 /// select in a definition.
 pub(crate) fn authorize_variables(
     cx: &Context,
-    definition: &Definition,
+    definition: &RestApiDefinition,
     stage: &Entity,
 ) -> Result<(), Error> {
     let uses = definition.role_uses();

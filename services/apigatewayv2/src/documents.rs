@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::program::CompiledDeployment;
-use crate::settings::{DomainView, Settings, StageView};
+use crate::settings::{ApiSettingsView, DomainView, StageView};
 
 /// The maximum size of a definition, in bytes of JSON. The limit is Hearth's own, and several times
 /// what AWS's quotas allow.
@@ -39,13 +39,13 @@ impl DocumentType for Api {
 }
 
 impl WatchedDocument for Api {
-    type View = Settings;
+    type View = ApiSettingsView;
 
-    fn view(found: StoredDocument<Self>) -> Settings {
-        Settings::new(found.name, &found.value.0)
+    fn view(found: StoredDocument<Self>) -> ApiSettingsView {
+        ApiSettingsView::new(found.name, &found.value.0)
     }
 
-    fn ids(view: &Settings) -> Vec<String> {
+    fn ids(view: &ApiSettingsView) -> Vec<String> {
         vec![view.id.clone()]
     }
 }

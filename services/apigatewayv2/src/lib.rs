@@ -46,7 +46,7 @@ pub fn service() -> Service {
         .with_watched::<documents::Domain>()
         .with_frontend(frontend::http_frontend())
         .with_periodic_task(sockets::connections::remove_stale_connections)
-        .with_component::<sockets::connections::Connections>()
+        .with_component::<sockets::connections::OpenConnectionRegistry>()
         .with_component::<AccessLogs>()
         .with_background_task(access_log::work)
         .on_each(&families::CREATE, parts::create)

@@ -10,7 +10,7 @@ use crate::frontend::cache::StageCache;
 
 /// The settings of an API.
 #[derive(Debug)]
-pub(crate) struct Settings {
+pub(crate) struct ApiSettingsView {
     pub(crate) id: String,
     pub(crate) is_websocket: bool,
     /// Whether clients must use a custom domain.
@@ -39,7 +39,7 @@ fn string(members: &MemberMap, name: &str) -> String {
     text(members, name).unwrap_or_default().to_owned()
 }
 
-impl Settings {
+impl ApiSettingsView {
     pub(crate) fn new(id: String, members: &MemberMap) -> Self {
         let cors = members.get("CorsConfiguration").and_then(Value::as_object);
         Self {
@@ -68,13 +68,13 @@ pub(crate) struct StageView {
     pub(crate) variables: BTreeMap<String, String>,
     /// The ARN of the log group for access logs, and the format of their lines.
     pub(crate) access_log: Option<(String, String)>,
-    pub(crate) throttles: Throttles,
+    pub(crate) throttles: StageThrottles,
     pub(crate) cache: StageCache,
 }
 
 /// The rate limits of a stage.
 #[derive(Debug, Default)]
-pub(crate) struct Throttles {
+pub(crate) struct StageThrottles {
     pub(crate) default: Option<Throttle>,
     /// The limits of routes, by route key.
     pub(crate) routes: BTreeMap<String, Throttle>,
@@ -124,7 +124,7 @@ impl StageView {
             deployment: string(members, "DeploymentId"),
             variables: pairs(members.get("StageVariables")),
             access_log: log,
-            throttles: Throttles {
+            throttles: StageThrottles {
                 default: Throttle::new(members.get("DefaultRouteSettings")),
                 routes: routes
                     .filter_map(|(key, value)| Some((key.clone(), Throttle::new(Some(value))?)))
@@ -140,12 +140,12 @@ impl StageView {
 pub(crate) struct DomainView {
     pub(crate) name: String,
     /// The API mappings, sorted with the longest path prefix first.
-    pub(crate) mappings: Vec<Mapping>,
+    pub(crate) mappings: Vec<DomainApiMapping>,
 }
 
 /// A mapping of a path of a domain to a stage of an API.
 #[derive(Debug)]
-pub(crate) struct Mapping {
+pub(crate) struct DomainApiMapping {
     /// The path prefix, without leading or trailing slashes. Empty for all paths.
     pub(crate) key: String,
     pub(crate) api: String,
@@ -155,7 +155,7 @@ pub(crate) struct Mapping {
 impl DomainView {
     pub(crate) fn new<'m>(name: String, mappings: impl Iterator<Item = &'m MemberMap>) -> Self {
         let mut mappings: Vec<_> = mappings
-            .map(|mapping| Mapping {
+            .map(|mapping| DomainApiMapping {
                 key: string(mapping, "ApiMappingKey"),
                 api: string(mapping, "ApiId"),
                 stage: string(mapping, "Stage"),
@@ -166,7 +166,7 @@ impl DomainView {
     }
 
     /// Returns the mapping of a path, and the rest of the path.
-    pub(crate) fn find<'p>(&self, path: &'p str) -> Option<(&Mapping, &'p str)> {
+    pub(crate) fn find<'p>(&self, path: &'p str) -> Option<(&DomainApiMapping, &'p str)> {
         let rest = |key: &str| {
             if key.is_empty() {
                 return Some(path);

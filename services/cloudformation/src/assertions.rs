@@ -2,7 +2,7 @@
 //! <https://docs.aws.amazon.com/AWSCloudFormation/latest/UserGuide/rules-section-structure.html>
 
 use crate::functions::{ResolveError, evaluate_condition, text, wrong};
-use crate::scope::{DEPTH_MAX, Scope};
+use crate::scope::{DEPTH_MAX, TemplateScope};
 
 impl From<ResolveError> for hearth_kit::Error {
     fn from(error: ResolveError) -> Self {
@@ -14,7 +14,7 @@ impl From<ResolveError> for hearth_kit::Error {
 ///
 /// # Errors
 /// An assertion is false, or cannot be evaluated.
-pub(crate) fn check(scope: &Scope<'_>) -> Result<(), ResolveError> {
+pub(crate) fn check(scope: &TemplateScope<'_>) -> Result<(), ResolveError> {
     for (name, rule) in scope.template.section("Rules") {
         if let Some(condition) = rule.get("RuleCondition")
             && !evaluate_condition(condition, scope, DEPTH_MAX)?

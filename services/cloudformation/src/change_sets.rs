@@ -4,7 +4,7 @@ use hearth_kit::{Context, Error, StoredDocument, page, timestamp};
 use serde_json::{Value, json};
 
 use crate::definition::{DefinitionInput, prepare};
-use crate::documents::{ChangeSet, OperationKind, Settings, Stack, StackTimestamps};
+use crate::documents::{ChangeSet, OperationKind, Stack, StackSettings, StackTimestamps};
 use crate::model::{
     Change as Shown, ChangeSetSummary, CreateChangeSetInput, CreateChangeSetOutput,
     DeleteChangeSetInput, DeleteChangeSetOutput, DescribeChangeSetInput, DescribeChangeSetOutput,
@@ -37,11 +37,11 @@ pub(crate) async fn create_change_set(
     let found = find(cx, &name).await?.filter(|stack| !stack.is_deleted());
     let is_import = input.change_set_type.as_deref() == Some("IMPORT");
     let is_creation = is_creation(input.change_set_type.as_deref(), found.as_ref());
-    let settings = Settings {
+    let settings = StackSettings {
         role_arn: input.role_arn,
         notification_arns: input.notification_ar_ns.unwrap_or_default(),
         on_failure: input.on_stack_failure,
-        ..Settings::default()
+        ..StackSettings::default()
     };
     let stack = target(cx, found, is_creation, &name, &set, &settings)?;
     let document = format!("{}/{set}", stack.unique());
@@ -156,7 +156,7 @@ fn target(
     is_creation: bool,
     name: &str,
     set: &str,
-    settings: &Settings,
+    settings: &StackSettings,
 ) -> Result<Stack, Error> {
     match found {
         Some(stack) if is_creation && stack.status != "REVIEW_IN_PROGRESS" => {

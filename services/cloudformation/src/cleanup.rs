@@ -12,7 +12,7 @@ use serde_json::Map;
 
 use crate::documents::{OperationKind, PhysicalResource, Resource};
 use crate::run::{CONCURRENT_MAX, Failures, OperationRun, Step, reason};
-use crate::scope::Scope;
+use crate::scope::TemplateScope;
 use crate::steps::{Removal, removable};
 use crate::template::Template;
 use crate::{nested, ownership};
@@ -122,7 +122,7 @@ impl OperationRun<'_> {
         let definition = &self.stack.current;
         let template = Template::from_definition(self.cx, self.stack, definition).await?;
         let physical = BTreeMap::new();
-        let scope = Scope {
+        let scope = TemplateScope {
             template: &template,
             definition,
             ..self.scope(&physical, false)

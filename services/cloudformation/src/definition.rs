@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use hearth_kit::requests::GetParameter;
 use hearth_kit::{Context, Error};
 
-use crate::documents::{Definition, Stack};
+use crate::documents::{Stack, StackDefinition};
 use crate::model::{Parameter as InputParameter, Tag, codes};
 use crate::parameters::{self, Parameter};
-use crate::scope::Scope;
+use crate::scope::TemplateScope;
 use crate::template::{DeclaredResource, Template};
 use crate::text::StoredText;
 use crate::{invalid, macros, source};
@@ -30,7 +30,7 @@ pub(crate) struct DefinitionInput {
 /// A definition before it is stored.
 #[derive(Debug)]
 pub(crate) struct PreparedDefinition {
-    pub(crate) definition: Definition,
+    pub(crate) definition: StackDefinition,
     pub(crate) template: Template,
     original: String,
     processed: String,
@@ -43,7 +43,7 @@ impl PreparedDefinition {
     }
 
     /// Stores the template, and returns the definition.
-    pub(crate) async fn store(self, cx: &Context, unique: &str) -> Result<Definition, Error> {
+    pub(crate) async fn store(self, cx: &Context, unique: &str) -> Result<StackDefinition, Error> {
         let mut definition = self.definition;
         definition.original = StoredText::store(cx, unique, &self.original).await?;
         definition.processed = if self.processed == self.original {
@@ -112,12 +112,12 @@ pub(crate) async fn prepare(
             .unwrap_or_default(),
     };
     Ok(PreparedDefinition {
-        definition: Definition {
+        definition: StackDefinition {
             description: template.description(),
             parameters: values,
             capabilities: request.capabilities,
             tags,
-            ..Definition::default()
+            ..StackDefinition::default()
         },
         template,
         original,
@@ -157,12 +157,13 @@ fn check(
     template: &Template,
     parameters: &BTreeMap<String, Parameter>,
 ) -> Result<(), Error> {
-    let definition = Definition {
+    let definition = StackDefinition {
         parameters: parameters.clone(),
-        ..Definition::default()
+        ..StackDefinition::default()
     };
     let unnamed = Stack::default();
-    let scope = Scope::without_resources(cx, stack.unwrap_or(&unnamed), template, &definition);
+    let scope =
+        TemplateScope::without_resources(cx, stack.unwrap_or(&unnamed), template, &definition);
     template.check(cx.platform.resource_types(), |condition| {
         scope.holds(Some(condition)).unwrap_or(true)
     })?;

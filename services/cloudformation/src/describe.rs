@@ -2,7 +2,7 @@
 
 use hearth_kit::{Context, Error, StoredDocument, page, timestamp};
 
-use crate::documents::{Definition, DeletedStack, Output, Resource, Stack};
+use crate::documents::{DeletedStack, Output, Resource, Stack, StackDefinition};
 use crate::invalid;
 use crate::model::{
     DescribeStackResourceInput, DescribeStackResourceOutput, DescribeStackResourcesInput,
@@ -17,7 +17,7 @@ use crate::stacks::{find, live};
 
 const PAGE: usize = 100;
 
-pub(crate) fn parameters(definition: &Definition) -> Option<Vec<Parameter>> {
+pub(crate) fn parameters(definition: &StackDefinition) -> Option<Vec<Parameter>> {
     let all = definition.parameters.iter();
     let shown: Vec<Parameter> = all
         .map(|(name, value)| Parameter {
@@ -30,7 +30,7 @@ pub(crate) fn parameters(definition: &Definition) -> Option<Vec<Parameter>> {
     (!shown.is_empty()).then_some(shown)
 }
 
-pub(crate) fn tags(definition: &Definition) -> Option<Vec<Tag>> {
+pub(crate) fn tags(definition: &StackDefinition) -> Option<Vec<Tag>> {
     let tags = definition.tags.iter().map(|(key, value)| Tag {
         key: key.clone(),
         value: value.clone(),
@@ -50,7 +50,7 @@ fn output(output: Output) -> ShownOutput {
 fn shown(stack: Stack) -> ShownStack {
     // During the first operation, the stack reports the operation's target parameters.
     let running = stack.operation.as_ref().map(|operation| &operation.target);
-    let is_new = stack.current == Definition::default();
+    let is_new = stack.current == StackDefinition::default();
     let definition = running.filter(|_| is_new).unwrap_or(&stack.current).clone();
     let (drift, checked_ms) = stack.drift_status();
     let (parent, root) = stack.settings.parent.unzip();

@@ -15,7 +15,7 @@ use hearth_kit::{DocumentType, StoredDocument, WatchedDocument};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::drift::{Drift, DriftDetection};
+use crate::drift::{DriftDetection, ResourceDrift};
 use crate::parameters::Parameter;
 use crate::text::StoredText;
 
@@ -30,9 +30,9 @@ pub(crate) struct Stack {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
     pub(crate) times: StackTimestamps,
-    pub(crate) settings: Settings,
+    pub(crate) settings: StackSettings,
     /// The definition of the last completed operation.
-    pub(crate) current: Definition,
+    pub(crate) current: StackDefinition,
     /// The running operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) operation: Option<Operation>,
@@ -80,7 +80,7 @@ pub(crate) struct StackTimestamps {
 /// The settings of a stack that are not part of its template.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Settings {
+pub(crate) struct StackSettings {
     pub(crate) role_arn: Option<String>,
     pub(crate) notification_arns: Vec<String>,
     pub(crate) timeout_minutes: Option<u32>,
@@ -98,7 +98,7 @@ pub(crate) struct Settings {
     /// For a nested stack, its definition before the parent's running update. It is kept for a
     /// rollback until that update is complete.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) previous: Option<Definition>,
+    pub(crate) previous: Option<StackDefinition>,
     /// Whether the operation of a nested stack is part of its parent's rollback.
     pub(crate) is_parent_rollback: bool,
 }
@@ -106,7 +106,7 @@ pub(crate) struct Settings {
 /// The template of a stack with its parameters.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Definition {
+pub(crate) struct StackDefinition {
     /// The template as the caller sent it.
     pub(crate) original: StoredText,
     /// The template after its transforms.
@@ -135,7 +135,7 @@ pub(crate) struct Operation {
     pub(crate) id: String,
     pub(crate) kind: OperationKind,
     /// The definition that the stack will have when the operation succeeds.
-    pub(crate) target: Definition,
+    pub(crate) target: StackDefinition,
     /// Whether the stack is rolling back to its current definition.
     #[serde(default)]
     pub(crate) is_rollback: bool,
@@ -262,7 +262,7 @@ pub(crate) struct Resource {
     pub(crate) is_name_free: bool,
     /// The result of the last drift detection since the last change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) drift: Option<Drift>,
+    pub(crate) drift: Option<ResourceDrift>,
 }
 
 impl DocumentType for Resource {
@@ -305,8 +305,8 @@ pub(crate) struct ChangeSet {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) description: Option<String>,
     pub(crate) kind: OperationKind,
-    pub(crate) target: Definition,
-    pub(crate) settings: Settings,
+    pub(crate) target: StackDefinition,
+    pub(crate) settings: StackSettings,
     /// The changes in response format, as a JSON list.
     pub(crate) changes: StoredText,
 }

@@ -12,7 +12,7 @@ use crate::model::{
     Export, ListExportsInput, ListExportsOutput, ListImportsInput, ListImportsOutput,
 };
 use crate::run::OperationRun;
-use crate::scope::Scope;
+use crate::scope::TemplateScope;
 use crate::template::Template;
 
 /// Returns the values of all exports of the account by name. The gateway's mirror shows which
@@ -76,7 +76,7 @@ async fn importers(cx: &Context) -> Result<BTreeMap<String, BTreeSet<String>>, E
                 continue;
             }
             let template = Template::read(&text)?;
-            let scope = Scope::without_resources(cx, stack, &template, definition);
+            let scope = TemplateScope::without_resources(cx, stack, &template, definition);
             let mut names = Vec::new();
             let sections = ["Resources", "Outputs"].map(|name| template.section(name));
             for declared in sections.into_iter().flat_map(Map::values) {
@@ -94,7 +94,7 @@ async fn importers(cx: &Context) -> Result<BTreeMap<String, BTreeSet<String>>, E
 }
 
 /// Adds the names of the exports that a value imports. Such names cannot depend on resources.
-fn collect_imports(value: &Value, scope: &Scope<'_>, names: &mut Vec<String>) {
+fn collect_imports(value: &Value, scope: &TemplateScope<'_>, names: &mut Vec<String>) {
     let children: Vec<&Value> = match value {
         Value::Array(items) => items.iter().collect(),
         Value::Object(members) => match function(members) {

@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::definition::PreparedDefinition;
-use crate::documents::{Definition, Operation, PhysicalResource, Resource, Stack};
+use crate::documents::{Operation, PhysicalResource, Resource, Stack, StackDefinition};
 use crate::functions::{references, resolve, strings, text};
 use crate::run::OperationRun;
-use crate::scope::Scope;
+use crate::scope::TemplateScope;
 use crate::steps::{ResourceAction, ready, required_action};
 use crate::template::{DeclaredResource, Template, resolve_properties};
 use crate::{exports, invalid};
@@ -82,8 +82,8 @@ pub(crate) async fn is_new(
     };
     // Compare the evaluated values too, because new parameter values can change deletion policies
     // and outputs without changing any resource property.
-    let evaluated = |template: &Template, definition: &Definition| -> Vec<_> {
-        let scope = Scope::without_resources(cx, stack, template, definition);
+    let evaluated = |template: &Template, definition: &StackDefinition| -> Vec<_> {
+        let scope = TemplateScope::without_resources(cx, stack, template, definition);
         let policies = template.resources().flat_map(|one| {
             ["DeletionPolicy", "UpdateReplacePolicy"].map(|name| one.policy(name, &scope).ok())
         });
@@ -138,7 +138,7 @@ pub(crate) async fn changes(
     let (new, old) = (run(&to, &prepared.template), run(&back, &old));
     let dependencies = new.dependencies()?;
     check_types(&prepared.template, &resources)?;
-    let preview = Preview {
+    let preview = ChangeSetPreview {
         physical: new.physical(),
         parameters: [&stack.current, &prepared.definition],
         shown: [&stack.current, &prepared.definition].map(without_secrets),
@@ -174,7 +174,7 @@ fn check_types(template: &Template, resources: &BTreeMap<String, Resource>) -> R
 }
 
 /// Returns a definition whose hidden parameters have asterisks as values.
-pub(crate) fn without_secrets(definition: &Definition) -> Definition {
+pub(crate) fn without_secrets(definition: &StackDefinition) -> StackDefinition {
     let mut shown = definition.clone();
     for parameter in shown.parameters.values_mut().filter(|one| one.is_hidden) {
         (parameter.value, parameter.resolved) = (parameter.display_value(), None);
@@ -183,16 +183,16 @@ pub(crate) fn without_secrets(definition: &Definition) -> Definition {
 }
 
 /// The two definitions that are compared: the one that the stack has, and the new one.
-struct Preview<'a> {
+struct ChangeSetPreview<'a> {
     old: OperationRun<'a>,
     new: OperationRun<'a>,
     physical: BTreeMap<String, PhysicalResource>,
-    parameters: [&'a Definition; 2],
+    parameters: [&'a StackDefinition; 2],
     /// The definitions without secret values.
-    shown: [Definition; 2],
+    shown: [StackDefinition; 2],
 }
 
-impl Preview<'_> {
+impl ChangeSetPreview<'_> {
     /// Returns the changes of the resources that the new template has.
     fn all(
         &self,
@@ -230,10 +230,10 @@ impl Preview<'_> {
     fn properties(
         &self,
         run: &OperationRun<'_>,
-        definition: &Definition,
+        definition: &StackDefinition,
         provided: &Value,
     ) -> Result<Map<String, Value>, Error> {
-        let scope = Scope {
+        let scope = TemplateScope {
             definition,
             ..run.scope(&self.physical, true)
         };
@@ -313,7 +313,7 @@ impl Preview<'_> {
         let value = declared.properties().get(property);
         let references = value.map(references).unwrap_or_default();
         let cause = |(name, attribute): (String, Option<String>)| {
-            let value = |of: &Definition| of.parameters.get(&name).map(|one| one.reference());
+            let value = |of: &StackDefinition| of.parameters.get(&name).map(|one| one.reference());
             let [before, after] = self.parameters.map(value);
             let source = match &attribute {
                 None if after.is_some() && before != after => "ParameterReference",

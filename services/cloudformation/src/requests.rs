@@ -11,14 +11,14 @@ use sha2::{Digest as _, Sha256};
 
 use crate::definition::{DefinitionInput, prepare};
 use crate::documents::{
-    CloudControlRequest, DeletedStack, Event, OperationKind, PhysicalResource, Resource, Settings,
-    Stack, StackTimestamps,
+    CloudControlRequest, DeletedStack, Event, OperationKind, PhysicalResource, Resource, Stack,
+    StackSettings, StackTimestamps,
 };
 use crate::import::importable;
 use crate::record::split_reason;
 use crate::run::{OperationRun, new};
 use crate::stacks::{check_role, operation};
-use crate::steps::Phase;
+use crate::steps::OperationPhase;
 use crate::text::StoredText;
 
 /// The prefix of the stack names. Generated resource names start with it too.
@@ -201,7 +201,7 @@ pub async fn begin(
         let after = writable(cx, kind, properties);
         running.target = template(cx, kind, noun, after, &unique).await?;
     }
-    crate::steps::in_progress_status(&running, Phase::Bring).clone_into(&mut stack.status);
+    crate::steps::in_progress_status(&running, OperationPhase::Bring).clone_into(&mut stack.status);
     stack.operation = Some(running);
     plan.create(new(&stack.name, &stack))?;
     if cx.commit(plan).await? {
@@ -225,10 +225,10 @@ fn new_stack(
             created_ms: cx.platform.unix_ms(),
             ..StackTimestamps::default()
         },
-        settings: Settings {
+        settings: StackSettings {
             role_arn: role,
             origin: cx.request.origin.clone(),
-            ..Settings::default()
+            ..StackSettings::default()
         },
         request: Some(request),
         ..Stack::default()
@@ -269,7 +269,7 @@ async fn template(
     noun: &str,
     properties: Map<String, Value>,
     unique: &str,
-) -> Result<crate::documents::Definition, Error> {
+) -> Result<crate::documents::StackDefinition, Error> {
     let template = json!({ "Resources": { noun: { "Type": kind, "Properties": properties } } });
     let request = DefinitionInput {
         body: Some(template.to_string()),

@@ -19,8 +19,8 @@ use serde_json::{Map, Value};
 use crate::documents::{Operation, OperationKind, PhysicalResource, Resource, Stack};
 use crate::functions::ResolveError;
 use crate::record::truncate_reason;
-use crate::scope::Scope;
-use crate::steps::{Phase, ResourceAction, in_progress_status, ready, required_action};
+use crate::scope::TemplateScope;
+use crate::steps::{OperationPhase, ResourceAction, in_progress_status, ready, required_action};
 use crate::template::Template;
 use crate::{dynamic, import, nested, ownership};
 
@@ -153,8 +153,8 @@ impl OperationRun<'_> {
         &'s self,
         physical: &'s BTreeMap<String, PhysicalResource>,
         is_preview: bool,
-    ) -> Scope<'s> {
-        Scope {
+    ) -> TemplateScope<'s> {
+        TemplateScope {
             stack: self.stack,
             region: &self.cx.region,
             account: self.cx.account().as_str(),
@@ -456,7 +456,7 @@ impl OperationRun<'_> {
     }
 
     /// Returns the status of the stack during a phase.
-    pub(crate) fn status(&self, phase: Phase) -> &'static str {
+    pub(crate) fn status(&self, phase: OperationPhase) -> &'static str {
         in_progress_status(self.operation, phase)
     }
 }

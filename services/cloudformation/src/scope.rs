@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use hearth_kit::Context;
 use serde_json::{Map, Value};
 
-use crate::documents::{Definition, PhysicalResource, Stack};
+use crate::documents::{PhysicalResource, Stack, StackDefinition};
 use crate::functions::{OutputBudget, ResolveContext, ResolveError, evaluate_condition, wrong};
 use crate::template::Template;
 
@@ -15,12 +15,12 @@ pub(crate) const DEPTH_MAX: usize = 100;
 
 /// The values of a stack and its template that functions can refer to.
 #[derive(Debug)]
-pub(crate) struct Scope<'a> {
+pub(crate) struct TemplateScope<'a> {
     pub(crate) stack: &'a Stack,
     pub(crate) region: &'a str,
     pub(crate) account: &'a str,
     pub(crate) template: &'a Template,
-    pub(crate) definition: &'a Definition,
+    pub(crate) definition: &'a StackDefinition,
     /// The physical resources that exist, by logical id.
     pub(crate) physical: &'a BTreeMap<String, PhysicalResource>,
     /// The exports of all stacks.
@@ -32,13 +32,13 @@ pub(crate) struct Scope<'a> {
     pub(crate) output: OutputBudget,
 }
 
-impl<'a> Scope<'a> {
+impl<'a> TemplateScope<'a> {
     /// Returns the scope for values that depend only on parameters, conditions and mappings.
     pub(crate) fn without_resources(
         cx: &'a Context,
         stack: &'a Stack,
         template: &'a Template,
-        definition: &'a Definition,
+        definition: &'a StackDefinition,
     ) -> Self {
         static NO_RESOURCES: BTreeMap<String, PhysicalResource> = BTreeMap::new();
         static NO_EXPORTS: BTreeMap<String, String> = BTreeMap::new();
@@ -86,7 +86,7 @@ impl<'a> Scope<'a> {
     }
 }
 
-impl ResolveContext for Scope<'_> {
+impl ResolveContext for TemplateScope<'_> {
     fn reference(&self, name: &str) -> Result<Option<Value>, ResolveError> {
         if name == "AWS::NoValue" {
             return Ok(None);

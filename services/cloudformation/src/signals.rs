@@ -29,14 +29,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The responses to one request. The document is named by the URL's random token.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Signal {
+struct SignalResponses {
     /// Whether the custom resource's function has been invoked for this request.
     is_asked: bool,
     /// The responses by their unique ids.
     answers: BTreeMap<String, Value>,
 }
 
-impl DocumentType for Signal {
+impl DocumentType for SignalResponses {
     const KIND: &'static str = "cloudformation/signal";
     const SECRET: &'static [&'static str] = &["answers"];
 }
@@ -69,12 +69,12 @@ pub(crate) async fn open(cx: &Context, token: &str) -> Result<bool, Error> {
     let mut plan = cx.plan();
     plan.create(NewDocument {
         name: token,
-        value: &Signal::default(),
+        value: &SignalResponses::default(),
         tags: &BTreeMap::new(),
         secret: None,
     })?;
     let is_new = cx.commit(plan).await?;
-    let known = cx.get::<Signal>(token).await?;
+    let known = cx.get::<SignalResponses>(token).await?;
     Ok(is_new || !known.is_some_and(|known| known.value.is_asked))
 }
 
@@ -83,7 +83,7 @@ pub(crate) async fn open(cx: &Context, token: &str) -> Result<bool, Error> {
 /// # Errors
 /// The controllers do not respond.
 pub(crate) async fn mark_invoked(cx: &Context, token: &str) -> Result<(), Error> {
-    cx.update::<Signal, _>(token, |found| {
+    cx.update::<SignalResponses, _>(token, |found| {
         found.value.is_asked = true;
         Ok(())
     })
@@ -97,7 +97,7 @@ pub(crate) async fn mark_invoked(cx: &Context, token: &str) -> Result<(), Error>
 /// The controllers do not respond.
 pub(crate) async fn close(cx: &Context, token: &str) -> Result<(), CallError> {
     let mut plan = cx.plan();
-    plan.remove::<Signal>(token);
+    plan.remove::<SignalResponses>(token);
     cx.commit(plan).await?;
     Ok(())
 }
@@ -114,7 +114,7 @@ pub(crate) async fn wait(
 ) -> Result<Vec<Value>, CallError> {
     let until = cx.platform.unix_ms() + u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX / 2);
     loop {
-        let found = cx.get::<Signal>(token).await?;
+        let found = cx.get::<SignalResponses>(token).await?;
         let responses = found.map(|found| found.value.answers).unwrap_or_default();
         let is_failed =
             |response: &Value| response.get("Status").map(text).as_deref() != Some("SUCCESS");
@@ -156,7 +156,7 @@ async fn store_response(cx: &Context, token: &str, response: &Value) -> Result<b
         .or_else(|| response.get("RequestId"))
         .map(text)
         .unwrap_or_default();
-    let taken = cx.update::<Signal, _>(token, |found| {
+    let taken = cx.update::<SignalResponses, _>(token, |found| {
         let responses = &mut found.value.answers;
         if responses.len() < RESPONSES_MAX {
             // The first response wins.

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use hearth_kit::{Context, Error, Identity, NewDocument, too_many_writers};
 
 use crate::definition::{DefinitionInput, prepare};
-use crate::documents::{DeletedStack, Operation, OperationKind, Settings, Stack, StackTimestamps};
+use crate::documents::{
+    DeletedStack, Operation, OperationKind, Stack, StackSettings, StackTimestamps,
+};
 use crate::model::{
     CancelUpdateStackInput, ContinueUpdateRollbackInput, ContinueUpdateRollbackOutput,
     CreateStackInput, CreateStackOutput, DeleteStackInput, RollbackStackInput, RollbackStackOutput,
@@ -15,7 +17,7 @@ use crate::model::{
 };
 use crate::names::check_stack;
 use crate::run::new;
-use crate::steps::{Phase, in_progress_status};
+use crate::steps::{OperationPhase, in_progress_status};
 use crate::work::{check_idle, event};
 use crate::{events, exports, invalid, preview};
 
@@ -155,7 +157,7 @@ pub(crate) async fn create(
             created_ms: cx.platform.unix_ms(),
             ..StackTimestamps::default()
         },
-        settings: Settings {
+        settings: StackSettings {
             role_arn: input.role_arn,
             notification_arns: input.notification_ar_ns.unwrap_or_default(),
             timeout_minutes: input
@@ -166,7 +168,7 @@ pub(crate) async fn create(
             on_failure,
             origin: cx.request.origin.clone(),
             parent: root,
-            ..Settings::default()
+            ..StackSettings::default()
         },
         operation: Some(operation),
         ..Stack::default()
@@ -317,9 +319,9 @@ pub(crate) async fn begin(
     change: impl Fn(&mut Stack),
 ) -> Result<(), Error> {
     let phase = if operation.kind == OperationKind::Delete {
-        Phase::CleanUp
+        OperationPhase::CleanUp
     } else {
-        Phase::Bring
+        OperationPhase::Bring
     };
     let status = in_progress_status(&operation, phase);
     for mut plan in cx.attempts() {
@@ -369,7 +371,7 @@ pub(crate) async fn delete_stack(cx: &Context, input: DeleteStackInput) -> Resul
 pub(crate) async fn delete(
     cx: &Context,
     input: DeleteStackInput,
-    change: impl Fn(&mut Settings),
+    change: impl Fn(&mut StackSettings),
 ) -> Result<(), Error> {
     let name = input.stack_name;
     // A stack that does not exist counts as deleted.

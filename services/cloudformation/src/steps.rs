@@ -17,7 +17,7 @@ use crate::documents::{Operation, OperationKind, Resource};
 
 /// The part of an operation that is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub(crate) enum OperationPhase {
     /// Resources are created and updated.
     Bring,
     /// Resources are deleted.
@@ -32,7 +32,7 @@ pub(crate) enum OperationOutcome {
 }
 
 /// Returns the status of the stack during a phase.
-pub(crate) fn in_progress_status(operation: &Operation, phase: Phase) -> &'static str {
+pub(crate) fn in_progress_status(operation: &Operation, phase: OperationPhase) -> &'static str {
     if operation.is_import() {
         return if operation.is_rollback {
             "IMPORT_ROLLBACK_IN_PROGRESS"
@@ -43,10 +43,12 @@ pub(crate) fn in_progress_status(operation: &Operation, phase: Phase) -> &'stati
     match (operation.kind, operation.is_rollback, phase) {
         (OperationKind::Create, false, _) => "CREATE_IN_PROGRESS",
         (OperationKind::Create, true, _) => "ROLLBACK_IN_PROGRESS",
-        (OperationKind::Update, false, Phase::Bring) => "UPDATE_IN_PROGRESS",
-        (OperationKind::Update, false, Phase::CleanUp) => "UPDATE_COMPLETE_CLEANUP_IN_PROGRESS",
-        (OperationKind::Update, true, Phase::Bring) => "UPDATE_ROLLBACK_IN_PROGRESS",
-        (OperationKind::Update, true, Phase::CleanUp) => {
+        (OperationKind::Update, false, OperationPhase::Bring) => "UPDATE_IN_PROGRESS",
+        (OperationKind::Update, false, OperationPhase::CleanUp) => {
+            "UPDATE_COMPLETE_CLEANUP_IN_PROGRESS"
+        }
+        (OperationKind::Update, true, OperationPhase::Bring) => "UPDATE_ROLLBACK_IN_PROGRESS",
+        (OperationKind::Update, true, OperationPhase::CleanUp) => {
             "UPDATE_ROLLBACK_COMPLETE_CLEANUP_IN_PROGRESS"
         }
         (OperationKind::Delete, ..) => "DELETE_IN_PROGRESS",
@@ -269,31 +271,31 @@ mod tests {
         for (operation, phase, status, end) in [
             (
                 of(OperationKind::Create, false),
-                Phase::Bring,
+                OperationPhase::Bring,
                 "CREATE_IN_PROGRESS",
                 "CREATE_COMPLETE",
             ),
             (
                 of(OperationKind::Create, true),
-                Phase::CleanUp,
+                OperationPhase::CleanUp,
                 "ROLLBACK_IN_PROGRESS",
                 "ROLLBACK_COMPLETE",
             ),
             (
                 of(OperationKind::Update, false),
-                Phase::CleanUp,
+                OperationPhase::CleanUp,
                 "UPDATE_COMPLETE_CLEANUP_IN_PROGRESS",
                 "UPDATE_COMPLETE",
             ),
             (
                 of(OperationKind::Update, true),
-                Phase::Bring,
+                OperationPhase::Bring,
                 "UPDATE_ROLLBACK_IN_PROGRESS",
                 "UPDATE_ROLLBACK_COMPLETE",
             ),
             (
                 of(OperationKind::Delete, false),
-                Phase::CleanUp,
+                OperationPhase::CleanUp,
                 "DELETE_IN_PROGRESS",
                 "DELETE_COMPLETE",
             ),

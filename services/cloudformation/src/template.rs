@@ -7,7 +7,7 @@ use hearth_kit::cloudformation::ResourceTypes;
 use hearth_kit::{Context, Error};
 use serde_json::{Map, Value};
 
-use crate::documents::{Definition, Stack};
+use crate::documents::{Stack, StackDefinition};
 use crate::functions::{ResolveContext, ResolveError, members, references, resolve, text, wrong};
 use crate::invalid;
 
@@ -190,7 +190,7 @@ impl Template {
     pub(crate) async fn from_definition(
         cx: &Context,
         stack: &Stack,
-        definition: &Definition,
+        definition: &StackDefinition,
     ) -> Result<Self, Error> {
         match definition
             .processed

@@ -16,10 +16,10 @@ use hearth_kit::cloudformation::StackInfo;
 use hearth_kit::{BackgroundTaskFuture, Context, Error, StoredDocument};
 
 use crate::access::PRINCIPAL;
-use crate::documents::{ChangeSet, Definition, Event, OperationKind, Output, Resource, Stack};
+use crate::documents::{ChangeSet, Event, OperationKind, Output, Resource, Stack, StackDefinition};
 use crate::record::truncate_reason;
 use crate::run::{Failures, OperationRun, new};
-use crate::steps::{OperationOutcome, Phase, final_status};
+use crate::steps::{OperationOutcome, OperationPhase, final_status};
 use crate::template::Template;
 use crate::text::StoredText;
 use crate::{change_sets, events, exports, invalid, notices, requests};
@@ -153,7 +153,7 @@ async fn steps(owner: &Context, name: &str, me: &str) -> Result<(), Error> {
             return Ok(());
         };
         let cx = &identity(owner, stack);
-        let nothing = Definition::default();
+        let nothing = StackDefinition::default();
         let target = match (operation.kind, operation.is_rollback) {
             // Rolling back a creation targets an empty definition.
             (OperationKind::Delete, _) | (OperationKind::Create, true) => &nothing,
@@ -199,7 +199,7 @@ async fn phases(
     // After the cleanup has started, no gateway may roll the update back.
     let is_committed = run.stack.status == "UPDATE_COMPLETE_CLEANUP_IN_PROGRESS";
     if operation.kind != OperationKind::Delete && !is_committed {
-        status(owner, run, Phase::Bring).await?;
+        status(owner, run, OperationPhase::Bring).await?;
         let failures = run.apply_template().await?;
         if !failures.is_empty() {
             return fail(owner, run, failures).await;
@@ -228,7 +228,14 @@ async fn phases(
                 stack.outputs.clone_from(&outputs);
             }
         };
-        change(owner, run, run.status(Phase::CleanUp), None, publish).await?;
+        change(
+            owner,
+            run,
+            run.status(OperationPhase::CleanUp),
+            None,
+            publish,
+        )
+        .await?;
         failures = run.clean_up().await?;
     }
     // Failed deletions do not fail an update. They are only reported in stack events.
@@ -288,7 +295,11 @@ pub(crate) async fn resources(
 }
 
 /// Sets the stack's in-progress status for a phase, unless the stack already has that status.
-async fn status(owner: &Context, run: &OperationRun<'_>, phase: Phase) -> Result<(), Error> {
+async fn status(
+    owner: &Context,
+    run: &OperationRun<'_>,
+    phase: OperationPhase,
+) -> Result<(), Error> {
     let status = run.status(phase);
     change(owner, run, status, None, |_| {}).await
 }
@@ -301,7 +312,7 @@ async fn roll_back(
     let reason = truncate_reason(failure_summary(run, failures)) + " Rollback requested by user.";
     let mut operation = run.operation.clone();
     operation.is_rollback = true;
-    let status = crate::steps::in_progress_status(&operation, Phase::Bring);
+    let status = crate::steps::in_progress_status(&operation, OperationPhase::Bring);
     change(owner, run, status, Some(reason), |stack| {
         if let Some(operation) = &mut stack.operation {
             operation.is_rollback = true;
@@ -449,8 +460,8 @@ async fn finish(
             return;
         }
         // A stack that could not be created keeps its template for inspection.
-        let is_retained =
-            operation.kind == OperationKind::Create && operation.target != Definition::default();
+        let is_retained = operation.kind == OperationKind::Create
+            && operation.target != StackDefinition::default();
         if end == OperationOutcome::Complete && !operation.is_rollback || is_retained {
             stack.current = operation.target.clone();
             stack.current.imports.clear();

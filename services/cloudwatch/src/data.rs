@@ -326,7 +326,7 @@ pub(crate) async fn get_metric_data(
         .and_then(|max| usize::try_from(max).ok());
     let max = max.unwrap_or(VALUES_MAX).clamp(1, VALUES_MAX);
     let is_ascending = input.scan_by.as_deref() == Some("TimestampAscending");
-    let mut cut = Page {
+    let mut cut = MetricDataPage {
         skipped,
         capacity: max,
         is_cut: false,
@@ -350,14 +350,14 @@ pub(crate) async fn get_metric_data(
 
 /// The pagination state of a GetMetricData response. Pages run through the values of all series,
 /// one series after the other.
-struct Page {
+struct MetricDataPage {
     /// The number of values from earlier pages that remain to be skipped.
     skipped: usize,
     capacity: usize,
     is_cut: bool,
 }
 
-impl Page {
+impl MetricDataPage {
     /// Returns the part of a series that is on the page.
     fn take(&mut self, id: String, series: Series, is_ascending: bool) -> Option<MetricDataResult> {
         let count = series.values.len();

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
-use hearth_core::function::{ConfigPatch, FunctionConfig, NamedLayers, PackageType};
+use hearth_core::function::{ConfigPatch, FunctionConfig, PackageType, ReferencedLayers};
 use hearth_core::image::NOT_FOR_IMAGES;
 use hearth_core::limits::{ENVIRONMENT_MAX_BYTES, EPHEMERAL_STORAGE_MAX_MIB, LAYERS_MAX};
 use hearth_core::tenant::{self, TENANCY_CONFIG};
@@ -227,7 +227,7 @@ pub(super) fn from_update_request(
         ephemeral_storage_mib: ephemeral_mib(input.ephemeral_storage)?,
         environment,
         sealed_environment: None,
-        layers: input.layers.map(|arns| NamedLayers {
+        layers: input.layers.map(|arns| ReferencedLayers {
             arns,
             contents: Vec::new(),
         }),

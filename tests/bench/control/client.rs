@@ -28,12 +28,12 @@ const NEED_PAUSE: Duration = Duration::from_millis(20);
 
 /// Channels to every controller.
 #[derive(Clone, Debug)]
-pub(crate) struct Controllers {
+pub(crate) struct ControllerClients {
     channels: Vec<ClusterChannel>,
     pub(crate) account: AccountId,
 }
 
-impl Controllers {
+impl ControllerClients {
     pub(crate) fn new(addresses: &[String], account: &str) -> anyhow::Result<Self> {
         let identity = ClusterIdentity::known(CLUSTER_ID).context("naming the cluster")?;
         let net = NodeEnv::system().net;

@@ -24,12 +24,12 @@ use hearth_tests::cluster::repository;
 
 /// The size of the simulated data center.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Scale {
+pub(crate) struct ClusterScale {
     pub(crate) workers: u64,
     pub(crate) functions: usize,
 }
 
-impl Scale {
+impl ClusterScale {
     /// Reads the size from `WORKERS` and `FUNCTIONS`. The defaults are 1,000 and 10,000.
     fn from_environment() -> anyhow::Result<Self> {
         fn number<T: std::str::FromStr>(name: &str, default: T) -> anyhow::Result<T> {
@@ -64,7 +64,7 @@ fn main() -> anyhow::Result<()> {
         Some(other) => anyhow::bail!("unknown argument {other:?}; run without arguments"),
         None => {
             let out = repository().join("target/bench");
-            runtime.block_on(measure::run(Scale::from_environment()?, &out))
+            runtime.block_on(measure::run(ClusterScale::from_environment()?, &out))
         }
     }
 }

@@ -17,10 +17,10 @@ use hearth_node::NodeEnv;
 use hearth_tests::http::{Connection, RawResponse, signed};
 use tokio::sync::mpsc;
 
-use super::client::Controllers;
-use super::nodes::{Nodes, resident_bytes};
+use super::client::ControllerClients;
+use super::nodes::{BenchProcesses, resident_bytes};
 use super::report::{self, CatalogPropagation, GatewayReport, LeaderCost, Report, Throughput};
-use super::{Scale, cpu};
+use super::{ClusterScale, cpu};
 
 /// The number of concurrent operations, as from several gateways.
 const CONCURRENCY: usize = 256;
@@ -38,16 +38,16 @@ const QUIET: Duration = Duration::from_secs(5);
 const COLD_STARTS: Duration = Duration::from_secs(60);
 
 struct Bench {
-    nodes: Nodes,
-    controllers: Controllers,
-    scale: Scale,
+    nodes: BenchProcesses,
+    controllers: ControllerClients,
+    scale: ClusterScale,
 }
 
 /// Prints the figures as they come and writes them to `out`.
-pub(crate) async fn run(scale: Scale, out: &Path) -> anyhow::Result<()> {
+pub(crate) async fn run(scale: ClusterScale, out: &Path) -> anyhow::Result<()> {
     let dir = tempfile::tempdir().context("making a directory")?;
-    let nodes = Nodes::start(dir.path(), scale)?;
-    let controllers = Controllers::new(&nodes.addresses(), &nodes.ready.account_id)?;
+    let nodes = BenchProcesses::start(dir.path(), scale)?;
+    let controllers = ControllerClients::new(&nodes.addresses(), &nodes.ready.account_id)?;
     let mut bench = Bench {
         nodes,
         controllers,

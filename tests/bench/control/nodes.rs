@@ -14,7 +14,7 @@ use hearth_tests::http::Connection;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde::Serialize;
 
-use super::Scale;
+use super::ClusterScale;
 use super::fleet::FleetArgs;
 
 const CLUSTER_ID: &str = "bench-control";
@@ -26,7 +26,7 @@ const DESCRIPTORS: u64 = 200_000;
 
 /// The child processes of the benchmark: the controllers, the gateway and the simulated workers.
 #[derive(Debug)]
-pub(crate) struct Nodes {
+pub(crate) struct BenchProcesses {
     children: Vec<Child>,
     /// The process id and the address of each controller, by node id.
     pub(crate) controllers: BTreeMap<u64, (u32, String)>,
@@ -40,7 +40,7 @@ pub(crate) struct Nodes {
     pub(crate) ready: ReadyFile,
 }
 
-impl Drop for Nodes {
+impl Drop for BenchProcesses {
     fn drop(&mut self) {
         for child in &mut self.children {
             // No graceful shutdown is needed, because the process's data is discarded.
@@ -59,9 +59,9 @@ pub(crate) fn raise_descriptor_limit() -> anyhow::Result<()> {
         .context("raising the limit of files")
 }
 
-impl Nodes {
+impl BenchProcesses {
     /// Starts three controllers in `dir`.
-    pub(crate) fn start(dir: &Path, scale: Scale) -> anyhow::Result<Self> {
+    pub(crate) fn start(dir: &Path, scale: ClusterScale) -> anyhow::Result<Self> {
         let ports = free_ports(3)?;
         let peers: BTreeMap<u64, String> = (1..=3)
             .zip(&ports)
@@ -210,7 +210,7 @@ fn controller(
     dir: &Path,
     id: u64,
     peers: &BTreeMap<u64, String>,
-    scale: Scale,
+    scale: ClusterScale,
 ) -> hearth_controller::Options {
     let mut options = hearth_controller::Options {
         node_id: id,
@@ -232,7 +232,7 @@ fn controller(
     options
 }
 
-fn gateway(nodes: &Nodes) -> hearth_gateway::Options {
+fn gateway(nodes: &BenchProcesses) -> hearth_gateway::Options {
     let [listen, admin_listen] = nodes.gateway_addrs;
     hearth_gateway::Options {
         node_id: GATEWAY_ID,

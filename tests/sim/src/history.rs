@@ -139,7 +139,7 @@ impl Model for OneFunction {
 
 /// The result of a linearizability check that found no violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HistoryCheck {
+pub enum HistoryCheckResult {
     /// The calls can be linearized.
     Yes,
     /// The search gave up.
@@ -169,7 +169,7 @@ fn matters(call: &MetadataCall) -> bool {
 ///
 /// # Errors
 /// No valid order exists. The message lists the calls that could not be placed.
-pub fn check_function(calls: &[MetadataCall]) -> Result<HistoryCheck, String> {
+pub fn check_function(calls: &[MetadataCall]) -> Result<HistoryCheckResult, String> {
     let calls: Vec<MetadataCall> = calls.iter().copied().filter(matters).collect();
     let history: Vec<_> = calls
         .iter()
@@ -180,8 +180,8 @@ pub fn check_function(calls: &[MetadataCall]) -> Result<HistoryCheck, String> {
         })
         .collect();
     match linearizability::check(&OneFunction, &history) {
-        LinearizabilityResult::Linearizable => Ok(HistoryCheck::Yes),
-        LinearizabilityResult::Undecided => Ok(HistoryCheck::Undecided),
+        LinearizabilityResult::Linearizable => Ok(HistoryCheckResult::Yes),
+        LinearizabilityResult::Undecided => Ok(HistoryCheckResult::Undecided),
         LinearizabilityResult::Violated { ordered, stuck } => {
             let stuck: Vec<_> = stuck.iter().map(|i| calls[*i]).collect();
             Err(format!(
@@ -235,7 +235,7 @@ mod tests {
                 ),
             ]
         };
-        assert_eq!(check_function(&calls(2)), Ok(HistoryCheck::Yes));
+        assert_eq!(check_function(&calls(2)), Ok(HistoryCheckResult::Yes));
         assert!(check_function(&calls(1)).is_err());
     }
 
@@ -278,7 +278,7 @@ mod tests {
                     5,
                 ),
             ];
-            assert_eq!(check_function(&calls), Ok(HistoryCheck::Yes));
+            assert_eq!(check_function(&calls), Ok(HistoryCheckResult::Yes));
         }
     }
 
@@ -377,6 +377,6 @@ mod tests {
                 13,
             ),
         ];
-        assert_eq!(check_function(&calls), Ok(HistoryCheck::Yes));
+        assert_eq!(check_function(&calls), Ok(HistoryCheckResult::Yes));
     }
 }

@@ -67,7 +67,7 @@ pub struct Invocation {
 
 /// An asynchronous (`Event`) invocation that a client sent.
 #[derive(Clone, Debug)]
-pub struct EventSent {
+pub struct SentEventInvocation {
     pub function: AccountFunction,
     /// The time of the request.
     pub sent_ms: u64,
@@ -135,7 +135,7 @@ pub struct Observations {
     /// Invocations by nonce.
     pub invocations: BTreeMap<u64, Invocation>,
     /// Event invocations by nonce.
-    pub events: BTreeMap<u64, EventSent>,
+    pub events: BTreeMap<u64, SentEventInvocation>,
     /// Reserved limits that were written, in the order of the requests. The first is the initial
     /// limit.
     pub limits: BTreeMap<AccountFunction, Vec<ValueWrite>>,

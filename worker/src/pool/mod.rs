@@ -39,7 +39,7 @@ use invocation::Invocation;
 use memory::MemoryReservation;
 pub(crate) use parts::{
     BackgroundTasks, ColdStartState, EngineSettings, SandboxSources, SharedPoolState, VersionPools,
-    WorkerCondition,
+    WorkerStatusFlags,
 };
 use pb::refused::Reason;
 use prepared_pool::PreparedPool;
@@ -68,7 +68,7 @@ pub(crate) struct Engine {
     pub(crate) prepared_pool: PreparedPool,
     pub(crate) metrics: WorkerMetrics,
     pub(crate) logs: Logs,
-    pub(crate) condition: WorkerCondition,
+    pub(crate) condition: WorkerStatusFlags,
     pub(crate) work: BackgroundTasks,
     pub(crate) versions: VersionPools,
 }

@@ -92,7 +92,7 @@ impl ColdStartState {
 
 /// The worker's status, which is reported to gateways.
 #[derive(Debug)]
-pub(crate) struct WorkerCondition {
+pub(crate) struct WorkerStatusFlags {
     /// Whether this process is stopping.
     pub(crate) draining: AtomicBool,
     /// Whether the operator wants the worker to drain.

@@ -393,7 +393,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::raft::machine::{Machine, MachineCell, RestoreError, SwapState};
+    use crate::raft::machine::{Machine, MachineCell, RestoreError, StateInstaller};
     use crate::raft::snapshot::SnapshotStore;
     use crate::raft::state_machine::StateMachine;
     use crate::raft::storage::MachineStorage;
@@ -409,7 +409,7 @@ mod tests {
         fn snapshot(&self) -> Vec<u8> {
             self.0.clone()
         }
-        fn thaw(bytes: &[u8]) -> Result<SwapState<Self>, RestoreError> {
+        fn thaw(bytes: &[u8]) -> Result<StateInstaller<Self>, RestoreError> {
             let mut state = bytes.to_vec();
             Ok(Box::new(move |machine: &mut Self| {
                 std::mem::swap(&mut machine.0, &mut state);

@@ -79,13 +79,13 @@ enum DequeuedOps {
 
 /// The work that remains after a group of operations has been written: whether to flush, which
 /// callers to notify, and whether to stop.
-struct AfterWrite {
+struct PostWriteWork {
     waiters: Vec<Waiter>,
     flush: bool,
     stop: bool,
 }
 
-impl AfterWrite {
+impl PostWriteWork {
     fn of(group: &VecDeque<WriteOp>) -> Self {
         Self {
             waiters: Vec::with_capacity(group.len()),
@@ -154,7 +154,7 @@ impl Writer {
                 },
                 DequeuedOps::Closed => return,
             };
-            let mut after = AfterWrite::of(&group);
+            let mut after = PostWriteWork::of(&group);
             let written = self.write(group, &mut after);
             let synced = written.and_then(|()| self.sync(after.flush));
             if self.finish(after, &synced) {
@@ -174,7 +174,7 @@ impl Writer {
                 },
                 DequeuedOps::Closed => return,
             };
-            let mut after = AfterWrite::of(&group);
+            let mut after = PostWriteWork::of(&group);
             let written = self.write(group, &mut after);
             if planted::is_planted(PlantedBug::AcknowledgedBeforeFsync) {
                 for waiter in std::mem::take(&mut after.waiters) {
@@ -219,7 +219,7 @@ impl Writer {
 
     /// Writes a group of operations in order. Every operation's caller is added to `after.waiters`,
     /// even if a write fails.
-    fn write(&mut self, group: VecDeque<WriteOp>, after: &mut AfterWrite) -> io::Result<()> {
+    fn write(&mut self, group: VecDeque<WriteOp>, after: &mut PostWriteWork) -> io::Result<()> {
         let mut result = Ok(());
         for op in group {
             let written = self.write_one(op, &mut after.waiters);
@@ -248,7 +248,7 @@ impl Writer {
 
     /// Notifies the callers of a group of operations, and only then deletes purged entries, because
     /// no caller waits for that. Returns whether the writer must stop.
-    fn finish(&mut self, after: AfterWrite, synced: &io::Result<()>) -> bool {
+    fn finish(&mut self, after: PostWriteWork, synced: &io::Result<()>) -> bool {
         let is_last = after.stop || synced.is_err();
         self.notify(after.waiters, synced);
         if is_last {

@@ -1,7 +1,7 @@
 //! Tests of container image functions: the updates that they accept, and that their code is not in
 //! the blob store.
 
-use hearth_core::function::{CodeRef, ConfigPatch, NamedLayers, PackageType, StateReason};
+use hearth_core::function::{CodeRef, ConfigPatch, PackageType, ReferencedLayers, StateReason};
 use hearth_core::ids::Digest;
 use hearth_core::image;
 
@@ -114,7 +114,7 @@ fn an_image_has_no_runtime_handler_or_layers() {
         ..ConfigPatch::default()
     };
     let layers = |layers: Vec<String>| ConfigPatch {
-        layers: Some(NamedLayers {
+        layers: Some(ReferencedLayers {
             arns: layers,
             contents: Vec::new(),
         }),

@@ -47,12 +47,12 @@ impl fmt::Debug for JoinTokenString {
 /// that may be another secret passed by mistake.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("that is not a join token; `hearth token create` prints one, which begins with hearth1.")]
-pub(crate) struct NotAToken;
+pub(crate) struct InvalidJoinTokenError;
 
 impl FromStr for JoinTokenString {
-    type Err = NotAToken;
+    type Err = InvalidJoinTokenError;
 
-    fn from_str(text: &str) -> Result<Self, NotAToken> {
+    fn from_str(text: &str) -> Result<Self, InvalidJoinTokenError> {
         let parts: Vec<&str> = text.trim().split('.').collect();
         let is_hash = |text: &str| {
             text.len() == 64 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
@@ -62,7 +62,7 @@ impl FromStr for JoinTokenString {
                 pin: pin.to_owned(),
                 secret: secret.to_owned(),
             }),
-            _ => Err(NotAToken),
+            _ => Err(InvalidJoinTokenError),
         }
     }
 }
@@ -232,7 +232,11 @@ mod tests {
             &format!("hearth1.{pin}.short"),
             &format!("hearth1.{}.{secret}", "g".repeat(64)),
         ] {
-            assert_eq!(text.parse::<JoinTokenString>(), Err(NotAToken), "{text}");
+            assert_eq!(
+                text.parse::<JoinTokenString>(),
+                Err(InvalidJoinTokenError),
+                "{text}"
+            );
         }
     }
 }

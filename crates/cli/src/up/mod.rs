@@ -27,7 +27,7 @@ use tracing::{info, warn};
 
 use self::plan::{ClusterPlan, ClusterSpec, PlannedNode};
 pub(crate) use self::plan::{ClusterPlan as ClusterFile, Role};
-use self::ready::Announcement;
+use self::ready::ReadinessReporter;
 pub(crate) use self::storage::serve as serve_storage;
 use self::supervise::{SupervisedNode, Supervisor};
 use crate::cli::{AuthMode, UpArgs, UpTls};
@@ -70,7 +70,7 @@ pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
         // Remove the ready file of an earlier run, because it is out of date.
         let _ = std::fs::remove_file(file);
     }
-    let announcement = Announcement {
+    let announcement = ReadinessReporter {
         args: &args,
         cluster: &cluster,
         credentials: &credentials,
@@ -266,7 +266,10 @@ fn explain_listen_error(
     }
 }
 
-async fn supervised(announcement: &Announcement<'_>, node_env: &NodeEnv) -> anyhow::Result<()> {
+async fn supervised(
+    announcement: &ReadinessReporter<'_>,
+    node_env: &NodeEnv,
+) -> anyhow::Result<()> {
     let (args, cluster) = (announcement.args, announcement.cluster);
     let logs = args.data_dir.join(logs::DIR);
     let mut nodes = Vec::new();

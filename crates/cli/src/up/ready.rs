@@ -36,7 +36,7 @@ const REQUEST_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The data needed to wait for a starting cluster and to report that it is ready.
 #[derive(Debug)]
-pub(crate) struct Announcement<'a> {
+pub(crate) struct ReadinessReporter<'a> {
     pub(crate) args: &'a UpArgs,
     pub(crate) cluster: &'a ClusterPlan,
     pub(crate) credentials: &'a Credentials,
@@ -81,7 +81,7 @@ struct ReadyNode<'a> {
     ready: bool,
 }
 
-impl Announcement<'_> {
+impl ReadinessReporter<'_> {
     /// Waits until the cluster is ready, reports that in the ready file and on standard output, and
     /// then keeps the ready file up to date. It returns only if the start fails, and never once the
     /// cluster has been reported ready.
@@ -344,7 +344,7 @@ mod tests {
             panic!("that is another command");
         };
         let late = |cluster: &ClusterPlan, is_watched, ready: &[bool]| {
-            let announcement = Announcement {
+            let announcement = ReadinessReporter {
                 args: &args,
                 cluster,
                 credentials: &no_credentials(),
@@ -412,7 +412,7 @@ mod tests {
         let Command::Up(args) = Cli::parse_from(words).command else {
             panic!("that is another command");
         };
-        let announcement = Announcement {
+        let announcement = ReadinessReporter {
             args: &args,
             cluster: &cluster(&[(Role::Gateway, 201)]),
             credentials: &no_credentials(),

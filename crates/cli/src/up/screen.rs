@@ -7,7 +7,7 @@ use std::io::IsTerminal as _;
 use hearth_worker::runtimes;
 
 use super::plan::{ClusterPlan, Role};
-use super::ready::Announcement;
+use super::ready::ReadinessReporter;
 use crate::cli::{AuthMode, DEFAULT_RUNTIMES_DIR, UpArgs};
 use crate::show;
 
@@ -53,7 +53,7 @@ pub(super) fn nodes(cluster: &ClusterPlan) -> String {
 }
 
 /// Returns the settings for a client and a first command to try.
-pub(super) fn next_steps(announcement: &Announcement<'_>) -> String {
+pub(super) fn next_steps(announcement: &ReadinessReporter<'_>) -> String {
     let (args, cluster) = (announcement.args, announcement.cluster);
     let gateway = super::addresses(cluster, Role::Gateway).next();
     let endpoint = gateway.map_or_else(String::new, |addr| format!("http://{addr}"));

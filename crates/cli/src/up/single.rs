@@ -9,7 +9,7 @@ use hearth_node::credentials::session_key;
 use tracing::{info, warn};
 
 use super::plan::{PlannedNode, Role};
-use super::ready::Announcement;
+use super::ready::ReadinessReporter;
 use super::supervise::Pids;
 use super::{configs, interrupted};
 use crate::credentials::choose_session_key;
@@ -24,7 +24,10 @@ struct InProcessNodes {
 }
 
 /// Runs the nodes until Ctrl-C or SIGTERM. Both signals also work during the start.
-pub(crate) async fn run(announcement: &Announcement<'_>, node_env: &NodeEnv) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    announcement: &ReadinessReporter<'_>,
+    node_env: &NodeEnv,
+) -> anyhow::Result<()> {
     let mut stopped = pin!(interrupted());
     let starting = Box::pin(start(announcement, node_env));
     let Some(nodes) = role::unless_stopped(stopped.as_mut(), starting).await? else {
@@ -55,10 +58,10 @@ pub(crate) async fn run(announcement: &Announcement<'_>, node_env: &NodeEnv) -> 
 }
 
 async fn start(
-    announcement: &Announcement<'_>,
+    announcement: &ReadinessReporter<'_>,
     node_env: &NodeEnv,
 ) -> anyhow::Result<InProcessNodes> {
-    let &Announcement {
+    let &ReadinessReporter {
         args,
         cluster,
         credentials,

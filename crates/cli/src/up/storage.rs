@@ -57,7 +57,7 @@ pub(super) struct StorageSupervisor {
 
 /// The settings for starting and restarting the storage child process.
 #[derive(Debug)]
-struct Launcher {
+struct StorageProcessLauncher {
     executable: PathBuf,
     log: PathBuf,
     config: ChildConfig,
@@ -129,7 +129,7 @@ pub(super) async fn start(
         return Ok(storage);
     }
     let log_filter = args.log.clone();
-    let mut launcher = Launcher {
+    let mut launcher = StorageProcessLauncher {
         executable: std::env::current_exe().context("finding the hearth executable")?,
         log: args.data_dir.join(logs::DIR).join("storage.log"),
         config: ChildConfig {
@@ -163,7 +163,7 @@ impl StorageSupervisor {
     }
 }
 
-impl Launcher {
+impl StorageProcessLauncher {
     /// Starts the child process, and waits until its servers listen. A restarted child reuses the
     /// ports of the first, because the gateways were configured with those.
     async fn launch(&mut self) -> anyhow::Result<Child> {

@@ -58,7 +58,7 @@ pub type ReadPropertiesFn = for<'a> fn(&'a ResourceJob<'a>) -> ResourceFuture<'a
 
 /// A function that returns the operations and the input for tagging a resource, or `None` if the
 /// resource's type has no tag operations.
-pub type FindTags = fn(&ResourceJob<'_>, &PhysicalResource) -> Option<TagTarget>;
+pub type FindTagTargetFn = fn(&ResourceJob<'_>, &PhysicalResource) -> Option<TagTarget>;
 
 /// The functions that create, update and delete the resources of a type.
 #[derive(Clone, Copy, Debug)]
@@ -90,7 +90,7 @@ pub struct ResourceType {
     pub rules: ResourceRules,
     reading: Option<&'static ReadOperations>,
     reader: Option<ReadPropertiesFn>,
-    tags: FindTags,
+    tags: FindTagTargetFn,
 }
 
 impl ResourceType {
@@ -109,7 +109,7 @@ pub struct Provider {
     rules: &'static str,
     readings: &'static [ReadOperations],
     readers: &'static [(&'static str, ReadPropertiesFn)],
-    tags: FindTags,
+    tags: FindTagTargetFn,
     parsed: OnceLock<Vec<ResourceType>>,
 }
 
@@ -158,7 +158,7 @@ impl Provider {
 
     /// Sets the function that finds the tags of a resource.
     #[must_use]
-    pub const fn with_tags(mut self, tags: FindTags) -> Self {
+    pub const fn with_tags(mut self, tags: FindTagTargetFn) -> Self {
         self.tags = tags;
         self
     }

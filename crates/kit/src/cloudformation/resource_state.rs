@@ -33,14 +33,14 @@ pub struct ReadOperations {
     /// Adds the properties that need other calls.
     complete: Option<CompletePropertiesFn>,
     /// A function that lists the resources, for types without a list operation.
-    list_all: Option<ListAll>,
+    list_all: Option<ListResourcesFn>,
 }
 
 /// A function that adds properties to those that were read.
 type CompletePropertiesFn =
     for<'a> fn(&'a Context, &'a mut Map<String, Value>) -> ResourceFuture<'a, ()>;
 /// A function that lists the identifiers of all resources.
-type ListAll = for<'a> fn(&'a Context) -> ResourceFuture<'a, Vec<Map<String, Value>>>;
+type ListResourcesFn = for<'a> fn(&'a Context) -> ResourceFuture<'a, Vec<Map<String, Value>>>;
 /// Pairs of a property and its name in an operation.
 type NameMappings = &'static [(&'static str, &'static str)];
 
@@ -316,7 +316,7 @@ impl ReadOperations {
 
     /// Sets the function that lists the resources.
     #[must_use]
-    pub const fn with_list_fn(mut self, list_all: ListAll) -> Self {
+    pub const fn with_list_fn(mut self, list_all: ListResourcesFn) -> Self {
         self.list_all = Some(list_all);
         self
     }

@@ -15,7 +15,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
-use super::{AddClusterId, ClusterIdentity, FRAME_MAX_BYTES, window};
+use super::{ClusterIdInterceptor, ClusterIdentity, FRAME_MAX_BYTES, window};
 use crate::config::{DocumentedOptions, HumanDuration, HumanSize};
 use crate::net::SharedNet;
 
@@ -26,7 +26,7 @@ const CONNECT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The channel that generated clients are built on: `FooClient::new(channel)`. Clones share the
 /// connection.
-pub type ClusterChannel = InterceptedService<Channel, AddClusterId>;
+pub type ClusterChannel = InterceptedService<Channel, ClusterIdInterceptor>;
 
 /// The settings of this node's calls to other nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,6 +158,6 @@ pub fn channel(
         }
     });
     let channel = endpoint.connect_with_connector_lazy(connector);
-    let add_cluster_id = AddClusterId::new(identity.clone());
+    let add_cluster_id = ClusterIdInterceptor::new(identity.clone());
     Ok(InterceptedService::new(channel, add_cluster_id))
 }

@@ -108,18 +108,18 @@ fn span(request: &http::Request<Body>) -> Span {
 /// An interceptor that adds the cluster id to each call of a client, and the trace context if there
 /// is one.
 #[derive(Debug, Clone)]
-pub struct AddClusterId {
+pub struct ClusterIdInterceptor {
     identity: ClusterIdentity,
 }
 
-impl AddClusterId {
+impl ClusterIdInterceptor {
     /// Returns an interceptor that sends the id of `identity` in each call.
     pub fn new(identity: ClusterIdentity) -> Self {
         Self { identity }
     }
 }
 
-impl Interceptor for AddClusterId {
+impl Interceptor for ClusterIdInterceptor {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(id) = self.identity.id.get() {
             request.metadata_mut().insert(CLUSTER_ID_HEADER, id.clone());
@@ -132,24 +132,24 @@ impl Interceptor for AddClusterId {
     }
 }
 
-/// A layer that puts [`CheckClusterId`] before a server's services.
+/// A layer that puts [`ClusterIdCheckService`] before a server's services.
 #[derive(Debug, Clone)]
-pub struct CheckClusterIdLayer {
+pub struct ClusterIdCheckLayer {
     identity: ClusterIdentity,
 }
 
-impl CheckClusterIdLayer {
+impl ClusterIdCheckLayer {
     /// Returns a layer that rejects the peers of all clusters but that of `identity`.
     pub fn new(identity: ClusterIdentity) -> Self {
         Self { identity }
     }
 }
 
-impl<S> Layer<S> for CheckClusterIdLayer {
-    type Service = CheckClusterId<S>;
+impl<S> Layer<S> for ClusterIdCheckLayer {
+    type Service = ClusterIdCheckService<S>;
 
-    fn layer(&self, inner: S) -> CheckClusterId<S> {
-        CheckClusterId {
+    fn layer(&self, inner: S) -> ClusterIdCheckService<S> {
+        ClusterIdCheckService {
             inner,
             identity: self.identity.clone(),
         }
@@ -159,12 +159,12 @@ impl<S> Layer<S> for CheckClusterIdLayer {
 /// A service that rejects peers before it reads their messages. A peer of another cluster gets
 /// FAILED_PRECONDITION, and a peer of a wrong role gets PERMISSION_DENIED.
 #[derive(Clone)]
-pub struct CheckClusterId<S> {
+pub struct ClusterIdCheckService<S> {
     inner: S,
     identity: ClusterIdentity,
 }
 
-impl<S> fmt::Debug for CheckClusterId<S> {
+impl<S> fmt::Debug for ClusterIdCheckService<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("CheckClusterId")
             .field("identity", &self.identity)
@@ -172,7 +172,7 @@ impl<S> fmt::Debug for CheckClusterId<S> {
     }
 }
 
-impl<S> Service<http::Request<Body>> for CheckClusterId<S>
+impl<S> Service<http::Request<Body>> for ClusterIdCheckService<S>
 where
     S: Service<http::Request<Body>, Response = http::Response<Body>>,
 {
@@ -194,7 +194,7 @@ where
     }
 }
 
-impl<S> CheckClusterId<S> {
+impl<S> ClusterIdCheckService<S> {
     fn check(&self, request: &http::Request<Body>) -> Result<(), Status> {
         if let Some(peer) = request.extensions().get::<Peer>() {
             let path = request.uri().path();

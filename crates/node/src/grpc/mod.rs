@@ -19,8 +19,8 @@ pub use batching::BatchingStream;
 pub use channel::{ChannelError, ChannelOptions, ClusterChannel, channel};
 pub use claim::check_claim;
 pub use cluster::{
-    AddClusterId, CLUSTER_ID_HEADER, CheckClusterId, CheckClusterIdLayer, ClusterIdError,
-    ClusterIdentity,
+    CLUSTER_ID_HEADER, ClusterIdCheckLayer, ClusterIdCheckService, ClusterIdError,
+    ClusterIdInterceptor, ClusterIdentity,
 };
 pub use retry::{Backoff, retry};
 pub use server::{ClusterRouter, ClusterServer, ServeError, ServerOptions, serve, server};

@@ -13,15 +13,15 @@ use tonic::transport::server::Router;
 use tower::layer::util::{Identity, Stack};
 use tracing::warn;
 
-use super::{CheckClusterIdLayer, ClusterIdentity, FRAME_MAX_BYTES, window};
+use super::{ClusterIdCheckLayer, ClusterIdentity, FRAME_MAX_BYTES, window};
 use crate::config::{DocumentedOptions, HumanDuration, HumanSize};
 use crate::net::{NetListener, NetStream};
 
 /// A tonic server that rejects peers of other clusters. `add_service` makes it a [`ClusterRouter`].
-pub type ClusterServer = Server<Stack<CheckClusterIdLayer, Identity>>;
+pub type ClusterServer = Server<Stack<ClusterIdCheckLayer, Identity>>;
 
 /// A [`ClusterServer`] with services.
-pub type ClusterRouter = Router<Stack<CheckClusterIdLayer, Identity>>;
+pub type ClusterRouter = Router<Stack<ClusterIdCheckLayer, Identity>>;
 
 /// The pause after a failed accept, so that the accept is not retried in a busy loop. The usual
 /// cause is a lack of file descriptors.
@@ -98,7 +98,7 @@ pub fn server(options: &ServerOptions, identity: &ClusterIdentity) -> ClusterSer
         .max_frame_size(FRAME_MAX_BYTES)
         .initial_stream_window_size(window(options.stream_window))
         .initial_connection_window_size(window(options.connection_window))
-        .layer(CheckClusterIdLayer::new(identity.clone()))
+        .layer(ClusterIdCheckLayer::new(identity.clone()))
 }
 
 /// Serves until `token` is cancelled. The server then accepts no more calls and waits for the

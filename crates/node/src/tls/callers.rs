@@ -34,9 +34,9 @@ const GUEST_BYTES: u64 = 16 * 1024;
 
 /// The handshakes in progress with their callers' addresses, the oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Handshakes(Vec<(IpAddr, AbortHandle)>);
+pub(super) struct PendingHandshakes(Vec<(IpAddr, AbortHandle)>);
 
-impl Handshakes {
+impl PendingHandshakes {
     /// Whether another handshake may start. If not, new connections wait in the kernel's accept
     /// queue.
     pub(super) fn has_capacity(&mut self) -> bool {
@@ -136,7 +136,7 @@ mod tests {
 
     #[tokio::test]
     async fn callers_that_say_nothing_keep_nobody_out() {
-        let (mut tasks, mut handshakes) = (JoinSet::new(), Handshakes::default());
+        let (mut tasks, mut handshakes) = (JoinSet::new(), PendingHandshakes::default());
         for _ in 0..=HANDSHAKES_MAX {
             assert!(handshakes.has_capacity());
             let silent = tasks.spawn(std::future::pending::<()>());

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, client, server};
 use tracing::warn;
 
-use super::callers::{GUEST_LIMIT, GUESTS_MAX, Handshakes, joining_connection};
+use super::callers::{GUEST_LIMIT, GUESTS_MAX, PendingHandshakes, joining_connection};
 use super::configs::{self, ALPN_JOIN};
 use super::credentials::name_and_validity;
 use super::name::NodeRole;
@@ -76,7 +76,7 @@ impl Net for TlsNet {
             plain: self.plain.listen(addr).await?,
             tls: Arc::clone(&self.tls),
             handshakes: JoinSet::new(),
-            callers: Handshakes::default(),
+            callers: PendingHandshakes::default(),
             guests: Arc::new(Semaphore::new(GUESTS_MAX)),
         }))
     }
@@ -235,7 +235,7 @@ struct TlsListener {
     handshakes: JoinSet<Option<NetStream>>,
     /// The callers' IP addresses for the handshakes in progress, used to limit handshakes per
     /// address.
-    callers: Handshakes,
+    callers: PendingHandshakes,
     /// The connection slots for joining nodes.
     guests: Arc<Semaphore>,
 }

@@ -53,14 +53,14 @@ impl Net for PlainNet {
 
 struct PlainListener {
     plain: Box<dyn NetListener>,
-    logged: Arc<LoggedOnce>,
+    logged: Arc<TlsMismatchLogFlag>,
 }
 
 /// Whether a rejected TLS caller was logged. Callers keep retrying, so one log line is enough.
 #[derive(Debug, Default)]
-pub(crate) struct LoggedOnce(AtomicBool);
+pub(crate) struct TlsMismatchLogFlag(AtomicBool);
 
-impl LoggedOnce {
+impl TlsMismatchLogFlag {
     pub(crate) fn log(&self, peer: SocketAddr, reason: &io::Error) {
         if !self.0.swap(true, Ordering::Relaxed) {
             warn!(%peer, %reason, "a caller was rejected");

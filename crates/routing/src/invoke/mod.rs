@@ -376,7 +376,7 @@ impl Invoker {
                 if start_task {
                     self.start_queue_task(Arc::clone(queue), call.traceparent.clone());
                 }
-                let _leave = OnDrop(|| queue.leave(ticket));
+                let _leave = DropGuard(|| queue.leave(ticket));
                 let bound = slot.instrument(debug_span!("queue")).await;
                 self.parts.metrics.queued_ms(self.now().since(now));
                 bound.unwrap_or(Err(InvokeError::NoWorker))
@@ -446,9 +446,9 @@ fn outcome(reply: WorkerReply, call: &InvokeCall) -> InvokeOutcome {
 }
 
 /// A guard that runs a function on drop, also when the caller's future is dropped.
-struct OnDrop<F: Fn()>(F);
+struct DropGuard<F: Fn()>(F);
 
-impl<F: Fn()> Drop for OnDrop<F> {
+impl<F: Fn()> Drop for DropGuard<F> {
     fn drop(&mut self) {
         (self.0)();
     }

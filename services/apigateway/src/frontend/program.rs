@@ -12,8 +12,8 @@ use serde_json::{Map, Value};
 
 use super::binary::BinaryMediaTypes;
 use super::routes::RouteTree;
-use super::schema::Schemas;
-use crate::definition::Definition;
+use super::schema::ModelValidators;
+use crate::definition::RestApiDefinition;
 use crate::entity::Entity;
 use crate::integrations::{STREAM_MAX_MS, TIMEOUT_MAX_MS};
 use crate::snapshot::Snapshot;
@@ -35,7 +35,7 @@ pub(crate) struct CompiledApi {
     pub(super) authorizers: BTreeMap<String, Entity>,
     /// The gateway responses by type.
     pub(super) responses: BTreeMap<String, Entity>,
-    pub(super) schemas: Schemas,
+    pub(super) schemas: ModelValidators,
 }
 
 /// A resource with methods.
@@ -136,7 +136,7 @@ impl CompiledApi {
             routes,
             authorizers: definition.authorizers,
             responses: definition.responses,
-            schemas: Schemas::new(&definition.models),
+            schemas: ModelValidators::new(&definition.models),
             api,
         }
     }
@@ -200,7 +200,7 @@ fn selection_pattern(pattern: &str) -> Result<JavaRegex, regex::Error> {
 ///
 /// # Errors
 /// The message for the client, which names the first invalid one.
-pub(crate) fn check_patterns(definition: &Definition) -> Result<(), String> {
+pub(crate) fn check_patterns(definition: &RestApiDefinition) -> Result<(), String> {
     let methods = definition
         .resources
         .values()
@@ -224,7 +224,7 @@ pub(crate) fn check_patterns(definition: &Definition) -> Result<(), String> {
             })?;
         }
     }
-    let schemas = Schemas::new(&definition.models);
+    let schemas = ModelValidators::new(&definition.models);
     let methods = definition
         .resources
         .values()

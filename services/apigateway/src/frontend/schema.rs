@@ -12,13 +12,13 @@ use crate::entity::Entity;
 
 /// The models of an API. Validators are compiled on first use.
 #[derive(Debug, Default)]
-pub(super) struct Schemas {
+pub(super) struct ModelValidators {
     /// The schemas by the names of the models.
     definitions: Value,
     validators: BTreeMap<String, OnceLock<Option<(Schema, Validator)>>>,
 }
 
-impl Schemas {
+impl ModelValidators {
     /// Reads the models of an API.
     pub(super) fn new(models: &BTreeMap<String, Entity>) -> Self {
         let read = models.iter().filter_map(|(name, model)| {
@@ -179,7 +179,7 @@ mod tests {
             ("Secret", model(secret)),
         ];
         let models = models.map(|(name, model)| (name.to_owned(), model)).into();
-        let schemas = Schemas::new(&models);
+        let schemas = ModelValidators::new(&models);
         for (name, body, is_allowed) in [
             (
                 "Pet",

@@ -34,12 +34,12 @@ struct TokenBucket {
 
 /// A rate in requests per second, and the burst size.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Rate {
+struct RateLimit {
     per_s: f64,
     burst: f64,
 }
 
-impl Rate {
+impl RateLimit {
     /// Reads a rate limit from the members named `rate` and `burst` of a settings object. Returns
     /// `None`, meaning no limit, if either is missing.
     fn new(of: Option<&Value>, rate: &str, burst: &str) -> Option<Self> {
@@ -51,7 +51,7 @@ impl Rate {
 
 impl TokenBucket {
     /// Takes a token, if there is one.
-    fn take(&mut self, rate: Rate, now_ms: u64) -> bool {
+    fn take(&mut self, rate: RateLimit, now_ms: u64) -> bool {
         let passed_ms = u32::try_from(now_ms.saturating_sub(self.at_ms)).unwrap_or(u32::MAX);
         let refilled = self.tokens + f64::from(passed_ms) / 1_000.0 * rate.per_s;
         (self.tokens, self.at_ms) = (refilled.min(rate.burst), now_ms);
@@ -64,7 +64,7 @@ impl TokenBucket {
 }
 
 impl RateLimiters {
-    fn is_slow_enough(&self, key: String, rate: Rate, now_ms: u64) -> bool {
+    fn is_slow_enough(&self, key: String, rate: RateLimit, now_ms: u64) -> bool {
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
         if buckets.len() >= METERS_MAX {
             // Evict buckets that have been idle for a minute. At any practical rate they are full
@@ -102,7 +102,7 @@ pub(super) fn check(exchange: &mut Exchange<'_>, route: &Route) -> Result<(), Ga
     let (path, method) = (&route.resource.path, exchange.method().to_owned());
     let place = method_settings_key(exchange, route);
     let of_method = settings(exchange, route).map(|(settings, _)| settings);
-    let of_stage = Rate::new(of_method, "throttlingRateLimit", "throttlingBurstLimit");
+    let of_stage = RateLimit::new(of_method, "throttlingRateLimit", "throttlingBurstLimit");
     let (api, stage) = (&exchange.address.api, &exchange.address.stage);
     let meters = exchange.cx.part::<RateLimiters>();
     if let Some(rate) = of_stage
@@ -118,11 +118,11 @@ pub(super) fn check(exchange: &mut Exchange<'_>, route: &Route) -> Result<(), Ga
     let mut served = stages(&plan).filter(|one| is_request_stage(one, exchange));
     let throttle = served.next().and_then(|one| one.get("throttle"));
     let of_method = throttle.and_then(|throttle| throttle.get(format!("{path}/{method}")));
-    let (meter, rate) = match Rate::new(of_method, "rateLimit", "burstLimit") {
+    let (meter, rate) = match RateLimit::new(of_method, "rateLimit", "burstLimit") {
         Some(rate) => (format!("{key}/{plan_id}/{place}"), Some(rate)),
         None => (
             format!("{key}/{plan_id}"),
-            Rate::new(plan.get("throttle"), "rateLimit", "burstLimit"),
+            RateLimit::new(plan.get("throttle"), "rateLimit", "burstLimit"),
         ),
     };
     if rate.is_some_and(|rate| !meters.is_slow_enough(meter, rate, now_ms)) {
@@ -178,7 +178,7 @@ mod tests {
     fn a_bucket_refills_at_its_rate() {
         let (meters, rate) = (
             RateLimiters::default(),
-            Rate {
+            RateLimit {
                 per_s: 2.0,
                 burst: 3.0,
             },

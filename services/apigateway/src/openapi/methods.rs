@@ -4,7 +4,7 @@ use hearth_kit::Error;
 use serde_json::{Map, Value, json};
 
 use super::{ImportState, OpenApiImporter};
-use crate::definition::Definition;
+use crate::definition::RestApiDefinition;
 use crate::entity::Entity;
 use crate::errors::bad_request;
 use crate::integrations;
@@ -30,7 +30,7 @@ impl OpenApiImporter<'_> {
         api: &str,
         resource: &str,
         item: &Value,
-        definition: &mut Definition,
+        definition: &mut RestApiDefinition,
         known: &mut ImportState,
     ) -> Result<(), Error> {
         for (key, operation) in item.as_object().into_iter().flatten() {
@@ -74,7 +74,7 @@ impl OpenApiImporter<'_> {
         item: &Value,
         operation: &Value,
         method: &mut Entity,
-        definition: &mut Definition,
+        definition: &mut RestApiDefinition,
     ) {
         let mut parameters = Map::new();
         let mut models = Map::new();
@@ -139,7 +139,7 @@ impl OpenApiImporter<'_> {
         api: &str,
         operation: &Value,
         method: &mut Entity,
-        definition: &mut Definition,
+        definition: &mut RestApiDefinition,
     ) {
         let mut responses = Map::new();
         for (status, response) in operation["responses"].as_object().into_iter().flatten() {

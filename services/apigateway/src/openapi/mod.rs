@@ -20,7 +20,7 @@ use hearth_kit::{Context, Error};
 use serde_json::{Map, Value, json};
 
 use crate::apis::{self, checked_policy, new_api, requested_endpoint_config, to_response_entity};
-use crate::definition::{Definition, Resource, change};
+use crate::definition::{Resource, RestApiDefinition, change};
 use crate::documentation;
 use crate::entity::{Entity, new_id};
 use crate::errors::{bad_request, no_api, too_many};
@@ -88,7 +88,7 @@ pub(crate) async fn put_rest_api(cx: &Context, input: PutRestApiRequest) -> Resu
                 .text("rootResourceId")
                 .unwrap_or_default()
                 .to_owned();
-            *definition = Definition::default();
+            *definition = RestApiDefinition::default();
             definition.resources.insert(root, Resource::default());
             for member in [
                 "binaryMediaTypes",
@@ -149,7 +149,7 @@ impl OpenApiImporter<'_> {
         &self,
         id: &str,
         api: &mut Entity,
-        definition: &mut Definition,
+        definition: &mut RestApiDefinition,
     ) -> Result<Vec<String>, Error> {
         self.settings(id, api)?;
         let mut known = ImportState::default();
@@ -244,7 +244,7 @@ impl OpenApiImporter<'_> {
         Ok(())
     }
 
-    fn validators(&self, definition: &mut Definition, known: &mut ImportState) {
+    fn validators(&self, definition: &mut RestApiDefinition, known: &mut ImportState) {
         let all = &self.document["x-amazon-apigateway-request-validators"];
         for (name, request) in all.as_object().into_iter().flatten() {
             let mut old = definition.validators.iter();
@@ -260,7 +260,7 @@ impl OpenApiImporter<'_> {
         }
     }
 
-    fn responses(&self, definition: &mut Definition) {
+    fn responses(&self, definition: &mut RestApiDefinition) {
         let all = &self.document["x-amazon-apigateway-gateway-responses"];
         for (kind, request) in all.as_object().into_iter().flatten() {
             let status = match &request["statusCode"] {
@@ -312,7 +312,7 @@ impl OpenApiImporter<'_> {
 
     /// Returns the id of the resource with a path. Creates the resource and its ancestors if they
     /// are missing.
-    fn resource(&self, definition: &mut Definition, path: &str) -> Result<String, Error> {
+    fn resource(&self, definition: &mut RestApiDefinition, path: &str) -> Result<String, Error> {
         let root = definition
             .resources
             .iter()

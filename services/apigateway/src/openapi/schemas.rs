@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::OpenApiImporter;
-use crate::definition::Definition;
+use crate::definition::RestApiDefinition;
 use crate::entity::new_id;
 
 /// The prefix of the URLs by which models refer to each other.
@@ -11,7 +11,7 @@ const MODELS: &str = "https://apigateway.amazonaws.com/restapis";
 
 impl OpenApiImporter<'_> {
     /// Creates a model for each schema.
-    pub(super) fn models(&self, api: &str, definition: &mut Definition) {
+    pub(super) fn models(&self, api: &str, definition: &mut RestApiDefinition) {
         let document = self.document;
         let schemas = document.get("definitions");
         let schemas = schemas.or_else(|| document.get("components")?.get("schemas"));
@@ -21,7 +21,7 @@ impl OpenApiImporter<'_> {
         }
     }
 
-    fn model(&self, api: &str, definition: &mut Definition, name: &str, schema: &Value) {
+    fn model(&self, api: &str, definition: &mut RestApiDefinition, name: &str, schema: &Value) {
         let old = definition
             .models
             .get(name)
@@ -41,7 +41,7 @@ impl OpenApiImporter<'_> {
     pub(super) fn model_of(
         &self,
         api: &str,
-        definition: &mut Definition,
+        definition: &mut RestApiDefinition,
         schema: &Value,
     ) -> Option<String> {
         match schema.get("$ref").and_then(Value::as_str) {

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{ImportState, OpenApiImporter};
-use crate::definition::Definition;
+use crate::definition::RestApiDefinition;
 use crate::entity::{Entity, new_id};
 
 const AUTHORIZER: &str = "x-amazon-apigateway-authorizer";
@@ -19,7 +19,7 @@ impl OpenApiImporter<'_> {
     }
 
     /// Creates the authorizers.
-    pub(super) fn authorizers(&self, definition: &mut Definition, known: &mut ImportState) {
+    pub(super) fn authorizers(&self, definition: &mut RestApiDefinition, known: &mut ImportState) {
         for (name, scheme) in self.schemes().as_object().into_iter().flatten() {
             let Some(request) = scheme.get(AUTHORIZER) else {
                 continue;
@@ -55,7 +55,7 @@ impl OpenApiImporter<'_> {
         &self,
         operation: &Value,
         method: &mut Entity,
-        definition: &Definition,
+        definition: &RestApiDefinition,
         known: &ImportState,
     ) {
         method.set("authorizationType", "NONE");

@@ -9,7 +9,7 @@ use http::header::HOST;
 use http::request::Parts;
 
 use crate::documents::{Api, Domain, Stage};
-use crate::settings::{Settings, StageView};
+use crate::settings::{ApiSettingsView, StageView};
 use crate::sockets::connections;
 
 /// The path prefix that reaches APIs on any host.
@@ -21,7 +21,7 @@ const DEFAULT: &str = "$default";
 #[derive(Clone, Debug)]
 pub(crate) struct RequestTarget {
     pub(crate) account: AccountId,
-    pub(crate) api: Arc<Settings>,
+    pub(crate) api: Arc<ApiSettingsView>,
     /// The stage. `None`: the API has no such stage.
     pub(crate) stage: Option<Arc<StageView>>,
     /// The path as the client sent it, with the stage.

@@ -25,7 +25,7 @@ use crate::change::id;
 use crate::frontend::address::RequestTarget;
 use crate::frontend::error_response;
 use crate::responses::format_timestamp;
-use crate::settings::Settings;
+use crate::settings::ApiSettingsView;
 
 /// The path prefix of connections, after the stage.
 pub(crate) const PREFIX: &str = "/@connections/";
@@ -42,7 +42,7 @@ const MESSAGE_MAX_BYTES: usize = 128 << 10;
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) id: String,
-    pub(crate) api: Arc<Settings>,
+    pub(crate) api: Arc<ApiSettingsView>,
     pub(crate) stage: String,
     pub(crate) domain: String,
     pub(crate) source: String,
@@ -115,9 +115,9 @@ struct OpenConnection {
 
 /// The open connections of this gateway, by ID. The gateway limits their number.
 #[derive(Debug, Default)]
-pub(crate) struct Connections(Mutex<HashMap<String, OpenConnection>>);
+pub(crate) struct OpenConnectionRegistry(Mutex<HashMap<String, OpenConnection>>);
 
-impl Connections {
+impl OpenConnectionRegistry {
     fn all(&self) -> MutexGuard<'_, HashMap<String, OpenConnection>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -139,7 +139,7 @@ pub(super) async fn open(cx: &Context, connection: &Connection, client: Sender<M
         source: connection.source.clone(),
         user_agent: connection.user_agent.clone(),
     };
-    let connections = cx.part::<Connections>();
+    let connections = cx.part::<OpenConnectionRegistry>();
     connections.all().insert(connection.id.clone(), open);
     let place = ConnectionLocation {
         gateway: cx.platform.address(),
@@ -163,7 +163,9 @@ pub(super) async fn open(cx: &Context, connection: &Connection, client: Sender<M
 
 /// Deregisters a closed connection.
 pub(super) async fn close(cx: &Context, connection: &Connection) {
-    cx.part::<Connections>().all().remove(&connection.id);
+    cx.part::<OpenConnectionRegistry>()
+        .all()
+        .remove(&connection.id);
     forget(cx, &connection.document()).await;
 }
 
@@ -235,7 +237,7 @@ pub(super) async fn serve(
     {
         return forbidden(error.message());
     }
-    let found = cx.part::<Connections>().all().get(id).cloned();
+    let found = cx.part::<OpenConnectionRegistry>().all().get(id).cloned();
     match found {
         Some(open) => {
             let response = serve_local(cx, id, open, &parts.method, body).await;
@@ -282,7 +284,7 @@ async fn serve_local(
     if sent.is_err() {
         return connection_closed();
     }
-    cx.part::<Connections>().touch(cx, id);
+    cx.part::<OpenConnectionRegistry>().touch(cx, id);
     let mut response = Response::new(Bytes::new());
     if *method == Method::DELETE {
         *response.status_mut() = StatusCode::NO_CONTENT;

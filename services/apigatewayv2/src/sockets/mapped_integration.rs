@@ -29,7 +29,7 @@ const DEFAULT: &str = "$default";
 #[derive(Debug)]
 pub(crate) struct IntegrationMappings {
     parameters: Vec<Mapping>,
-    templates: Templates,
+    templates: TemplateSelection,
     /// The rule for messages without a template: `WHEN_NO_MATCH`, `WHEN_NO_TEMPLATES` or `NEVER`.
     passthrough: String,
     /// The expression that selects a response.
@@ -39,7 +39,7 @@ pub(crate) struct IntegrationMappings {
 
 /// Templates by key, and the expression that selects one of them.
 #[derive(Debug, Default)]
-struct Templates {
+struct TemplateSelection {
     selection: String,
     /// The parsed templates by key. `None` marks a template that cannot be parsed, so messages that
     /// select it fail.
@@ -51,10 +51,10 @@ struct Templates {
 struct ResponseMapping {
     /// The selection pattern. `None` for the default response.
     pattern: Option<JavaRegex>,
-    templates: Templates,
+    templates: TemplateSelection,
 }
 
-impl Templates {
+impl TemplateSelection {
     fn new(part: &MemberMap, name: &str) -> Self {
         let templates = part.get(name).and_then(Value::as_object);
         let templates = templates.into_iter().flatten();
@@ -105,7 +105,7 @@ impl ResponseMapping {
         };
         Some(Self {
             pattern,
-            templates: Templates::new(part, "ResponseTemplates"),
+            templates: TemplateSelection::new(part, "ResponseTemplates"),
         })
     }
 }
@@ -122,7 +122,7 @@ impl IntegrationMappings {
         }
         Some(Box::new(Self {
             parameters: Mapping::all(part.get("RequestParameters").and_then(Value::as_object)),
-            templates: Templates::new(part, "RequestTemplates"),
+            templates: TemplateSelection::new(part, "RequestTemplates"),
             passthrough: string(part, "PassthroughBehavior"),
             selection: string(part, "IntegrationResponseSelectionExpression"),
             responses: responses.filter_map(ResponseMapping::new).collect(),

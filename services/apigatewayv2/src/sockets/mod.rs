@@ -129,7 +129,7 @@ async fn serve_connection(cx: Context, connection: Connection, socket: Socket) {
     let messages = incoming.for_each_concurrent(AT_A_TIME, |message| {
         let mut outgoing = outgoing.clone();
         async move {
-            cx.part::<connections::Connections>()
+            cx.part::<connections::OpenConnectionRegistry>()
                 .touch(cx, &connection.id);
             if !matches!(message, Message::Close) {
                 count(cx, &connection.api.id);

@@ -23,7 +23,7 @@ use crate::model::{
 };
 use crate::record::truncate_reason;
 use crate::run::{CONCURRENT_MAX, reason};
-use crate::scope::Scope;
+use crate::scope::TemplateScope;
 use crate::stacks::live;
 use crate::template::{Template, resolve_properties};
 use crate::{exports, invalid, requests, work};
@@ -66,7 +66,7 @@ impl DriftDetection {
 
 /// The result of the last check of a resource.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Drift {
+pub(crate) struct ResourceDrift {
     /// `IN_SYNC`, `MODIFIED`, `DELETED` or `UNKNOWN`.
     status: String,
     time_ms: u64,
@@ -151,7 +151,7 @@ impl DriftChecker {
         resource: &Resource,
         properties: Result<Map<String, Value>, String>,
         secrets: &SecretPointers,
-    ) -> Option<Drift> {
+    ) -> Option<ResourceDrift> {
         let kind = self.cx.platform.resource_types().get(&resource.kind);
         let (kind, physical) = (
             kind.filter(|kind| kind.is_readable())?,
@@ -176,9 +176,9 @@ impl DriftChecker {
             };
             Ok::<_, CallError>((kind.expected_state(&job), kind.actual_state(&job).await?))
         };
-        let mut drift = Drift {
+        let mut drift = ResourceDrift {
             time_ms: self.cx.platform.unix_ms(),
-            ..Drift::default()
+            ..ResourceDrift::default()
         };
         let status = match read.await {
             Err(failure) => {
@@ -254,19 +254,19 @@ async fn detect(
         .into_iter()
         .filter(|one| names.is_empty() || names.contains(&one.0))
     {
-        let scope = Scope {
+        let scope = TemplateScope {
             physical: &physical,
             exports: &exports,
             is_preview: false,
-            ..Scope::without_resources(cx, stack, &template, &stack.current)
+            ..TemplateScope::without_resources(cx, stack, &template, &stack.current)
         };
         if let Some(declared) = template.resource(&name) {
             let properties = resolve_properties(declared.properties(), &scope).map_err(reason);
-            let masked = Scope {
+            let masked = TemplateScope {
                 physical: &masked_physical,
                 exports: &exports,
                 is_preview: false,
-                ..Scope::without_resources(cx, stack, &template, &masked_definition)
+                ..TemplateScope::without_resources(cx, stack, &template, &masked_definition)
             };
             let secrets = SecretPointers::from_properties(declared.properties(), [&scope, &masked]);
             selected.push((name, resource, properties, secrets));

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::Drift;
+use super::ResourceDrift;
 use crate::documents::{PhysicalResource, Resource};
 use crate::dynamic::has_reference;
 use crate::functions::{function, resolve};
-use crate::scope::Scope;
+use crate::scope::TemplateScope;
 
 const MASK: &str = "****";
 
@@ -58,7 +58,7 @@ pub(super) fn without_data(
 }
 
 /// Evaluates each member separately, because a function may fail on a masked value.
-fn evaluate(value: &Value, scope: &Scope<'_>) -> Value {
+fn evaluate(value: &Value, scope: &TemplateScope<'_>) -> Value {
     match value
         .as_object()
         .filter(|members| function(members).is_none())
@@ -79,7 +79,7 @@ impl SecretPointers {
     /// Finds the secret properties by evaluating them twice, with real values and with masked
     /// values. A property that differs is derived from a secret, whichever functions it has passed
     /// through.
-    pub(super) fn from_properties(declared: &Value, scopes: [&Scope<'_>; 2]) -> Self {
+    pub(super) fn from_properties(declared: &Value, scopes: [&TemplateScope<'_>; 2]) -> Self {
         let [real, masked] = scopes.map(|scope| evaluate(declared, scope));
         let mut secrets = Self::default();
         secrets.add(String::new(), &real, &masked);
@@ -100,7 +100,7 @@ impl SecretPointers {
 
     /// Masks the secrets in a drift result. Differences in secret properties are still reported,
     /// but without their values.
-    pub(super) fn hide(&self, drift: &mut Drift) {
+    pub(super) fn hide(&self, drift: &mut ResourceDrift) {
         for secret in &self.0 {
             // If the pointer does not exist in the result, mask its nearest existing parent. A
             // service may report a value in another shape, such as tags as a list.
@@ -158,7 +158,7 @@ mod tests {
         );
         let with = |value| json!({ "Map": { "A": "pw", "B": "b" }, "Tags": [{ "Value": value }] });
         let (path, expected, actual) = ("/Tags/0/Value".to_owned(), json!("pw"), json!("pw2"));
-        let mut drift = Drift {
+        let mut drift = ResourceDrift {
             expected: with("pw"),
             actual: with("pw2"),
             differences: vec![Difference {
@@ -166,7 +166,7 @@ mod tests {
                 expected,
                 actual,
             }],
-            ..Drift::default()
+            ..ResourceDrift::default()
         };
         secrets.hide(&mut drift);
         assert_eq!(

@@ -59,9 +59,9 @@ pub(crate) async fn open(options: Options, node_env: &NodeEnv) -> Result<S3Front
     let opened = opened.await;
     let opened = opened.map_err(|error| StartError::Database(error.to_string()))?;
     let store = Arc::new(opened.map_err(|error| StartError::Database(format!("{error:?}")))?);
-    let mut operations = S3ServiceBuilder::new(Buckets(Arc::clone(&store)));
+    let mut operations = S3ServiceBuilder::new(S3Operations(Arc::clone(&store)));
     operations.set_route(settings::SettingsRoute(Arc::clone(&store)));
-    let mut builder = S3ServiceBuilder::new(Buckets(Arc::clone(&store)));
+    let mut builder = S3ServiceBuilder::new(S3Operations(Arc::clone(&store)));
     let key = (options.access_key_id, options.secret_access_key.0);
     builder.set_auth(SimpleAuth::from_single(key.0, key.1));
     builder.set_route(requests::NormalizingRoute(operations.build()));
@@ -70,7 +70,7 @@ pub(crate) async fn open(options: Options, node_env: &NodeEnv) -> Result<S3Front
 }
 
 /// The implementation of S3's operations on the store.
-struct Buckets(Arc<Store>);
+struct S3Operations(Arc<Store>);
 
 /// The result of a handler: an output, or an output with headers and a status.
 trait HandlerOutput<T> {
@@ -92,7 +92,7 @@ impl<T> HandlerOutput<T> for S3Response<T> {
 macro_rules! operations {
     ($($operation:ident($Input:ident) -> $Output:ident = $handler:path;)*) => {
         #[async_trait::async_trait]
-        impl S3 for Buckets {
+        impl S3 for S3Operations {
             $(async fn $operation(
                 &self,
                 request: S3Request<$Input>,

@@ -78,7 +78,7 @@ pub(super) async fn of_parts(
 
 /// A page of the uploads of a bucket.
 #[derive(Default)]
-struct Page {
+struct UploadPage {
     uploads: Vec<MultipartUpload>,
     prefixes: Vec<String>,
     is_truncated: bool,
@@ -91,14 +91,14 @@ fn page(
     bucket: &str,
     wanted: &ListQuery,
     after_id: Option<&str>,
-) -> Result<Page, StoreError> {
+) -> Result<UploadPage, StoreError> {
     buckets::check(tx, bucket)?;
     let query = "SELECT key, id, begun, attributes FROM uploads WHERE bucket = ? AND key >= ? \
         ORDER BY key, id";
     let mut query = tx.prepare_cached(query)?;
     let mut rows = query.query([bucket, &wanted.after])?;
     let (mut page, max_entries) = (
-        Page::default(),
+        UploadPage::default(),
         usize::try_from(wanted.max_entries).unwrap_or(0),
     );
     while let Some(row) = rows.next()? {

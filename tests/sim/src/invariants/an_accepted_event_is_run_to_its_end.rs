@@ -30,14 +30,14 @@ pub fn check(seen: &mut Observations, healed_ms: u64, at_ms: u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ledger::EventSent;
+    use crate::ledger::SentEventInvocation;
 
     #[test]
     fn only_what_was_accepted_is_owed() {
         let with = |accepted_ms, done, healed_ms| {
             let mut seen = Observations::default();
             let function = ("a".into(), "f".into());
-            let event = EventSent {
+            let event = SentEventInvocation {
                 function,
                 sent_ms: 3,
                 accepted_ms,

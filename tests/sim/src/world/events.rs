@@ -4,7 +4,7 @@
 use super::load::{Users, pause};
 use super::script::{ScriptedAction, ScriptedEvent};
 use super::{client, now_ms};
-use crate::ledger::EventSent;
+use crate::ledger::SentEventInvocation;
 use crate::plan::FunctionPlan;
 use crate::rng::SimRng;
 
@@ -32,7 +32,7 @@ async fn send(users: &Users, gateway: &str, function: &FunctionPlan, work_ms: u6
         work_ms,
         then: ScriptedAction::Answer,
     };
-    let sent = EventSent {
+    let sent = SentEventInvocation {
         function: (event.account.clone(), event.function.clone()),
         sent_ms: now_ms(),
         accepted_ms: None,

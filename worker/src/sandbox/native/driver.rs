@@ -24,7 +24,7 @@ use super::netns::{self, Netns};
 use super::network::Egress;
 use super::parts::PartPools;
 use super::prebuilt::PrebuiltPool;
-use super::processes::{Supervision, output_pipe};
+use super::processes::{ExtensionChannels, output_pipe};
 use super::scratch::ScratchPool;
 use super::slots::{Slot, SlotPool};
 use super::wire::{MountRequest, StartRequest};
@@ -343,7 +343,10 @@ impl Driver for NativeDriver {
         let supervision = if spec.extensions.programs.is_empty() {
             None
         } else {
-            Some(Supervision::create().map_err(setup("create the socket of a sandbox's init"))?)
+            Some(
+                ExtensionChannels::create()
+                    .map_err(setup("create the socket of a sandbox's init"))?,
+            )
         };
         let listeners = netns.listeners.watch();
         let listeners = listeners.map_err(setup("watch the listeners"))?;
@@ -374,7 +377,7 @@ impl Driver for NativeDriver {
             endpoint: Box::new(listeners.endpoint),
             output: Box::new(output),
             control: Box::new(control),
-            extensions: supervision.map(Supervision::into_started),
+            extensions: supervision.map(ExtensionChannels::into_started),
         })
     }
 

@@ -81,14 +81,14 @@ pub(super) fn output_pipe() -> io::Result<(Receiver, OwnedFd)> {
 /// The additional parts of a sandbox with extensions: a pipe for their output, and a socket to its
 /// init.
 #[derive(Debug)]
-pub(super) struct Supervision {
+pub(super) struct ExtensionChannels {
     output: Receiver,
     pub(super) write: OwnedFd,
     processes: NativeProcesses,
     pub(super) inside: OwnedFd,
 }
 
-impl Supervision {
+impl ExtensionChannels {
     pub(super) fn create() -> io::Result<Self> {
         let (output, write) = output_pipe()?;
         let (processes, inside) = NativeProcesses::create()?;

@@ -205,7 +205,7 @@ fn prefault(buffer: &mut [u8]) {
         *byte = 1;
     }
     let read: Option<AssignOrder> = serde_json::from_slice(&encode(&order)).ok();
-    let owner = read.map(|order| ExecOrder::read(&message(&order)));
+    let owner = read.map(|order| ExecveArguments::read(&message(&order)));
     std::hint::black_box((owner, encode(&OrderReport::Started)));
 }
 
@@ -231,13 +231,13 @@ fn message(order: &AssignOrder) -> Vec<u8> {
 /// The working directory, arguments and environment of the assigned function's program, in the form
 /// that `execve` needs.
 #[derive(Debug, PartialEq, Eq)]
-struct ExecOrder {
+struct ExecveArguments {
     cwd: CString,
     argv: Vec<CString>,
     env: Vec<CString>,
 }
 
-impl ExecOrder {
+impl ExecveArguments {
     /// Parses an assignment message. Returns `None` if it is incomplete, which means that the
     /// loader exited while sending it.
     fn read(message: &[u8]) -> Option<Self> {
@@ -268,7 +268,7 @@ fn await_owner(ends: SocketEnds) -> ! {
     prefault(&mut message);
     message.clear();
     let read = inside.read_to_end(&mut message);
-    let Some(owner) = read.ok().and_then(|_| ExecOrder::read(&message)) else {
+    let Some(owner) = read.ok().and_then(|_| ExecveArguments::read(&message)) else {
         sys::process::exit_now(1)
     };
     let errno = match prepare_program(&owner.cwd) {
@@ -309,7 +309,7 @@ mod tests {
                 .collect::<Vec<_>>()
         };
         let sent = message(&order);
-        let owner = ExecOrder::read(&sent).unwrap();
+        let owner = ExecveArguments::read(&sent).unwrap();
         assert_eq!(owner.cwd.as_c_str(), c"/var/task");
         assert_eq!(
             (owner.argv, owner.env),
@@ -322,7 +322,7 @@ mod tests {
             b"/var/task\x002\0/bin/p\0",
             b"/\0x\0/bin/p\0",
         ] {
-            assert_eq!(ExecOrder::read(bad), None, "{bad:?}");
+            assert_eq!(ExecveArguments::read(bad), None, "{bad:?}");
         }
     }
 }
