@@ -31,7 +31,7 @@ mod untrusted_input {
     const UNALLOCATED: [&str; 2] = ["IgnoredAny>", "RawValue>"];
 
     /// The files that may call the libraries, each with the reason.
-    const EXEMPT: [(&str, &str); 13] = [
+    const EXEMPT: [(&str, &str); 12] = [
         ("crates/aws-protocol/src/model/read.rs", "AWS's models"),
         (
             "crates/aws-protocol/src/pattern.rs",
@@ -47,7 +47,6 @@ mod untrusted_input {
             "services/lambda/src/mapping/stream/tumbling.rs",
             "a raw value",
         ),
-        ("crates/core/src/messages/properties.rs", "tests"),
         ("crates/core/src/policy/keys.rs", "AWS's actions"),
         ("crates/core/src/store/document.rs", "a stored document"),
         ("crates/kit/src/cloudformation/mod.rs", "AWS's types"),

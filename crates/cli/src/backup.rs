@@ -246,7 +246,7 @@ pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     let data_dir = std::path::absolute(data_dir).context("finding the data dir")?;
     if data_dir.exists() && std::fs::read_dir(&data_dir)?.next().is_some() {
         bail!(
-            "{} is not empty: restore makes a new data directory",
+            "{} is not empty: restore creates a new data directory",
             data_dir.display()
         );
     }

@@ -261,6 +261,11 @@ impl Service {
         }
     }
 
+    /// Whether the operations have their own body limits.
+    pub fn has_body_limits(&self) -> bool {
+        self.hooks.body_limit.is_some()
+    }
+
     /// Sets a custom input validation function.
     #[must_use]
     pub fn with_validator(mut self, validate: ValidateFn) -> Self {

@@ -1,6 +1,6 @@
 //! Reads request bodies, with limits on size, idle time and the memory that all bodies share. This
 //! module also builds the responses for bodies that exceed a limit. Per-operation limits are in
-//! `service`.
+//! `hearth_kit::Service::body_limit`.
 
 use std::io::Read as _;
 use std::sync::Arc;

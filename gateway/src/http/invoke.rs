@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hearth_aws_protocol::ApiError;
-use hearth_aws_protocol::model::{Input, Operation};
+use hearth_aws_protocol::model::{Input, Model, Operation};
 use hearth_aws_protocol::wire::Route;
 use hearth_core::name::{FunctionName, FunctionRef, NameScope};
 use hearth_kit::{Caller, RequestInfo};
@@ -132,8 +132,8 @@ pub(crate) fn trace(headers: &HeaderMap) -> Trace<'_> {
 /// Whether this module serves an operation directly, instead of a handler in the service's table.
 /// Table handlers are slower, because they run in their own task and copy the body into JSON
 /// members.
-pub(super) fn is_direct(operation: &Operation) -> bool {
-    matches!(operation.name, "Invoke" | "InvokeWithResponseStream")
+pub(super) fn is_direct(model: &Model, operation: &Operation) -> bool {
+    model.name == "lambda" && matches!(operation.name, "Invoke" | "InvokeWithResponseStream")
 }
 
 /// Runs an operation for which [`is_direct`] holds.

@@ -162,16 +162,8 @@ pub(super) async fn handle(
     let passed = if service == Service::S3 {
         forward_s3_request(app, client, parts, body, request_id, audit).await
     } else {
-        match signed::read(
-            app,
-            name,
-            client,
-            BodyLimit::new(JSON_MAX_BYTES),
-            &parts,
-            &mut body,
-        )
-        .await
-        {
+        let limit = || Ok(BodyLimit::new(JSON_MAX_BYTES));
+        match signed::read(app, name, client, &parts, &mut body, limit).await {
             Ok((caller, sent)) => {
                 audit.set_caller(&caller);
                 let cx = platform::context(app, &caller, RequestInfo::default());

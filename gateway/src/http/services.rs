@@ -27,7 +27,7 @@ use hyper::body::{Frame, Incoming};
 use tokio::sync::oneshot;
 use tracing::{Span, debug, debug_span, error};
 
-use super::audit::AuditRecord;
+use super::audit::{AuditRecord, is_unaudited};
 use super::handler::{Client, HandledResponse, ResponseBody, full, log_rejection};
 use super::invoke::{self, VerifiedInvocation};
 use super::{body, origin, signed};
@@ -52,20 +52,39 @@ pub(super) async fn handle(
     let (parts, mut body) = request.into_parts();
     // Record the operation before the body is read, so that the audit log has it even if the client
     // disconnects.
-    let route = debug_span!("route").in_scope(|| service.route_from_head(&parts));
-    (audit.service, audit.operation) = (service.model.name, name(route.as_ref()));
-    Span::current().record("operation", audit.operation);
-    let limit = service.body_limit(audit.operation);
+    // An invocation is recorded only once its head is authenticated, so that a rejected one has a line
+    // in the audit log.
+    let mut route = debug_span!("route").in_scope(|| service.route_from_head(&parts));
+    let operation = name(route.as_ref());
+    audit.service = service.model.name;
+    audit.operation = operation.filter(|operation| !is_unaudited(operation));
+    Span::current().record("operation", operation);
+    let limit = service.body_limit(operation);
     let mut must_close = false;
     let handled = async {
-        let read = signed::read(app, service.model.name, client, limit, &parts, &mut body);
+        let accept_head = || {
+            audit.operation = operation;
+            // The body limit of such a service depends on the operation.
+            match route.take_if(|route| route.is_err() && service.has_body_limits()) {
+                Some(Err(unknown_operation)) => Err(unknown_operation),
+                _ => Ok(limit),
+            }
+        };
+        let read = signed::read(
+            app,
+            service.model.name,
+            client,
+            &parts,
+            &mut body,
+            accept_head,
+        );
         let (caller, body) = read.await.map_err(|rejection| {
             must_close = rejection.must_close;
             rejection.error
         })?;
         audit.set_caller(&caller);
         let route = match route {
-            Some(Ok(route)) if invoke::is_direct(route.operation) => {
+            Some(Ok(route)) if invoke::is_direct(service.model, route.operation) => {
                 let call = VerifiedInvocation {
                     caller,
                     request_id,

@@ -22,29 +22,30 @@ pub(super) struct SignedRequestRejection {
     pub(super) must_close: bool,
 }
 
-/// Reads a request with a body within `limit`, and returns its caller and its body.
+/// Reads a signed request, and returns its caller and its body. `accept_head` runs once the head is
+/// authenticated, and returns the limit of the body or rejects the request.
 pub(super) async fn read(
     app: &Arc<App>,
     service: &str,
     client: Client<'_>,
-    limit: BodyLimit,
     parts: &Parts,
     body: &mut Incoming,
+    accept_head: impl FnOnce() -> Result<BodyLimit, ApiError>,
 ) -> Result<(Caller, Bytes), SignedRequestRejection> {
     // A client that sent `Expect` gets no 100 Continue if its request is already rejected.
     let expects_continue = parts.headers.contains_key(EXPECT);
-    let claimed =
-        match debug_span!("auth").in_scope(|| app.auth.begin(service, parts, app.unix_ms())) {
-            Ok(claimed) => claimed,
-            Err(error) => {
-                debug!(message = error.message(), "a request was rejected");
-                let is_read = !expects_continue && body::drain(body).await;
-                return Err(SignedRequestRejection {
-                    error,
-                    must_close: !is_read,
-                });
-            }
-        };
+    let claimed = debug_span!("auth").in_scope(|| app.auth.begin(service, parts, app.unix_ms()));
+    let (claimed, limit) = match claimed.and_then(|claimed| Ok((claimed, accept_head()?))) {
+        Ok(accepted) => accepted,
+        Err(error) => {
+            debug!(message = error.message(), "a request was rejected");
+            let is_read = !expects_continue && body::drain(body).await;
+            return Err(SignedRequestRejection {
+                error,
+                must_close: !is_read,
+            });
+        }
+    };
     let limits = BodyLimits {
         max_bytes: limit.max_bytes,
         idle: app.options.body_idle_timeout.0,
