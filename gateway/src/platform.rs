@@ -51,7 +51,6 @@ struct CallerPolicies {
     caller: Caller,
 }
 
-/// The caller of an invocation.
 pub(crate) struct InvocationCaller<'a> {
     pub(crate) app: &'a App,
     pub(crate) caller: &'a Caller,

@@ -10,7 +10,6 @@ use hearth_tests::cluster::{ReadyFile, repository};
 use hearth_tests::http::{Connection, signed};
 use zip::write::SimpleFileOptions;
 
-/// The kind of a function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FunctionKind {
     /// The static Rust bootstrap of `examples/functions/rust-echo`.

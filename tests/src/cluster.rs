@@ -26,7 +26,6 @@ pub struct ReadyFile {
     pub region: String,
     /// Account of the root credentials.
     pub account_id: String,
-    /// All nodes.
     pub nodes: Vec<ReadyNode>,
 }
 

@@ -62,7 +62,6 @@ pub struct Connection {
 pub struct RawResponse {
     /// HTTP status.
     pub status: u16,
-    /// The body.
     pub body: Vec<u8>,
 }
 

@@ -46,7 +46,6 @@ pub(crate) struct ItemLabel {
     usage_type: &'static str,
 }
 
-/// All metrics of a worker.
 #[derive(Debug, Clone)]
 pub(crate) struct WorkerMetrics {
     pub(crate) cold_starts: Counter,

@@ -93,7 +93,6 @@ pub struct Options {
     pub pools: PoolsOptions,
     /// The options for functions' logs.
     pub logs: LogsOptions,
-    /// The options for metrics.
     pub metrics: MetricsOptions,
     /// The network of functions.
     pub network: NetworkOptions,

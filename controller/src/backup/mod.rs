@@ -47,7 +47,6 @@ const DIGEST: &str = "digest.sha256";
 pub struct Manifest {
     /// The [`FORMAT_VERSION`] of the release that wrote the file.
     pub format_version: u32,
-    /// The id of the cluster.
     pub cluster_id: String,
     /// The region in the cluster's ARNs.
     pub region: String,

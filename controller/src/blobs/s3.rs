@@ -44,7 +44,6 @@ pub struct S3Options {
     pub prefix: String,
     /// The access key; `None` uses the credentials of the instance.
     pub access_key_id: Option<String>,
-    /// The secret key.
     pub secret_access_key: Option<String>,
     /// Whether plain HTTP is allowed. Default false.
     pub allow_http: bool,

@@ -25,7 +25,6 @@ const AGAIN: Duration = Duration::from_millis(50);
 /// lead.
 pub(crate) type LeaderWatch = watch::Receiver<Option<LeaderHandle>>;
 
-/// The leader's dependencies.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderDependencies {
     pub(crate) consensus: Consensus<ReplicatedState>,

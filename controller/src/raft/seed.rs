@@ -18,9 +18,7 @@ use super::types::{LeaderId, LogId, Member, Membership, SnapshotMeta, StoredMemb
 /// The initial state of a new cluster of one node.
 #[derive(Clone, Debug)]
 pub struct Seed {
-    /// The node's id.
     pub node_id: u64,
-    /// The id of its cluster.
     pub cluster_id: String,
     /// The address for other nodes, `host:port`.
     pub addr: String,

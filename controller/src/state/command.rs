@@ -85,7 +85,6 @@ pub enum Command {
         /// The time of the proposal.
         at: UnixMs,
     },
-    /// Deletes a function.
     DeleteFunction {
         /// The owner.
         account: AccountId,

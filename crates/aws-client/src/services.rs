@@ -66,7 +66,6 @@ impl Services {
         self.endpoint(service).is_ok()
     }
 
-    /// Returns the endpoint of a service.
     pub(crate) fn endpoint(&self, service: Service) -> Result<&Endpoint, ServiceError> {
         let mut endpoints = self.endpoints.iter();
         endpoints

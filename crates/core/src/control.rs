@@ -27,7 +27,6 @@ pub enum ControlRequest {
         config: FunctionConfig,
         /// The code, already in the blob store.
         code: CodeRef,
-        /// Tags.
         tags: BTreeMap<String, String>,
         /// ARN of the code signing configuration that the function's code has to satisfy.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -116,7 +115,6 @@ pub enum ControlRequest {
         account: AccountId,
         /// The function.
         name: FunctionName,
-        /// The change.
         change: VersionChange,
     },
     /// Changes a function's settings other than code and configuration, such as its resource policy
@@ -126,7 +124,6 @@ pub enum ControlRequest {
         account: AccountId,
         /// The function.
         name: FunctionName,
-        /// The change.
         change: Box<FunctionSettingsChange>,
     },
     /// Applies a transaction to the document store. The reply is [`ControlReply::Transacted`].
@@ -180,10 +177,7 @@ pub enum ControlRequest {
         name: FunctionName,
     },
     /// Returns limits and usage of an account. The reply is [`ControlReply::Account`].
-    GetAccount {
-        /// The account.
-        account: AccountId,
-    },
+    GetAccount { account: AccountId },
     /// Returns the state of the cluster. The reply is [`ControlReply::Cluster`].
     ClusterStatus,
 }
@@ -208,7 +202,6 @@ pub enum VersionChange {
         /// The version's number.
         version: u64,
     },
-    /// Creates an alias.
     CreateAlias {
         /// The name, which must not be in use.
         alias: String,
@@ -268,7 +261,6 @@ pub enum ControlReply {
     Function(Box<Function>),
     /// A page of functions.
     Functions {
-        /// The functions.
         functions: Vec<Function>,
         /// Whether more functions follow after this page.
         more: bool,
@@ -326,7 +318,6 @@ pub struct AccountSummary {
 /// The cluster state as seen by the responding controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSummary {
-    /// The cluster's id.
     pub cluster_id: String,
     /// The leader's node id, if it is known.
     pub leader: Option<u64>,
@@ -334,14 +325,12 @@ pub struct ClusterSummary {
     pub term: u64,
     /// The applied log index.
     pub applied: u64,
-    /// The nodes.
     pub nodes: Vec<NodeSummary>,
 }
 
 /// One node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSummary {
-    /// Node id.
     pub id: u64,
     /// `controller`, `worker` or `gateway`.
     pub role: String,

@@ -64,7 +64,6 @@ pub enum ErrorCode {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
-    /// The code.
     pub code: ErrorCode,
     /// The text for the user; AWS's own text if there is one.
     pub message: String,

@@ -315,9 +315,7 @@ pub struct FunctionVersion {
     /// The Raft log index of the version's last change. Sandboxes are keyed by version and
     /// generation, so a change leads to new sandboxes.
     pub generation: u64,
-    /// The configuration.
     pub config: FunctionConfig,
-    /// The code.
     pub code: CodeRef,
     /// The time of the last change.
     pub last_modified: UnixMs,
@@ -330,7 +328,6 @@ pub struct FunctionVersion {
 pub struct Function {
     /// The owner.
     pub account: AccountId,
-    /// The name.
     pub name: FunctionName,
     /// `$LATEST` as the API shows it.
     pub latest: FunctionVersion,
@@ -345,7 +342,6 @@ pub struct Function {
     /// Reserved concurrency, when set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved_concurrency: Option<u32>,
-    /// Tags.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
     /// Published versions, by number.

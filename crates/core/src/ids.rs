@@ -381,9 +381,7 @@ impl fmt::Display for PoolKey {
 pub struct VersionKey {
     /// The owner.
     pub account: AccountId,
-    /// The function.
     pub function: FunctionName,
-    /// The version.
     pub version: Version,
     /// The Raft log index of the last change of code or configuration. It is part of the key so
     /// that `$LATEST` gets new sandboxes after each change.

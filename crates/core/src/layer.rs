@@ -111,7 +111,6 @@ impl fmt::Display for LayerArn {
 pub struct LayerVersion {
     /// The account that owns the layer.
     pub account: AccountId,
-    /// The name of the layer.
     pub name: LayerName,
     /// The number of the version, from 1. No number is used twice.
     pub version: u64,

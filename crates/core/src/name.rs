@@ -69,7 +69,6 @@ impl fmt::Debug for FunctionName {
 pub enum Qualifier {
     /// `$LATEST` or a number.
     Version(Version),
-    /// An alias.
     Alias(String),
 }
 
@@ -126,7 +125,6 @@ pub struct NameScope {
 pub struct FunctionRef {
     /// The owner.
     pub account: AccountId,
-    /// The name.
     pub name: FunctionName,
     /// The qualifier, if the request has one.
     pub qualifier: Option<Qualifier>,

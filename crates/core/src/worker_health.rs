@@ -291,7 +291,6 @@ pub struct HealthRecord {
 /// A worker's inputs to the next health evaluation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HealthSample {
-    /// The worker.
     pub worker: NodeId,
     /// The record after the last evaluation.
     pub record: HealthRecord,

@@ -25,7 +25,6 @@ const SCANNED: usize = 200;
 /// The request metadata that responses may include.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestInfo {
-    /// Id of the request.
     pub id: String,
     /// Scheme and host by which the client reached the cluster: `http://127.0.0.1:9000`.
     pub origin: String,
@@ -37,7 +36,6 @@ pub struct RequestInfo {
 /// the platform.
 #[derive(Clone, Debug)]
 pub struct Context {
-    /// The caller.
     pub caller: Caller,
     /// The caller's permissions.
     pub permissions: Permissions,
@@ -45,7 +43,6 @@ pub struct Context {
     pub request: RequestInfo,
     /// The region of the cluster, as in ARNs.
     pub region: Arc<str>,
-    /// The platform.
     pub platform: Arc<dyn Platform>,
     /// If set, each transaction of this request also writes a journal entry under this name, which
     /// records what it created. [`Context::undo`] reads that journal.

@@ -22,7 +22,6 @@ pub struct StoredDocument<T> {
     pub revision: u64,
     /// The document's deserialized content.
     pub value: T,
-    /// The document's tags.
     pub tags: BTreeMap<String, String>,
     /// The document's secret part in plaintext. For a type with secret members
     /// ([`DocumentType::SECRET`]), the secret part is merged into `value` instead.
@@ -236,7 +235,6 @@ pub struct NewDocument<'a, T> {
     pub name: &'a str,
     /// The document's content.
     pub value: &'a T,
-    /// The document's tags.
     pub tags: &'a BTreeMap<String, String>,
     /// The document's secret part, in plaintext.
     pub secret: Option<&'a str>,

@@ -85,7 +85,6 @@ pub struct StreamedInvocation {
     pub service: &'static str,
     /// ARN of the resource that the function is invoked for.
     pub source_arn: String,
-    /// ARN of the function.
     pub function_arn: String,
     /// The tenant, for a function with tenant isolation.
     pub tenant_id: Option<String>,

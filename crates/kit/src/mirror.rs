@@ -92,7 +92,6 @@ impl std::fmt::Debug for VersionMarker {
     }
 }
 
-/// The documents of one kind.
 #[derive(Clone, Default)]
 struct DocumentsOfKind {
     documents: BTreeMap<AccountId, Arc<BTreeMap<String, MirrorEntry>>>,

@@ -153,7 +153,6 @@ pub struct Invocation<'a> {
     pub account: &'a AccountId,
     /// ARN of the resource that the function is invoked for.
     pub source_arn: &'a str,
-    /// ARN of the function.
     pub function_arn: &'a str,
     /// The tenant, for a function with tenant isolation.
     pub tenant_id: Option<&'a str>,

@@ -220,7 +220,6 @@ structures! { (Clone, Debug, Default, Serialize)
     StreamRecord<'a> { data: Blob, partition_key: Option<&'a str> }
     /// The tenant isolation mode of a function.
     TenancyConfig<'a> { tenant_isolation_mode: &'a str }
-    /// A message for a topic.
     TopicMessage<'a> {
         message: String, subject: Option<&'a str>, message_attributes: Option<Attributes>,
         message_group_id: Option<&'a str>, message_deduplication_id: Option<&'a str>,
@@ -249,7 +248,6 @@ structures! { (Debug, Default, Deserialize)
     DataKey { plaintext: Blob, ciphertext_blob: Blob, key_id: String }
     /// The result of one entry for a bus or a stream.
     EntryResult { error_code: Option<String>, error_message: Option<String> }
-    /// The configuration of a function.
     FunctionConfiguration { state: Option<String>, logging_config: Option<LoggingConfig> }
     /// The output of [`GetParameter`].
     GetParameterResponse { parameter: Parameter }
@@ -448,7 +446,6 @@ pub struct QueueMessage {
     pub receipt_handle: String,
     #[serde(default)]
     pub body: String,
-    /// MD5 of the body.
     #[serde(default, rename = "MD5OfBody")]
     pub md5_of_body: String,
     /// The attributes that SQS sets.

@@ -60,7 +60,6 @@ type RouterFn = fn(&http::request::Parts) -> Result<Route, Error>;
 /// The maximum size of a request's body.
 #[derive(Clone, Copy, Debug)]
 pub struct BodyLimit {
-    /// The limit, in bytes.
     pub max_bytes: usize,
     /// The operation that the error message names, if any.
     pub operation: Option<&'static str>,

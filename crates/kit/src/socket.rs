@@ -13,9 +13,7 @@ use crate::Context;
 /// A message of a WebSocket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// A text message.
     Text(String),
-    /// A binary message.
     Binary(Bytes),
     /// The service's request to close the socket.
     Close,

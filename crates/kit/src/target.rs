@@ -29,11 +29,8 @@ pub enum TargetKind {
     Topic,
     /// An EventBridge bus.
     Bus,
-    /// A Kinesis stream.
     KinesisStream,
-    /// A Firehose stream.
     FirehoseStream,
-    /// A log group.
     LogGroup,
 }
 

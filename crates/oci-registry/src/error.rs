@@ -13,14 +13,10 @@ pub enum RegistryError {
     #[error(
         "images from {host} are not allowed here. Use a registry that the option registries.allow names, or have it added"
     )]
-    NotAllowed {
-        /// The registry's host.
-        host: String,
-    },
+    NotAllowed { host: String },
     /// The repository, tag or digest does not exist.
     #[error("{what} does not exist in {host}. Push it, or name one that is there")]
     NotFound {
-        /// The registry's host.
         host: String,
         /// The image or layer that was requested.
         what: String,
@@ -30,7 +26,6 @@ pub enum RegistryError {
         "{host} does not allow {what} to be pulled. Check its permissions, and the credentials for {host} in the file of the option registries.credentials"
     )]
     Denied {
-        /// The registry's host.
         host: String,
         /// The image or layer that was requested.
         what: String,
@@ -40,7 +35,6 @@ pub enum RegistryError {
         "{host} cannot be queried for images: {reason}. Check the name and that it can be reached; a registry without TLS must be named by the option registries.plain_http, the CA of one with a certificate of a CA of its own by registries.ca"
     )]
     Unreachable {
-        /// The registry's host.
         host: String,
         /// A description of the failure.
         reason: String,
@@ -48,7 +42,6 @@ pub enum RegistryError {
     /// The response is not a valid registry response.
     #[error("{host} does not respond as a registry: {reason}")]
     Protocol {
-        /// The registry's host.
         host: String,
         /// The problem with the response.
         reason: String,
@@ -56,7 +49,6 @@ pub enum RegistryError {
     /// The received bytes have a different digest than expected.
     #[error("{host} gave {what} with other content than its digest says. Push the image again")]
     Digest {
-        /// The registry's host.
         host: String,
         /// The image or layer that was requested.
         what: String,

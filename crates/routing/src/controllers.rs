@@ -45,7 +45,6 @@ const HEDGE_AFTER: Duration = Duration::from_millis(HEDGE_AFTER_MS);
 /// five voters, plus some learners and the configured addresses.
 const CONTROLLERS_MAX: usize = 32;
 
-/// One controller.
 #[derive(Debug)]
 pub(crate) struct ControllerPeer {
     addr: String,

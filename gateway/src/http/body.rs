@@ -32,7 +32,6 @@ const DRAIN_IDLE: Duration = Duration::from_millis(200);
 /// the operation that SDKs compress, whose largest input has about 3 MB.
 const INFLATION_MAX_BYTES: usize = 3 << 20;
 
-/// The limits of one body.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BodyLimits {
     pub(super) max_bytes: usize,

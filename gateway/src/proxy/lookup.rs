@@ -50,7 +50,6 @@ impl ResourceDescription {
     }
 }
 
-/// The cache of descriptions.
 #[derive(Debug, Default)]
 pub(crate) struct DescriptionCache(Mutex<Cache>);
 

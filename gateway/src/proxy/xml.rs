@@ -108,7 +108,6 @@ impl Element {
         Ok(tags)
     }
 
-    /// Returns the element as a document.
     pub(crate) fn document(&self) -> String {
         let Self { name, .. } = self;
         let mut out = format!(r#"<{name} xmlns="http://s3.amazonaws.com/doc/2006-03-01/">"#);

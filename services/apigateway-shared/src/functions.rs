@@ -25,7 +25,6 @@ pub const TENANT_HEADER: &str = "x-amz-tenant-id";
 /// The function behind an integration or an authorizer.
 #[derive(Clone, Copy, Debug)]
 pub struct FunctionTarget<'a> {
-    /// The function's ARN.
     pub arn: &'a str,
     /// The context of the role that invokes it. Without one, the function's policy must allow the API.
     pub role: Option<&'a Context>,

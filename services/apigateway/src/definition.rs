@@ -13,7 +13,6 @@ use crate::documents::RestApi;
 use crate::entity::{Entity, new_id};
 use crate::large_values;
 
-/// The definition of an API.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RestApiDefinition {
     /// The resources by id.
@@ -193,7 +192,6 @@ impl LoadedApi {
         api.ok_or_else(|| missing(cx, id))
     }
 
-    /// Returns the API's id.
     pub(crate) fn id(&self) -> &str {
         &self.found.name
     }

@@ -113,7 +113,6 @@ pub(crate) async fn delete_documentation_part(
     .await
 }
 
-/// The ids of imported parts.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct ImportedPartIds {
     ids: Vec<String>,

@@ -46,7 +46,6 @@ pub(crate) struct ChunkedValueRef {
 }
 
 impl ChunkedValueRef {
-    /// Returns the names of the chunks.
     fn names(&self) -> Vec<String> {
         (0..self.parts)
             .map(|number| name(&self.prefix, number))

@@ -37,7 +37,6 @@ pub(crate) fn no_method() -> Error {
     missing("Invalid Method identifier specified")
 }
 
-/// Returns a method.
 pub(crate) fn method<'a>(
     definition: &'a RestApiDefinition,
     resource: &str,

@@ -48,7 +48,6 @@ impl ApiUpdate {
         })
     }
 
-    /// Whether the API is for WebSockets.
     pub(crate) fn is_websocket(&self) -> bool {
         text(&self.api.value.0, "ProtocolType") == Some("WEBSOCKET")
     }

@@ -70,7 +70,6 @@ impl WatchedDocument for Stage {
 /// A custom domain with its mappings. The name of the document is the domain.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Domain {
-    /// The members of the domain.
     pub(crate) members: MemberMap,
     /// The mappings by their IDs.
     #[serde(default)]
@@ -96,7 +95,6 @@ impl WatchedDocument for Domain {
 /// A deployment. The name of the document is `API/DEPLOYMENT`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Deployment {
-    /// The members of the deployment.
     pub(crate) members: MemberMap,
     /// The definition at the time of the deployment.
     pub(crate) definition: Definition,
@@ -180,7 +178,6 @@ impl Definition {
         self.0.entry(kind).or_default()
     }
 
-    /// Returns one part.
     pub(crate) fn part(&self, kind: PartKind, id: &str) -> Option<&MemberMap> {
         self.0.get(&kind)?.get(id)
     }

@@ -48,7 +48,6 @@ pub(crate) struct Authorizer {
     pub(crate) kind: AuthorizerKind,
 }
 
-/// The kind of an authorizer.
 #[derive(Debug)]
 pub(crate) enum AuthorizerKind {
     Jwt {

@@ -8,7 +8,6 @@ use serde_json::Value;
 use crate::documents::{MemberMap, pairs, text, texts};
 use crate::frontend::cache::StageCache;
 
-/// The settings of an API.
 #[derive(Debug)]
 pub(crate) struct ApiSettingsView {
     pub(crate) id: String,

@@ -16,7 +16,6 @@ const AT_ONCE: usize = 32;
 
 pub(crate) type Tags = BTreeMap<String, String>;
 
-/// A line of the bill.
 #[derive(Debug)]
 pub(crate) struct BillLine {
     pub(crate) charge: Charge,

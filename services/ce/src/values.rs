@@ -24,7 +24,6 @@ struct ValuesQuery {
     max: Option<i32>,
 }
 
-/// A page of values.
 struct ValuesPage {
     values: Vec<String>,
     total: usize,

@@ -120,7 +120,6 @@ pub(crate) struct StackDefinition {
     pub(crate) imports: BTreeMap<String, Map<String, Value>>,
 }
 
-/// The kind of an operation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum OperationKind {
     #[default]

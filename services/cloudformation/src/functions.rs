@@ -255,7 +255,6 @@ fn not_boolean() -> ResolveError {
     )
 }
 
-/// Evaluates a condition.
 pub(crate) fn evaluate_condition(
     value: &Value,
     known: &dyn ResolveContext,

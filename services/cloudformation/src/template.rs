@@ -222,7 +222,6 @@ impl Template {
         section.unwrap_or(&EMPTY)
     }
 
-    /// Returns the description.
     pub(crate) fn description(&self) -> Option<String> {
         let text = self.tree.root.get("Description").and_then(Value::as_str);
         text.map(str::to_owned)

@@ -12,7 +12,6 @@ use crate::{history, notices};
 /// The number of changes per alarm whose notifications may still be in flight.
 const CHANGES_MAX: usize = 10;
 
-/// A new state.
 #[derive(Clone, Debug)]
 pub(crate) struct NewAlarmState {
     pub(crate) value: String,

@@ -10,7 +10,6 @@ pub(crate) const INSUFFICIENT: &str = "INSUFFICIENT_DATA";
 pub(crate) const OK: &str = "OK";
 pub(crate) const ALARM: &str = "ALARM";
 
-/// The state of an alarm.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AlarmState {
     /// `OK`, `ALARM` or `INSUFFICIENT_DATA`.

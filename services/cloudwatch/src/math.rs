@@ -25,7 +25,6 @@ pub(crate) enum Operator {
     Or,
 }
 
-/// An expression.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Expression {
     Number(f64),

@@ -10,7 +10,6 @@ use crate::documents::{ALARM, INSUFFICIENT, OK};
 /// The maximum nesting depth of a rule. The limit is Hearth's own.
 const DEPTH_MAX: usize = 50;
 
-/// A rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
     Constant(bool),

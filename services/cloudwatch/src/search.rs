@@ -86,7 +86,6 @@ impl MetricSearch {
         }
     }
 
-    /// Whether a metric matches the search.
     pub(crate) fn matches_metric(&self, metric: &Metric) -> bool {
         let has_schema = self.dimensions.as_ref().is_none_or(|names| {
             metric.dimensions.len() == names.len()

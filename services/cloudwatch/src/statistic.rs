@@ -3,7 +3,6 @@
 
 use hearth_core::metrics::{Bin, Stats};
 
-/// A statistic.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Statistic {
     SampleCount,

@@ -133,7 +133,6 @@ pub(crate) fn to_attribute_map(
         .collect()
 }
 
-/// Returns attributes as a list.
 pub(crate) fn to_attribute_list(attributes: &BTreeMap<String, String>) -> Vec<AttributeType> {
     let attribute = |(name, value): (&String, &String)| AttributeType {
         name: name.clone(),

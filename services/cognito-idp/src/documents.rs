@@ -310,7 +310,6 @@ pub(crate) struct VerificationCode {
     pub(crate) sent: u32,
 }
 
-/// Returns an internal error.
 pub(crate) fn internal_error(text: &str) -> Error {
     Error::new(codes::INTERNAL_ERROR, text)
 }

@@ -104,7 +104,6 @@ fn owner(mirror: &Mirror, parts: &Parts) -> Option<AccountId> {
     pages::locate_page(mirror, parts).map(|place| place.account)
 }
 
-/// Returns a JSON response.
 pub(crate) fn json_response(status: StatusCode, body: &Value) -> Response<Bytes> {
     let mut response = Response::new(Bytes::from(body.to_string()));
     *response.status_mut() = status;

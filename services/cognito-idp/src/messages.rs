@@ -21,7 +21,6 @@ const CODE_LEN: usize = 6;
 /// request codes.
 const SENT_MAX: u32 = 20;
 
-/// A message to a user.
 #[derive(Debug)]
 pub(crate) struct UserMessage<'a> {
     /// The reason for the message, as named in trigger events, such as `SignUp`.

@@ -107,7 +107,6 @@ async fn client(
     })
 }
 
-/// Returns the token response.
 fn token_response(result: AuthenticationResultType) -> Response<Bytes> {
     let mut body = json!({
         "access_token": result.access_token, "expires_in": result.expires_in,

@@ -84,13 +84,11 @@ impl PoolContext {
         Ok((home, app))
     }
 
-    /// Returns a client of the pool.
     pub(crate) async fn client(&self, id: &str) -> Result<AppClient, Error> {
         let found = self.cx.get::<Client>(&self.name(id)).await?;
         Ok(AppClient(found.ok_or_else(|| no_client(id))?))
     }
 
-    /// Returns the pool's id.
     pub(crate) fn id(&self) -> &str {
         &self.pool.name
     }
@@ -100,13 +98,11 @@ impl PoolContext {
         format!("{}/{own}", self.id())
     }
 
-    /// Returns the pool's ARN.
     pub(crate) fn arn(&self) -> String {
         self.cx
             .arn("cognito-idp", &format!("userpool/{}", self.id()))
     }
 
-    /// Returns the settings of the pool.
     pub(crate) fn settings(&self) -> &JsonObject {
         &self.pool.value.settings
     }
@@ -140,12 +136,10 @@ impl PoolContext {
 pub(crate) struct AppClient(pub(crate) StoredDocument<Client>);
 
 impl AppClient {
-    /// Returns the client's id.
     pub(crate) fn id(&self) -> &str {
         self.0.name.split_once('/').map_or("", |(_, id)| id)
     }
 
-    /// Returns the settings of the client.
     pub(crate) fn settings(&self) -> &JsonObject {
         &self.0.value.settings
     }

@@ -97,7 +97,6 @@ fn began_ms(session: &str) -> u64 {
 }
 
 impl RevokedSessions {
-    /// Whether a session is revoked.
     pub(crate) fn is_revoked(&self, session: &str) -> bool {
         began_ms(session) <= self.until_ms || self.sessions.contains(session)
     }

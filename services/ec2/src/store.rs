@@ -23,7 +23,6 @@ pub(crate) async fn all<T: DocumentType>(cx: &Context) -> Result<Vec<StoredDocum
     Ok(all)
 }
 
-/// Returns a new id.
 pub(crate) fn new_id(cx: &Context, prefix: &str) -> String {
     let mut random = [0; 8];
     cx.platform.fill_random(&mut random);

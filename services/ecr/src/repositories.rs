@@ -21,7 +21,6 @@ const REPOSITORIES_MAX: u32 = 10_000;
 /// The page size: "up to 100 results and a nextToken value".
 const PAGE: usize = 100;
 
-/// A stored repository.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct StoredRepository {
     created_ms: u64,

@@ -24,7 +24,6 @@ impl BusName {
         Self::from_name_or_arn(cx, text.unwrap_or(DEFAULT))
     }
 
-    /// Returns the bus with a name or an ARN.
     pub(crate) fn from_name_or_arn(cx: &Context, text: &str) -> Self {
         let own_account = || Self {
             account: cx.account().clone(),

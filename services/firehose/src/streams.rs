@@ -154,7 +154,6 @@ pub(crate) async fn describe(
     })
 }
 
-/// Returns a stream.
 pub(crate) async fn stream(cx: &Context, name: &str) -> Result<StoredDocument<Stream>, Error> {
     cx.get(name).await?.ok_or_else(|| not_found(cx, name))
 }

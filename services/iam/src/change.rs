@@ -86,7 +86,6 @@ pub(crate) enum IamChange {
         /// ARN of the policy. `None`: the boundary is removed.
         arn: Option<String>,
     },
-    /// Changes tags.
     Tag {
         /// The entity whose tags change.
         key: IamKey,

@@ -249,7 +249,6 @@ fn condition_values(
     facts
 }
 
-/// Checks one permission.
 async fn check_permission(cx: &Context, needed: &RequiredPermission) -> Result<(), Error> {
     let address = &needed.address;
     let is_own = address.home.account() == cx.account();

@@ -106,7 +106,6 @@ impl KeyRef {
         }
     }
 
-    /// Returns the key's ARN.
     pub(crate) fn arn(&self) -> String {
         self.home.arn("kms", &format!("key/{}", self.id))
     }
@@ -152,11 +151,7 @@ pub enum KeyStatus {
     /// The alias is that of an AWS managed key, which the whole account can use.
     Managed,
     /// A customer managed key of the cluster.
-    Customer {
-        arn: String,
-        /// Whether the key is enabled.
-        is_enabled: bool,
-    },
+    Customer { arn: String, is_enabled: bool },
 }
 
 /// Looks up a key by its id, alias or ARN. This needs no permission and grants none.

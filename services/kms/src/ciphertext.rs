@@ -59,7 +59,6 @@ pub(crate) fn open(secret: &[u8], facts: &[u8], encrypted: &[u8]) -> Result<Vec<
 /// The encryption context of a message.
 pub(crate) type EncryptionContext = BTreeMap<String, String>;
 
-/// The header of a blob.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BlobHeader {
     /// The owner of the key.

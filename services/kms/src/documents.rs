@@ -114,7 +114,6 @@ impl KeyMaterial {
     }
 }
 
-/// The state of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeyLifecycleState {
     Enabled,
@@ -226,7 +225,6 @@ impl KeySecrets {
     }
 }
 
-/// Returns an internal error.
 pub(crate) fn internal_error(text: &str) -> Error {
     Error::new(codes::KMS_INTERNAL, text)
 }
@@ -256,7 +254,6 @@ impl WatchedDocument for Key {
 /// An alias of a key. The document's name is the alias name, including the prefix `alias/`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Alias {
-    /// The id of the key.
     pub(crate) key_id: String,
     pub(crate) created_ms: u64,
     pub(crate) updated_ms: u64,

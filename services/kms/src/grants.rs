@@ -219,7 +219,6 @@ async fn find(address: &KeyRef, grant_id: &str) -> Result<StoredDocument<Grant>,
     found.ok_or_else(|| Error::new(codes::INVALID_GRANT_ID, ""))
 }
 
-/// Deletes a grant.
 async fn delete_grant(
     address: &KeyRef,
     grant_id: &str,

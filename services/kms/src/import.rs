@@ -30,7 +30,6 @@ const STATES: [KeyLifecycleState; 2] = [
     KeyLifecycleState::PendingImport,
 ];
 
-/// The content of an import token.
 #[derive(Serialize, Deserialize)]
 struct ImportTokenContent {
     /// The algorithm that wraps the material.

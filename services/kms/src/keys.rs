@@ -33,7 +33,6 @@ pub(crate) struct NewKeyParams<'a> {
 }
 
 impl NewKeyParams<'_> {
-    /// Builds the document of a key.
     pub(crate) async fn build_document(
         self,
         cx: &Context,

@@ -97,7 +97,6 @@ impl UsableKey {
         })
     }
 
-    /// Returns the kind of the key.
     pub(crate) fn kind(&self) -> MaterialKind {
         self.found.value.spec.kind()
     }

@@ -68,7 +68,6 @@ pub(super) fn check_storage(mode: Option<&str>) -> Result<(), ApiError> {
     }
 }
 
-/// The source of an archive.
 #[derive(Debug)]
 pub(super) enum ArchiveSource {
     Sent(Bytes),

@@ -63,7 +63,6 @@ pub(crate) async fn control_function(
     function_from_reply(control(cx, request, named).await?)
 }
 
-/// Returns the function of a reply.
 fn function_from_reply(reply: ControlReply) -> Result<Function, ApiError> {
     match reply {
         ControlReply::Function(function) => Ok(*function),

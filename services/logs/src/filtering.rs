@@ -28,7 +28,6 @@ struct GroupFilters {
     subscribed: BTreeMap<String, Arc<CompiledSubscription>>,
 }
 
-/// The filters of an account.
 #[derive(Debug, Default)]
 pub(super) struct AccountFilters {
     groups: BTreeMap<String, GroupFilters>,

@@ -20,7 +20,6 @@ enum ValueSource {
     Field(String),
 }
 
-/// A compiled metric filter.
 #[derive(Clone, Debug)]
 pub(super) struct CompiledMetricFilter {
     pattern: Pattern,

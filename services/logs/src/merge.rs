@@ -75,7 +75,6 @@ pub(super) struct EventBatch {
     pub(super) is_cut: bool,
 }
 
-/// One worker's events.
 struct WorkerEvents {
     id: NodeId,
     buffer: VecDeque<LogEvent>,

@@ -345,7 +345,6 @@ fn to_output(id: String, known: &StoredQuery) -> QueryInfo {
     }
 }
 
-/// Deletes old queries.
 pub(super) async fn delete_old_queries(cx: &Context) -> Result<(), ApiError> {
     let end_ms = cx.platform.unix_ms().saturating_sub(RETENTION_MS);
     let mut all = Vec::new();

@@ -41,7 +41,6 @@ const RUN_MS: u64 = 15 * 60_000;
 const ATTEMPTS: u32 = 5;
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The progress of a query.
 #[derive(Clone, Debug, Default)]
 pub(super) struct QueryProgress {
     pub(super) status: QueryState,

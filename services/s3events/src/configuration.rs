@@ -52,7 +52,6 @@ const EVENTS: [(&str, &[&str]); 10] = [
 /// The event notification configuration of a bucket. Its document is named after the bucket.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct BucketNotifications {
-    /// The region of the bucket.
     pub(crate) region: String,
     pub(crate) entries: Vec<NotificationEntry>,
 }

@@ -6,7 +6,6 @@ use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Response, StatusCode};
 use quick_xml::escape::escape;
 
-/// An S3 error.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct S3ErrorDocument {
     status: u16,
@@ -55,7 +54,6 @@ impl S3ErrorDocument {
         }
     }
 
-    /// Returns the error response.
     pub(crate) fn to_response(&self, request_id: &str) -> Response<Bytes> {
         let own = [("Code", &self.code), ("Message", &self.message)];
         let own = own.into_iter().map(|(name, text)| (name, text.as_str()));

@@ -22,7 +22,6 @@ const KEY: &AsciiSet = &NON_ALPHANUMERIC
 /// The entity tag of a delete marker: that of an empty object.
 const EMPTY: &str = "d41d8cd98f00b204e9800998ecf8427e";
 
-/// An event of one object.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ObjectEvent {
     /// The name, such as `ObjectCreated:Put`.

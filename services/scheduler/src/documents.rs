@@ -52,7 +52,6 @@ pub(crate) struct Schedule {
     pub(crate) is_deleted_after: bool,
 }
 
-/// The times of a schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ScheduleTiming {
     /// The expression: `rate(5 minutes)`.

@@ -113,7 +113,6 @@ pub(crate) async fn get_schedule_group(
     })
 }
 
-/// Deletes a group with its schedules.
 pub(crate) async fn delete_schedule_group(
     cx: &Context,
     input: DeleteScheduleGroupInput,

@@ -32,7 +32,6 @@ const RETRY_MS: u64 = HOUR_MS;
 /// The maximum number of secrets that one call of [`rotate_due`] rotates or removes.
 const DUE_MAX: usize = 100;
 
-/// A request for a rotation.
 #[derive(Debug, Default)]
 struct RotationRequest {
     /// The id of the new version.
@@ -146,7 +145,6 @@ fn begin(
     Ok((started, Vec::new()))
 }
 
-/// The outcome of a rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RotationOutcome {
     /// All steps succeeded.

@@ -161,7 +161,6 @@ impl DocumentType for CancelledSubscription {
 pub(crate) struct Certificate {
     /// The id in the certificate's URL.
     pub(crate) id: String,
-    /// The certificate in PEM.
     pub(crate) pem: String,
 }
 

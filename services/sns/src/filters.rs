@@ -17,7 +17,6 @@ const COMBINATIONS_MAX: usize = 150;
 /// Maximum depth of a policy. The limit is Hearth's own.
 const DEPTH_MAX: usize = 64;
 
-/// A filter policy.
 #[derive(Clone, Debug)]
 pub(crate) struct FilterPolicy {
     /// The parsed pattern. `None` if a later Hearth release wrote a policy that this one cannot

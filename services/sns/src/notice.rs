@@ -11,7 +11,6 @@ use time::OffsetDateTime;
 /// [`ConfirmationLink`].
 const NOTIFICATION: &str = "Notification";
 
-/// A message for subscribers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SubscriberMessage {
     pub(crate) id: String,

@@ -55,7 +55,6 @@ impl QueueRef {
         })
     }
 
-    /// Returns the queue's ARN.
     pub(crate) fn arn(&self, cx: &Context) -> String {
         let (region, account) = (&cx.region, self.account.as_str());
         format!("arn:aws:sqs:{region}:{account}:{}", self.name)

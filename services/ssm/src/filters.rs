@@ -71,7 +71,6 @@ impl FilterSet {
         Ok(Self(read))
     }
 
-    /// Whether a parameter matches all filters.
     pub(crate) fn match_parameter(&self, found: &StoredDocument<Parameter>) -> bool {
         self.0.iter().all(|filter| filter.matches(found))
     }

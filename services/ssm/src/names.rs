@@ -73,12 +73,10 @@ impl ParameterName {
         Ok(name)
     }
 
-    /// Returns the name of a stored parameter.
     pub(crate) fn stored(name: &str) -> Self {
         Self(name.to_owned())
     }
 
-    /// Returns the name of the parameter's document.
     pub(crate) fn document(&self) -> &str {
         &self.0
     }
@@ -95,7 +93,6 @@ impl ParameterName {
         if bare.contains('/') { &self.0 } else { bare }
     }
 
-    /// Returns the parameter's ARN.
     pub(crate) fn arn(&self, scope: ArnScope<'_>) -> String {
         scope.arn("ssm", &format!("parameter{}", self.0))
     }
@@ -104,11 +101,8 @@ impl ParameterName {
 /// A version of a parameter as a request names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum VersionSelector {
-    /// The latest version.
     Latest,
-    /// The version with a number.
     Number(i64),
-    /// The version with a label.
     Label(String),
 }
 

@@ -107,7 +107,6 @@ impl BenchProcesses {
         Ok(())
     }
 
-    /// Returns the gateway's metrics.
     pub(crate) async fn gateway_metrics(&self) -> anyhow::Result<String> {
         let addr = self.gateway_addrs[1];
         let mut connection = Connection::open(&format!("http://{addr}")).await?;

@@ -85,7 +85,6 @@ pub struct Fault {
 /// The plan of a run.
 #[derive(Clone, Debug)]
 pub struct RunPlan {
-    /// The seed of the plan.
     pub seed: u64,
     /// The numbers of hosts.
     pub size: ClusterSize,

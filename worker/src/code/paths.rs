@@ -18,7 +18,6 @@ fn digest(path: &Path) -> Digest {
 }
 
 impl PathSet {
-    /// Whether the set contains the path.
     pub(crate) fn contains(&self, path: &Path) -> bool {
         self.0.contains(&digest(path))
     }

@@ -13,7 +13,6 @@ use pb::worker_frame::Frame;
 use super::outbox::Outbox;
 use crate::pool::Engine;
 
-/// Sends one heartbeat.
 pub(super) fn send_heartbeat(engine: &Engine, outbox: &Outbox) {
     let sent_at_ms = engine.node_env.clock.monotonic_ms();
     outbox.send_frame(Frame::Heartbeat(pb::StreamHeartbeat { sent_at_ms }));

@@ -67,7 +67,6 @@ impl From<EndpointUrl> for String {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NetworkOptions {
-    /// The mode of the network.
     pub mode: NetworkMode,
     /// The name servers of functions.
     pub dns: Vec<Ipv4Addr>,

@@ -22,7 +22,6 @@ use crate::runtime_api::fault::{self, FunctionFailure};
 /// the log tail, the peak is always read.
 const PEAK_EVERY_US: u64 = 1_000_000;
 
-/// The result of an invocation.
 struct InvocationResult {
     payload: Bytes,
     status: EndStatus,

@@ -86,7 +86,6 @@ impl HeldPermit {
         self.begin_before.is_none_or(|end| at < end)
     }
 
-    /// Returns the pool of the permit.
     pub(crate) fn pool(&self) -> &PoolKey {
         &self.gate.pool
     }

@@ -437,7 +437,6 @@ impl VersionPool {
         }
     }
 
-    /// Returns all sandboxes.
     pub(crate) fn sandboxes(&self) -> Vec<Arc<Sandbox>> {
         self.inner().sandboxes.values().cloned().collect()
     }

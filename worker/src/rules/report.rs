@@ -57,7 +57,6 @@ impl EndStatus {
 /// Contents of the REPORT line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Report<'a> {
-    /// The request's id.
     pub(crate) request_id: &'a str,
     /// The time for which the function processed the event, in microseconds.
     pub(crate) duration_us: u64,

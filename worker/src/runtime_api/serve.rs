@@ -177,7 +177,6 @@ fn on_one_line(mut json: Vec<u8>) -> Vec<u8> {
     json
 }
 
-/// The result of reading a body.
 pub(super) enum BodyReadResult {
     Whole(Bytes, Option<HeaderMap>),
     TooLarge,

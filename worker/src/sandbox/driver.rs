@@ -158,7 +158,6 @@ pub struct SandboxSpec {
     pub tmp_mib: u32,
     /// The host name inside the sandbox.
     pub hostname: String,
-    /// The network of the sandbox.
     pub network: SandboxNetwork,
     /// The name of the driver that creates the sandbox, on a worker that has several. `None` means
     /// the default driver.

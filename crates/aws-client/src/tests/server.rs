@@ -68,7 +68,6 @@ pub(super) fn message_sent() -> ScriptedResponse {
     responds(200, r#"{"MessageId":"m","MD5OfMessageBody":"d"}"#)
 }
 
-/// A received request.
 #[derive(Clone, Debug)]
 pub(super) struct ReceivedRequest {
     pub(super) parts: Parts,

@@ -106,7 +106,6 @@ pub enum FunctionSettingsChange {
         /// The version or alias of the configuration.
         qualifier: Option<Qualifier>,
     },
-    /// Creates a URL.
     CreateUrl {
         /// The alias of the URL, or `None` for the function.
         qualifier: Option<Qualifier>,

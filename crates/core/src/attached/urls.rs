@@ -24,7 +24,6 @@ pub enum InvokeMode {
     /// The whole response at once.
     #[default]
     Buffered,
-    /// The response as a stream.
     ResponseStream,
 }
 

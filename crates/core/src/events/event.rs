@@ -18,7 +18,6 @@ pub const FUNCTIONS: &str = "lambda/function";
 pub struct FunctionKey {
     /// The owner.
     pub account: AccountId,
-    /// The function.
     pub function: FunctionName,
 }
 
@@ -55,7 +54,6 @@ pub struct EventDetails {
 pub struct Event {
     /// The id returned to the client, the same for every attempt.
     pub request_id: String,
-    /// The function.
     pub function: FunctionKey,
     /// Details of the invocation besides its payload.
     #[serde(flatten)]

@@ -17,7 +17,6 @@ pub const DEFAULT_AUDIENCE: &str = "sts.amazonaws.com";
 pub struct TokenParameters<'a> {
     /// The cluster's issuer URL, where external services find the keys that verify its tokens.
     pub issuer: &'a str,
-    /// The audiences of the token.
     pub audiences: &'a [String],
     /// The cluster's region.
     pub region: &'a str,

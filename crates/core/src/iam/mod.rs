@@ -26,11 +26,8 @@ pub const LAMBDA_SERVICE: &str = "lambda.amazonaws.com";
 /// stored under the lower-case name from [`IamKey::document`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum IamKey {
-    /// A role.
     Role(String),
-    /// A user.
     User(String),
-    /// A group.
     Group(String),
     /// A customer managed policy.
     Policy(String),
@@ -74,7 +71,6 @@ pub struct IamEntity {
     /// Free text.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// Tags.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
     /// Kind-specific data.
@@ -84,7 +80,6 @@ pub struct IamEntity {
 /// The kind of an entity, with its data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IamKind {
-    /// A role.
     Role {
         /// The trust policy.
         trust: String,
@@ -93,7 +88,6 @@ pub enum IamKind {
         /// The role's permissions.
         rights: IdentityPermissions,
     },
-    /// A user.
     User {
         /// Groups of the user.
         groups: BTreeSet<String>,
@@ -102,12 +96,10 @@ pub enum IamKind {
         /// The user's permissions.
         rights: IdentityPermissions,
     },
-    /// A group.
     Group {
         /// The permissions of the group's users.
         rights: IdentityPermissions,
     },
-    /// A policy.
     Policy {
         /// Documents of the policy, by version number.
         versions: BTreeMap<u32, PolicyVersion>,

@@ -15,7 +15,6 @@ const TAGS_MAX_BYTES: usize = 8 * 1_024;
 /// A tag of a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionTag {
-    /// Value of the tag.
     pub value: String,
     /// Whether the tag is transitive: sessions that this session creates by assuming another role
     /// inherit it.

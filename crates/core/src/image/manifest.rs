@@ -75,7 +75,6 @@ pub struct Descriptor {
 /// A layer: the blob and its compression.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layer {
-    /// The blob.
     pub blob: Descriptor,
     /// Whether the blob is compressed with gzip. Otherwise it is a plain tar.
     pub is_gzip: bool,
@@ -95,7 +94,6 @@ pub struct Manifest {
 pub enum ManifestDocument {
     /// An image index, which lists one manifest for each platform.
     Index(Index),
-    /// One image.
     Image(Manifest),
 }
 

@@ -27,7 +27,6 @@ const DELETED_STREAMS_MAX: usize = 1_000;
 /// changed or deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogGroup {
-    /// The group's name.
     pub name: GroupName,
     /// The time when the group was created, or changed for the first time. `None`: the group was
     /// deleted, and not recreated since.
@@ -36,7 +35,6 @@ pub struct LogGroup {
     /// The retention of the events; `None` keeps them for ever.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<RetentionDays>,
-    /// The group's tags.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
     /// The time of the last deletion. Events from before that time are deleted.
@@ -55,9 +53,7 @@ impl DocumentType for LogGroup {
 /// A change of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogGroupChange {
-    /// Creates the group.
     Create {
-        /// The group's tags.
         tags: BTreeMap<String, String>,
     },
     /// Sets the retention of the events.
@@ -65,7 +61,6 @@ pub enum LogGroupChange {
         /// The retention; `None` keeps the events for ever.
         retention: Option<RetentionDays>,
     },
-    /// Changes the tags.
     Tag {
         /// Tags to set.
         set: BTreeMap<String, String>,
@@ -74,7 +69,6 @@ pub enum LogGroupChange {
     },
     /// Deletes the events of a stream.
     DeleteStream {
-        /// The stream.
         stream: StreamName,
         /// The time before which events are deleted.
         before: UnixMs,
@@ -86,7 +80,6 @@ pub enum LogGroupChange {
 /// The settings from which a worker decides which of a log group's stored events to delete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogGroupRule {
-    /// The group's name.
     pub name: GroupName,
     /// The retention of the events.
     pub retention: Option<RetentionDays>,

@@ -16,7 +16,6 @@ use crate::store::JsonBody;
 pub enum Command {
     /// Stores a message. Appending the same message again changes nothing.
     Append {
-        /// The message.
         message: NewMessage,
         /// The limits that the Raft group checks before it stores the message.
         room: GroupCapacity,
@@ -151,7 +150,6 @@ pub enum AppendRejection {
         /// The maximum number of queued or leased messages per target.
         limit: u32,
     },
-    /// The log is full.
     #[error("the message log is full")]
     LogFull,
     /// The account's open messages have reached its current byte limit.
@@ -169,10 +167,7 @@ pub enum AppendRejection {
     },
     /// A different message already has the same id.
     #[error("another message has the id {id}")]
-    IdTaken {
-        /// The id.
-        id: String,
-    },
+    IdTaken { id: String },
     /// The id is empty or too long.
     #[error("a message id has 1 to {limit} bytes")]
     IdInvalid {

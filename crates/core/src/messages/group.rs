@@ -45,7 +45,6 @@ impl<'de> Deserialize<'de> for MessageGroupState {
 /// Message counts of one or more Raft groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MessageTotals {
-    /// Queued messages.
     pub queued: usize,
     /// Messages leased to consumers.
     pub leased: usize,

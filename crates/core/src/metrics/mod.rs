@@ -55,7 +55,6 @@ impl Metric {
 /// The values of a metric at a time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Point {
-    /// The metric.
     pub metric: Metric,
     /// The unit of the values.
     pub unit: String,
@@ -69,7 +68,6 @@ pub struct Point {
 /// A metric that a query requests, with its period length in seconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestedMetric {
-    /// The metric.
     pub metric: Metric,
     /// The length of a period in seconds.
     pub period_s: u64,

@@ -39,7 +39,6 @@ impl CarvedPools {
         self.whole_of.retain(|part, _| is_retained(part));
     }
 
-    /// All parts.
     pub(super) fn parts(&self) -> impl Iterator<Item = &PoolKey> {
         self.whole_of.keys()
     }

@@ -133,7 +133,6 @@ pub enum RenewalReply {
     /// The worker's lease is extended until `sent_at` plus the lease duration (TTL_w). Only a
     /// leader that has confirmed its leadership sends this (see the module docs).
     Renewed {
-        /// The renewal's session.
         session: u64,
         /// The `sent_at` of the renewal, echoed back to the worker.
         sent_at: MonotonicMs,

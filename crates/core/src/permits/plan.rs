@@ -33,7 +33,6 @@ pub struct CapacityNeed {
 /// A live worker that is not draining and could run the function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// The worker.
     pub worker: NodeId,
     /// The incarnation that the worker reported last.
     pub incarnation: Incarnation,

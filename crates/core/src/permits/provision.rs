@@ -11,7 +11,6 @@ use crate::ids::{Incarnation, MonotonicMs, NodeId, PoolKey};
 /// A live worker that accepts work and could run the version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProvisionHost {
-    /// The worker.
     pub worker: NodeId,
     /// The incarnation that the worker reported last.
     pub incarnation: Incarnation,

@@ -23,7 +23,6 @@ const REGRANT_WAIT_MS: u64 = 5_000;
 /// A snapshot of the worker's session state, which is passed to the pool gates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionView {
-    /// The session's number.
     pub number: u64,
     /// The worker's incarnation.
     pub incarnation: Incarnation,

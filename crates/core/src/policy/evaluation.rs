@@ -14,7 +14,6 @@ pub struct Policies<'a> {
     pub boundary: Option<Vec<&'a Policy>>,
     /// The policies of the session. An empty list allows nothing.
     pub session: Option<Vec<&'a Policy>>,
-    /// The policy of the resource.
     pub resource: Option<&'a Policy>,
     /// Whether the resource belongs to the caller's account.
     pub is_own: bool,
@@ -27,7 +26,6 @@ pub enum PolicySource {
     Identity,
     /// The permissions boundary.
     Boundary,
-    /// A session policy.
     Session,
     /// The resource's own policy.
     Resource,

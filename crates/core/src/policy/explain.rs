@@ -10,7 +10,6 @@ use super::{Effect, LANGUAGE, Policy, PolicyResult, PolicyValues, Request, State
 pub struct DecisiveStatement<'a> {
     /// The 1-based position in the policy.
     pub number: usize,
-    /// The statement.
     pub statement: &'a Statement,
     /// The key that Hearth cannot evaluate for this request, if the result depends on one.
     pub unknown_key: Option<&'a str>,

@@ -120,7 +120,6 @@ pub struct Statement {
     /// The statement's id, unique in the policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sid: Option<String>,
-    /// The statement's effect.
     pub effect: Effect,
     /// The principals that the statement applies to. Identity and session policies have none,
     /// because they apply to the identity that they are attached to.

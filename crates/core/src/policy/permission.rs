@@ -8,7 +8,6 @@ use crate::error::{Error, ErrorCode, Result};
 /// The fields of an `AddPermission` request, from which the statement is built.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Permission {
-    /// The statement's id.
     pub statement_id: String,
     /// The operation, for example `lambda:InvokeFunction`.
     pub action: String,

@@ -35,7 +35,6 @@ pub trait DocumentType: Serialize + DeserializeOwned + Send {
 pub struct Blob {
     /// SHA-256 of the blob.
     pub digest: Digest,
-    /// Size, bytes.
     pub size_bytes: u64,
 }
 
@@ -45,7 +44,6 @@ pub struct Document {
     /// The Raft log index of the document's last write. So a document that is deleted and recreated
     /// never reuses an earlier revision.
     pub revision: u64,
-    /// The content.
     pub content: DocumentContent,
 }
 

@@ -19,7 +19,6 @@ const PAGE_MAX: usize = 1_000;
 /// limit.
 const PAGE_BYTES: usize = 2 << 20;
 
-/// Documents by name.
 type DocumentsByName = BTreeMap<String, Document>;
 
 /// Documents by account, kind and name.

@@ -124,7 +124,6 @@ pub enum DocumentQuery {
     Get(Vec<Key>),
     /// Documents with a prefix, by name.
     Scan {
-        /// The prefix of the documents.
         prefix: KeyPrefix,
         /// Only names after this one.
         after: Option<String>,

@@ -102,7 +102,6 @@ impl From<Cidr> for String {
 /// A range of consecutive addresses, such as `10.1.0.128-10.1.0.254`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressRange {
-    /// The first address.
     pub first: Ipv4Addr,
     /// The last address. It belongs to the range.
     pub last: Ipv4Addr,

@@ -30,7 +30,6 @@ pub fn id(prefix: &str, random: u64) -> String {
 /// A subnet as the operator defines it.
 #[derive(Clone, Debug)]
 pub struct SubnetDefinition {
-    /// The name of the subnet.
     pub name: String,
     /// The name of the VPC. A new name creates a new VPC.
     pub vpc_name: String,
@@ -117,14 +116,12 @@ impl SubnetDefinition {
 pub struct AccountNetworks {
     /// The owner.
     pub account: AccountId,
-    /// The documents.
     pub documents: Vec<(Key, Document)>,
 }
 
 /// One VPC, subnet or security group in [`AccountNetworks`].
 #[derive(Clone, Debug)]
 pub struct NetworkEntry<'a, T> {
-    /// The id.
     pub id: &'a str,
     /// The value of the tag `Name`. It is empty without the tag.
     pub name: &'a str,

@@ -32,7 +32,6 @@ impl SecurityGroup {
 /// A rule of a security group. It allows new connections. Return traffic is always allowed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rule {
-    /// The id.
     pub id: String,
     /// Whether the rule applies to connections that functions initiate.
     pub is_egress: bool,
@@ -43,7 +42,6 @@ pub struct Rule {
     /// Free text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
-    /// The tags of the rule.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
 }

@@ -69,7 +69,6 @@ pub struct InterfacesReply {
 pub struct AssignedInterface {
     /// The owner.
     pub account: AccountId,
-    /// The interface.
     pub interface: Interface,
     /// The subnet. `None`: the operator has removed it.
     pub subnet: Option<Subnet>,

@@ -15,7 +15,6 @@ use crate::{CallError, Context};
 pub struct StackInfo {
     /// The ARN of the stack.
     pub id: String,
-    /// The name of the stack.
     pub name: String,
     /// The tags of the stack, which its resources get too.
     pub tags: BTreeMap<String, String>,
@@ -35,7 +34,6 @@ pub struct ResourceJob<'a> {
     /// The context for service calls. It has the identity of the caller, or of the stack's service
     /// role.
     pub cx: &'a Context,
-    /// The stack of the resource.
     pub stack: &'a StackInfo,
     /// The name of the resource in the template.
     pub logical_id: &'a str,

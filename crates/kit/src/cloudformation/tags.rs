@@ -24,11 +24,8 @@ pub enum TagFormat {
 pub struct TagOperations {
     /// The service's signing name, as in SigV4 credential scopes.
     pub service: &'static str,
-    /// The operation that lists tags.
     pub list: &'static str,
-    /// The operation that adds tags.
     pub add: &'static str,
-    /// The operation that removes tags.
     pub remove: &'static str,
     /// The member that names the resource.
     pub member: &'static str,

@@ -2,7 +2,6 @@
 
 use core::net::IpAddr;
 
-/// A CIDR block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CidrBlock {
     network: IpAddr,

@@ -6,7 +6,6 @@ use super::{DESCRIBE_MAX, PageError, TokenScope, limit};
 
 /// The properties of a group or stream that pagination needs.
 pub trait DescribeEntry {
-    /// Returns the name.
     fn name(&self) -> &str;
     /// Returns the time of a stream's newest event. `None`: the stream has no event, or this is a
     /// group.

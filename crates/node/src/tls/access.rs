@@ -13,7 +13,6 @@ use crate::net::Caller;
 /// all methods without a row of their own.
 type AccessRule = (&'static str, &'static str, &'static [CallerKind]);
 
-/// A kind of caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CallerKind {
     /// A node of the cluster, or an operator.

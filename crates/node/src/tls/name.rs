@@ -78,7 +78,6 @@ impl FromStr for NodeRole {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeName {
     cluster: String,
-    /// The node's role.
     pub role: NodeRole,
     /// The node's id. 0 for an operator without a number.
     pub id: u64,

@@ -20,7 +20,6 @@ pub struct FunctionUrlEntry {
     pub record: Arc<FunctionRecord>,
     /// The function with the version or alias that requests invoke.
     pub function: FunctionRef,
-    /// The configuration of the URL.
     pub config: Arc<UrlConfig>,
 }
 

@@ -19,7 +19,6 @@ use super::outbox::Outbox;
 /// side waits for the other on a data-centre network.
 pub(crate) const WINDOW_BYTES: u32 = 1 << 20;
 
-/// One part of a response.
 #[derive(Debug)]
 struct ResponsePart {
     payload: Bytes,

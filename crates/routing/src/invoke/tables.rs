@@ -258,7 +258,6 @@ impl WorkerTables {
         !self.unlisted.load(Relaxed)
     }
 
-    /// Sets the worker's health.
     pub(crate) fn set_health(&self, health: WorkerHealth) {
         let number = match health {
             WorkerHealth::Healthy => 0,

@@ -137,7 +137,6 @@ fn committed(service: &Path) -> anyhow::Result<Option<ModelFile>> {
         .with_context(|| format!("parse {}", path.display()))
 }
 
-/// A generated file.
 struct GeneratedFile {
     path: PathBuf,
     text: String,

@@ -73,7 +73,6 @@ pub struct Request<'a> {
     /// The object `$context`. Existing `requestOverride` and `responseOverride` members are kept,
     /// so that the response template sees the overrides that the request template set.
     pub context: &'a Value,
-    /// The variables of the stage.
     pub stage_variables: &'a Map<String, Value>,
 }
 

@@ -74,7 +74,6 @@ impl Parser<'_, '_> {
         }
     }
 
-    /// Returns an error at the cursor.
     pub(super) fn error_at_cursor(&self, message: &str) -> VtlError {
         VtlError::new(message).at(self.at())
     }

@@ -166,7 +166,6 @@ impl Renderer<'_> {
         Ok(())
     }
 
-    /// Returns the text of a block.
     pub(super) fn block_text(&mut self, block: &Block) -> Result<Arc<str>, VtlError> {
         let mut out = String::new();
         self.is_stopped |= self.block(block, &mut out)? == Flow::Stop;

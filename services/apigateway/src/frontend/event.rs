@@ -25,7 +25,6 @@ const NAMES: [&str; 8] = [
     "X-Forwarded-Proto",
 ];
 
-/// Returns the name of a header in events.
 fn event_header_name<'a>(name: &'a str, written: &[&'a str]) -> &'a str {
     let mut known = NAMES.iter().chain(written).copied();
     let known = known.find(|known| known.eq_ignore_ascii_case(name));

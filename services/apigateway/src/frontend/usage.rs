@@ -25,7 +25,6 @@ pub(crate) struct RateLimiters {
     buckets: Mutex<HashMap<String, TokenBucket>>,
 }
 
-/// A token bucket.
 #[derive(Clone, Copy, Debug)]
 struct TokenBucket {
     tokens: f64,

@@ -30,7 +30,6 @@ pub(crate) struct RequestTarget {
     pub(crate) rest: String,
     /// The request's host, without a port.
     pub(crate) domain: String,
-    /// The request's port.
     pub(crate) port: Option<u16>,
     /// Whether the request uses the endpoint that `DisableExecuteApiEndpoint` disables.
     pub(crate) is_default_endpoint: bool,

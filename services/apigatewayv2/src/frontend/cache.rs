@@ -30,7 +30,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl StageCache {
-    /// Returns a cached authorizer response.
     pub(crate) fn cached_authorizer_response(
         &self,
         identity: &str,

@@ -25,7 +25,6 @@ use crate::program::Integration;
 /// The key of the template or response that is used if none matches the selected key.
 const DEFAULT: &str = "$default";
 
-/// The mappings of an integration.
 #[derive(Debug)]
 pub(crate) struct IntegrationMappings {
     parameters: Vec<Mapping>,

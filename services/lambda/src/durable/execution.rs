@@ -179,7 +179,6 @@ pub(super) enum NextStep {
     Leave,
 }
 
-/// The result of an invocation.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum DurableInvocationResult {
     Succeeded(Option<String>),

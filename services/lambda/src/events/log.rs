@@ -74,7 +74,6 @@ struct LogGroup {
     number: u32,
 }
 
-/// Returns all groups.
 pub(crate) async fn groups(log: &MessageLog) -> Result<Vec<Arc<dyn EventGroup>>> {
     let group = |number| -> Arc<dyn EventGroup> {
         let log = log.clone();

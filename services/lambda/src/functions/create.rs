@@ -109,7 +109,6 @@ async fn resolve_references(
     Ok(plan)
 }
 
-/// The source of the code.
 enum CodeSource {
     Zip(ArchiveSource),
     /// A container image, by its reference in a registry.

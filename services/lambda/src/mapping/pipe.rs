@@ -13,7 +13,6 @@ pub struct Pipe {
     /// The pipe's source, expressed as an event source mapping. The mapping has the pipe's id, and
     /// its function name only identifies the pipe in logs.
     pub source: Mapping,
-    /// The ARN of the pipe.
     pub arn: String,
     /// The ARN of the role that reads the source and calls the target.
     pub role: String,

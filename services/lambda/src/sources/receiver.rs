@@ -172,7 +172,6 @@ impl ResolvedReceiver {
         }
     }
 
-    /// Returns the ARN of the receiver.
     pub(super) fn arn(&self, receiver: &EventReceiver) -> String {
         match (self, &receiver.function.qualifier) {
             (Self::Function(found), Some(qualifier)) => {

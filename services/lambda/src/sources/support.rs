@@ -14,7 +14,6 @@ use crate::sources::Brokers;
 /// Events of a pipe that are forwarded together.
 #[derive(Debug)]
 pub struct PipeBatch<'a> {
-    /// The account of the pipe.
     pub account: &'a AccountId,
     pub pipe: &'a Pipe,
     /// The trace that the events continue.

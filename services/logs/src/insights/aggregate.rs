@@ -142,7 +142,6 @@ impl Accumulator {
         more
     }
 
-    /// Returns the result.
     pub(super) fn result(mut self, aggregate: &Aggregate) -> Value<'static> {
         let of_some = |number: f64| {
             if self.count > 0.0 {

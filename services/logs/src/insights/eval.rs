@@ -11,7 +11,6 @@ const DAY_MS: u32 = 86_400_000;
 /// Monday.
 const MONDAY_MS: f64 = 4.0 * 86_400_000.0;
 
-/// A span of time.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum TimeSpan {
     /// A span of fixed length: the length in milliseconds, and the time to which spans are aligned.

@@ -55,7 +55,6 @@ const PRODUCTS: &[(&str, Operator)] = &[
 ];
 const POWERS: &[(&str, Operator)] = &[("^", Operator::Power)];
 
-/// An expression.
 #[derive(Clone, Debug)]
 pub(super) enum Expression {
     Field(String),

@@ -33,7 +33,6 @@ enum CommandState {
     Seen(HashSet<String>),
 }
 
-/// A run of a query.
 #[derive(Debug)]
 pub(crate) struct QueryRun {
     query: Query,

@@ -84,7 +84,6 @@ impl Stream {
         }))
     }
 
-    /// Returns the stream of an ARN.
     fn from_arn(database: &Database, arn: &str) -> Result<Self> {
         let table = arn.split('/').nth(1).unwrap_or_default();
         let stream = Self::of(database, table)?;

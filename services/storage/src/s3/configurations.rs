@@ -30,7 +30,6 @@ const KINDS: [(&str, &str); 4] = [
 const PAGE_MAX: usize = 100;
 const ALL_MAX: i64 = 1_000;
 
-/// A request for configurations.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ConfigurationRequest {
     bucket: String,

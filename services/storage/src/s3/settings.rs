@@ -32,7 +32,6 @@ enum UnsetResponse {
     Document(&'static str),
 }
 
-/// A kind of setting.
 struct SettingKind {
     /// The query parameter (subresource) that selects this setting.
     name: &'static str,

@@ -10,7 +10,6 @@ use crate::ledger::{AccountFunction, Observations};
 /// The committed state of an account's unreserved pool.
 #[derive(Clone, Debug, Default)]
 pub struct CommittedPool {
-    /// The pool's limit.
     pub limit: u64,
     /// Each worker's share, by its host.
     pub shares: BTreeMap<String, u64>,

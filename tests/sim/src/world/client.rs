@@ -14,7 +14,6 @@ use super::hosts::{GATEWAY_PORT, RUNTIME};
 /// The client's timeout. It is longer than a gateway's own deadlines.
 const TIMEOUT: Duration = Duration::from_secs(12);
 
-/// A response.
 #[derive(Debug)]
 pub(crate) struct ClientResponse {
     pub(crate) status: u16,

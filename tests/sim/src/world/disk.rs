@@ -22,7 +22,6 @@ enum Write {
     Log(Vec<LogChange>),
 }
 
-/// The content of a database.
 #[derive(Clone, Default)]
 struct DatabaseContent {
     marks: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -52,7 +51,6 @@ impl DatabaseContent {
     }
 }
 
-/// One database.
 #[derive(Default)]
 struct Database {
     /// The content as the running process sees it. The next field, `durable`, has the content that

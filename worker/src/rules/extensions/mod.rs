@@ -62,7 +62,6 @@ impl fmt::Display for State {
     }
 }
 
-/// One extension.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Extension {
     /// The name of the extension's file, or the name that an internal extension gives itself.
@@ -71,7 +70,6 @@ pub(crate) struct Extension {
     pub(crate) identifier: String,
     /// Where the extension runs.
     pub(crate) kind: ExtensionKind,
-    /// The extension's state.
     pub(crate) state: State,
     /// Whether the extension gets every invocation.
     pub(crate) invoke: bool,

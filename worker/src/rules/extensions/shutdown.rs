@@ -132,7 +132,6 @@ impl Shutdown {
         (shutdown, step)
     }
 
-    /// Returns the shutdown reason.
     pub(crate) fn reason(&self) -> ShutdownReason {
         self.reason
     }

@@ -4,10 +4,8 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-/// The API of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SubscriptionApi {
-    /// The Telemetry API.
     Telemetry,
     /// The Logs API, which the Telemetry API supersedes: "While the Logs API remains fully
     /// functional, we recommend using only the Telemetry API". Its subscribers get fewer event
@@ -32,7 +30,6 @@ const HOSTS: [&str; 3] = ["sandbox.localdomain", "sandbox.local", "sandbox"];
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum EventCategory {
-    /// Events of the platform.
     Platform,
     /// Lines that the function prints.
     Function,
@@ -119,7 +116,6 @@ pub(crate) struct Audience {
 /// A validated subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Subscription {
-    /// The API of the subscription.
     pub(crate) api: SubscriptionApi,
     /// The categories in the order of the request, each once.
     pub(crate) categories: Vec<EventCategory>,

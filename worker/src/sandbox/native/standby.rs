@@ -45,7 +45,6 @@ struct SocketEnds {
     /// The program's end of the channel from the loader.
     inside: UnixStream,
     channel: UnixStream,
-    /// The socket to the worker.
     worker: OwnedFd,
 }
 

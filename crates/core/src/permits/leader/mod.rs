@@ -25,7 +25,6 @@ pub enum PermitAction {
     /// Propose the changes to the Raft log, alone or as part of a larger entry. Pass the outcomes
     /// to [`LeaderPermits::on_committed`].
     Commit(Vec<GrantChange>),
-    /// Send a grant.
     SendGrant {
         /// The worker to send to.
         worker: NodeId,

@@ -51,7 +51,6 @@ pub struct ClockReading {
 /// The function's last response to a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastResponse {
-    /// The id of the request.
     pub request_id: String,
     /// The version that ran.
     pub executed_version: String,

@@ -257,7 +257,6 @@ impl Stream {
     }
 }
 
-/// The readers of the shards.
 #[derive(Debug, Default)]
 struct ShardReaders {
     reading: BTreeSet<String>,

@@ -49,7 +49,6 @@ impl Stream {
         }
     }
 
-    /// Returns the shards.
     pub(super) async fn shards(&self, role: &str) -> Result<Vec<Shard>, ReadError> {
         if let Some(topic) = &self.topic {
             return Ok(topic.shards(self.secrets(role)).await?);

@@ -40,7 +40,6 @@ pub(super) enum ReaderExit {
 type StorePositionFuture =
     BoxFuture<'static, (ShardProgress, Result<std::result::Result<u64, Conflict>>)>;
 
-/// The reader of a shard.
 pub(super) struct ShardReader {
     stream: Arc<Stream>,
     shard: Arc<str>,
