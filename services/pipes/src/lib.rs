@@ -6,7 +6,7 @@
 //! - `pipes` has the handlers. `source` derives the settings of an event source mapping from those
 //!   of a pipe's source.
 //! - The readers of event sources read a pipe's source as they read that of a mapping
-//!   (`services/lambda/src/sources/`). They forward each batch to [`batch`].
+//!   (`services/lambda/src/sources/`). They forward each batch to [`pass`].
 //! - `events` splits a batch into events, `input` has the templates, and `target` calls enrichments
 //!   and targets.
 

@@ -1,10 +1,5 @@
-//! Event (asynchronous) invocations: the attempts of an event, and the invocation records for
-//! destinations and dead-letter queues. The message log stores the events (`crate::messages`).
-//!
-//! A dispatcher leases due events, and consults [`retry`] before and after each attempt. When an
-//! event completes, the dispatcher first sends its record to the function's destinations, and then
-//! settles the event. With this order, a dispatcher that fails in between causes a duplicate record
-//! instead of a lost one.
+//! The details that the message log (`crate::messages`) stores with an asynchronous invocation, and
+//! with a delivery to a target. The Lambda service has the rules for retries and destinations.
 
 mod delivery;
 mod event;

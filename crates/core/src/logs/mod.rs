@@ -1,14 +1,10 @@
-//! Rules of the logs API, as `aws logs`, `sam logs` and Live Tail use it. The storage of lines and
-//! the handling of requests are in other crates. The modules are:
+//! The rules of CloudWatch Logs that controllers and workers apply. The crate `hearth-logstore`
+//! stores lines, and the Logs service handles requests.
 //!
-//! - [`pattern`]: filter patterns.
-//! - [`name`] and [`arn`]: the names of groups and streams.
+//! - [`name`]: the names of groups and streams.
 //! - [`group`]: replicated group metadata.
 //! - [`config`]: the logging configuration of a function.
-//! - [`select`]: the streams that a request selects.
 //! - [`retention`]: how long lines are retained.
-//! - [`page`]: pages of results and their tokens.
-//! - [`tail`]: Live Tail.
 //!
 //! The contract is CloudWatch Logs' service model of 2014-03-28. Sentences in quotation marks are
 //! from its documentation, or from the page "Filter pattern syntax for metric filters, subscription
