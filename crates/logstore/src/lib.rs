@@ -20,7 +20,8 @@
 //!
 //! ```
 //! # fn keep() -> Result<(), Box<dyn std::error::Error>> {
-//! use hearth_core::logs::{StreamSelection, page::EventPosition};
+//! use hearth_logstore::page::EventPosition;
+//! use hearth_logstore::selection::StreamSelection;
 //! use hearth_logstore::{LogStore, NewEvent, ReadQuery, StoreOptions};
 //! use hearth_node::NodeEnv;
 //!
