@@ -119,6 +119,7 @@ impl Authenticator {
     ) -> Self {
         let secret = &options.secret_access_key.0;
         let mut services: Vec<_> = services.collect();
+        services.sort_unstable();
         services.dedup();
         let verifier = |name: &'static str| {
             // Accept any signing region for these services. IAM and Cost Explorer are global, so

@@ -18,7 +18,7 @@ use tonic::service::Routes;
 use tower::layer::{LayerFn, layer_fn};
 use tower::{Service, ServiceBuilder, ServiceExt as _};
 use tracing::field::Empty;
-use tracing::{Instrument as _, debug_span, info_span};
+use tracing::{Instrument as _, Span, debug_span, info_span};
 
 use super::audit::{AuditLine, is_unaudited};
 use super::exchanges::Exchange;
@@ -40,7 +40,6 @@ pub(super) fn stack() -> impl Next<ClientRequest, Response<OutgoingBody>> {
         .map_request(route)
         .layer(middleware(admit))
         .layer(middleware(close_connection))
-        .layer(middleware(instrument))
         .layer(middleware(allow_browsers))
         .service_fn(dispatch)
 }
@@ -170,38 +169,6 @@ async fn close_connection(
     handled
 }
 
-/// Runs the request in a tracing span, which identifies its log lines and traces. Invocations get a
-/// DEBUG span, like their phases. At a higher level, the logger would pay for creating a span for
-/// every invocation, without printing any line in it.
-fn instrument(
-    request: Box<RoutedRequest>,
-    next: impl Next<Box<RoutedRequest>, HandledResponse>,
-) -> impl Future<Output = HandledResponse> + Send {
-    let is_invocation = match &request.destination {
-        Destination::FunctionUrl(_) => false,
-        Destination::Frontend(service, _) => service
-            .frontend()
-            .is_some_and(|frontend| is_unaudited(frontend.name)),
-        _ => is_invocation(&request.parts.uri),
-    };
-    let request_id = request.id.as_str();
-    let span = if is_invocation {
-        debug_span!("request", request_id, operation = Empty)
-    } else {
-        info_span!("request", request_id, operation = Empty)
-    };
-    let parent = request.parts.headers.get(trace::TRACEPARENT);
-    if let Some(parent) = parent.and_then(|value| value.to_str().ok()) {
-        hearth_node::telemetry::set_parent(&span, parent);
-    }
-    next.run(request).instrument(span)
-}
-
-/// Whether a request to AWS's API is an invocation, by its path alone.
-fn is_invocation(uri: &Uri) -> bool {
-    uri.path().ends_with("/invocations")
-}
-
 /// Adds CORS headers, so that web pages can read the responses of Lambda's API.
 async fn allow_browsers(
     request: Box<RoutedRequest>,
@@ -223,6 +190,7 @@ async fn allow_browsers(
 /// all other handlers are boxed, because their state would otherwise enlarge the future of every
 /// invocation.
 async fn dispatch(request: Box<RoutedRequest>) -> Result<HandledResponse, Infallible> {
+    let span = request_span(&request);
     let RoutedRequest {
         connection,
         id,
@@ -238,48 +206,82 @@ async fn dispatch(request: Box<RoutedRequest>) -> Result<HandledResponse, Infall
     };
     let mut tracked = TrackedRequest::begin(app, AuditLine::new(id, Some(ip)));
     let (id, audit) = (tracked.line.request_id.as_str(), &mut tracked.line.record);
-    let handled = match destination {
-        Destination::FunctionUrl(target) => {
-            let request = Request::from_parts(parts, body);
-            Box::pin(url::handle(app, target, client, request, id, audit)).await
+    // The audit line is written outside the span, whose fields it would repeat.
+    let handled = async {
+        match destination {
+            Destination::FunctionUrl(target) => {
+                let request = Request::from_parts(parts, body);
+                Box::pin(url::handle(app, target, client, request, id, audit)).await
+            }
+            Destination::Frontend(service, owner) => {
+                let request = Request::from_parts(parts, body);
+                Box::pin(frontends::handle(
+                    app, &service, owner, client, request, id, audit,
+                ))
+                .await
+            }
+            Destination::CodeDownload => {
+                audit.service = "code";
+                HandledResponse::complete(Box::pin(code::download(app, &parts, id)).await)
+            }
+            Destination::S3Events => {
+                (audit.service, audit.operation) = ("s3", Some("Report"));
+                Box::pin(s3_events::handle(app, client, &parts, &mut body, id)).await
+            }
+            Destination::Discovery(document) => {
+                audit.service = "discovery";
+                HandledResponse::complete(document)
+            }
+            Destination::Preflight(response) => {
+                (audit.service, audit.operation) = ("lambda", Some("Preflight"));
+                HandledResponse::complete(response)
+            }
+            Destination::Service(service, source) => {
+                let request = Request::from_parts(parts, body);
+                services::handle(app, &service, source, client, request, id, audit).await
+            }
+            Destination::Proxy(target) => {
+                Box::pin(proxy::handle(app, target, client, parts, body, id, audit)).await
+            }
+            Destination::UnknownService(service) => {
+                audit.service = "other";
+                Box::pin(reject_unknown_service(app, &service, &parts, &mut body, id)).await
+            }
         }
-        Destination::Frontend(service, owner) => {
-            let request = Request::from_parts(parts, body);
-            Box::pin(frontends::handle(
-                app, &service, owner, client, request, id, audit,
-            ))
-            .await
-        }
-        Destination::CodeDownload => {
-            audit.service = "code";
-            HandledResponse::complete(Box::pin(code::download(app, &parts, id)).await)
-        }
-        Destination::S3Events => {
-            (audit.service, audit.operation) = ("s3", Some("Report"));
-            Box::pin(s3_events::handle(app, client, &parts, &mut body, id)).await
-        }
-        Destination::Discovery(document) => {
-            audit.service = "discovery";
-            HandledResponse::complete(document)
-        }
-        Destination::Preflight(response) => {
-            (audit.service, audit.operation) = ("lambda", Some("Preflight"));
-            HandledResponse::complete(response)
-        }
-        Destination::Service(service, source) => {
-            let request = Request::from_parts(parts, body);
-            services::handle(app, &service, source, client, request, id, audit).await
-        }
-        Destination::Proxy(target) => {
-            Box::pin(proxy::handle(app, target, client, parts, body, id, audit)).await
-        }
-        Destination::UnknownService(service) => {
-            audit.service = "other";
-            Box::pin(reject_unknown_service(app, &service, &parts, &mut body, id)).await
-        }
-    };
+    }
+    .instrument(span)
+    .await;
     tracked.line.status = handled.response.status().as_u16();
     Ok(handled)
+}
+
+/// Returns the span of a request, which identifies its log lines and traces. Invocations get a
+/// DEBUG span, like their phases. At a higher level, the logger would pay for creating a span for
+/// every invocation, without printing any line in it.
+fn request_span(request: &RoutedRequest) -> Span {
+    let is_invocation = match &request.destination {
+        Destination::FunctionUrl(_) => false,
+        Destination::Frontend(service, _) => service
+            .frontend()
+            .is_some_and(|frontend| is_unaudited(frontend.name)),
+        _ => is_invocation(&request.parts.uri),
+    };
+    let request_id = request.id.as_str();
+    let span = if is_invocation {
+        debug_span!("request", request_id, operation = Empty)
+    } else {
+        info_span!("request", request_id, operation = Empty)
+    };
+    let parent = request.parts.headers.get(trace::TRACEPARENT);
+    if let Some(parent) = parent.and_then(|value| value.to_str().ok()) {
+        hearth_node::telemetry::set_parent(&span, parent);
+    }
+    span
+}
+
+/// Whether a request to AWS's API is an invocation, by its path alone.
+fn is_invocation(uri: &Uri) -> bool {
+    uri.path().ends_with("/invocations")
 }
 
 /// Rejects a request to a service that Hearth does not have, in that service's protocol.
