@@ -31,7 +31,7 @@ def handler(event, context):
 """
 
 # Readers say at each look that a function may not run.
-LOG = "info,hearth_routing::sources=debug"
+LOG = "info,hearth_lambda::sources=debug"
 
 
 @pytest.fixture(scope="module")

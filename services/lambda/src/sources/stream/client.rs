@@ -189,13 +189,7 @@ impl StreamClient<'_> {
                     page => page?,
                 }
             } else {
-                let page = self.call(
-                    &protocol,
-                    reader,
-                    "kinesis:DescribeStream",
-                    source_arn,
-                    &call,
-                );
+                let page = self.call(&protocol, reader, protocol.list.1, source_arn, &call);
                 let page: StreamDescriptionEnvelope = page.await?;
                 page.stream_description
             };
