@@ -82,6 +82,8 @@ impl Endpoint {
         let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
         let uri: Result<Uri, _> = self.url_for(path).parse();
         parts.uri = uri.map_err(|error| unsendable(error.to_string()))?;
+        // The connection to the server negotiates its own version, whichever the client used.
+        parts.version = http::Version::HTTP_11;
         for name in &REPLACED {
             parts.headers.remove(name);
         }

@@ -3,6 +3,7 @@
 import http.client
 import json
 import os
+import subprocess
 import urllib.parse
 
 import pytest
@@ -230,3 +231,10 @@ def test_idle_forms_hold_no_memory(cluster, s3, bucket):
     assert post(cluster, {"url": f"/{bucket}", "fields": {"key": "k"}}).status == 204
     for connection in idle:
         connection.close()
+
+
+def test_a_presigned_url_works_over_http2(s3, bucket):
+    s3.put_object(Bucket=bucket, Key="a", Body=b"content")
+    url = s3.generate_presigned_url("get_object", {"Bucket": bucket, "Key": "a"})
+    command = ["curl", "--silent", "--noproxy", "*", "--http2-prior-knowledge", "--write-out", " %{http_version}", url]
+    assert subprocess.run(command, capture_output=True, timeout=60, check=True).stdout == b"content 2"
