@@ -19,11 +19,11 @@ help:
 	@echo
 	@echo "Before you commit (.ci/run runs check and test):"
 	@echo "  make fix       format Rust and Python, and apply the fixes of clippy and ruff"
-	@echo "  make check     formatting, lints, API docs, generated code, architecture, Helm chart; changes no source file"
+	@echo "  make check     formatting, lints, generated code, architecture, Helm chart; changes no source file"
 	@echo "  make test      Rust tests, the simulation, then real clusters with real clients (uses sudo)"
 	@echo
 	@echo "Now and then:"
-	@echo "  make docs      build the documentation site with mdBook"
+	@echo "  make docs      build the documentation site with mdBook, and the API docs"
 	@echo "  make audit     licences, bans, sources and advisories of dependencies; the GitHub workflows"
 	@echo "  make setup     install the compiler, Debian packages and .venv"
 	@echo "  make runtimes  build Hearth and install two runtimes, so that you can run scripts/as-root .venv/bin/pytest FILE"
@@ -53,7 +53,7 @@ fix:
 	@scripts/lint fix
 
 docs:
-	scripts/tool mdbook build docs
+	@scripts/lint docs
 
 audit:
 	@scripts/lint audit

@@ -59,3 +59,4 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - run: rustup update stable
       - run: make audit
+      - run: make docs
