@@ -50,10 +50,8 @@ pub(super) async fn handle(
 ) -> HandledResponse {
     let mut service = service;
     let (parts, mut body) = request.into_parts();
-    // Record the operation before the body is read, so that the audit log has it even if the client
-    // disconnects.
-    // An invocation is recorded only once its head is authenticated, so that a rejected one has a line
-    // in the audit log.
+    // The operation is recorded early, in case the client disconnects. Invocations have no audit
+    // line, so they are named only after authentication: a rejected one must have a line.
     let mut route = debug_span!("route").in_scope(|| service.route_from_head(&parts));
     let operation = name(route.as_ref());
     audit.service = service.model.name;
@@ -64,7 +62,7 @@ pub(super) async fn handle(
     let handled = async {
         let accept_head = || {
             audit.operation = operation;
-            // The body limit of such a service depends on the operation.
+            // If body limits depend on the operation, an unknown one is rejected before the body.
             match route.take_if(|route| route.is_err() && service.has_body_limits()) {
                 Some(Err(unknown_operation)) => Err(unknown_operation),
                 _ => Ok(limit),
@@ -118,23 +116,28 @@ pub(super) async fn handle(
         ))
         .await
     };
-    let response = handled.await.unwrap_or_else(|error| {
-        // Log the error message only for Lambda. Other services may quote secrets in the messages
-        // of any error code.
-        if service.model.name == "lambda" {
-            log_rejection(&error);
-        } else {
-            debug!(code = error.code().name, "a request was rejected");
-        }
-        service
-            .model
-            .rejection(&parts, &error, request_id)
-            .map(full)
-    });
+    let result = handled.await;
+    let response = result.unwrap_or_else(|error| reject(service.model, &parts, &error, request_id));
     HandledResponse {
         response,
         must_close,
     }
+}
+
+/// Logs an error and returns its response. Only Lambda's messages are logged, because those of other
+/// services may quote secrets under any error code.
+fn reject(
+    model: &Model,
+    parts: &Parts,
+    error: &ApiError,
+    request_id: &str,
+) -> Response<ResponseBody> {
+    if model.name == "lambda" {
+        log_rejection(error);
+    } else {
+        debug!(code = error.code().name, "a request was rejected");
+    }
+    model.rejection(parts, error, request_id).map(full)
 }
 
 /// Decompresses a request body, and reserves memory for its parsed form in the client's budget.
