@@ -290,7 +290,7 @@ impl LeaderTerm {
     }
 
     /// Responds to each waiting gateway with those of `workers` that have not already rejected its
-    /// invocations. If all of them have, the gateway is told that the concurrency limit is reached,
+    /// invocations. If all of them have, the response says that the concurrency limit is reached,
     /// because a worker's rejection is more recent than its report.
     fn respond_with_workers(&mut self, key: &NeedKey, pool: &PoolKey, workers: &[NodeId]) {
         let throttled = &self.deps.metrics.throttled;

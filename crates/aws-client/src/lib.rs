@@ -3,7 +3,7 @@
 //!
 //! Client requests to S3, DynamoDB, Kinesis and SQS can be forwarded ([`Services::pass`]).
 //!
-//! Event sources are read from queues and streams (DynamoDB, Kinesis).
+//! Lambda reads queues and streams (DynamoDB, Kinesis) with these clients.
 //!
 //! The other clients are used when an event completes. They can send a message to a queue (SQS) or
 //! a topic (SNS). They can also put an object into a bucket (S3) or an event on a bus

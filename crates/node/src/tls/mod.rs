@@ -353,7 +353,7 @@ impl LoadedCredentials {
 }
 
 /// Returns instructions for the operator on how to get a new certificate, for a node that cannot
-/// renew its current one. Controllers are told to use `hearth ca issue`, because a join token needs
+/// renew its current one. For a controller they name `hearth ca issue`, because a join token needs
 /// a controller leader.
 fn recovery_instructions(name: &NodeName) -> String {
     let (role, id) = (name.role, name.id);

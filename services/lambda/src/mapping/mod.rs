@@ -1,6 +1,7 @@
 //! Event source mappings, which send events from a source to a function. `kind` has the fields that
 //! each kind of source accepts. `filter` has the filters, whose patterns are those of
-//! `hearth_kit::pattern`. `step` has the states of a mapping. `reader` chooses the gateway that reads a
+//! `hearth_kit::pattern`. `step` has the states of a mapping.
+//! `hearth_core::source_assignment` chooses the gateway that reads a
 //! mapping. `queue` has the rules for the messages of a queue, `stream` those for the records of
 //! streams and topics, `rabbit` those for the messages of RabbitMQ.
 
