@@ -12,7 +12,7 @@ use hearth_aws_protocol::{ApiError, sigv4};
 use hearth_core::ids::AccountId;
 use hearth_kit::cloudformation::ResourceTypes;
 use hearth_kit::{
-    BackgroundTaskFn, Caller, Mirror, NodeComponents, RequestInfo, Service, deliveries,
+    BackgroundTaskFn, Caller, Mirror, NodeComponents, RequestInfo, Service, deliveries, timers,
 };
 use hearth_node::shutdown::Shutdown;
 use http::Method;
@@ -30,6 +30,10 @@ const KEEP_UP_EVERY: Duration = Duration::from_mins(5);
 const KEEP_UP_MAX: Duration = Duration::from_hours(1);
 /// The maximum number of accounts whose scheduled work runs concurrently.
 const ACCOUNTS_AT_A_TIME: usize = 8;
+
+/// The delay before a gateway first rebuilds the timers, and before it first repeats a failed
+/// rebuild. Each further delay is twice as long.
+const TIMERS_DELAY: Duration = Duration::from_secs(2);
 
 /// The registry of all services built on `hearth_kit`.
 #[derive(Debug)]
@@ -267,6 +271,7 @@ pub(crate) fn start_background_work(app: &Arc<App>, shutdown: &Shutdown) {
         "upkeep of services",
         run_scheduled_work(Arc::clone(app)).boxed(),
     );
+    spawn("timers", rebuild_timers(Arc::clone(app)).boxed());
     spawn("deliveries", deliver(Arc::clone(app)).boxed());
     for (name, work) in app.services.work() {
         let caller = Caller::anonymous(app.auth.root().clone());
@@ -304,14 +309,50 @@ async fn deliver(app: Arc<App>) {
     deliveries::work(&cx, find).await;
 }
 
-/// Runs all services' scheduled work that is due, for the cluster's own account and for accounts
-/// with functions or watched documents.
+/// Returns the cluster's own account, and the accounts with functions or watched documents.
+fn known_accounts(app: &App) -> std::collections::BTreeSet<AccountId> {
+    let mut accounts = app.functions.catalog.accounts();
+    accounts.append(&mut app.services.mirror.accounts());
+    accounts.insert(app.auth.root().clone());
+    accounts
+}
+
+/// Rebuilds the timers of all services and accounts: after the gateway's start, and then
+/// periodically.
+async fn rebuild_timers(app: Arc<App>) {
+    let (mut delay, mut backoff) = (TIMERS_DELAY, TIMERS_DELAY);
+    loop {
+        tokio::time::sleep(delay).await;
+        let rebuilds = futures::stream::iter(known_accounts(&app))
+            .map(|account| rebuild_timers_of_account(&app, account))
+            .buffer_unordered(ACCOUNTS_AT_A_TIME);
+        let failures: usize = rebuilds.collect::<Vec<_>>().await.into_iter().sum();
+        (delay, backoff) = match failures {
+            0 => (timers::REBUILD_EVERY, TIMERS_DELAY),
+            _ => (backoff, (backoff * 2).min(timers::REBUILD_EVERY)),
+        };
+    }
+}
+
+/// Returns the number of services that failed.
+async fn rebuild_timers_of_account(app: &Arc<App>, account: AccountId) -> usize {
+    let cx = platform::context(app, &Caller::anonymous(account), RequestInfo::default());
+    let mut failures = 0;
+    for service in &app.services.all {
+        if let Err(error) = service.rebuild_timers(&cx).await {
+            let (account, service) = (cx.account(), service.model.name);
+            warn!(%account, service, %error, "the timers of a service were not rebuilt");
+            failures += 1;
+        }
+    }
+    failures
+}
+
+/// Runs all services' scheduled work that is due.
 async fn run_scheduled_work(app: Arc<App>) {
     loop {
         tokio::time::sleep(KEEP_UP_EVERY).await;
-        let mut accounts = app.functions.catalog.accounts();
-        accounts.append(&mut app.services.mirror.accounts());
-        accounts.insert(app.auth.root().clone());
+        let accounts = known_accounts(&app);
         // Process accounts concurrently, so that one with slow functions does not delay the others.
         futures::stream::iter(accounts)
             .for_each_concurrent(ACCOUNTS_AT_A_TIME, |account| keep_up_account(&app, account))

@@ -18,6 +18,7 @@
 //!   caller.
 //! - [`Target`]: messages to the resource of an ARN.
 //! - [`Context::deliver`]: deliveries that survive the loss of any machine.
+//! - [`timers`]: delayed messages that are rebuilt from their documents.
 //! - [`messages`]: the message log, for services that store messages themselves.
 //! - [`Context::count`]: CloudWatch metrics.
 //! - [`HttpFrontend`]: URLs that a service serves itself, such as those of APIs.
@@ -64,6 +65,7 @@ mod tags;
 mod target;
 #[cfg(test)]
 mod tests;
+pub mod timers;
 mod usage;
 
 pub use authorization::{

@@ -98,6 +98,11 @@ impl InMemoryPlatform {
 }
 
 impl InMemoryPlatform {
+    /// Empties the message log, as a restore from a backup without messages does.
+    pub fn lose_messages(&self) {
+        *self.log.state() = State::default();
+    }
+
     /// Redrives all failed messages, as an operator does. Returns the reasons for their failures.
     pub fn redrive(&self) -> Vec<String> {
         let selection = MessageFilter {

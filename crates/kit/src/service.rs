@@ -15,6 +15,7 @@ use hearth_core::ids::AccountId;
 use crate::authorization::{AccessRules, ResourceArnsFn};
 use crate::cloudformation::Provider;
 use crate::deliveries::DeliverFn;
+use crate::timers::{self, RebuildFn, TimerSource};
 use crate::{Context, Error, HttpFrontend, NodeComponents, WatchedDocument, WatchedKind};
 
 /// The future of an operation's handler.
@@ -131,6 +132,7 @@ pub struct Service {
     /// The reason why Hearth does not support an operation, by operation name.
     lacking: BTreeMap<&'static str, &'static str>,
     watched: Vec<WatchedKind>,
+    timers: Vec<RebuildFn>,
     /// The functions that add the service's own components to a node, each with its default value.
     parts: Vec<AddComponentFn>,
 }
@@ -206,6 +208,7 @@ impl Service {
             hooks: ServiceHooks::default(),
             lacking: BTreeMap::new(),
             watched: Vec::new(),
+            timers: Vec::new(),
             parts: Vec::new(),
         }
     }
@@ -287,6 +290,25 @@ impl Service {
     pub fn with_periodic_task(mut self, upkeep: PeriodicTaskFn) -> Self {
         self.hooks.upkeep = Some(upkeep);
         self
+    }
+
+    /// Registers a type of document whose timers the gateways rebuild.
+    #[must_use]
+    pub fn with_timers<T: TimerSource>(mut self) -> Self {
+        self.timers.push(timers::rebuild::<T>);
+        self
+    }
+
+    /// Adds the timers of an account that are missing from the message log.
+    ///
+    /// # Errors
+    /// The documents cannot be read, or the log does not accept a timer.
+    pub async fn rebuild_timers(&self, cx: &Context) -> Result<(), Error> {
+        let mut outcome = Ok(());
+        for rebuild in &self.timers {
+            outcome = outcome.and(rebuild(cx).await);
+        }
+        outcome
     }
 
     /// Sets the background task that each gateway runs for its whole lifetime.

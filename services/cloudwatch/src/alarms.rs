@@ -212,7 +212,7 @@ async fn put(
             })?;
         }
         if cx.commit(plan).await? {
-            return ticks::schedule_soon(cx).await;
+            return cx.set_timer(ticks::next_evaluation(cx)?).await;
         }
     }
     Err(too_many_writers())

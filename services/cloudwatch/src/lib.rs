@@ -91,7 +91,7 @@ pub fn service() -> Service {
         )
         .with_background_task(store::write_periodically)
         .with_delivery_handler(notices::attempt)
-        .with_periodic_task(ticks::keep_up)
+        .with_timers::<documents::Alarm>()
         .with_unsupported(
             "it detects no anomalies",
             &[

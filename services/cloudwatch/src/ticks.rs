@@ -9,7 +9,8 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::{Either, select};
 use hearth_core::metrics::Query;
-use hearth_kit::{Context, Error, PeriodicTaskFuture, StoredDocument};
+use hearth_kit::timers::{Timer, TimerMessage, TimerSource};
+use hearth_kit::{Context, Error, StoredDocument};
 use serde::Serialize;
 use serde_json::Value;
 use tracing::warn;
@@ -44,37 +45,30 @@ const DATA_MAX: usize = 45;
 /// The number of alarms evaluated concurrently.
 const AT_ONCE: usize = 16;
 
-/// Schedules the evaluation for a time. Scheduling the same time again is idempotent.
-async fn schedule_evaluation(cx: &Context, at_s: u64) -> Result<(), Error> {
-    let id = format!("cw/{}/{at_s}", cx.account().as_str());
-    let due_ms = (at_s + DELAY_S) * 1_000;
-    let after = due_ms.saturating_sub(cx.platform.unix_ms());
-    let tick = delivery("tick", &AlarmDelivery::Tick { at_s })?;
-    cx.enqueue_delivery_once(id, Duration::from_millis(after), tick)
-        .await
+/// Returns the timer of the evaluation for a time.
+fn evaluation(cx: &Context, at_s: u64) -> Result<Timer, Error> {
+    Ok(Timer {
+        id: format!("cw/{}/{at_s}", cx.account().as_str()),
+        at_ms: (at_s + DELAY_S) * 1_000,
+        message: TimerMessage::Delivery(delivery("tick", &AlarmDelivery::Tick { at_s })?),
+    })
 }
 
-/// Schedules an evaluation of the account's alarms for the next 10-second boundary. That time is
-/// still in the future, so the evaluation includes all data points received so far.
+/// Returns the timer of an evaluation of the account's alarms at the next 10-second boundary. That
+/// time is still in the future, so the evaluation includes all data points received so far.
 ///
 /// # Errors
-/// The message log does not accept the evaluation.
-pub(crate) async fn schedule_soon(cx: &Context) -> Result<(), Error> {
+/// The timer cannot be serialized.
+pub(crate) fn next_evaluation(cx: &Context) -> Result<Timer, Error> {
     let now_s = cx.platform.unix_ms() / 1_000;
-    schedule_evaluation(cx, now_s - now_s % STEP_S + STEP_S).await
+    evaluation(cx, now_s - now_s % STEP_S + STEP_S)
 }
 
-/// Schedules an evaluation if the account has alarms. This restarts the periodic evaluation if the
-/// message log has lost the next one.
-pub(crate) fn keep_up(cx: &Context) -> PeriodicTaskFuture<'_> {
-    Box::pin(async move {
-        let (found, _) = cx.scan::<Alarm>("", None, 1).await?;
-        if found.is_empty() {
-            Ok(())
-        } else {
-            schedule_soon(cx).await
-        }
-    })
+/// All alarms of an account share one timer.
+impl TimerSource for Alarm {
+    fn timers(&self, cx: &Context, _name: &str) -> Result<Vec<Timer>, Error> {
+        Ok(vec![next_evaluation(cx)?])
+    }
 }
 
 /// A metric alarm, prepared for evaluation.
@@ -286,5 +280,6 @@ pub(crate) async fn tick(cx: &Context, at_s: u64) -> Result<(), Error> {
     } else {
         at_s
     };
-    schedule_evaluation(cx, from_s - from_s % step_s + step_s).await
+    cx.set_timer(evaluation(cx, from_s - from_s % step_s + step_s)?)
+        .await
 }

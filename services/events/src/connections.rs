@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use hearth_kit::deliveries::{Delivery, DeliveryOutcome};
 use hearth_kit::requests::{CreateSecret, DeleteSecret, GetSecretValue, PutSecretValue};
+use hearth_kit::timers::{Timer, TimerMessage, TimerSource};
 use hearth_kit::{
     CallError, Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers,
 };
@@ -237,7 +238,7 @@ pub(crate) async fn create(
         committed?;
         return Err(taken(format!("Connection {name} already exists.")));
     }
-    authorize(cx, &name, &connection).await?;
+    cx.set_timers(&name, &connection).await?;
     Ok(CreateConnectionResponse {
         connection_arn: Some(arn_of(cx, &name, &connection.id)),
         connection_state: Some(connection.state),
@@ -262,21 +263,25 @@ async fn delete_connection_secret(cx: &Context, connection: &Connection) {
     drop(secrets(cx).send(&request).await);
 }
 
-/// Schedules the request for an OAuth client's first token.
-async fn authorize(cx: &Context, name: &str, connection: &Connection) -> Result<(), Error> {
-    if connection.state != "AUTHORIZING" {
-        return Ok(());
+/// The timer of a connection is the request for an OAuth client's first token.
+impl TimerSource for Connection {
+    fn timers(&self, cx: &Context, name: &str) -> Result<Vec<Timer>, Error> {
+        if self.state != "AUTHORIZING" {
+            return Ok(Vec::new());
+        }
+        let (to, connection) = (format!("connection/{name}"), name.to_owned());
+        let delay_ms = u64::try_from(AUTHORIZING.as_millis()).unwrap_or_default();
+        Ok(vec![Timer {
+            id: cx.timer_id(&format!("{to}/{}/{}", self.id, self.modified_ms)),
+            at_ms: self.modified_ms + delay_ms,
+            message: TimerMessage::Delivery(Delivery {
+                service: MODEL.client,
+                to,
+                details: details(&EventDelivery::Authorization { connection })?,
+                payload: Default::default(),
+            }),
+        }])
     }
-    let delivery = Delivery {
-        service: MODEL.client,
-        to: format!("connection/{name}"),
-        details: details(&EventDelivery::Authorization {
-            connection: name.to_owned(),
-        })?,
-        payload: Default::default(),
-    };
-    cx.enqueue_delivery_once(cx.uuid(), AUTHORIZING, delivery)
-        .await
 }
 
 /// Requests the first token of a connection, and records the result.
@@ -341,7 +346,7 @@ pub(crate) async fn update(
         connection.modified_ms = now;
         plan.replace(&found)?;
         if cx.commit(plan).await? {
-            authorize(cx, &name, &found.value).await?;
+            cx.set_timers(&name, &found.value).await?;
             return Ok(UpdateConnectionResponse {
                 connection_arn: Some(arn(cx, &found)),
                 connection_state: Some(found.value.state),

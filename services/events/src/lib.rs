@@ -98,7 +98,10 @@ pub fn service() -> Service {
         .with_component::<routes::RuleCache>()
         .with_component::<tokens::TokenCache>()
         .with_delivery_handler(deliver::attempt)
-        .with_periodic_task(schedules::keep_up);
+        .with_timers::<Rule>()
+        .with_timers::<documents::Replay>()
+        .with_timers::<documents::Connection>()
+        .with_periodic_task(|cx| Box::pin(replays::delete_expired(cx)));
     with_servers_and_archives(service)
 }
 

@@ -12,6 +12,7 @@ use hearth_kit::deliveries::{Delivery, DeliveryOutcome};
 use hearth_kit::messages::{
     LeaseRequest, LeaseSource, MessageChange, MessageStep, QueueLease, Target,
 };
+use hearth_kit::timers::{Timer, TimerMessage, TimerSource};
 use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers};
 
 use crate::deliver::{EventDelivery, details};
@@ -120,19 +121,32 @@ pub(crate) async fn start_replay(
     if !cx.commit(plan).await? {
         return Err(exists());
     }
-    let delivery = Delivery {
-        service: MODEL.client,
-        to: format!("replay/{name}"),
-        details: details(&EventDelivery::Replay { name: name.clone() })?,
-        payload: Default::default(),
-    };
-    cx.enqueue_delivery(delivery).await?;
+    cx.set_timers(&name, &replay).await?;
     Ok(StartReplayResponse {
         replay_arn: Some(arn(cx, &name)),
         state: Some(replay.state),
         state_reason: None,
         replay_start_time: Some(timestamp(replay.started_ms)),
     })
+}
+
+impl TimerSource for Replay {
+    fn timers(&self, cx: &Context, name: &str) -> Result<Vec<Timer>, Error> {
+        if self.ended_ms.is_some() {
+            return Ok(Vec::new());
+        }
+        let (to, name) = (format!("replay/{name}"), name.to_owned());
+        Ok(vec![Timer {
+            id: cx.timer_id(&format!("{to}/{}", self.started_ms)),
+            at_ms: self.started_ms,
+            message: TimerMessage::Delivery(Delivery {
+                service: MODEL.client,
+                to,
+                details: details(&EventDelivery::Replay { name })?,
+                payload: Default::default(),
+            }),
+        }])
+    }
 }
 
 /// Runs one time-limited attempt of a replay. An unfinished replay is continued by the next

@@ -12,7 +12,7 @@ use crate::model::{
     ListRulesRequest, ListRulesResponse, PutRuleRequest, PutRuleResponse, Rule as ShownRule, codes,
 };
 use crate::names::{BusName, DEFAULT, document, rule_arn};
-use crate::{after, buses, invalid_pattern, limit, not_found, schedules, validation};
+use crate::{after, buses, invalid_pattern, limit, not_found, validation};
 
 /// The maximum number of rules per bus. AWS has a quota of 300, which it raises on request.
 const RULES_MAX: u32 = 20_000;
@@ -128,7 +128,7 @@ pub(crate) async fn put_rule(
             }
         }
         if home.commit(plan).await? {
-            schedules::schedule_next_tick(home, &name, &rule, home.platform.unix_ms()).await?;
+            home.set_timers(&name, &rule).await?;
             return Ok(PutRuleResponse {
                 rule_arn: Some(rule_arn(home, &name)),
             });
@@ -157,9 +157,7 @@ async fn set_enabled(
         Ok(found.value.clone())
     });
     match changed.await? {
-        Some(rule) => {
-            schedules::schedule_next_tick(home, &name, &rule, home.platform.unix_ms()).await
-        }
+        Some(rule) => home.set_timers(&name, &rule).await,
         None => {
             buses::find(home, &bus).await?;
             Err(missing(&bus.name, &rule))

@@ -7,23 +7,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_kit::deliveries::{Delivery, DeliveryOutcome};
-use hearth_kit::{Context, Error, PeriodicTaskFuture, StoredDocument, WatchedDocument as _};
+use hearth_kit::timers::{Timer, TimerMessage, TimerSource};
+use hearth_kit::{Context, Error, StoredDocument, WatchedDocument as _};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::MODEL;
 use crate::deliver::{EventDelivery, details};
 use crate::documents::Rule;
 use crate::event::{Event, EventOrigin};
 use crate::names::rule_arn;
 use crate::publish::{EventProvenance, PublishedEvent};
-use crate::{MODEL, replays};
 
 /// The maximum age, in milliseconds, of a missed tick that is still fired. The limit is Hearth's
 /// own: AWS does not document one.
 const LATE_MAX_MS: u64 = 60 * 60 * 1_000;
-/// The maximum time for which a tick waits in the message log. A tick that is due later is
-/// redelivered at this interval, so that it can be dropped if its rule has changed.
-const PAUSE_MAX: Duration = Duration::from_hours(24);
 /// The retry delay of a tick after the document store or the message log did not respond.
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
 
@@ -46,26 +44,21 @@ impl RuleTick {
     }
 }
 
-/// Returns the delay until a time. It is zero if the time has come.
-fn pause(cx: &Context, at_ms: u64) -> Duration {
-    let pause = at_ms.saturating_sub(cx.platform.unix_ms());
-    Duration::from_millis(pause).min(PAUSE_MAX)
+impl TimerSource for Rule {
+    fn timers(&self, cx: &Context, name: &str) -> Result<Vec<Timer>, Error> {
+        Ok(Vec::from_iter(next_tick(
+            name,
+            self,
+            cx.platform.unix_ms(),
+        )?))
+    }
 }
 
-/// Queues a rule's first tick after a given time in the log. Several gateways may do so
-/// concurrently.
-///
-/// # Errors
-/// The log does not accept the tick.
-pub(crate) async fn schedule_next_tick(
-    cx: &Context,
-    name: &str,
-    rule: &Rule,
-    after_ms: u64,
-) -> Result<(), Error> {
+/// Returns the timer of a rule's first tick after a given time.
+fn next_tick(name: &str, rule: &Rule, after_ms: u64) -> Result<Option<Timer>, Error> {
     let next = rule.next_tick(after_ms).filter(|_| rule.is_enabled());
     let Some(at_ms) = next else {
-        return Ok(());
+        return Ok(None);
     };
     let tick = RuleTick {
         rule: name.to_owned(),
@@ -79,8 +72,8 @@ pub(crate) async fn schedule_next_tick(
         details: details(&EventDelivery::Tick(tick))?,
         payload: Default::default(),
     };
-    cx.enqueue_delivery_once(id, pause(cx, at_ms), delivery)
-        .await
+    let message = TimerMessage::Delivery(delivery);
+    Ok(Some(Timer { id, at_ms, message }))
 }
 
 /// Sends the event of a tick to the rule's targets.
@@ -100,12 +93,14 @@ async fn fire(cx: &Context, tick: &RuleTick) -> Result<DeliveryOutcome, Error> {
     };
     // Wait if the tick is not due yet. That happens if it is more than a day away, or if this
     // gateway's clock is behind.
-    let after = pause(cx, tick.at_ms);
+    let after = cx.timer_delay(tick.at_ms);
     if !after.is_zero() {
         return Ok(DeliveryOutcome::Again { after });
     }
     let oldest = cx.platform.unix_ms().saturating_sub(LATE_MAX_MS);
-    schedule_next_tick(cx, &tick.rule, &found.value, tick.at_ms.max(oldest)).await?;
+    if let Some(next) = next_tick(&tick.rule, &found.value, tick.at_ms.max(oldest))? {
+        cx.set_timer(next).await?;
+    }
     let origin = EventOrigin {
         account: cx.account(),
         region: &cx.region,
@@ -125,16 +120,4 @@ async fn fire(cx: &Context, tick: &RuleTick) -> Result<DeliveryOutcome, Error> {
         .deliver_to_targets(cx, &Arc::new(Rule::view(found)))
         .await?;
     Ok(DeliveryOutcome::Done)
-}
-
-/// Queues the next tick of each of an account's scheduled rules, in case a gateway failed between
-/// changing a rule and queuing its tick. Also deletes old replays.
-pub(crate) fn keep_up(cx: &Context) -> PeriodicTaskFuture<'_> {
-    Box::pin(async move {
-        replays::delete_expired(cx).await?;
-        for (name, rule) in cx.platform.mirror().all::<Rule>(cx.account(), "") {
-            schedule_next_tick(cx, &name, &rule.rule, cx.platform.unix_ms()).await?;
-        }
-        Ok(())
-    })
 }

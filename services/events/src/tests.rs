@@ -254,12 +254,17 @@ fn a_rule_fires_by_the_clock_and_each_time_once() {
     let count = || world.function.lock().unwrap().len();
     for (minutes, expected) in [(4, 0), (1, 1), (4, 1), (1, 2), (15, 5)] {
         world.memory.advance(minutes * 60_000);
-        // Run the periodic task twice, as two gateways would. That must not duplicate ticks.
-        run(world.service.run_periodic_task(&world.cx)).unwrap();
-        run(world.service.run_periodic_task(&world.cx)).unwrap();
+        // Rebuild the timers twice, as two gateways would. That must not duplicate ticks.
+        run(world.service.rebuild_timers(&world.cx)).unwrap();
+        run(world.service.rebuild_timers(&world.cx)).unwrap();
         world.deliver();
         assert_eq!(count(), expected, "after {minutes} minutes more");
     }
+    world.memory.lose_messages();
+    run(world.service.rebuild_timers(&world.cx)).unwrap();
+    world.memory.advance(5 * 60_000);
+    world.deliver();
+    assert_eq!(count(), 6, "a lost tick is rebuilt");
     let payload = taken(&world.function)[0]["Payload"].clone();
     let event: Value = serde_json::from_str(payload.as_str().unwrap()).unwrap();
     assert_eq!(event["detail-type"], "Scheduled Event");

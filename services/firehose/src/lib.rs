@@ -56,6 +56,7 @@ pub fn service() -> Service {
         .on(streams::list_tags)
         .on(records::put)
         .on(records::put_batch)
+        .with_timers::<documents::Stream>()
         .with_delivery_handler(deliver::attempt)
 }
 

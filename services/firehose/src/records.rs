@@ -7,6 +7,7 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use hearth_core::store::JsonBody;
 use hearth_kit::deliveries::Delivery;
 use hearth_kit::messages::{MessageOptions, OutgoingMessage};
+use hearth_kit::timers::{Timer, TimerMessage, TimerSource};
 use hearth_kit::{Context, Error};
 use serde_json::json;
 
@@ -94,6 +95,24 @@ fn delivery_id(stream: &Stream, wait: Duration, now_ms: u64) -> String {
     format!("{}-{}-{number}", stream.id, stream.version)
 }
 
+/// The timer of a stream delivers the records that are in its buffer now, if there are any.
+impl TimerSource for Stream {
+    fn timers(&self, cx: &Context, name: &str) -> Result<Vec<Timer>, Error> {
+        let details = JsonBody::from_value(&self.id);
+        let (wait, now_ms) = (self.read().interval().max(WAIT_MIN), cx.platform.unix_ms());
+        Ok(vec![Timer {
+            id: delivery_id(self, wait, now_ms),
+            at_ms: now_ms + u64::try_from(wait.as_millis()).unwrap_or_default(),
+            message: TimerMessage::Delivery(Delivery {
+                service: "firehose",
+                to: name.to_owned(),
+                details: details.map_err(|error| Error::internal_failure(error.to_string()))?,
+                payload: Bytes::new(),
+            }),
+        }])
+    }
+}
+
 /// Stores records, and schedules their delivery. Returns an id for each.
 async fn buffer_records(
     cx: &Context,
@@ -128,15 +147,7 @@ async fn buffer_records(
         };
         log.send(message, terms).await.map_err(unavailable)?;
     }
-    let delivery = Delivery {
-        service: "firehose",
-        to: name.to_owned(),
-        details: details(json!(stream.id))?,
-        payload: Bytes::new(),
-    };
-    let wait = stream.read().interval().max(WAIT_MIN);
-    let id = delivery_id(&stream, wait, cx.platform.unix_ms());
-    cx.enqueue_delivery_once(id, wait, delivery).await?;
+    cx.set_timers(name, &stream).await?;
     Ok(records.iter().map(|_| cx.uuid()).collect())
 }
 

@@ -118,8 +118,8 @@ pub fn service() -> Service {
         .with_body_limits(body_limit)
         .with_validator(check)
         .with_component::<durable::ExecutionCache>()
-        .with_background_task(durable::work)
-        .with_periodic_task(|cx| Box::pin(durable::run_maintenance(cx)));
+        .with_background_task(durable::work);
+    let service = durable::with_maintenance(service);
     add_execution_operations(add_resource_operations(add_function_operations(service)))
         .with_unsupported(
             "durable executions are stopped one by one",

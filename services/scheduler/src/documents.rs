@@ -50,6 +50,10 @@ pub(crate) struct Schedule {
     pub(crate) target: Target,
     /// Whether the schedule is deleted after its last call.
     pub(crate) is_deleted_after: bool,
+    /// Whether this is a one-time schedule that has not fired yet. Its time alone does not tell,
+    /// because the time may pass while its tick is missing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_pending_once: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

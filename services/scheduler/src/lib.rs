@@ -59,6 +59,7 @@ pub fn service() -> Service {
             groups::TAGS,
             |cx, request| Box::pin(groups::tags(cx, request)),
         )
+        .with_timers::<documents::Schedule>()
         .with_delivery_handler(ticks::attempt)
 }
 

@@ -84,6 +84,7 @@ fn read(cx: &Context, input: CreateScheduleInput) -> Result<Schedule, Error> {
         },
         modified_ms: created_ms,
         series: cx.uuid(),
+        is_pending_once: times.is_once(),
         times,
         is_enabled: input.state.as_deref() != Some("DISABLED"),
         window_minutes,

@@ -271,3 +271,49 @@ fn groups_have_schedules_and_tags() {
     let groups = world.call("ListScheduleGroups", json!({})).unwrap();
     assert_eq!(groups["ScheduleGroups"].as_array().unwrap().len(), 1);
 }
+
+#[test]
+fn a_rebuilt_timer_fires_once_whether_or_not_its_message_was_lost() {
+    let expressions = [
+        ("rate(1 minute)", [1, 1, 1]),
+        ("cron(* * * * ? *)", [1, 1, 1]),
+        ("at(2023-11-14T22:14:00)", [1, 0, 0]),
+    ];
+    for (expression, expected) in expressions {
+        for is_lost in [false, true] {
+            let world = TestEnv::new();
+            world.create("s", expression, json!({})).unwrap();
+            let calls = || {
+                run(world.memory.run_deliveries(world.cx.account()));
+                std::mem::take(&mut *world.seen.lock().unwrap()).len()
+            };
+            calls();
+            let found = expected.map(|_| {
+                if is_lost {
+                    world.memory.lose_messages();
+                }
+                for _gateway in 0..2 {
+                    run(world.service.rebuild_timers(&world.cx)).unwrap();
+                }
+                world.memory.advance(MINUTE_MS);
+                calls()
+            });
+            assert_eq!(found, expected, "{expression}, lost: {is_lost}");
+        }
+    }
+}
+
+#[test]
+fn a_one_time_schedule_fires_late_if_its_time_passed_without_a_tick() {
+    let world = TestEnv::new();
+    world
+        .create("s", "at(2023-11-14T22:14:00)", json!({}))
+        .unwrap();
+    for _ in 0..2 {
+        world.memory.lose_messages();
+        world.memory.advance(60 * MINUTE_MS);
+        run(world.service.rebuild_timers(&world.cx)).unwrap();
+        run(world.memory.run_deliveries(world.cx.account()));
+        assert_eq!(world.seen.lock().unwrap().len(), 1);
+    }
+}

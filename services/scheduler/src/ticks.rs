@@ -11,7 +11,8 @@ use bytes::Bytes;
 use hearth_core::store::JsonBody;
 use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::requests::MessageAttribute;
-use hearth_kit::{CallError, Context, Error, TargetMessage, too_many_writers};
+use hearth_kit::timers::{Timer, TimerMessage, TimerSource};
+use hearth_kit::{CallError, Context, Error, StoredDocument, TargetMessage, too_many_writers};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
@@ -22,9 +23,6 @@ use crate::model::Target;
 use crate::schedules::arn;
 use crate::targets;
 
-/// The longest delay with which a tick is queued. A tick that is due later is delivered early and
-/// queued again, or dropped if its schedule has changed in the meantime.
-const DELAY_MAX: Duration = Duration::from_hours(24);
 /// How long a tick waits for its schedule to be stored before it is discarded. The first tick is
 /// queued before the schedule is stored, and the request that does both takes less time than this.
 const STORED_WITHIN: Duration = Duration::from_mins(1);
@@ -96,27 +94,33 @@ pub(crate) async fn enqueue_first_tick(
 ) -> Result<(), Error> {
     let first = new.times.first(new.modified_ms).filter(|_| new.is_enabled);
     match first {
-        Some(at_ms) => enqueue_tick(cx, name, &new.series, at_ms).await,
+        Some(at_ms) => cx.set_timer(tick_timer(name, &new.series, at_ms)?).await,
         None => Ok(()),
     }
 }
 
-/// Returns the delay until a time. It is zero if the time has come.
-fn pause(cx: &Context, at_ms: u64) -> Duration {
-    let pause = at_ms.saturating_sub(cx.platform.unix_ms());
-    Duration::from_millis(pause).min(DELAY_MAX)
+impl TimerSource for Schedule {
+    fn timers(&self, cx: &Context, name: &str) -> Result<Vec<Timer>, Error> {
+        let now = cx.platform.unix_ms();
+        let first = self.times.first(self.modified_ms);
+        let next = first.filter(|_| self.is_enabled).and_then(|first| {
+            if first > now || self.is_pending_once {
+                Some(first)
+            } else {
+                self.times.following(first, now)
+            }
+        });
+        let tick = |at_ms| tick_timer(name, &self.series, at_ms);
+        next.map(tick).into_iter().collect()
+    }
 }
 
-/// Queues a tick.
-async fn enqueue_tick(cx: &Context, name: &str, series: &str, at_ms: u64) -> Result<(), Error> {
-    let series = series.to_owned();
+fn tick_timer(name: &str, series: &str, at_ms: u64) -> Result<Timer, Error> {
     let id = id(&format!("{series} {at_ms}"));
-    let tick = delivery(
-        name,
-        &ScheduleDelivery::Tick { series, at_ms },
-        Bytes::new(),
-    )?;
-    cx.enqueue_delivery_once(id, pause(cx, at_ms), tick).await
+    let series = series.to_owned();
+    let tick = ScheduleDelivery::Tick { series, at_ms };
+    let message = TimerMessage::Delivery(delivery(name, &tick, Bytes::new())?);
+    Ok(Timer { id, at_ms, message })
 }
 
 /// Attempts a delivery.
@@ -160,7 +164,7 @@ async fn tick(
     };
     // The tick may not be due yet, because its time was beyond the maximum delay or because this
     // gateway's clock is behind. In that case it is queued again.
-    let after = pause(cx, at_ms);
+    let after = cx.timer_delay(at_ms);
     if !after.is_zero() {
         return Ok(DeliveryOutcome::Again { after });
     }
@@ -170,7 +174,7 @@ async fn tick(
     let age_ms = u64::try_from(age_s).unwrap_or_default() * 1_000;
     let next = schedule.times.following(at_ms, now.saturating_sub(age_ms));
     if let Some(next) = next {
-        enqueue_tick(cx, name, series, next).await?;
+        cx.set_timer(tick_timer(name, series, next)?).await?;
     }
     let execution_id = id(&format!("{series} {at_ms} call"));
     let window_ms = u64::from(schedule.window_minutes.unwrap_or_default()) * 60_000;
@@ -192,6 +196,13 @@ async fn tick(
         input.into(),
     )?;
     cx.enqueue_delivery_once(execution_id, pause, call).await?;
+    if schedule.is_pending_once {
+        let fired = cx.update(name, |found: &mut StoredDocument<Schedule>| {
+            found.value.is_pending_once &= found.value.series != series;
+            Ok(())
+        });
+        fired.await?;
+    }
     Ok(DeliveryOutcome::Done)
 }
 

@@ -92,6 +92,11 @@ impl ScheduleTiming {
         }
     }
 
+    /// Whether the schedule has only one time.
+    pub(crate) fn is_once(&self) -> bool {
+        matches!(read(&self.expression), Some(Expression::At(_)))
+    }
+
     /// Returns the first time of a schedule that is created or updated now. A rate starts
     /// immediately, or at the start date.
     pub(crate) fn first(&self, now_ms: u64) -> Option<u64> {

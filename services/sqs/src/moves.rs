@@ -12,6 +12,7 @@ use bytes::Bytes;
 use hearth_core::store::JsonBody;
 use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::messages::{LeaseRequest, LeaseSource, QueueLease};
+use hearth_kit::timers::{Timer, TimerMessage, TimerSource};
 use hearth_kit::{Context, Error, NewDocument, StoredDocument, too_many_writers};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -176,7 +177,7 @@ pub(crate) async fn start_message_move_task(
         // gateway between the two steps would leave a task that stays active forever and never
         // runs.
         if !std::mem::replace(&mut is_promised, true) {
-            cx.enqueue_delivery(delivery(&name)?).await?;
+            cx.set_timers(&name, &task).await?;
         }
         if cx.commit(plan).await? {
             let task_handle = Some(handle(&task));
@@ -186,15 +187,23 @@ pub(crate) async fn start_message_move_task(
     Err(too_many_writers())
 }
 
-fn delivery(name: &str) -> Result<Delivery, Error> {
-    let details =
-        JsonBody::from_value(&()).map_err(|error| Error::internal_failure(error.to_string()))?;
-    Ok(Delivery {
-        service: "sqs",
-        to: name.to_owned(),
-        details,
-        payload: Bytes::new(),
-    })
+impl TimerSource for MoveTask {
+    fn timers(&self, _cx: &Context, name: &str) -> Result<Vec<Timer>, Error> {
+        if !is_active(self) {
+            return Ok(Vec::new());
+        }
+        let details = JsonBody::from_value(&());
+        Ok(vec![Timer {
+            id: self.id.clone(),
+            at_ms: self.started_ms,
+            message: TimerMessage::Delivery(Delivery {
+                service: "sqs",
+                to: name.to_owned(),
+                details: details.map_err(|error| Error::internal_failure(error.to_string()))?,
+                payload: Bytes::new(),
+            }),
+        }])
+    }
 }
 
 /// Returns the handle of a task in AWS's format.

@@ -17,8 +17,10 @@ use hearth_kit::messages::{
     LeaseRequest, LeaseSource, MessageChange, MessageOutcome, MessagePhase, MessageStep,
     OutgoingMessage, QueueLease, Target,
 };
+use hearth_kit::timers::{Timer, TimerMessage, TimerSource};
 use serde::{Deserialize, Serialize};
 
+use super::DAY_MS;
 use super::drive::run_turn;
 use super::execution::ExecutionRecord;
 use super::store::key;
@@ -63,6 +65,37 @@ pub(super) struct Job {
     pub(super) payload: Bytes,
     /// The number of times that the job has run so far.
     pub(super) turns: u32,
+}
+
+impl TimerSource for ExecutionRecord {
+    fn timers(&self, cx: &Context, name: &str) -> Result<Vec<Timer>, ApiError> {
+        let now = cx.platform.unix_ms();
+        let (is_open, is_orphaned) = (self.ended.is_none(), self.is_orphaned(now));
+        let mut jobs = Vec::new();
+        if is_open || is_orphaned {
+            // Only the execution's own job may repeat a lost invocation or deliver the result.
+            let id = match &*self.job {
+                "" => format!("{}/0", self.facts.id),
+                job => job.to_owned(),
+            };
+            let is_asleep = is_open && self.run.is_none();
+            jobs.push((id, if is_asleep { self.times.due } else { now }));
+        }
+        if is_open && is_orphaned {
+            // The own job may be in the log, but asleep until a time that a later change made
+            // obsolete.
+            let id = format!("{}/{}/{}", self.facts.id, self.pages, now / DAY_MS);
+            jobs.push((id, now));
+        }
+        let details = JsonBody::from_value(&JobKind::Drive);
+        let details = details.map_err(|error| ApiError::new(codes::SERVICE, error.to_string()))?;
+        let timer = |(id, at_ms)| {
+            let (target, details) = (Key::new(KIND, name), details.clone());
+            let message = TimerMessage::Job { target, details };
+            Timer { id, at_ms, message }
+        };
+        Ok(jobs.into_iter().map(timer).collect())
+    }
 }
 
 /// Queues a job that wakes an execution. Jobs with the same id are deduplicated.

@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 use execution::ExecutionRecord;
 use hearth_aws_protocol::ApiError;
-use hearth_kit::{BackgroundTaskFuture, Context, StoredDocument};
+use hearth_kit::{BackgroundTaskFuture, Context, Service, StoredDocument};
 use hearth_routing::Invoker;
 use start::Executions;
 pub use start::invoke;
@@ -59,37 +59,32 @@ pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
     })
 }
 
-/// Deletes the executions that are older than their retention period. Also wakes orphaned
-/// executions, whose gateway failed before it queued their job.
-pub(crate) async fn run_maintenance(cx: &Context) -> Result<(), ApiError> {
+/// Registers the timers and the retention of executions.
+pub(crate) fn with_maintenance(service: Service) -> Service {
+    service
+        .with_timers::<ExecutionRecord>()
+        .with_periodic_task(|cx| Box::pin(delete_expired(cx)))
+}
+
+/// Deletes the executions that are older than their retention period.
+async fn delete_expired(cx: &Context) -> Result<(), ApiError> {
     let now = cx.platform.unix_ms();
-    let mut due = Vec::new();
+    let mut expired = Vec::new();
     let visit = |found: StoredDocument<ExecutionRecord>| {
         let head = &found.value;
         let retention_ms = u64::from(head.facts.retention_days) * DAY_MS;
-        let is_old = head
+        if head
             .ended
-            .is_some_and(|at| at.saturating_add(retention_ms) <= now);
-        if is_old || head.is_orphaned(now) {
-            due.push((found, is_old));
+            .is_some_and(|at| at.saturating_add(retention_ms) <= now)
+        {
+            expired.push(found);
         }
     };
     cx.each::<ExecutionRecord>("", visit)
         .await
         .map_err(from_kit_error)?;
-    for (found, is_old) in due {
-        let head = &found.value;
-        if is_old {
-            store::delete(cx, &found).await?;
-            continue;
-        }
-        let id = match head.ended {
-            // For a completed execution, reuse the id of its job, because no other job may deliver
-            // the result.
-            Some(_) => head.job.clone(),
-            None => format!("{}/{}/{}", head.facts.id, head.pages, now / DAY_MS),
-        };
-        jobs::wake(cx, head, id).await?;
+    for found in expired {
+        store::delete(cx, &found).await?;
     }
     Ok(())
 }
