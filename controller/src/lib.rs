@@ -49,7 +49,7 @@ mod watch;
 pub use encryption::KeyError;
 pub use hearth_node::NodeEnv;
 pub use options::{
-    AccountOptions, BlobOptions, BlobStoreKind, EnvironmentOptions, IamOptions, KmsOptions,
-    MessageOptions, Options, OptionsError, RaftOptions, S3, WorkerOptions,
+    AccountOptions, BackupOptions, BlobOptions, BlobStoreKind, EnvironmentOptions, IamOptions,
+    KmsOptions, MessageOptions, Options, OptionsError, RaftOptions, S3, WorkerOptions,
 };
 pub use start::{Controller, StartError, start, start_on};

@@ -1,5 +1,6 @@
 //! The settings of a controller.
 
+mod backup;
 mod raft;
 mod text_keys;
 
@@ -17,6 +18,7 @@ use hearth_node::telemetry::TelemetryOptions;
 use hearth_node::tls::TlsOptions;
 use serde::{Deserialize, Serialize};
 
+pub use self::backup::BackupOptions;
 pub use self::raft::RaftOptions;
 use crate::blobs::S3Options;
 
@@ -49,6 +51,7 @@ pub struct Options {
     /// Limits of each account.
     pub accounts: AccountOptions,
     pub blobs: BlobOptions,
+    pub backup: BackupOptions,
     /// Worker timeouts.
     pub workers: WorkerOptions,
     pub raft: RaftOptions,
@@ -288,6 +291,7 @@ impl Default for Options {
             region: "us-east-1".to_owned(),
             accounts: AccountOptions::default(),
             blobs: BlobOptions::default(),
+            backup: BackupOptions::default(),
             workers: WorkerOptions::default(),
             raft: RaftOptions::default(),
             iam: IamOptions::default(),
@@ -414,7 +418,7 @@ impl Options {
         if !(1..=16).contains(&self.messages.groups) {
             return wrong("messages.groups", "must be 1 to 16");
         }
-        self.iam.validate()
+        self.backup.validate().and_then(|()| self.iam.validate())
     }
 
     pub(crate) fn listen_addr(&self) -> Result<SocketAddr, OptionsError> {

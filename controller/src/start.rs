@@ -20,11 +20,13 @@ use hearth_node::grpc::{self, ClusterIdError, ClusterIdentity};
 use hearth_node::health::Health;
 use hearth_node::listen::ListenError;
 use hearth_node::metrics::Metrics;
+use hearth_node::net::SharedNet;
 use hearth_node::shutdown::{Shutdown, ShutdownTimeout};
 use hearth_node::tls::{NodeRole, Tls, TlsError};
 use tokio::sync::watch;
 
 use crate::api::backup::RunningBackup;
+use crate::backup::{BackupBucket, BackupMetrics, BackupSchedule};
 use crate::blob_gc::BlobCollector;
 use crate::blobs::{BlobError, BlobPeers, BlobStore, LocalBlobs, ObjectBlobs, ReplicatedBlobs};
 use crate::encryption::KeyError;
@@ -271,6 +273,7 @@ pub async fn start_on(
     let registry = Metrics::new("controller");
     let metrics = Arc::new(ControllerMetrics::new(&registry));
     tls.register(&registry);
+    let (bucket, backup_metrics) = (backup_bucket(&options)?, BackupMetrics::new(&registry));
     shutdown.spawn("tls", tls.clone().watch(shutdown.token()));
     AdminServer {
         health: health.clone(),
@@ -280,6 +283,7 @@ pub async fn start_on(
 
     let parts = ControllerComponents {
         freshness: Freshness::new(&node_env.clock),
+        storage_net: storage_net(&options, &tls, plain),
         options,
         node_env,
         tls,
@@ -290,6 +294,7 @@ pub async fn start_on(
         shutdown: shutdown.clone(),
     };
     parts.spawn_leader_and_server(&stores, listener);
+    parts.spawn_backups(&stores, bucket, backup_metrics);
     parts.spawn_background(stores, health);
     Ok(Controller {
         addr,
@@ -352,6 +357,36 @@ fn raft_options(
     raft
 }
 
+fn open_bucket(options: &crate::S3) -> Result<ObjectBlobs, StartError> {
+    let s3 = options.to_store().map_err(|source| StartError::Secret {
+        path: options.secret_access_key_file.clone(),
+        source,
+    })?;
+    ObjectBlobs::s3(&s3).map_err(StartError::Blobs)
+}
+
+/// Returns the bucket of scheduled backups, if there is a schedule.
+fn backup_bucket(options: &Options) -> Result<Option<BackupBucket>, StartError> {
+    let s3 = &options.backup.s3;
+    if s3.bucket.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(BackupBucket {
+        store: open_bucket(s3)?.object_store(),
+        name: s3.bucket.clone(),
+        prefix: s3.prefix.as_str().into(),
+    }))
+}
+
+/// A storage node requires the cluster's TLS. The storage of `hearth up` requires a token instead.
+fn storage_net(options: &Options, tls: &Tls, plain: SharedNet) -> SharedNet {
+    if options.backup.storage_token.0.is_empty() {
+        tls.net(&plain, NodeRole::Storage)
+    } else {
+        plain
+    }
+}
+
 fn stores(
     options: &Options,
     consensus: &Consensus<ReplicatedState>,
@@ -359,12 +394,7 @@ fn stores(
     local: LocalBlobs,
 ) -> Result<BlobStores, StartError> {
     if options.blobs.store == BlobStoreKind::S3 {
-        let s3 = options.blobs.s3.to_store();
-        let s3 = s3.map_err(|source| StartError::Secret {
-            path: options.blobs.s3.secret_access_key_file.clone(),
-            source,
-        })?;
-        let shared = ObjectBlobs::s3(&s3).map_err(StartError::Blobs)?;
+        let shared = open_bucket(&options.blobs.s3)?;
         let store: Arc<dyn BlobStore> = Arc::new(shared.clone());
         return Ok(BlobStores {
             shared: Some(shared),
@@ -398,6 +428,8 @@ fn stores(
 /// The components from which the tasks are built.
 struct ControllerComponents {
     freshness: Freshness,
+    /// The network on which backups reach the storage.
+    storage_net: SharedNet,
     options: Options,
     node_env: NodeEnv,
     tls: Tls,
@@ -449,6 +481,30 @@ impl ControllerComponents {
                 tracing::error!(%error, "the gRPC server exited");
             }
         });
+    }
+
+    fn spawn_backups(
+        &self,
+        stores: &BlobStores,
+        bucket: Option<BackupBucket>,
+        metrics: BackupMetrics,
+    ) {
+        if let Some(shared) = stores.shared.clone() {
+            let moving = crate::backup::upload_blobs(stores.local.clone(), shared);
+            let moving = self.shutdown.token().run_until_cancelled_owned(moving);
+            self.shutdown
+                .spawn("restored blobs", async { moving.await.unwrap_or_default() });
+        }
+        if let Some(bucket) = bucket {
+            let schedule = BackupSchedule {
+                service: self.backups(stores),
+                bucket,
+                every: self.options.backup.every.0,
+                keep: self.options.backup.keep,
+                metrics,
+            };
+            self.shutdown.spawn("scheduled backups", schedule.run());
+        }
     }
 
     fn spawn_background(&self, stores: BlobStores, health: Health) {

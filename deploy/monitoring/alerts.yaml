@@ -93,6 +93,15 @@ groups:
         annotations:
           summary: "An event source cannot be read."
           description: "The log of {{ $labels.instance }} names the source."
+      - alert: HearthBackupOverdue
+        expr: >-
+          time() - max(hearth_backup_last_success_timestamp_seconds)
+          > 1.5 * (max(hearth_backup_interval_seconds) > 0)
+        for: 1h
+        labels: {severity: critical}
+        annotations:
+          summary: "The newest verified backup is too old, or there is none."
+          description: "The log of the leading controller says why scheduled backups fail."
       - alert: HearthLogsDropped
         expr: rate(hearth_worker_log_events_dropped_total[5m]) > 0
         for: 5m

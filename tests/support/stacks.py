@@ -5,6 +5,8 @@ import json
 import re
 import threading
 
+import botocore.exceptions
+
 from support.harness import ROOT, until, zipped
 from support.stack_cases import LAYER_KEY, shared_template
 
@@ -161,3 +163,71 @@ def create_shared(api):
     stack = Stack(api, "shared")
     stack.expect(shared_template(), "CREATE_COMPLETE")
     api("s3").put_object(Bucket=stack.ids()["Bucket1"], Key=LAYER_KEY, Body=zipped({"python/a.py": ""}))
+
+
+BASE, FIRST, SECOND = range(3)
+
+
+def localized(value, names, number):
+    """A part of a case for the resource with this number, which has its own supporting resources and names."""
+    text = re.sub(
+        r'("Ref": |"Fn::GetAtt": \[)"(\w)"',
+        lambda found: f'{found[1]}"{found[2]}{number}"' if found[2] in names else found[0],
+        json.dumps(value),
+    )
+    return json.loads(re.sub(r"@(?!example)", str(number), text))
+
+
+def used_support(case, name):
+    """The supporting resources that the resource for one property refers to. Cases that read them have all."""
+    text = (
+        json.dumps([case.base, case.needs.get(name), case.values[name], case.poison])
+        if "EventSourceMapping" in case.kind
+        else None
+    )
+    return {key: value for key, value in case.support.items() if text is None or f'"{key}"' in text}
+
+
+def template(case, state, prefix="X", poison=None, is_broken=False):
+    resources = {}
+    for number, (name, values) in enumerate(case.values.items()):
+        properties = {**case.base, **case.needs.get(name, {})}
+        if state != BASE:
+            properties[name] = values[min(state, len(values)) - 1]
+        own = {
+            **used_support(case, name),
+            prefix: {"Type": f"AWS::{case.kind}", "Properties": {**properties, **(poison or {})}},
+        }
+        resources.update({f"{key}{number}": localized(declared, case.support, number) for key, declared in own.items()})
+    if is_broken:
+        resources["Broken"] = {
+            "Type": "AWS::SSM::Parameter",
+            "DependsOn": list(resources),
+            "Properties": {"Type": "Wrong", "Value": "x"},
+        }
+    return {"Resources": resources}
+
+
+def observe(api, case, stack, ids):
+    """The state of the resource for each property. Generated names and ids are replaced by placeholders."""
+    states = {}
+    for number, name in enumerate(case.values):
+        own = {key[0].replace("Y", "X"): id for key, id in ids.items() if key[1:] == str(number)}
+        try:
+            text = json.dumps(normalized(case.read(api, own["X"], own)), sort_keys=True)
+        except (botocore.exceptions.ClientError, IndexError) as error:
+            text = f"missing: {type(error).__name__}"
+        for key, id in own.items():
+            if (
+                re.fullmatch(r"[a-z0-9]{6,26}|.*[0-9a-f]{12}|.*:csc-\w+|us-east-1_\w+", id)
+                and stack.name not in id.rsplit(":", 1)[-1]
+            ):
+                text = text.replace(id, f"<{key}>")
+        text = re.sub(
+            rf"{stack.name}-([a-z]){number}-[a-z0-9]{{12}}",
+            lambda found: f"<{found[1].upper().replace('Y', 'X')}>",
+            text,
+            flags=re.IGNORECASE,
+        )
+        states[name] = text.replace(stack.name, "<stack>")
+    return states

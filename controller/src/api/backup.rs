@@ -1,10 +1,13 @@
-//! Streams backups to operators. A backup has the replicated state, read after a read barrier,
-//! followed by the blobs that this state references. This controller suspends blob garbage
-//! collection while the stream runs.
+//! Takes backups, for operators and for the schedule. The metadata and the message log are frozen
+//! together after a read barrier. The storage takes its snapshot after that, so no position in a
+//! stream is ahead of the stream. This controller suspends blob garbage collection meanwhile.
 
+use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
+use futures::future::try_join_all;
 use futures::{Stream, StreamExt, stream};
 use hearth_node::clock::SharedClock;
 use hearth_node::credentials::Vault;
@@ -16,9 +19,14 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::control::unavailable;
-use crate::backup::{self, MetadataSnapshot};
+use crate::backup::messages::{self, ChunkCipher};
+use crate::backup::{
+    self, BackupParts, ChunkStream, Inventory, MetadataSnapshot, StorageClient, StorageStatus,
+    error_chain,
+};
 use crate::blobs::{BlobStore, Digest};
 use crate::machine::ReplicatedState;
+use crate::messages::log::MessageLog;
 use crate::raft::{Consensus, Machine as _};
 
 /// If the client reads nothing of a backup for this long, the backup counts as stalled and blob
@@ -29,6 +37,9 @@ const STALLED_MS: u64 = 600_000;
 pub(crate) struct BackupService {
     pub(crate) cluster_id: String,
     pub(crate) consensus: Consensus<ReplicatedState>,
+    pub(crate) messages: MessageLog,
+    /// `None` if the cluster has no embedded storage.
+    pub(crate) storage: Option<StorageClient>,
     pub(crate) clock: SharedClock,
     pub(crate) store: Arc<dyn BlobStore>,
     /// Whether all controllers share one blob store. Only the leader garbage collects a shared
@@ -100,32 +111,10 @@ impl Backups for BackupService {
         &self,
         _request: Request<pb::TakeBackupRequest>,
     ) -> Result<Response<Self::TakeStream>, Status> {
-        if self.is_shared && !self.consensus.leadership().is_leader {
-            return Err(Status::unavailable(
-                "with a shared blob store, a backup is taken from the leader",
-            ));
-        }
-        // Suspend garbage collection before reading the state, so that no blob which the state
-        // references can be deleted in between.
-        let hold = self.running.begin(self.clock.clone());
-        let hold =
-            hold.ok_or_else(|| Status::resource_exhausted("another backup is being taken here"))?;
-        let barrier = self.consensus.read_index().await;
-        barrier.map_err(|error| unavailable(error.to_string()))?;
-        let taken = self.taken();
-        let head = pb::BackupHead {
-            bytes: 0,
-            blobs: taken.blobs.len() as u64,
-            functions: taken.functions,
-            applied_index: taken.applied_index,
-        };
-        let file = backup::file(taken, Arc::clone(&self.store)).await;
-        let (bytes, pieces) = file.map_err(|error| unavailable(error.to_string()))?;
-        let head = pb::BackupHead { bytes, ..head };
-        let data = pieces.map(move |piece| {
-            hold.moves();
+        let (head, content) = self.begin().await?;
+        let data = content.map(|piece| {
             piece.map(Part::Data).map_err(|error| {
-                tracing::warn!(%error, "a backup failed");
+                tracing::warn!(error = error_chain(&error), "a backup failed");
                 unavailable(error_chain(&error))
             })
         });
@@ -138,6 +127,91 @@ impl Backups for BackupService {
 }
 
 impl BackupService {
+    /// Takes the snapshots of a backup, and returns the content of its file.
+    pub(crate) async fn begin(&self) -> Result<(pb::BackupHead, ChunkStream), Status> {
+        if self.is_shared && !self.consensus.leadership().is_leader {
+            return Err(Status::unavailable(
+                "with a shared blob store, a backup is taken from the leader",
+            ));
+        }
+        // Suspend garbage collection before reading the state, so that no blob which the state
+        // references can be deleted in between.
+        let hold = self.running.begin(self.clock.clone());
+        let hold =
+            hold.ok_or_else(|| Status::resource_exhausted("another backup is being taken here"))?;
+        let groups = self.messages.groups.iter();
+        let barriers = try_join_all(groups.map(|group| group.consensus.read_index()));
+        let barriers = tokio::try_join!(self.consensus.read_index(), barriers);
+        let (_, indexes) = barriers.map_err(|error| unavailable(error.to_string()))?;
+        let taken = self.taken();
+        let mut parts = self.freeze_messages(indexes);
+        let keep_holding = async {
+            loop {
+                tokio::time::sleep(Duration::from_millis(STALLED_MS / 2)).await;
+                hold.moves();
+            }
+        };
+        tokio::select! {
+            added = self.add_storage(&mut parts) => added?,
+            () = keep_holding => {}
+        }
+        let head = pb::BackupHead {
+            bytes: 0,
+            blobs: taken.blobs.len() as u64,
+            functions: taken.functions,
+            applied_index: taken.applied_index,
+        };
+        let content = backup::file(taken, parts, Arc::clone(&self.store)).await;
+        let content = content.map_err(|error| unavailable(error.to_string()))?;
+        Ok((head, content.inspect(move |_| hold.moves()).boxed()))
+    }
+
+    /// Freezes all groups of the message log. `indexes` are the results of their read barriers.
+    fn freeze_messages(&self, indexes: Vec<u64>) -> BackupParts {
+        let (id, vault) = (self.random.uuid(), self.vault.as_deref());
+        let groups = self.messages.groups.iter().zip(indexes).enumerate();
+        let frozen = groups.map(|(number, (group, index))| {
+            let (info, write) = messages::freeze(group, index);
+            let cipher = ChunkCipher::new(self.vault.clone(), &id, number);
+            (info, messages::chunks(write, cipher, self.random.clone()))
+        });
+        let (message_groups, messages) = frozen.unzip();
+        BackupParts {
+            inventory: Inventory {
+                id,
+                key_check: vault.and_then(|vault| backup::key_check(vault, &self.random)),
+                documents: Default::default(),
+                message_groups,
+                storage: StorageStatus::NotConfigured,
+            },
+            storage: None,
+            messages,
+        }
+    }
+
+    /// Adds the storage's snapshot. If the storage is down, the backup continues without it and
+    /// says so, because the rest of the state must still be saved.
+    async fn add_storage(&self, parts: &mut BackupParts) -> Result<(), Status> {
+        let Some(storage) = &self.storage else {
+            return Ok(());
+        };
+        parts.inventory.storage = match storage.snapshot().await {
+            Ok(snapshot) => {
+                parts.storage = Some(snapshot.chunks);
+                let scope = snapshot.scope;
+                StorageStatus::Included { scope }
+            }
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+                return Err(Status::resource_exhausted(error.to_string()));
+            }
+            Err(error) => {
+                let reason = format!("the storage at {} failed: {error}", storage.address);
+                StorageStatus::Failed { reason }
+            }
+        };
+        Ok(())
+    }
+
     fn taken(&self) -> MetadataSnapshot {
         let term = self.consensus.leadership().term;
         self.consensus.read(|machine| {
@@ -160,23 +234,13 @@ impl BackupService {
                 written_by: env!("CARGO_PKG_VERSION").to_owned(),
                 functions: functions.iter().count() as u64,
                 metadata,
+                documents: machine.state().documents.clone(),
                 blobs: blobs
                     .map(|(d, bytes)| (Digest::from_bytes(d.0), bytes))
                     .collect(),
             }
         })
     }
-}
-
-/// Returns an error with its causes on one line.
-fn error_chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(&format!(": {cause}"));
-        source = cause.source();
-    }
-    text
 }
 
 #[cfg(test)]

@@ -1,35 +1,55 @@
-//! Backups: one file with the metadata of one applied index and every code blob that it references.
-//! The file is a plain tar:
+//! Backups: one file with all durable state of a cluster (docs/internals/adr/0052). It is a plain
+//! tar:
 //!
 //! ```text
-//! manifest.json     format, cluster, index, and path, bytes and SHA-256 of each member below
+//! manifest.json     format, cluster, inventory, and path, bytes and SHA-256 of metadata and blobs
 //! metadata.json     the replicated state, as snapshots hold it; encrypted if the cluster has a key
-//! blobs/<sha256>    code, one member each, in order of their digests
+//! storage/N         the backup of the embedded S3, DynamoDB and Kinesis, in chunks
+//! messages/G/N      the snapshot of group G of the message log, in chunks; encrypted like metadata
+//! blobs/<sha256>    the blobs that the metadata references, in order of their digests
 //! digest.sha256     SHA-256 of everything before this member's header, hexadecimal, and a line feed
 //! ```
 //!
-//! The last 2,048 bytes (that member and the end of a tar) follow from the digest, so any flipped
+//! A tar header has the size of its member, so content of unknown size is split into chunks. Format
+//! 1 had none of those.
+//!
+//! The last 2,048 bytes (the digest and the end of a tar) follow from the digest, so any flipped
 //! bit is noticed. The file can be verified without the key. It has no credentials.
 
+mod bucket;
+pub(crate) mod messages;
 mod metadata;
 mod pending;
 mod read;
 mod restore;
+mod schedule;
+mod source;
+mod storage;
 mod stream;
 
-pub(crate) use metadata::encrypt;
+use std::collections::BTreeMap;
+use std::io;
+
+pub(crate) use bucket::BackupBucket;
+pub(crate) use metadata::{encrypt, key_check};
 pub(crate) use pending::PendingRestore;
 pub use pending::{check_key, is_pending};
-pub use read::{VerifyError, verify};
+pub use read::{VerifyError, storage_part, verify};
+pub(crate) use restore::upload_blobs;
 pub use restore::{NewCluster, RestoreError, RestoreSummary, restore};
+pub(crate) use schedule::{BackupMetrics, BackupSchedule};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-pub(crate) use stream::{MetadataSnapshot, file};
+pub use source::BackupSource;
+pub(crate) use storage::StorageClient;
+pub(crate) use stream::{BackupParts, ChunkStream, MetadataSnapshot, file};
 
 use crate::blobs::{BlobError, Digest};
 
 /// The version of the file's layout. A newer version is rejected.
-pub const FORMAT_VERSION: u32 = 1;
+pub const FORMAT_VERSION: u32 = 2;
+/// Size of a chunk of a [`Part`] before its encryption, bytes.
+const PART_CHUNK_BYTES: usize = 1 << 20;
 /// Size of a tar block, bytes. A header has one block, and content is filled up to whole blocks.
 const BLOCK_BYTES: usize = 512;
 /// Size of the file's trailer, which the digest does not cover, bytes. It consists of the tar
@@ -62,6 +82,66 @@ pub struct Manifest {
     pub functions: u64,
     /// The members after the manifest, in order: the metadata, then the blobs by digest.
     pub members: Vec<Member>,
+    /// `None` in format 1.
+    #[serde(default)]
+    pub inventory: Option<Inventory>,
+}
+
+/// What a backup has besides functions and blobs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inventory {
+    /// A random id that binds encrypted chunks to this backup.
+    pub id: String,
+    /// An empty text, encrypted with the backup's key. `None` if the cluster has no key.
+    pub key_check: Option<String>,
+    /// The number of documents by their kind.
+    pub documents: BTreeMap<String, u64>,
+    pub message_groups: Vec<MessageGroupInfo>,
+    pub storage: StorageStatus,
+}
+
+/// A Raft group of the message log at the time of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MessageGroupInfo {
+    /// A log index that the snapshot includes.
+    pub index: u64,
+    pub term: u64,
+    /// The numbers of messages.
+    pub waiting: u64,
+    pub in_flight: u64,
+    pub failed: u64,
+}
+
+/// Whether a backup has the embedded buckets, tables and streams.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StorageStatus {
+    /// `scope` is the storage's `REGION:ACCOUNT`.
+    Included {
+        scope: String,
+    },
+    NotConfigured,
+    /// The storage did not respond. The backup has everything else.
+    Failed {
+        reason: String,
+    },
+}
+
+/// Content whose size is not known in advance, and which is therefore stored in numbered chunks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Part {
+    Storage,
+    /// A group of the message log.
+    Messages(usize),
+}
+
+impl Part {
+    fn chunk_path(self, number: u64) -> String {
+        match self {
+            Self::Storage => format!("storage/{number:08}"),
+            Self::Messages(group) => format!("messages/{group}/{number:08}"),
+        }
+    }
 }
 
 /// One entry (tar member) of a backup file, as the manifest lists it.
@@ -110,16 +190,63 @@ impl Manifest {
             .expect("a manifest has string keys and no failing serializers")
     }
 
-    /// Returns the size of the whole file, bytes.
-    fn file_bytes(&self) -> u64 {
-        let manifest = self.encode().len() as u64;
-        let members = self.members.iter().map(|member| member.bytes);
-        let members: u64 = std::iter::once(manifest)
-            .chain(members)
-            .map(|bytes| BLOCK_BYTES as u64 + bytes.next_multiple_of(BLOCK_BYTES as u64))
-            .sum();
-        members + TAIL_BYTES as u64
+    /// Returns the storage's `REGION:ACCOUNT`, if the backup has the storage.
+    pub fn storage_scope(&self) -> Option<&str> {
+        match &self.inventory.as_ref()?.storage {
+            StorageStatus::Included { scope } => Some(scope),
+            StorageStatus::NotConfigured | StorageStatus::Failed { .. } => None,
+        }
     }
+
+    /// Returns the account of the root credentials, if the backup tells it.
+    pub fn root_account(&self) -> Option<&str> {
+        Some(self.storage_scope()?.split_once(':')?.1)
+    }
+
+    /// Returns the reason why the backup lacks the storage, if the cluster has one.
+    pub fn storage_failure(&self) -> Option<&str> {
+        match &self.inventory.as_ref()?.storage {
+            StorageStatus::Failed { reason } => Some(reason),
+            StorageStatus::Included { .. } | StorageStatus::NotConfigured => None,
+        }
+    }
+
+    /// Checks that a controller with these options can load the backup. A backup of format 1 does
+    /// not tell.
+    pub fn check_options(&self, options: &crate::Options) -> Result<(), RestoreError> {
+        let inventory = self.inventory.as_ref();
+        inventory.map_or(Ok(()), |inventory| inventory.check_options(options))
+    }
+
+    fn parts(&self) -> impl Iterator<Item = Part> + use<> {
+        let storage = self.storage_scope().map(|_| Part::Storage);
+        let groups = self
+            .inventory
+            .as_ref()
+            .map_or(0, |i| i.message_groups.len());
+        storage.into_iter().chain((0..groups).map(Part::Messages))
+    }
+}
+
+impl Inventory {
+    fn check_options(&self, options: &crate::Options) -> Result<(), RestoreError> {
+        let vault = crate::encryption::vault(options);
+        let check = self.key_check.as_ref();
+        if check.is_some_and(|check| !metadata::has_key(check, vault.as_ref())) {
+            return Err(RestoreError::Key);
+        }
+        match self.message_groups.len() {
+            groups if usize::try_from(options.messages.groups) == Ok(groups) => Ok(()),
+            groups => Err(RestoreError::Groups(groups)),
+        }
+    }
+}
+
+/// Returns an error with its causes on one line.
+pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
+    let causes = std::iter::successors(Some(error), |error| error.source());
+    let texts: Vec<String> = causes.map(ToString::to_string).collect();
+    texts.join(": ")
 }
 
 /// The reasons why a backup could not be created.
@@ -128,6 +255,10 @@ pub(crate) enum BackupError {
     /// A blob cannot be read.
     #[error("a blob cannot be read")]
     Blob(#[source] BlobError),
+    #[error("the storage's backup is incomplete")]
+    Storage(#[source] io::Error),
+    #[error("the message log cannot be read")]
+    Messages(#[source] io::Error),
     /// The size of a blob differs from the size in the functions that reference it.
     #[error("blob {digest} has {found} bytes, functions say {expected}")]
     Size {
@@ -175,19 +306,18 @@ mod tests {
     //! Tests of a backup that is written through the stream and read back from a file: a whole one,
     //! a damaged one, and one of an earlier release.
 
-    use std::collections::BTreeMap;
     use std::fs;
     use std::path::{Path, PathBuf};
     use std::sync::Arc;
     use std::time::Duration;
 
-    use futures::TryStreamExt as _;
+    use futures::{StreamExt as _, TryStreamExt as _};
     use tempfile::TempDir;
 
     use super::*;
     use crate::blobs::{BlobStore, LocalBlobs};
     use crate::machine::{self, ReplicatedState};
-    use crate::raft::storage::MachineStorage;
+    use crate::raft::storage::{MachineStorage, Storage};
     use crate::raft::{self, Consensus, Machine as _};
     use crate::state::command::Command;
 
@@ -213,6 +343,7 @@ mod tests {
             written_by: "0.1.0".to_owned(),
             functions: machine().state().functions.iter().count() as u64,
             metadata: Box::new(|| METADATA_OF_FORMAT_1.to_vec()),
+            documents: machine().state().documents.clone(),
             blobs,
         }
     }
@@ -235,11 +366,27 @@ mod tests {
         taken: MetadataSnapshot,
         store: Arc<dyn BlobStore>,
     ) -> Result<Vec<u8>, BackupError> {
-        let (length, pieces) = file(taken, store).await.unwrap();
+        let chunks = ["tables", "and objects"].map(|text| Ok(bytes::Bytes::from(text)));
+        let parts = BackupParts {
+            inventory: Inventory {
+                id: "id".to_owned(),
+                key_check: None,
+                documents: BTreeMap::new(),
+                message_groups: Vec::new(),
+                storage: StorageStatus::Included {
+                    scope: "us-east-1:000000000000".to_owned(),
+                },
+            },
+            storage: Some(futures::stream::iter(chunks).boxed()),
+            messages: Vec::new(),
+        };
+        let pieces = file(taken, parts, store).await.unwrap();
         let pieces: Vec<bytes::Bytes> = pieces.try_collect().await?;
-        let bytes = pieces.concat();
-        assert_eq!(bytes.len() as u64, length);
-        Ok(bytes)
+        Ok(pieces.concat())
+    }
+
+    fn source(path: &Path) -> BackupSource {
+        BackupSource::File(path.to_owned())
     }
 
     /// Returns a directory with a backup in it.
@@ -252,9 +399,9 @@ mod tests {
         (dir, path, bytes)
     }
 
-    fn checked(path: &Path, bytes: &[u8]) -> Result<Manifest, VerifyError> {
+    async fn checked(path: &Path, bytes: &[u8]) -> Result<Manifest, VerifyError> {
         fs::write(path, bytes).unwrap();
-        verify(path, &mut |_, _| {})
+        verify(&source(path), &mut |_, _| {}).await
     }
 
     fn new_cluster(data_dir: PathBuf) -> NewCluster {
@@ -269,7 +416,12 @@ mod tests {
     #[tokio::test]
     async fn a_backup_comes_back_whole_and_is_a_tar() {
         let (_dir, path, bytes) = backup(&CODES).await;
-        let manifest = verify(&path, &mut |done, total| assert!(done <= total)).unwrap();
+        let manifest = verify(&source(&path), &mut |done, total| assert!(done <= total))
+            .await
+            .unwrap();
+        let storage = storage_part(&source(&path)).await.unwrap();
+        let storage: Vec<bytes::Bytes> = storage.try_collect().await.unwrap();
+        assert_eq!(storage.concat(), b"tablesand objects");
         assert_eq!((manifest.blobs(), manifest.cluster_id.as_str()), (3, "old"));
         let mut archive = tar::Archive::new(bytes.as_slice());
         let entries = archive.entries().unwrap();
@@ -277,10 +429,11 @@ mod tests {
             .map(|e| e.unwrap().path().unwrap().display().to_string())
             .collect();
         let members = manifest.members.iter().map(|m| m.path.clone());
-        let expected: Vec<String> = std::iter::once(MANIFEST.to_owned())
+        let mut expected: Vec<String> = std::iter::once(MANIFEST.to_owned())
             .chain(members)
             .chain([DIGEST.to_owned()])
             .collect();
+        expected.splice(2..2, [0, 1].map(|n| Part::Storage.chunk_path(n)));
         assert_eq!(paths, expected);
     }
 
@@ -308,15 +461,18 @@ mod tests {
         for offset in (0..good.len()).step_by(5) {
             let mut bad = good.clone();
             bad[offset] ^= 1 << (offset % 8);
-            assert!(checked(&path, &bad).is_err(), "byte {offset}");
+            assert!(checked(&path, &bad).await.is_err(), "byte {offset}");
         }
         for length in (0..good.len()).step_by(97).chain([good.len() - 1]) {
-            assert!(checked(&path, &good[..length]).is_err(), "length {length}");
+            assert!(
+                checked(&path, &good[..length]).await.is_err(),
+                "length {length}"
+            );
         }
         let mut longer = good.clone();
         longer.push(0);
-        assert!(checked(&path, &longer).is_err());
-        assert!(checked(&path, &good).is_ok());
+        assert!(checked(&path, &longer).await.is_err());
+        assert!(checked(&path, &good).await.is_ok());
     }
 
     /// Recomputes the trailer of a modified backup file, so that its digest is valid and only the
@@ -331,21 +487,21 @@ mod tests {
     #[tokio::test]
     async fn later_formats_and_altered_members_are_rejected() {
         let (_dir, path, good) = backup(&CODES).await;
-        let text = br#""format_version": 1"#;
+        let text = br#""format_version": 2"#;
         let at = good.windows(text.len()).position(|w| w == text).unwrap();
         let mut later = good.clone();
-        later[at + text.len() - 1] = b'2';
-        let error = checked(&path, &signed(later)).unwrap_err();
-        assert!(matches!(error, VerifyError::Format(2)), "{error}");
+        later[at + text.len() - 1] = b'3';
+        let error = checked(&path, &signed(later)).await.unwrap_err();
+        assert!(matches!(error, VerifyError::Format(3)), "{error}");
 
         let mut other = good.clone();
         let blob = good.windows(5).rposition(|w| w == b"a zip").unwrap();
         other[blob] = b'A';
-        let error = checked(&path, &signed(other)).unwrap_err();
+        let error = checked(&path, &signed(other)).await.unwrap_err();
         assert!(matches!(error, VerifyError::Inconsistent(_)), "{error}");
 
         for garbage in [&b""[..], b"hello", &[0; 4_096]] {
-            let error = checked(&path, garbage).unwrap_err();
+            let error = checked(&path, garbage).await.unwrap_err();
             assert!(matches!(error, VerifyError::NoBackup), "{error}");
         }
     }
@@ -373,15 +529,15 @@ mod tests {
     async fn a_restored_directory_is_a_cluster_of_one_that_goes_on() {
         let (dir, path, _) = backup(&CODES).await;
         let new = new_cluster(dir.path().join("data"));
-        let restored = restore(&path, &new, &mut |_, _| {}).await.unwrap();
+        let restored = restore(&source(&path), &new, &mut |_, _| {}).await.unwrap();
         assert_eq!(restored.cluster_id, "new");
         let blobs = LocalBlobs::open(new.data_dir.join("blobs")).unwrap();
         for code in CODES {
             assert_eq!(blobs.get(Digest::of(code)).await.unwrap(), code);
         }
-        let mut pending = PendingRestore::load(&new.data_dir).unwrap().unwrap();
-        pending.decrypt(None).unwrap();
-        pending.complete(&new.data_dir, &MachineStorage).unwrap();
+        let pending = PendingRestore::load(&new.data_dir).unwrap().unwrap();
+        let storage: Arc<dyn Storage> = Arc::new(MachineStorage);
+        pending.complete(&new.data_dir, &storage, None).unwrap();
         assert!(PendingRestore::load(&new.data_dir).unwrap().is_none());
         let peers = BTreeMap::from([(1, new.addr.clone())]);
         let raft_dir = new.data_dir.join("raft");
@@ -426,13 +582,17 @@ mod tests {
         let full = new_cluster(dir.path().join("full"));
         fs::create_dir(&full.data_dir).unwrap();
         fs::write(full.data_dir.join("precious"), "x").unwrap();
-        let error = restore(&path, &full, &mut |_, _| {}).await.unwrap_err();
+        let error = restore(&source(&path), &full, &mut |_, _| {})
+            .await
+            .unwrap_err();
         assert!(matches!(error, RestoreError::NotEmpty(_)), "{error}");
         assert_eq!(fs::read(full.data_dir.join("precious")).unwrap(), b"x");
 
         fs::write(&path, &good[..good.len() - 1]).unwrap();
         let new = new_cluster(dir.path().join("new"));
-        let error = restore(&path, &new, &mut |_, _| {}).await.unwrap_err();
+        let error = restore(&source(&path), &new, &mut |_, _| {})
+            .await
+            .unwrap_err();
         assert!(matches!(error, RestoreError::Verify(_)), "{error}");
         assert!(!new.data_dir.exists());
     }
@@ -446,16 +606,9 @@ mod tests {
         let path = dir.path().join("backup");
         fs::write(&path, golden).unwrap();
         let new = new_cluster(dir.path().join("data"));
-        let restored = restore(&path, &new, &mut |_, _| {}).await.unwrap();
+        let restored = restore(&source(&path), &new, &mut |_, _| {}).await.unwrap();
         assert_eq!(restored.manifest.format_version, 1);
         assert_eq!(restored.manifest.blobs(), 2);
         assert_eq!(restored.manifest.applied_index, machine().applied());
-    }
-
-    #[tokio::test]
-    async fn the_written_backup_equals_the_golden_file() {
-        let (_dir, _, now) = backup(&SMALL).await;
-        let golden = include_bytes!("golden/format-1.tar");
-        assert!(now == golden, "the format has changed");
     }
 }

@@ -1,21 +1,23 @@
 //! The second half of a restore. `hearth restore` has no decryption key, so it only copies the
-//! backup's metadata into the data directory. At its first start, the controller decrypts that
-//! metadata and creates its Raft log from it.
+//! backup's metadata and messages into the data directory. At its first start, the controller
+//! decrypts them and creates its Raft logs from them.
 
 use std::fs::{self, File};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use hearth_node::credentials::Vault;
 use hearth_node::data_dir::write_atomic;
 use serde::{Deserialize, Serialize};
 
-use super::metadata;
+use super::messages::{self, ChunkCipher, ChunkReader};
 use super::restore::{RestoreError, failed};
+use super::{Inventory, metadata};
 use crate::encryption;
 use crate::machine::ReplicatedState;
 use crate::options::Options;
-use crate::raft::storage::Storage;
+use crate::raft::storage::{MessageStorage, Storage};
 use crate::raft::{self, Machine as _};
 
 /// Name of the pending restore's file in the data directory. It contains one line of JSON, followed
@@ -41,8 +43,29 @@ pub(crate) struct PendingRestore {
     pub(super) term: u64,
     /// The log index of the backup.
     pub(super) index: u64,
+    /// `None` for a backup of format 1, which has no messages.
+    #[serde(default)]
+    pub(super) inventory: Option<Inventory>,
     #[serde(skip)]
     pub(super) metadata: Vec<u8>,
+}
+
+/// Returns the file with the chunks of a message group that no controller has loaded yet.
+pub(super) fn messages_path(dir: &Path, group: usize) -> PathBuf {
+    dir.join(format!("restore.messages-{group}"))
+}
+
+/// Deletes what an interrupted start has left of a Raft directory.
+fn remove_dir(dir: &Path) -> Result<(), RestoreError> {
+    if dir.exists() {
+        fs::remove_dir_all(dir).map_err(failed(dir))?;
+    }
+    Ok(())
+}
+
+fn sync(dir: &Path) -> Result<(), RestoreError> {
+    let synced = File::open(dir).and_then(|dir| dir.sync_all());
+    synced.map_err(failed(dir))
 }
 
 /// Whether a data directory has a restored backup that no controller has loaded yet.
@@ -52,9 +75,7 @@ pub fn is_pending(dir: &Path) -> bool {
 
 /// Checks that a controller with these options can decrypt its restored backup, if it has one. Blocks.
 pub fn check_key(options: &Options) -> Result<(), RestoreError> {
-    let vault = encryption::vault(options);
-    PendingRestore::load(&options.data_dir)?
-        .map_or(Ok(()), |mut pending| pending.decrypt(vault.as_ref()))
+    PendingRestore::load(&options.data_dir)?.map_or(Ok(()), |mut pending| pending.decrypt(options))
 }
 
 impl PendingRestore {
@@ -81,16 +102,26 @@ impl PendingRestore {
         Ok(Some(Self { metadata, ..header }))
     }
 
-    /// Decrypts the metadata in memory.
-    pub(crate) fn decrypt(&mut self, vault: Option<&Vault>) -> Result<(), RestoreError> {
-        let decrypted = metadata::decrypt(std::mem::take(&mut self.metadata), vault);
+    /// Checks that the backup fits the options, and decrypts the metadata in memory.
+    pub(crate) fn decrypt(&mut self, options: &Options) -> Result<(), RestoreError> {
+        if let Some(inventory) = &self.inventory {
+            inventory.check_options(options)?;
+        }
+        let vault = encryption::vault(options);
+        let decrypted = metadata::decrypt(std::mem::take(&mut self.metadata), vault.as_ref());
         self.metadata = decrypted.ok_or(RestoreError::Key)?;
         Ok(())
     }
 
-    /// Creates the Raft log and snapshot from the decrypted metadata, and then deletes the pending
-    /// file. If the process crashes before the deletion, the next start repeats all steps.
-    pub(crate) fn complete(self, dir: &Path, storage: &dyn Storage) -> Result<(), RestoreError> {
+    /// Creates the Raft logs from the decrypted metadata and the messages, and then deletes the
+    /// pending files. If the process crashes before the deletion, the next start repeats all steps.
+    pub(crate) fn complete(
+        self,
+        dir: &Path,
+        storage: &Arc<dyn Storage>,
+        vault: Option<Vault>,
+    ) -> Result<(), RestoreError> {
+        let groups = self.seed_messages(dir, storage, vault)?;
         let mut machine = ReplicatedState::default();
         machine
             .restore(&self.metadata)
@@ -110,17 +141,51 @@ impl PendingRestore {
             state: machine.snapshot().into(),
         };
         let raft_dir = dir.join("raft");
-        if raft_dir.exists() {
-            fs::remove_dir_all(&raft_dir).map_err(failed(&raft_dir))?;
-        }
-        raft::seed(storage, &raft_dir, &seed).map_err(RestoreError::Seed)?;
-        let sync = |dir: &Path| File::open(dir)?.sync_all();
-        let finish = || {
-            sync(&raft_dir)?;
-            sync(dir)?;
-            fs::remove_file(dir.join(FILE))?;
-            sync(dir)
+        remove_dir(&raft_dir)?;
+        raft::seed(&**storage, &raft_dir, &seed).map_err(RestoreError::Seed)?;
+        sync(&raft_dir)?;
+        sync(dir)?;
+        fs::remove_file(dir.join(FILE)).map_err(failed(dir))?;
+        sync(dir)?;
+        let remove = |group| fs::remove_file(messages_path(dir, group));
+        (0..groups).try_for_each(remove).map_err(failed(dir))
+    }
+
+    /// Creates the Raft directories of the message log, and returns their number.
+    fn seed_messages(
+        &self,
+        dir: &Path,
+        storage: &Arc<dyn Storage>,
+        vault: Option<Vault>,
+    ) -> Result<usize, RestoreError> {
+        let Some(inventory) = &self.inventory else {
+            return Ok(0);
         };
-        finish().map_err(failed(dir))
+        let vault = vault
+            .filter(|_| inventory.key_check.is_some())
+            .map(Arc::new);
+        let (log_dir, count) = (
+            dir.join(crate::messages::PATH),
+            inventory.message_groups.len(),
+        );
+        remove_dir(&log_dir)?;
+        for (number, group) in inventory.message_groups.iter().enumerate() {
+            let seed = raft::Seed {
+                node_id: self.node_id,
+                cluster_id: format!("{} with {count} message groups", self.cluster_id),
+                addr: self.addr.clone(),
+                term: group.term + TERM_GAP,
+                index: group.index + INDEX_GAP,
+                state: bytes::Bytes::new(),
+            };
+            let (path, group_dir) = (messages_path(dir, number), log_dir.join(number.to_string()));
+            let cipher = ChunkCipher::new(vault.clone(), &inventory.id, number);
+            let mut snapshot = ChunkReader::open(&path, cipher).map_err(failed(&path))?;
+            let storage = MessageStorage(Arc::clone(storage));
+            messages::seed(&storage, &group_dir, seed, &mut snapshot)?;
+            sync(&group_dir)?;
+            sync(&log_dir)?;
+        }
+        Ok(count)
     }
 }

@@ -1,19 +1,25 @@
-//! The reader of a backup. It checks the whole file against its digest, then each member against
-//! the manifest. Blocks.
+//! The reader of a backup. It reads the file once from start to end, and checks each member against
+//! the manifest and the whole file against its digest.
 
-use std::fs::File;
-use std::io::{self, BufReader, Read, Seek as _, SeekFrom};
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::io;
 
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{StreamExt as _, stream};
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
+use tokio::io::AsyncReadExt as _;
 
+use super::source::{BackupInput, BackupSource};
 use super::{
-    BLOCK_BYTES, FORMAT_VERSION, MANIFEST, MAX_MANIFEST_BYTES, METADATA, Manifest, TAIL_BYTES,
-    header, padding, tail,
+    BLOCK_BYTES, DIGEST, FORMAT_VERSION, MANIFEST, MAX_MANIFEST_BYTES, METADATA, Manifest, Part,
+    TAIL_BYTES, header, padding, tail,
 };
+use crate::blobs::{CHUNK_BYTES, Digest};
 
-const BUFFER_BYTES: usize = 128 * 1024;
+/// The largest accepted chunk of a part, bytes.
+const MAX_CHUNK_BYTES: u64 = 16 << 20;
 
 /// The reasons why a file cannot be restored. Display is one line for the operator.
 #[derive(Debug, thiserror::Error)]
@@ -30,161 +36,228 @@ pub enum VerifyError {
     /// The file does not match its digest, so it has changed since it was written.
     #[error("the backup is damaged or truncated: its content does not have the digest at its end")]
     Digest,
-    /// The digest is right, but the members do not match the manifest.
-    #[error("the backup is inconsistent: {0}")]
+    /// The members do not match the manifest.
+    #[error("the backup is damaged: {0}")]
     Inconsistent(String),
 }
 
-/// The manifest, and the file offset where each of its members starts.
-#[derive(Debug)]
-pub(super) struct BackupContents {
+fn read_error(error: io::Error) -> VerifyError {
+    match error.kind() {
+        io::ErrorKind::UnexpectedEof => VerifyError::Digest,
+        _ => VerifyError::Io(error),
+    }
+}
+
+/// The kind of a tar member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Entry {
+    Metadata,
+    Blob(Digest),
+    /// The next chunk of a part.
+    Chunk(Part),
+}
+
+/// The tar member that is being read.
+struct OpenMember {
+    path: String,
+    bytes: u64,
+    left: u64,
+    /// The SHA-256 that the manifest lists, and that of the content so far.
+    expected: Option<(String, Sha256)>,
+}
+
+/// A backup that is being read. Its content can be trusted only after [`Self::next`] has returned
+/// `None`.
+pub(super) struct BackupReader {
+    input: BackupInput,
+    sum: Sha256,
+    /// The number of bytes read so far.
+    pub(super) done: u64,
+    pub(super) length: u64,
     pub(super) manifest: Manifest,
-    pub(super) offsets: Vec<u64>,
+    /// The number of the manifest's members that were read.
+    members: usize,
+    /// The number of chunks that were read, for each part that the manifest lists.
+    chunks: BTreeMap<Part, u64>,
+    open: Option<OpenMember>,
 }
 
-/// Checks every digest in a backup file. `progress` is called periodically with the number of bytes
+impl BackupReader {
+    /// Opens a backup and reads its manifest.
+    pub(super) async fn open(source: &BackupSource) -> Result<Self, VerifyError> {
+        #[derive(Deserialize)]
+        struct ManifestVersion {
+            format_version: u32,
+        }
+        let (length, mut input) = source.open().await.map_err(VerifyError::Io)?;
+        let mut block = [0; BLOCK_BYTES];
+        match input.read_exact(&mut block).await.map_err(read_error) {
+            Err(VerifyError::Digest) => return Err(VerifyError::NoBackup),
+            read => read?,
+        };
+        let bytes = tar::Header::from_byte_slice(&block).size().ok();
+        let bytes = bytes.filter(|n| *n <= MAX_MANIFEST_BYTES && block == header(MANIFEST, *n));
+        let bytes = bytes.ok_or(VerifyError::NoBackup)?;
+        let size = usize::try_from(bytes).map_err(|_| VerifyError::NoBackup)?;
+        let mut padded = vec![0; size + padding(bytes)];
+        input.read_exact(&mut padded).await.map_err(read_error)?;
+        // The version is checked first, because a later format may differ in everything else.
+        let ManifestVersion { format_version } =
+            serde_json::from_slice(&padded[..size]).map_err(|_| VerifyError::NoBackup)?;
+        if !(1..=FORMAT_VERSION).contains(&format_version) {
+            return Err(VerifyError::Format(format_version));
+        }
+        let manifest: Manifest = serde_json::from_slice(&padded[..size])
+            .map_err(|error| VerifyError::Inconsistent(format!("manifest: {error}")))?;
+        if manifest.members.first().is_none_or(|m| m.path != METADATA) {
+            return Err(VerifyError::Inconsistent("it has no metadata".to_owned()));
+        }
+        Ok(Self {
+            input,
+            sum: Sha256::new().chain_update(block).chain_update(&padded),
+            done: (BLOCK_BYTES + padded.len()) as u64,
+            length,
+            chunks: manifest.parts().map(|part| (part, 0)).collect(),
+            manifest,
+            members: 0,
+            open: None,
+        })
+    }
+
+    /// Skips the rest of the current member, and opens the next one. Returns `None` if the file has
+    /// ended and is intact.
+    pub(super) async fn next(&mut self) -> Result<Option<Entry>, VerifyError> {
+        while self.content().await?.is_some() {}
+        let mut block = [0; BLOCK_BYTES];
+        let read = self.input.read_exact(&mut block).await;
+        read.map_err(read_error)?;
+        let found = tar::Header::from_byte_slice(&block);
+        let path = String::from_utf8_lossy(&found.path_bytes()).into_owned();
+        if path == DIGEST {
+            return self.finish(&block).await.map(|()| None);
+        }
+        let bytes = found.size().unwrap_or(u64::MAX);
+        let expected = self.expect(&path, bytes);
+        let Some((entry, sha256)) = expected.filter(|_| block == header(&path, bytes)) else {
+            let problem = format!("the member at byte {} is unexpected", self.done);
+            return Err(VerifyError::Inconsistent(problem));
+        };
+        self.sum.update(block);
+        self.done += BLOCK_BYTES as u64;
+        self.open = Some(OpenMember {
+            path,
+            bytes,
+            left: bytes,
+            expected: sha256.map(|sha256| (sha256, Sha256::new())),
+        });
+        Ok(Some(entry))
+    }
+
+    /// Counts a member, and returns its kind and its listed SHA-256. `None`: it must not come now.
+    fn expect(&mut self, path: &str, bytes: u64) -> Option<(Entry, Option<String>)> {
+        let listed = self.manifest.members.get(self.members);
+        if let Some(member) = listed.filter(|m| m.path == path && m.bytes == bytes) {
+            let entry = match self.members {
+                0 => Entry::Metadata,
+                _ => Entry::Blob(member.digest()?),
+            };
+            self.members += 1;
+            return Some((entry, Some(member.sha256.clone())));
+        }
+        let mut parts = self.chunks.iter_mut();
+        let (part, count) = parts.find(|(part, count)| part.chunk_path(**count) == path)?;
+        *count += 1;
+        (bytes <= MAX_CHUNK_BYTES).then_some((Entry::Chunk(*part), None))
+    }
+
+    async fn finish(&mut self, block: &[u8]) -> Result<(), VerifyError> {
+        let mut end = block.to_vec();
+        let mut rest = (&mut self.input).take(TAIL_BYTES as u64);
+        rest.read_to_end(&mut end).await.map_err(read_error)?;
+        if end != tail(self.sum.clone()) {
+            return Err(VerifyError::Digest);
+        }
+        if self.members < self.manifest.members.len() || self.chunks.values().any(|n| *n == 0) {
+            let problem = "it has less than its manifest lists".to_owned();
+            return Err(VerifyError::Inconsistent(problem));
+        }
+        Ok(())
+    }
+
+    async fn read(&mut self, bytes: usize) -> Result<Vec<u8>, VerifyError> {
+        let mut piece = vec![0; bytes];
+        let read = self.input.read_exact(&mut piece).await;
+        read.map_err(read_error)?;
+        self.sum.update(&piece);
+        self.done += bytes as u64;
+        Ok(piece)
+    }
+
+    /// Returns the next piece of the current member, or `None` at its end.
+    pub(super) async fn content(&mut self) -> Result<Option<Bytes>, VerifyError> {
+        let Some(mut open) = self.open.take() else {
+            return Ok(None);
+        };
+        if open.left == 0 {
+            self.read(padding(open.bytes)).await?;
+            let is_wrong = |(listed, sum): (String, Sha256)| hex::encode(sum.finalize()) != listed;
+            if open.expected.is_some_and(is_wrong) {
+                let problem = format!("{} does not have its digest", open.path);
+                return Err(VerifyError::Inconsistent(problem));
+            }
+            return Ok(None);
+        }
+        let bytes = usize::try_from(open.left).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
+        let piece = self.read(bytes).await?;
+        open.left -= bytes as u64;
+        if let Some((_, sum)) = &mut open.expected {
+            sum.update(&piece);
+        }
+        self.open = Some(open);
+        Ok(Some(piece.into()))
+    }
+
+    /// Returns the whole content of the current member.
+    pub(super) async fn whole(&mut self) -> Result<Vec<u8>, VerifyError> {
+        let mut whole = Vec::new();
+        while let Some(piece) = self.content().await? {
+            whole.extend_from_slice(&piece);
+        }
+        Ok(whole)
+    }
+}
+
+/// Checks every digest in a backup. `progress` is called periodically with the number of bytes
 /// checked so far and the total.
-pub fn verify(file: &Path, progress: &mut dyn FnMut(u64, u64)) -> Result<Manifest, VerifyError> {
-    contents(file, progress).map(|contents| contents.manifest)
-}
-
-pub(super) fn contents(
-    file: &Path,
-    progress: &mut dyn FnMut(u64, u64),
-) -> Result<BackupContents, VerifyError> {
-    let mut file = File::open(file).map_err(VerifyError::Io)?;
-    let length = file.metadata().map_err(VerifyError::Io)?.len();
-    let manifest_bytes = manifest_bytes(&mut file)?;
-    check_whole(&mut file, length, progress)?;
-    check_members(&mut file, length, manifest_bytes)
-}
-
-/// Reads the raw manifest. Its format version must be checked before the file's digest, because a
-/// newer format may store the digest elsewhere.
-fn manifest_bytes(file: &mut File) -> Result<Vec<u8>, VerifyError> {
-    #[derive(Deserialize)]
-    struct ManifestVersion {
-        format_version: u32,
+pub async fn verify(
+    source: &BackupSource,
+    progress: &mut (dyn FnMut(u64, u64) + Send),
+) -> Result<Manifest, VerifyError> {
+    let mut reader = BackupReader::open(source).await?;
+    while reader.next().await?.is_some() {
+        progress(reader.done, reader.length);
     }
-    let mut archive = tar::Archive::new(BufReader::new(file));
-    let mut entries = archive.entries().map_err(|_| VerifyError::NoBackup)?;
-    let Some(Ok(entry)) = entries.next() else {
-        return Err(VerifyError::NoBackup);
+    Ok(reader.manifest)
+}
+
+/// Returns the storage's backup that a backup of the cluster contains. It ends with a checksum of
+/// its own.
+pub async fn storage_part(
+    source: &BackupSource,
+) -> Result<BoxStream<'static, io::Result<Bytes>>, VerifyError> {
+    let next = |mut reader: BackupReader| async move {
+        while let Some(entry) = reader.next().await? {
+            match entry {
+                Entry::Metadata => {}
+                Entry::Chunk(Part::Storage) => {
+                    return Ok(Some((Bytes::from(reader.whole().await?), reader)));
+                }
+                // The storage's chunks follow the metadata directly.
+                Entry::Blob(_) | Entry::Chunk(Part::Messages(_)) => break,
+            }
+        }
+        Ok::<_, VerifyError>(None)
     };
-    let is_manifest = entry.path_bytes().as_ref() == MANIFEST.as_bytes();
-    if !is_manifest || entry.size() > MAX_MANIFEST_BYTES {
-        return Err(VerifyError::NoBackup);
-    }
-    let expected = entry.size();
-    let mut bytes = Vec::new();
-    let read = entry.take(MAX_MANIFEST_BYTES).read_to_end(&mut bytes);
-    read.map_err(VerifyError::Io)?;
-    if bytes.len() as u64 != expected {
-        return Err(VerifyError::Digest);
-    }
-    let version: ManifestVersion =
-        serde_json::from_slice(&bytes).map_err(|_| VerifyError::NoBackup)?;
-    if version.format_version == FORMAT_VERSION {
-        Ok(bytes)
-    } else {
-        Err(VerifyError::Format(version.format_version))
-    }
-}
-
-fn check_whole(
-    file: &mut File,
-    length: u64,
-    progress: &mut dyn FnMut(u64, u64),
-) -> Result<(), VerifyError> {
-    let summed = length
-        .checked_sub(TAIL_BYTES as u64)
-        .ok_or(VerifyError::Digest)?;
-    file.seek(SeekFrom::Start(0)).map_err(VerifyError::Io)?;
-    let mut sum = Sha256::new();
-    let mut buffer = vec![0; BUFFER_BYTES];
-    let mut content = Read::by_ref(file).take(summed);
-    let mut done = 0;
-    loop {
-        let read = content.read(&mut buffer).map_err(VerifyError::Io)?;
-        if read == 0 {
-            break;
-        }
-        sum.update(&buffer[..read]);
-        done += read as u64;
-        progress(done, length);
-    }
-    let mut end = Vec::with_capacity(TAIL_BYTES);
-    file.take(TAIL_BYTES as u64 + 1)
-        .read_to_end(&mut end)
-        .map_err(VerifyError::Io)?;
-    if done == summed && end == tail(sum) {
-        Ok(())
-    } else {
-        Err(VerifyError::Digest)
-    }
-}
-
-/// Checks that the members are in the order of the manifest, with nothing between or after them,
-/// and that they match their digests.
-fn check_members(
-    file: &mut File,
-    length: u64,
-    manifest: Vec<u8>,
-) -> Result<BackupContents, VerifyError> {
-    let wrong = |problem: String| VerifyError::Inconsistent(problem);
-    let first = manifest.len() as u64;
-    let manifest: Manifest =
-        serde_json::from_slice(&manifest).map_err(|error| wrong(format!("manifest: {error}")))?;
-    let is_metadata = |path: &str| path == METADATA;
-    if !manifest
-        .members
-        .first()
-        .is_some_and(|m| is_metadata(&m.path))
-    {
-        return Err(wrong("it has no metadata".to_owned()));
-    }
-    let mut at = BLOCK_BYTES as u64 + first + padding(first) as u64;
-    file.seek(SeekFrom::Start(at)).map_err(VerifyError::Io)?;
-    let mut content = BufReader::with_capacity(BUFFER_BYTES, file);
-    let mut offsets = Vec::with_capacity(manifest.members.len());
-    for (number, member) in manifest.members.iter().enumerate() {
-        let path = &member.path;
-        if number > 0 && member.digest().is_none() {
-            return Err(wrong(format!("{path} is unexpected")));
-        }
-        let mut found = [0; BLOCK_BYTES];
-        content.read_exact(&mut found).map_err(VerifyError::Io)?;
-        if found != header(path, member.bytes) {
-            return Err(wrong(format!("{path} is not where it should be")));
-        }
-        offsets.push(at + BLOCK_BYTES as u64);
-        let mut sum = Sha256::new();
-        let mut body = Read::by_ref(&mut content).take(member.bytes);
-        io::copy(&mut body, &mut HashingWriter(&mut sum)).map_err(VerifyError::Io)?;
-        if hex::encode(sum.finalize()) != member.sha256 {
-            return Err(wrong(format!("{path} does not have its digest")));
-        }
-        let rest = padding(member.bytes);
-        content
-            .seek_relative(i64::try_from(rest).expect("less than a block"))
-            .map_err(VerifyError::Io)?;
-        at += BLOCK_BYTES as u64 + member.bytes + rest as u64;
-    }
-    if at + TAIL_BYTES as u64 != length {
-        return Err(wrong("it has more than its manifest says".to_owned()));
-    }
-    Ok(BackupContents { manifest, offsets })
-}
-
-struct HashingWriter<'a>(&'a mut Sha256);
-
-impl io::Write for HashingWriter<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.update(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
+    let chunks = stream::try_unfold(BackupReader::open(source).await?, next);
+    Ok(chunks.map(|chunk| chunk.map_err(io::Error::other)).boxed())
 }

@@ -1,21 +1,28 @@
-//! Restores a backup into the data directory of a single controller. Functions, quotas and tags are
-//! kept. Workers, their permits, and the other controllers are not kept, since they belonged to the
-//! lost cluster. The controller's first start completes the work ([`PendingRestore`]).
+//! Restores a backup into the data directory of a single controller. Workers, their permits, and the
+//! other controllers are not kept, since they belonged to the lost cluster. The controller's first
+//! start completes the work ([`PendingRestore`]).
 
-use std::fs;
-use std::io::{self, SeekFrom};
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use futures::{StreamExt, stream};
+use futures::StreamExt as _;
 use hearth_core::ids::AccountId;
 use hearth_node::data_dir::{DataDir, DataDirError, DataDirOwner};
-use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 
-use super::read::{self, BackupContents, VerifyError};
-use super::{Manifest, Member, PendingRestore, metadata};
-use crate::blobs::{BlobError, BlobStore as _, BlobStream, CHUNK_BYTES, Digest, LocalBlobs};
+use super::pending::messages_path;
+use super::read::{BackupReader, Entry, VerifyError};
+use super::{BackupSource, Manifest, Part, PendingRestore, metadata};
+use crate::blobs::{BlobError, BlobStore as _, Digest, LocalBlobs, ObjectBlobs};
 use crate::encryption::KEY_ADVICE;
 use crate::raft::{self, SeedError};
+
+/// The delay before a failed upload of restored blobs is repeated.
+const UPLOAD_RETRY: Duration = Duration::from_secs(10);
 
 /// The new cluster that is created from a backup: one controller.
 #[derive(Clone, Debug)]
@@ -48,13 +55,16 @@ pub enum RestoreError {
     NotEmpty(PathBuf),
     /// The file is not a complete backup.
     #[error(transparent)]
-    Verify(VerifyError),
+    Verify(#[from] VerifyError),
     /// This release does not understand the metadata.
     #[error("the metadata of the backup cannot be read")]
     Metadata(#[source] raft::RestoreError),
     /// None of the controller's keys decrypts the metadata.
     #[error("the backup is encrypted with another key. {KEY_ADVICE}")]
     Key,
+    /// The message log has another number of Raft groups than the controller's options.
+    #[error("the backup's message log has {0} groups: set `messages.groups` to {0}")]
+    Groups(usize),
     /// The directory cannot be written.
     #[error("cannot write {}", path.display())]
     Io {
@@ -74,138 +84,161 @@ pub enum RestoreError {
     Seed(#[source] SeedError),
 }
 
-/// Verifies the backup `file`, and creates a controller's data directory from it. `progress` is
-/// called with the bytes done and the total, first during verification and then while the blobs are
-/// copied. After an error, nothing is left in the directory.
+/// Creates a controller's data directory from a backup. `progress` is called with the bytes done and
+/// the total. The backup is verified while it is read. After an error, nothing is left in the
+/// directory.
 pub async fn restore(
-    file: &Path,
+    source: &BackupSource,
     new: &NewCluster,
     progress: &mut (dyn FnMut(u64, u64) + Send),
 ) -> Result<RestoreSummary, RestoreError> {
-    if !is_vacant(&new.data_dir).map_err(failed(&new.data_dir))? {
-        return Err(RestoreError::NotEmpty(new.data_dir.clone()));
+    let dir = &new.data_dir;
+    let existed = dir.exists();
+    if existed && !entries(dir).map_err(failed(dir))?.is_empty() {
+        return Err(RestoreError::NotEmpty(dir.clone()));
     }
-    let contents = read::contents(file, progress).map_err(RestoreError::Verify)?;
-    let metadata = read_metadata(file, &contents).await?;
-    let mut accounts = metadata::accounts(&metadata).map_err(RestoreError::Metadata)?;
-    accounts.retain(|account| !account.is_platform());
-    let cluster_id = new.cluster_id.as_ref();
-    let restored = RestoreSummary {
-        cluster_id: cluster_id.unwrap_or(&contents.manifest.cluster_id).clone(),
-        accounts,
-        manifest: contents.manifest.clone(),
-    };
-    let pending = PendingRestore {
-        node_id: new.node_id,
-        cluster_id: restored.cluster_id.clone(),
-        is_new_cluster: new.cluster_id.is_some(),
-        addr: new.addr.clone(),
-        term: contents.manifest.term,
-        index: contents.manifest.applied_index,
-        metadata,
-    };
-    let existed = new.data_dir.exists();
-    let written = write(file, &contents, new, &pending, progress).await;
-    if let Err(error) = written {
-        clear(&new.data_dir, existed);
-        return Err(error);
+    let restored = write(BackupReader::open(source).await?, new, progress).await;
+    if restored.is_err()
+        && let Err(error) = clear(dir, existed)
+    {
+        tracing::warn!(dir = %dir.display(), %error, "the files of a failed restore cannot be removed");
     }
-    Ok(restored)
+    restored
 }
 
 /// Writes the contents of the data directory, with the node's identity last. A crash before the
 /// identity is written leaves a non-empty directory that the operator must remove by hand.
 async fn write(
-    file: &Path,
-    contents: &BackupContents,
+    mut reader: BackupReader,
     new: &NewCluster,
-    pending: &PendingRestore,
     progress: &mut (dyn FnMut(u64, u64) + Send),
-) -> Result<(), RestoreError> {
+) -> Result<RestoreSummary, RestoreError> {
     let dir = DataDir::open(&new.data_dir).map_err(RestoreError::DataDir)?;
     let blobs = LocalBlobs::open(new.data_dir.join("blobs")).map_err(RestoreError::Blobs)?;
-    let members = contents.manifest.members.iter().zip(&contents.offsets);
-    let members = members.filter_map(|(m, offset)| Some((m.digest()?, m, *offset)));
-    let total: u64 = contents.manifest.members.iter().map(|m| m.bytes).sum();
-    let mut done = 0;
-    for (digest, member, offset) in members {
-        let content = content(file, digest, member, offset).await?;
-        let put = blobs.put_stream(digest, content).await;
-        put.map_err(RestoreError::Blobs)?;
-        done += member.bytes;
-        progress(done, total);
+    let mut metadata = Vec::new();
+    while let Some(entry) = reader.next().await? {
+        match entry {
+            Entry::Metadata => metadata = reader.whole().await?,
+            Entry::Blob(digest) => copy_blob(&mut reader, &blobs, digest).await?,
+            Entry::Chunk(Part::Messages(group)) => {
+                let path = messages_path(&new.data_dir, group);
+                append_chunk(&path, &reader.whole().await?).map_err(failed(&path))?;
+            }
+            Entry::Chunk(Part::Storage) => {}
+        }
+        progress(reader.done, reader.length);
     }
+    let manifest = reader.manifest;
+    for part in manifest.parts() {
+        if let Part::Messages(group) = part {
+            let path = messages_path(&new.data_dir, group);
+            let synced = File::open(&path).and_then(|file| file.sync_all());
+            synced.map_err(failed(&path))?;
+        }
+    }
+    let mut accounts = metadata::accounts(&metadata).map_err(RestoreError::Metadata)?;
+    accounts.retain(|account| !account.is_platform());
+    let cluster_id = new
+        .cluster_id
+        .as_ref()
+        .unwrap_or(&manifest.cluster_id)
+        .clone();
+    let pending = PendingRestore {
+        node_id: new.node_id,
+        cluster_id: cluster_id.clone(),
+        is_new_cluster: new.cluster_id.is_some(),
+        addr: new.addr.clone(),
+        term: manifest.term,
+        index: manifest.applied_index,
+        inventory: manifest.inventory.clone(),
+        metadata,
+    };
     pending.save(&new.data_dir)?;
-    dir.claim(&DataDirOwner {
-        cluster_id: pending.cluster_id.clone(),
+    let owner = DataDirOwner {
+        cluster_id: cluster_id.clone(),
         role: "controller".to_owned(),
         node: new.node_id.to_string(),
+    };
+    dir.claim(&owner).map_err(RestoreError::DataDir)?;
+    Ok(RestoreSummary {
+        manifest,
+        cluster_id,
+        accounts,
     })
-    .map_err(RestoreError::DataDir)
 }
 
-async fn read_metadata(file: &Path, contents: &BackupContents) -> Result<Vec<u8>, RestoreError> {
-    let (Some(member), Some(offset)) =
-        (contents.manifest.members.first(), contents.offsets.first())
-    else {
-        let none = VerifyError::Inconsistent("it has no metadata".to_owned());
-        return Err(RestoreError::Verify(none));
-    };
-    let mut file = open_at(file, *offset).await?.take(member.bytes);
-    let mut bytes = Vec::new();
-    let read = file.read_to_end(&mut bytes).await;
-    read.map_err(|error| RestoreError::Verify(VerifyError::Io(error)))?;
-    Ok(bytes)
-}
-
-async fn open_at(path: &Path, offset: u64) -> Result<tokio::fs::File, RestoreError> {
-    let opened = async {
-        let mut file = tokio::fs::File::open(path).await?;
-        file.seek(SeekFrom::Start(offset)).await?;
-        Ok(file)
-    };
-    opened
-        .await
-        .map_err(|error| RestoreError::Verify(VerifyError::Io(error)))
-}
-
-/// Streams a blob out of the backup file. The blob store verifies its digest again when storing it.
-async fn content(
-    file: &Path,
+/// Streams the current member into the blob store, which verifies its digest again.
+async fn copy_blob(
+    reader: &mut BackupReader,
+    blobs: &LocalBlobs,
     digest: Digest,
-    member: &Member,
-    offset: u64,
-) -> Result<BlobStream, RestoreError> {
-    let file = open_at(file, offset).await?.take(member.bytes);
-    Ok(stream::try_unfold(file, move |mut file| async move {
-        let mut piece = bytes::BytesMut::with_capacity(CHUNK_BYTES);
-        let read = file.read_buf(&mut piece).await;
-        let read = read.map_err(|error| BlobError::Io {
-            action: "read",
-            digest,
-            source: error.into(),
-        })?;
-        Ok((read > 0).then(|| (piece.freeze(), file)))
-    })
-    .boxed())
+) -> Result<(), RestoreError> {
+    let (sender, receiver) = mpsc::channel(2);
+    let reading = async move {
+        while let Some(piece) = reader.content().await? {
+            if sender.send(Ok(piece)).await.is_err() {
+                break;
+            }
+        }
+        Ok::<_, VerifyError>(())
+    };
+    let storing = blobs.put_stream(digest, ReceiverStream::new(receiver).boxed());
+    let (read, stored) = tokio::join!(reading, storing);
+    read?;
+    stored.map_err(RestoreError::Blobs)
 }
 
-fn is_vacant(dir: &Path) -> io::Result<bool> {
-    match fs::read_dir(dir) {
-        Ok(mut entries) => Ok(entries.next().is_none()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
-        Err(error) => Err(error),
+/// Moves the blobs that a restore has written to the controller's disk into the shared blob store.
+/// Retries until it has succeeded.
+pub(crate) async fn upload_blobs(local: LocalBlobs, shared: ObjectBlobs) {
+    while let Err(error) = upload_missing(&local, &shared).await {
+        tracing::warn!(%error, "restored blobs are not in the object store yet");
+        tokio::time::sleep(UPLOAD_RETRY).await;
     }
+}
+
+async fn upload_missing(local: &LocalBlobs, shared: &ObjectBlobs) -> Result<(), BlobError> {
+    for blob in local.list().await? {
+        if !shared.exists(blob.digest).await? {
+            let content = local.get_stream(blob.digest).await?;
+            shared.put_stream(blob.digest, content).await?;
+        }
+        local.delete(blob.digest).await?;
+    }
+    Ok(())
+}
+
+/// Appends a chunk in the form that `messages::ChunkReader` reads.
+fn append_chunk(path: &Path, chunk: &[u8]) -> io::Result<()> {
+    let length = u32::try_from(chunk.len()).map_err(io::Error::other)?;
+    let mut file = File::options()
+        .append(true)
+        .create(true)
+        .mode(0o600)
+        .open(path)?;
+    file.write_all(&length.to_be_bytes())?;
+    file.write_all(chunk)
+}
+
+/// Lists a directory, without the entry that an empty file system has.
+fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let paths = fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.path()));
+    let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
+    paths.retain(|path| !path.ends_with("lost+found"));
+    Ok(paths)
 }
 
 /// Removes the contents of the directory. It was empty before, so everything in it is from this
 /// restore.
-fn clear(dir: &Path, existed: bool) {
-    let removed =
-        fs::remove_dir_all(dir).and_then(|()| if existed { fs::create_dir(dir) } else { Ok(()) });
-    if let Err(error) = removed {
-        tracing::warn!(dir = %dir.display(), %error, "the files of a failed restore cannot be removed");
+fn clear(dir: &Path, existed: bool) -> io::Result<()> {
+    for path in entries(dir)? {
+        if path.is_dir() {
+            fs::remove_dir_all(path)?;
+        } else {
+            fs::remove_file(path)?;
+        }
     }
+    if existed { Ok(()) } else { fs::remove_dir(dir) }
 }
 
 pub(super) fn failed(path: &Path) -> impl FnOnce(io::Error) -> RestoreError {

@@ -1,4 +1,4 @@
-//! Streams a backup to the caller. Besides the metadata, at most one chunk of a blob is in memory.
+//! Streams a backup to the caller. Besides the metadata, at most one chunk of each part is in memory.
 //! Authorization is checked elsewhere.
 
 use std::collections::BTreeMap;
@@ -7,16 +7,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
+use hearth_core::store::Documents;
 use hearth_node::blocking;
 use sha2::{Digest as _, Sha256};
 use tokio::task::JoinError;
 
-use super::{BackupError, FORMAT_VERSION, MANIFEST, Manifest, Member, header, padding, tail};
+use super::{
+    BackupError, FORMAT_VERSION, Inventory, MANIFEST, Manifest, Member, Part, header, padding, tail,
+};
 use crate::blobs::{BlobStore, CHUNK_BYTES, Digest};
 use crate::raft::WriteSnapshot;
 
 /// Chunks of a file.
-type ChunkStream = BoxStream<'static, Result<Bytes, BackupError>>;
+pub(crate) type ChunkStream = BoxStream<'static, Result<Bytes, BackupError>>;
 
 /// The replicated state and the facts about it that a backup needs, all captured at the same
 /// moment.
@@ -30,20 +33,42 @@ pub(crate) struct MetadataSnapshot {
     pub(crate) functions: u64,
     /// Serializes the captured state in the snapshot format.
     pub(crate) metadata: WriteSnapshot,
-    /// The blobs that functions reference, with their lengths.
+    /// A copy of the documents, for counting them.
+    pub(crate) documents: Documents,
+    /// The blobs that the state references, with their lengths.
     pub(crate) blobs: BTreeMap<Digest, u64>,
 }
 
-/// Returns the length of the backup file and a stream of its content. The metadata is serialized on
-/// a blocking thread, because that is slow with many functions.
-pub(crate) async fn file(
-    taken: MetadataSnapshot,
-    store: Arc<dyn BlobStore>,
-) -> Result<(u64, ChunkStream), JoinError> {
-    blocking::run(move || written(taken, store)).await
+/// The state that is not in the metadata.
+pub(crate) struct BackupParts {
+    /// Its counts of documents are filled in from the metadata.
+    pub(crate) inventory: Inventory,
+    pub(crate) storage: Option<ChunkStream>,
+    /// The chunks of each group of the message log.
+    pub(crate) messages: Vec<ChunkStream>,
 }
 
-fn written(taken: MetadataSnapshot, store: Arc<dyn BlobStore>) -> (u64, ChunkStream) {
+/// Returns the content of the backup file. The metadata is serialized on a blocking thread, because
+/// that is slow with many functions.
+pub(crate) async fn file(
+    taken: MetadataSnapshot,
+    parts: BackupParts,
+    store: Arc<dyn BlobStore>,
+) -> Result<ChunkStream, JoinError> {
+    blocking::run(move || written(taken, parts, store)).await
+}
+
+fn written(
+    taken: MetadataSnapshot,
+    mut parts: BackupParts,
+    store: Arc<dyn BlobStore>,
+) -> ChunkStream {
+    let kinds = taken.documents.sizes().by_kind();
+    let kinds = kinds.map(|(kind, _)| kind.to_owned()).collect();
+    for document in taken.documents.of_kinds(&kinds) {
+        let counts = &mut parts.inventory.documents;
+        *counts.entry(document.key.kind).or_default() += 1;
+    }
     let metadata = Bytes::from((taken.metadata)());
     let blobs = taken.blobs.iter();
     let blobs = blobs.map(|(digest, bytes)| Member::blob(*digest, *bytes));
@@ -59,14 +84,29 @@ fn written(taken: MetadataSnapshot, store: Arc<dyn BlobStore>) -> (u64, ChunkStr
         members: std::iter::once(Member::metadata(&metadata))
             .chain(blobs)
             .collect(),
+        inventory: Some(parts.inventory),
     };
     let prefix = whole(MANIFEST, manifest.encode().into());
     let metadata = whole(super::METADATA, metadata);
     let blobs = stream::iter(taken.blobs)
         .map(move |(digest, bytes)| blob(Arc::clone(&store), digest, bytes))
         .flatten();
-    let content = prefix.chain(metadata).chain(blobs);
-    (manifest.file_bytes(), with_digest(content.boxed()))
+    // The storage comes first, because it abandons a backup that is not read.
+    let storage = parts.storage.map(|chunks| chunked(Part::Storage, chunks));
+    let messages = parts.messages.into_iter().enumerate();
+    let messages = messages.map(|(group, chunks)| chunked(Part::Messages(group), chunks));
+    let parts: Vec<ChunkStream> = storage.into_iter().chain(messages).collect();
+    let content = prefix.chain(metadata).chain(stream::iter(parts).flatten());
+    with_digest(content.chain(blobs).boxed())
+}
+
+/// Returns one tar member for each chunk of a part.
+fn chunked(part: Part, chunks: ChunkStream) -> ChunkStream {
+    let member = move |(chunk, number): (Result<Bytes, BackupError>, u64)| {
+        chunk.map(|chunk| whole(&part.chunk_path(number), chunk))
+    };
+    let members = chunks.zip(stream::iter(0_u64..)).map(member);
+    members.try_flatten().boxed()
 }
 
 /// Returns the tar member for content that is already in memory.

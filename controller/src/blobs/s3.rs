@@ -110,6 +110,11 @@ impl ObjectBlobs {
         }
     }
 
+    /// Returns the client of the whole bucket.
+    pub(crate) fn object_store(&self) -> Arc<dyn ObjectStore> {
+        Arc::clone(&self.store)
+    }
+
     /// Whether the cluster with this id owns the blobs. If the store has no owner yet, this call
     /// claims it for that cluster.
     pub async fn is_owned_by(&self, id: &str) -> Result<bool, BlobError> {

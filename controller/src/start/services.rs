@@ -21,6 +21,7 @@ use crate::api::registry::RegistryService;
 use crate::api::roles::CredentialIssuer;
 use crate::api::sources::SourceReaders;
 use crate::api::trust::TrustService;
+use crate::backup::StorageClient;
 use crate::blobs::BlobPeerService;
 use crate::mirror::ReplicaChecker;
 use crate::options::{BlobStoreKind, Options};
@@ -156,8 +157,16 @@ impl ControllerComponents {
         followers
     }
 
-    fn backups(&self, stores: &BlobStores) -> BackupService {
+    pub(super) fn backups(&self, stores: &BlobStores) -> BackupService {
+        let options = &self.options.backup;
+        let storage = (!options.storage_address.is_empty()).then(|| StorageClient {
+            net: self.storage_net.clone(),
+            address: options.storage_address.clone(),
+            token: options.storage_token.clone(),
+        });
         BackupService {
+            messages: self.messages.clone(),
+            storage,
             cluster_id: self.options.cluster_id.clone(),
             consensus: self.consensus.clone(),
             clock: self.node_env.clock.clone(),

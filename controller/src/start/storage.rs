@@ -24,22 +24,20 @@ pub(super) async fn open(
             "logs, snapshots and backups are not encrypted: set [environments] key, [iam] session_key or HEARTH_SESSION_KEY"
         );
     }
-    let (dir, random) = (options.data_dir.clone(), random.clone());
+    let (dir, options, random) = (options.data_dir.clone(), options.clone(), random.clone());
     let is_simulated = storage.simulated_sync().is_some();
     let open = move || {
         // Decrypt a pending backup first, so that a start with the wrong key fails before it
         // creates the data key.
         let mut pending = PendingRestore::load(&dir).map_err(StartError::Restore)?;
         if let Some(pending) = &mut pending {
-            pending
-                .decrypt(vault.as_ref())
-                .map_err(StartError::Restore)?;
+            pending.decrypt(&options).map_err(StartError::Restore)?;
         }
         let storage = encryption::wrap(storage, &dir, vault.as_ref(), &random);
         let storage = storage.map_err(StartError::Key)?;
         if let Some(pending) = pending {
             pending
-                .complete(&dir, &*storage)
+                .complete(&dir, &storage, vault)
                 .map_err(StartError::Restore)?;
         }
         Ok(storage)

@@ -1,6 +1,9 @@
 //! `hearth backup` and `hearth restore`: writes and reads the backup file, and reports the
 //! progress. The controller crate defines the layout of the file.
 
+pub(crate) mod report;
+mod unpack;
+
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -10,11 +13,11 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use hearth_controller::backup::{self, Manifest, NewCluster, RestoreSummary};
+use hearth_controller::backup::{self, BackupSource, Manifest, NewCluster, RestoreSummary};
+use hearth_node::NodeEnv;
 use hearth_node::clock::SharedClock;
 use hearth_node::data_dir::write_atomic;
 use hearth_node::grpc::with_deadline;
-use hearth_node::{NodeEnv, blocking};
 use hearth_proto::internal::v1 as pb;
 use pb::backup_part::Part;
 use pb::backups_client::BackupsClient;
@@ -22,12 +25,16 @@ use pb::cluster_admin_client::ClusterAdminClient;
 use tokio::io::AsyncWriteExt as _;
 use tokio::signal::unix::{SignalKind, signal};
 
+use self::report::{Report, contents, summary};
+pub(crate) use self::unpack::VerifiedBackup;
 use crate::cli::{BackupArgs, BackupCommand, MembersArgs, RestoreArgs};
 use crate::{members, up};
 
 /// The backup fails if the controller sends no data for this long. The timeout is generous because
 /// the controller may have to fetch a blob from another controller first.
-const SILENCE: Duration = Duration::from_secs(60);
+const SILENCE: Duration = Duration::from_secs(90);
+/// The longest wait for the snapshots, which include a copy of the storage's databases.
+const SNAPSHOT_LIMIT: Duration = Duration::from_mins(65);
 /// The timeout of the request that asks a controller which member is the Raft leader.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(3);
 /// The time between two lines of progress.
@@ -44,17 +51,38 @@ pub(crate) async fn run(args: BackupArgs) -> anyhow::Result<()> {
             println!("{}", crate::storage::describe(summary));
             return Ok(());
         }
-        let manifest = backup::verify(file, &mut Progress::new(&clock, "checked").into_fn())
-            .with_context(|| file.display().to_string())?;
-        println!("{}", summary(&manifest));
-        return Ok(());
+        return print_verified(file).await;
     }
     let file = args.file.context("the file to write is missing")?;
+    if BackupSource::is_url(&file) {
+        bail!(
+            "name a file: the controllers write to a bucket if `[backup.s3]` is in their options"
+        );
+    }
     let temporary = temporary_path(&file)?;
     let downloading = download(&args.at, &temporary, &file, &clock);
-    let outcome = remove_unless_done(&temporary, downloading).await;
-    println!("{}: {}\n{KEYS_ADVICE}", file.display(), summary(&outcome?));
-    Ok(())
+    let manifest = remove_unless_done(&temporary, Box::pin(downloading)).await?;
+    print_contents(&BackupSource::File(file), &manifest)
+}
+
+async fn print_verified(location: &Path) -> anyhow::Result<()> {
+    let backup = VerifiedBackup::open(location).await?;
+    print_contents(&backup.source, &backup.manifest)
+}
+
+/// Lists the contents of a backup. Fails if it lacks the storage, so that scripts notice.
+fn print_contents(source: &BackupSource, manifest: &Manifest) -> anyhow::Result<()> {
+    let list = contents(manifest, Report::Backup);
+    crate::show(
+        std::io::stdout(),
+        &format!("{source}: {}\n{list}", summary(manifest)),
+    )?;
+    match manifest.storage_failure() {
+        Some(reason) => {
+            bail!("{source} can be restored, but lacks the buckets, tables and streams: {reason}")
+        }
+        None => Ok(()),
+    }
 }
 
 /// Runs a download, and deletes its temporary file if it fails or a signal terminates the process.
@@ -106,23 +134,6 @@ fn is_ignored(status: &str, signal: i32) -> bool {
     mask.is_some_and(|mask| (mask >> (signal - 1)) & 1 == 1)
 }
 
-/// The message that tells the operator to keep the encryption keys, because a backup is of little
-/// use without them.
-const KEYS_ADVICE: &str = "\
-keep /etc/hearth/secrets (HEARTH_SESSION_KEY and the root credentials), or credentials.json of `hearth up`, in another place: they are not in the file, and \
-the backup cannot be restored without them";
-
-/// Returns a summary of a backup in one line.
-fn summary(manifest: &Manifest) -> String {
-    format!(
-        "backup of cluster {} as of index {}: {} functions, {} blobs, every digest is right",
-        manifest.cluster_id,
-        manifest.applied_index,
-        manifest.functions,
-        manifest.blobs()
-    )
-}
-
 /// Returns the temporary path to which the backup is written until it is complete.
 pub(crate) fn temporary_path(file: &Path) -> anyhow::Result<PathBuf> {
     // Reject a directory now. Otherwise the whole backup would be written next to it, perhaps on a
@@ -154,12 +165,8 @@ async fn download(
     clock: &SharedClock,
 ) -> anyhow::Result<Manifest> {
     receive(at, temporary, clock).await?;
-    let (received, mut progress) = (
-        temporary.to_owned(),
-        Progress::new(clock, "checked").into_fn(),
-    );
-    // Verify the backup on a blocking thread, so that this task still reacts to signals.
-    let verified = blocking::run(move || backup::verify(&received, &mut progress)).await?;
+    let mut progress = Progress::new(clock, "checked").into_fn();
+    let verified = backup::verify(&BackupSource::File(temporary.to_owned()), &mut progress).await;
     let manifest = verified.context("the backup from the controller is incomplete")?;
     rename_durably(temporary, file)?;
     Ok(manifest)
@@ -191,7 +198,7 @@ pub(crate) fn create_private(path: &Path) -> anyhow::Result<tokio::fs::File> {
 async fn receive(at: &MembersArgs, temporary: &Path, clock: &SharedClock) -> anyhow::Result<()> {
     let (addr, channel) = leader(at).await?;
     let mut client = BackupsClient::new(channel);
-    let started = with_deadline(client.take(pb::TakeBackupRequest {}), SILENCE).await;
+    let started = with_deadline(client.take(pb::TakeBackupRequest {}), SNAPSHOT_LIMIT).await;
     let mut parts = match started {
         Ok(reply) => reply.into_inner(),
         Err(status) => bail!("controller {addr} responded: {}", status.message()),
@@ -216,9 +223,6 @@ async fn receive(at: &MembersArgs, temporary: &Path, clock: &SharedClock) -> any
             }
             None => bail!("controller {addr} is of a later release"),
         }
-    }
-    if done != total {
-        bail!("controller {addr} broke off after {done} of {total} bytes");
     }
     synced(&mut out)
         .await
@@ -260,12 +264,8 @@ async fn leader(at: &MembersArgs) -> anyhow::Result<(String, members::Channel)> 
 
 pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     let node_env = NodeEnv::system();
-    let mut progress = Progress::new(&node_env.clock, "done").into_fn();
-    let named = || args.file.display().to_string();
     if args.dry_run {
-        let manifest = backup::verify(&args.file, &mut progress).with_context(named)?;
-        println!("{}", summary(&manifest));
-        return Ok(());
+        return print_verified(&args.file).await;
     }
     if let Some(addr) = &args.addr {
         check_addr(addr)?;
@@ -292,15 +292,29 @@ pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
         node_id: FIRST_CONTROLLER,
         addr,
     };
-    let existed = data_dir.exists();
-    let outcome = backup::restore(&args.file, &new, &mut progress).await;
-    if outcome.is_err() && !existed {
-        let _ = std::fs::remove_dir(&data_dir);
+    let backup = VerifiedBackup::open(&args.file).await?;
+    let root = backup.manifest.root_account();
+    if let Some(root) = root.filter(|root| args.account_id.as_ref().is_some_and(|id| id != root)) {
+        bail!(
+            "the buckets and tables in the backup belong to the account {root}: leave out --account-id"
+        );
     }
-    let restored = outcome.with_context(named)?;
+    let existed = data_dir.exists();
+    let outcome = restore_nodes(&backup, &data_dir, &new, args.addr.is_none()).await;
+    if outcome.is_err() {
+        // The directory was empty, so everything in it is from this restore.
+        for entry in std::fs::read_dir(&data_dir).into_iter().flatten().flatten() {
+            let _ = std::fs::remove_dir_all(entry.path());
+        }
+        if !existed {
+            let _ = std::fs::remove_dir(&data_dir);
+        }
+    }
+    let restored = outcome?;
     cluster.cluster_id.clone_from(&restored.cluster_id);
     cluster.region.clone_from(&restored.manifest.region);
-    if let Some(account) = args.account_id.clone().or_else(|| only_account(&restored)) {
+    let account = args.account_id.as_deref().or(root).map(str::to_owned);
+    if let Some(account) = account.or_else(|| only_account(&restored)) {
         cluster.account_id = account;
     }
     // Only `hearth up` needs cluster.json. With `--addr`, the restored controller is run by `hearth
@@ -312,6 +326,21 @@ pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     }
     print!("{}", advice(&args, &data_dir, &new, &restored));
     Ok(())
+}
+
+/// Creates the directories of the storage and of the controller in `data_dir`. `is_embedded` selects
+/// the layout of `hearth up` for the storage.
+async fn restore_nodes(
+    backup: &VerifiedBackup,
+    data_dir: &Path,
+    new: &NewCluster,
+    is_embedded: bool,
+) -> anyhow::Result<RestoreSummary> {
+    let storage_dir = data_dir.join("storage");
+    if backup.restore_storage(&storage_dir).await?.is_some() && is_embedded {
+        hearth_storage::backup::move_to_embedded(&storage_dir, data_dir)?;
+    }
+    backup.restore_controller(new).await
 }
 
 /// Rejects a controller address that other machines cannot connect to. The address is stored in the
@@ -358,7 +387,11 @@ fn advice(
     restored: &RestoreSummary,
 ) -> String {
     let dir = data_dir.display();
-    let mut text = format!("{}\nrestored into {dir}\n", summary(&restored.manifest));
+    let (manifest, list) = (
+        &restored.manifest,
+        contents(&restored.manifest, Report::Restore),
+    );
+    let mut text = format!("{}\n{list}\nrestored into {dir}\n", summary(manifest));
     if args.addr.is_none() {
         text.push_str(&format!(
             "start it with:  hearth up --data-dir {dir}\n\
@@ -383,6 +416,11 @@ fn advice(
             controller_toml(data_dir, new, id, &restored.manifest.region)
         ));
         text.push_str(SESSION_KEY_ADVICE);
+        if manifest.storage_scope().is_some() {
+            text.push_str(&format!(
+                "the data directory of the storage node is {dir}/storage\n"
+            ));
+        }
     }
     if args.same_cluster {
         text.push_str(
@@ -427,7 +465,10 @@ impl Progress {
                 let mib = |bytes: u64| bytes / (1024 * 1024);
                 let (what, done, total) = (self.what, mib(done), mib(total));
                 // Ignore a write error, because the terminal may have been closed.
-                let _ = writeln!(std::io::stderr(), "{what} {done} of {total} MiB");
+                let _ = match total {
+                    0 => writeln!(std::io::stderr(), "{what} {done} MiB"),
+                    _ => writeln!(std::io::stderr(), "{what} {done} of {total} MiB"),
+                };
             }
         }
     }

@@ -114,7 +114,7 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: NetworksCommand,
     },
-    /// Write the metadata and code of a running cluster to a file, or check such a file.
+    /// Write all durable state of a running cluster to a file, or check a backup.
     Backup(BackupArgs),
     /// Create the data directory of a new cluster from a backup.
     Restore(RestoreArgs),
@@ -452,8 +452,9 @@ pub(crate) enum RotateStep {
 pub(crate) struct BackupArgs {
     #[command(subcommand)]
     pub(crate) command: Option<BackupCommand>,
-    /// File for the backup (mode 0600). Functions' variables and users' access keys are encrypted
-    /// in it: keep their keys in another place.
+    /// File for the backup (mode 0600). Metadata, messages and objects are encrypted in it: keep the
+    /// cluster's keys in another place. For a schedule, see `[backup]` in `hearth controller
+    /// --sample`.
     #[arg(required = true)]
     pub(crate) file: Option<PathBuf>,
     #[command(flatten)]
@@ -464,14 +465,16 @@ pub(crate) struct BackupArgs {
 pub(crate) enum BackupCommand {
     /// Check all digests of a backup of the cluster or of the storage.
     Verify {
-        /// File of the backup.
+        /// File of the backup, s3://BUCKET/KEY, or s3://BUCKET/PREFIX/ for the newest scheduled backup.
+        /// AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY give access to the bucket.
         file: PathBuf,
     },
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// File of the backup.
+    /// File of the backup, s3://BUCKET/KEY, or s3://BUCKET/PREFIX/ for the newest scheduled backup.
+    /// AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY give access to the bucket.
     pub(crate) file: PathBuf,
     /// Data directory to create. It must be empty if it exists.
     #[arg(long, required_unless_present = "dry_run")]
@@ -488,7 +491,7 @@ pub(crate) struct RestoreArgs {
     /// then runs. [default: loopback, for `hearth up`]
     #[arg(long)]
     pub(crate) addr: Option<String>,
-    /// Account of the root credentials of `hearth up`. [default: the one that has the functions]
+    /// Account of the root credentials of `hearth up`. [default: that of the backup]
     #[arg(long)]
     pub(crate) account_id: Option<String>,
 }

@@ -42,6 +42,10 @@ pub(crate) async fn controller(args: RoleArgs) -> anyhow::Result<()> {
     let Some(mut options) = load::<hearth_controller::Options>(&args)? else {
         return Ok(());
     };
+    if options.backup.storage_address.is_empty() {
+        let storage = crate::machine::ClusterSettings::storage_in(&options.machine_dir)?;
+        options.backup.storage_address = storage.unwrap_or_default();
+    }
     let derived = credentials::derived_key();
     let telemetry = begin("controller", options.node_id, &mut options.telemetry)?;
     let mut stop = pin!(stop_requested(args.tied));

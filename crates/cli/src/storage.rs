@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use hearth_aws_client::{Body, StorageNodeClient, StorageTcp};
+use hearth_controller::backup::VerifyError;
 use hearth_node::blocking;
 use hearth_node::net::SharedNet;
 use hearth_node::tls::NodeRole;
@@ -38,7 +39,7 @@ enum StorageCommand {
     Backup(StorageBackupArgs),
     /// Create the data directory of a storage node from a backup.
     Restore {
-        /// File of the backup.
+        /// File or s3:// URL of a backup of the cluster, or file of a backup of the storage.
         file: PathBuf,
         /// Data directory to create. It must be empty if it exists.
         #[arg(long)]
@@ -75,16 +76,32 @@ pub(crate) async fn run(args: StorageArgs) -> anyhow::Result<()> {
             Ok(())
         }
         Some(StorageCommand::Restore { file, data_dir }) => {
-            let restored = hearth_storage::backup::restore(&file, &data_dir);
-            let (file, data_dir) = (file.display(), data_dir.display());
-            let summary = restored.with_context(|| format!("restoring {file} into {data_dir}"))?;
-            println!("{data_dir}: {}", describe(summary));
+            let summary = restore(&file, &data_dir).await?;
+            println!("{}: {}", data_dir.display(), describe(summary));
             println!(
                 "start the storage node with this data_dir, and with the root credentials of the backup's cluster"
             );
             Ok(())
         }
     }
+}
+
+async fn restore(file: &Path, data_dir: &Path) -> anyhow::Result<Summary> {
+    if !hearth_storage::backup::has_header(file) {
+        match backup::VerifiedBackup::open(file).await {
+            Ok(cluster) => {
+                let restored = cluster.restore_storage(data_dir).await?;
+                return restored.context("this backup has no buckets, tables and streams");
+            }
+            // The storage's reader reports a file that is neither kind of backup.
+            Err(error) if matches!(error.downcast_ref(), Some(VerifyError::NoBackup)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let input = std::io::BufReader::new(std::fs::File::open(file)?);
+    let now_ms = hearth_node::NodeEnv::system().clock.unix_ms();
+    let restored = hearth_storage::backup::restore(input, data_dir, now_ms);
+    restored.with_context(|| format!("restoring {} into {}", file.display(), data_dir.display()))
 }
 
 pub(crate) fn describe(Summary { objects, bytes }: Summary) -> String {

@@ -32,6 +32,10 @@
       "workers" (dict "lease" .Values.workerLease)
       "tls" (include "hearth.tls" $role | fromJson)
       "telemetry" (include "hearth.telemetry" . | fromJson) }}
+{{- if .Values.storage.enabled }}
+{{- $storage := dict "root" . "role" "storage" }}
+{{- $_ := set $options "backup" (dict "storage_address" (printf "%s-0.%s:7600" (include "hearth.roleName" $storage) (include "hearth.roleDomain" $storage))) }}
+{{- end }}
 {{- if $values.s3SecretName }}
 {{- $_ := set $options "blobs" (dict "s3" (dict "secret_access_key_file" "/etc/hearth/s3/secret-access-key")) }}
 {{- end }}

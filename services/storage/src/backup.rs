@@ -4,6 +4,8 @@
 //! `end` and the SHA-256 of everything before that digest. The files are copies of the three SQLite
 //! databases, and the encrypted objects that the copy of S3's index references.
 
+mod server;
+
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read as _, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -12,7 +14,10 @@ use std::path::{Path, PathBuf};
 use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use hearth_node::data_dir::DataDir;
 use rusqlite::Connection;
+use tokio::sync::OwnedMutexGuard;
 
+pub(crate) use self::server::{BackupSender, Frontends};
+pub use self::server::{BackupServerOptions, serve};
 use crate::s3::{self, DeferredDeletions};
 use crate::{dynamodb, kinesis};
 
@@ -52,31 +57,50 @@ pub(crate) fn remove_dir(dir: &Path) -> io::Result<()> {
     }
 }
 
+/// The directories of the three servers.
+#[derive(Clone, Debug)]
+pub(crate) struct StorageLayout {
+    /// The parent of their directories.
+    pub(crate) data: PathBuf,
+    /// The directory for the copies of the databases.
+    pub(crate) copies: PathBuf,
+    /// Their `REGION:ACCOUNT`.
+    pub(crate) scope: String,
+}
+
 /// A copy of each database as of one instant, and the objects of that instant. All its functions
 /// block.
-pub(crate) struct Snapshot {
-    data_dir: PathBuf,
-    _files: DeferredDeletions,
+struct Snapshot {
+    layout: StorageLayout,
+    _files: Option<DeferredDeletions>,
+    _running: OwnedMutexGuard<()>,
 }
 
 impl Snapshot {
     /// Copies the databases, each in one read transaction, while clients continue to write.
     /// `only_atomic` is dropped as soon as the DynamoDB tables are copied.
-    pub(crate) fn take(
-        data_dir: PathBuf,
-        files: DeferredDeletions,
+    fn take(
+        layout: StorageLayout,
+        files: Option<DeferredDeletions>,
+        running: OwnedMutexGuard<()>,
         only_atomic: impl Sized,
     ) -> io::Result<Self> {
-        let (data, copies) = (data_dir.join(DATA), data_dir.join(SNAPSHOT));
+        let (data, copies) = (layout.data.clone(), layout.copies.clone());
         let snapshot = Self {
-            data_dir,
+            layout,
             _files: files,
+            _running: running,
         };
         remove_dir(&copies)?;
         fs::create_dir(&copies)?;
+        fs::write(copies.join(SCOPE), &snapshot.layout.scope)?;
         let copy = |dir: &str, file: &str| {
             // The absolute path keeps SQLite from reading a name such as `file:a` as a URI.
             let to = std::path::absolute(copies.join(file))?;
+            if !data.join(dir).join(file).try_exists()? {
+                // An external server provides this service. An empty file is an empty database.
+                return fs::write(to, "");
+            }
             let copied = Connection::open(data.join(dir).join(file))
                 .and_then(|from| from.execute("VACUUM INTO ?1", [to.to_string_lossy()]));
             copied.map(drop).map_err(io::Error::other)
@@ -91,12 +115,15 @@ impl Snapshot {
     }
 
     /// Writes the backup.
-    pub(crate) fn write(self, out: impl Write) -> io::Result<()> {
-        let (data, copies) = (self.data_dir.join(DATA), self.data_dir.join(SNAPSHOT));
+    fn write(self, out: impl Write) -> io::Result<()> {
+        let StorageLayout { data, copies, .. } = &self.layout;
         let mut out = BackupWriter::new(out)?;
-        out.add(SCOPE, &data.join(SCOPE))?;
+        out.add(SCOPE, &copies.join(SCOPE))?;
         for (dir, file) in DATABASES {
             out.add(&format!("{dir}/{file}"), &copies.join(file))?;
+        }
+        if fs::metadata(copies.join(s3::INDEX))?.len() == 0 {
+            return out.finish();
         }
         let index = Connection::open(copies.join(s3::INDEX)).map_err(io::Error::other)?;
         let mut query = index.prepare(s3::ALL_FILES).map_err(io::Error::other)?;
@@ -113,7 +140,7 @@ impl Snapshot {
 impl Drop for Snapshot {
     fn drop(&mut self) {
         // After a failure, the next backup or start deletes the copies.
-        let _ = remove_dir(&self.data_dir.join(SNAPSHOT));
+        let _ = remove_dir(&self.layout.copies);
     }
 }
 
@@ -254,15 +281,14 @@ pub fn verify(file: &Path) -> io::Result<Summary> {
 /// Creates the data directory of a storage node from a backup. The directory must be missing or
 /// empty, and is so again after a failure. If the process is killed, no node starts on the
 /// directory, and the restore can be repeated. This function blocks.
-pub fn restore(file: &Path, data_dir: &Path) -> io::Result<Summary> {
-    let input = BufReader::with_capacity(BUFFER_BYTES, File::open(file)?);
+pub fn restore(input: impl BufRead, data_dir: &Path, now_ms: u64) -> io::Result<Summary> {
     let existed = data_dir.try_exists()?;
     if existed {
         check_empty(data_dir)?;
     }
     let _lock = DataDir::open(data_dir).map_err(io::Error::other)?;
     check_empty(data_dir)?;
-    let restored = unpack(input, data_dir);
+    let restored = unpack(input, data_dir, now_ms);
     if restored.is_err() {
         let _ = remove_dir(&data_dir.join(RESTORING));
         let _ = fs::remove_file(data_dir.join("lock"));
@@ -288,13 +314,43 @@ fn check_empty(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn unpack(input: impl BufRead, data_dir: &Path) -> io::Result<Summary> {
+/// Moves the data of a restored storage node to where the servers of `hearth up` expect it, and
+/// deletes the node's directory. This function blocks.
+pub fn move_to_embedded(node_dir: &Path, data_dir: &Path) -> io::Result<()> {
+    for (dir, _) in DATABASES {
+        fs::rename(node_dir.join(DATA).join(dir), data_dir.join(dir))?;
+    }
+    fs::remove_dir_all(node_dir)?;
+    File::open(data_dir)?.sync_all()
+}
+
+/// Makes Kinesis continue with sequence numbers above all that it used after the backup was taken.
+/// A reader that remembers such a number would otherwise skip new records. Less than one record is
+/// written in a microsecond, so the time is high enough. DynamoDB's numbers are times already.
+fn skip_sequence_numbers(database: &Path, now_ms: u64) -> rusqlite::Result<()> {
+    let connection = Connection::open(database)?;
+    if !connection.table_exists(None::<&str>, "records")? {
+        return Ok(());
+    }
+    connection.execute(
+        "INSERT INTO sqlite_sequence SELECT 'records', 0
+         WHERE NOT EXISTS (SELECT 1 FROM sqlite_sequence WHERE name = 'records')",
+        [],
+    )?;
+    let micros = i64::try_from(now_ms.saturating_mul(1_000)).unwrap_or_default();
+    let raise = "UPDATE sqlite_sequence SET seq = max(seq, ?1) WHERE name = 'records'";
+    connection.execute(raise, [micros]).map(drop)
+}
+
+fn unpack(input: impl BufRead, data_dir: &Path, now_ms: u64) -> io::Result<Summary> {
     let staging = data_dir.join(RESTORING);
     remove_dir(&staging)?;
     let mut dirs = vec![staging.join("s3").join(s3::OBJECTS)];
     dirs.extend(DATABASES.map(|(dir, _)| staging.join(dir)));
     dirs.iter().try_for_each(fs::create_dir_all)?;
     let summary = read(input, Some(&staging))?;
+    let streams = staging.join("kinesis").join(kinesis::DATABASE);
+    skip_sequence_numbers(&streams, now_ms).map_err(io::Error::other)?;
     for dir in dirs.iter().chain([&staging]) {
         File::open(dir)?.sync_all()?;
     }

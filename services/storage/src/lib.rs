@@ -1,7 +1,7 @@
 //! The embedded S3, DynamoDB and Kinesis servers. Each stores everything in one directory, without
 //! replicas. Gateways forward client requests to them. For `hearth up`, each listens on loopback.
 //! - `node` is the storage role: all three servers behind one port with mutual TLS.
-//! - `backup` writes and reads the backups of a storage node.
+//! - `backup` writes and reads the backups of all three.
 //! - `s3` stores buckets and objects.
 //! - `dynamodb` stores tables and their streams.
 //! - `kinesis` stores data streams.
@@ -72,6 +72,7 @@ pub struct Server {
     pub addr: SocketAddr,
     token: CancellationToken,
     tasks: TaskTracker,
+    frontends: backup::Frontends,
 }
 
 /// Starts the server of a service.
@@ -87,9 +88,11 @@ pub async fn start(
     let listener = node_env.net.listen(addr).await?;
     let addr = listener.local_addr();
     let (token, tasks) = (CancellationToken::new(), TaskTracker::new());
+    let mut frontends = backup::Frontends::default();
     match service {
         Service::S3 => {
             let service = s3::open(options, node_env).await?;
+            frontends.s3 = Some(service.clone());
             tasks.spawn(server::run(
                 listener,
                 move |_| service.clone(),
@@ -98,6 +101,7 @@ pub async fn start(
         }
         Service::DynamoDb => {
             let service = dynamodb::open(options, node_env).await?;
+            frontends.dynamodb = Some(service.clone());
             tasks.spawn(service.clone().tidy(token.clone()));
             tasks.spawn(server::run(
                 listener,
@@ -116,7 +120,12 @@ pub async fn start(
         }
     }
     tasks.close();
-    Ok(Server { addr, token, tasks })
+    Ok(Server {
+        addr,
+        token,
+        tasks,
+        frontends,
+    })
 }
 
 impl Server {

@@ -3,7 +3,7 @@
 //! `hearth_aws_client::StorageNodeClient` is the client.
 
 mod options;
-mod router;
+pub(crate) mod router;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -25,7 +25,7 @@ use tracing::warn;
 
 pub use self::options::NodeOptions;
 use self::router::Router;
-use crate::backup::{DATA, RESTORING, SCOPE, SNAPSHOT};
+use crate::backup::{BackupSender, DATA, Frontends, RESTORING, SCOPE, SNAPSHOT, StorageLayout};
 use crate::{Options, StartError, dynamodb, kinesis, s3, server};
 
 /// The time that tasks get to finish on shutdown.
@@ -140,12 +140,11 @@ pub async fn start(
     shutdown.spawn("kinesis", kinesis.clone().tidy(shutdown.token()));
     let help = "Requests to this storage node, by API and class of the status";
     let router = Arc::new(Router {
+        backups: backup_sender(options, &s3, &dynamodb),
         s3,
         dynamodb,
         kinesis,
         scope: options.scope(),
-        data_dir: options.data_dir.clone(),
-        shutdown: shutdown.clone(),
         requests: metrics.register_counters("storage_requests", help),
     });
     let service_for = move |caller| Arc::clone(&router).service_for(caller);
@@ -156,6 +155,25 @@ pub async fn start(
         shutdown,
         _data_dir: data_dir,
     })
+}
+
+fn backup_sender(
+    options: &NodeOptions,
+    s3: &s3::S3Frontend,
+    dynamodb: &crate::json::JsonFrontend<dynamodb::Tables>,
+) -> BackupSender {
+    BackupSender {
+        frontends: Frontends {
+            s3: Some(s3.clone()),
+            dynamodb: Some(dynamodb.clone()),
+        },
+        layout: StorageLayout {
+            data: options.data_dir.join(DATA),
+            copies: options.data_dir.join(SNAPSHOT),
+            scope: options.scope(),
+        },
+        running: Arc::default(),
+    }
 }
 
 /// Locks the data directory, and checks that it is complete and belongs to this node.

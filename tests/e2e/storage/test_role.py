@@ -137,14 +137,14 @@ def test_gateways_share_the_data_and_survive_a_crash_of_the_node(cluster):
     assert 'hearth_storage_requests_total{api="kinesis",status="ok"}' in cluster.storage.get("/metrics")
 
 
-def test_only_gateways_use_the_data_and_only_operators_take_backups(cluster, tmp_path):
+def test_only_gateways_use_the_data_and_only_operators_and_controllers_take_backups(cluster, tmp_path):
     for role in ("controller", "worker", "gateway", "storage", "operator"):
         tls_dir = certificate(cluster, role)
         for api in (*SERVICES, "backup"):
             with send(cluster, tls_dir, api) as response:
                 rejection = response.getheader("x-hearth-rejection")
                 response.read()
-            if role == ("operator" if api == "backup" else "gateway"):
+            if role in (("operator", "controller") if api == "backup" else ("gateway",)):
                 assert rejection is None, (role, api)
             else:
                 assert response.status == 403 and f"/{role}/77 may not use {api}" in rejection

@@ -123,6 +123,9 @@ pub(crate) struct UpArgs {
     /// The servers that `hearth up` has started for its gateways.
     #[arg(skip)]
     pub(crate) endpoints: Box<ServicesOptions>,
+    /// The controllers' options for the backups of this cluster's storage.
+    #[arg(skip)]
+    pub(crate) backup: Box<hearth_controller::BackupOptions>,
     /// Label of a worker, by which capacity providers select workers. Ids start at 101. May be
     /// repeated.
     #[arg(long, value_name = "ID:NAME=VALUE", value_parser = worker_label, help_heading = "Functions")]

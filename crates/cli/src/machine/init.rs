@@ -14,6 +14,7 @@ use hearth_node::tls::{CaBundle, CertificateAuthority, NodeName, NodeRole, TlsOp
 use super::configs::STORAGE_PORT;
 use super::setup::{self, Membership};
 use super::{ClusterSettings, Machine, config_path, host, parse_role, read_toml};
+use crate::backup::VerifiedBackup;
 use crate::cli::MembersArgs;
 use crate::credentials::{self, ACCESS_KEY_VAR, SECRET_VAR, SESSION_KEY_VAR};
 use crate::store::OperatorStore;
@@ -57,12 +58,38 @@ pub(crate) struct InitArgs {
     /// [gateway] and [storage]. `hearth ROLE --sample` lists the options.
     #[arg(long, value_name = "FILE")]
     options: Option<PathBuf>,
+    /// Create the cluster from a backup: a file, s3://BUCKET/KEY, or s3://BUCKET/PREFIX/ for the
+    /// newest scheduled one. The region and the account are those of the backup.
+    #[arg(
+        long,
+        value_name = "BACKUP",
+        requires = "secrets",
+        conflicts_with = "region"
+    )]
+    restore: Option<PathBuf>,
+    /// The old cluster's /etc/hearth/secrets, which decrypts the backup.
+    #[arg(long, value_name = "FILE", requires = "restore")]
+    secrets: Option<PathBuf>,
 }
 
-pub(crate) async fn run(args: InitArgs) -> anyhow::Result<()> {
+pub(crate) async fn run(mut args: InitArgs) -> anyhow::Result<()> {
     let _lock = host::lock()?;
     let machine = if let Some(machine) = Machine::load()? {
+        ensure!(
+            args.restore.is_none(),
+            "this machine has a cluster already. Continue its set-up with `hearth init`, or delete it with `hearth leave --delete-data`"
+        );
         args.check_unchanged(&machine)?;
+        machine
+    } else if let Some((location, secrets)) = args.restore.clone().zip(args.secrets.clone()) {
+        let backup = VerifiedBackup::open(&location).await?;
+        let root = backup.manifest.root_account().map(str::to_owned);
+        args.account_id = root.or(args.account_id);
+        args.region = Some(backup.manifest.region.clone());
+        let membership = args.new_cluster(&NodeEnv::system())?;
+        let machine = membership.machine.clone();
+        setup::check_machine(&machine.roles)?;
+        Box::pin(super::restore::save(membership, &backup, &secrets)).await?;
         machine
     } else {
         let membership = args.new_cluster(&NodeEnv::system())?;
@@ -235,7 +262,7 @@ async fn print_summary(machine: &Machine, store: &OperatorStore) -> anyhow::Resu
     );
     match &cluster.storage {
         Some(at) => println!(
-            "  storage   S3, DynamoDB and Kinesis have ONE replica, at {at}. Use `hearth storage backup`, or replicated servers."
+            "  storage   S3, DynamoDB and Kinesis have ONE replica, at {at}. Schedule backups (`[backup]` of the controllers), or use replicated servers."
         ),
         None => {
             println!("  storage   no storage role: S3, DynamoDB and Kinesis need your own servers.")

@@ -14,6 +14,7 @@ pub(crate) mod init;
 pub(crate) mod join;
 pub(crate) mod leave;
 pub(crate) mod probe;
+mod restore;
 mod setup;
 pub(crate) mod systemd;
 pub(crate) mod upgrade;
@@ -80,6 +81,16 @@ pub(crate) struct LocalNode {
 }
 
 impl ClusterSettings {
+    /// Returns the address of the storage node from a controller's `machine_dir`, which may be
+    /// empty.
+    pub(crate) fn storage_in(machine_dir: &Path) -> anyhow::Result<Option<String>> {
+        if machine_dir.as_os_str().is_empty() {
+            return Ok(None);
+        }
+        let settings: Option<Self> = read_toml(&machine_dir.join(SETTINGS_FILE))?;
+        Ok(settings.and_then(|settings| settings.storage))
+    }
+
     pub(crate) fn load() -> anyhow::Result<Self> {
         let path = config_path(SETTINGS_FILE);
         read_toml(&path)?.with_context(|| format!("{} is missing", path.display()))

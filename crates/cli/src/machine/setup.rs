@@ -118,6 +118,13 @@ fn end() -> anyhow::Result<()> {
 impl Membership {
     /// Validates the options of all roles and the ports, and writes the machine's files.
     pub(super) fn save(&self) -> anyhow::Result<()> {
+        self.write_files(self.prepare()?)
+    }
+
+    /// Validates the options and the ports, and empties the data directories. Returns the machine's
+    /// nodes with their options. Until [`Self::write_files`] is done, a repeated command starts
+    /// again.
+    pub(super) fn prepare(&self) -> anyhow::Result<Vec<(LocalNode, toml::Table)>> {
         let (mut nodes, mut ports) = (Vec::new(), BTreeSet::new());
         for role in ROLES {
             let overrides = self.files.get(&enrollment::options_file(role));
@@ -141,6 +148,11 @@ impl Membership {
         println!("Writing the configuration to {CONFIG_DIR}");
         begin(&self.machine.roles)?;
         remove_files()?;
+        create_dir(DATA_DIR.as_ref())?;
+        Ok(nodes)
+    }
+
+    pub(super) fn write_files(&self, nodes: Vec<(LocalNode, toml::Table)>) -> anyhow::Result<()> {
         for name in enrollment::files_for(&self.machine.roles) {
             if let Some(text) = self.files.get(&name) {
                 let mode = if name == SETTINGS_FILE { 0o644 } else { 0o600 };
@@ -149,7 +161,6 @@ impl Membership {
         }
         for (node, options) in nodes {
             let issued = self.credentials.iter().find(|c| c.name.role == node.role);
-            create_dir(DATA_DIR.as_ref())?;
             let issued = issued.with_context(|| format!("{node} has no certificate"))?;
             issued.save(&node.tls_dir)?;
             write_options(node.role, &options)?;

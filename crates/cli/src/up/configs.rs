@@ -99,6 +99,7 @@ pub(crate) fn controller(
     };
     let options = hearth_controller::Options {
         iam,
+        backup: (*args.backup).clone(),
         node_id: node.id,
         cluster_id: cluster.cluster_id.clone(),
         listen: node.addr.to_string(),

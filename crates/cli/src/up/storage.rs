@@ -15,6 +15,7 @@ use hearth_gateway::EMBEDDED_ACCESS_KEY_ID;
 use hearth_node::config::Secret;
 use hearth_node::telemetry::{self, TelemetryOptions};
 use hearth_node::{NodeEnv, blocking};
+use hearth_storage::backup::BackupServerOptions;
 use hearth_storage::{Options, Server, Service};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -42,10 +43,11 @@ const GRACE: Duration = Duration::from_secs(10);
 #[derive(Debug, Serialize, Deserialize)]
 struct ChildConfig {
     servers: Vec<(Service, Options)>,
+    backup: BackupServerOptions,
     log_filter: Option<String>,
 }
 
-/// The child's report: the ports of the servers, or the reason why they did not start.
+/// The child's report: the ports of the servers and of the backup server, or the reason why they did not start.
 type StartReport = Result<Vec<u16>, String>;
 
 /// The supervisor of the child process.
@@ -91,6 +93,7 @@ pub(super) async fn start(
     let has_storage_node = !options.storage.address.is_empty();
     let (sealing_keys, configured) = (sealing_keys(args, &options), options.endpoints);
     if args.no_storage || has_storage_node {
+        args.backup.storage_address = options.storage.address;
         return Ok(storage);
     }
     let secret = Secret(hex::encode(node_env.random.bytes(SECRET_BYTES)));
@@ -135,6 +138,12 @@ pub(super) async fn start(
         log: args.data_dir.join(logs::DIR).join("storage.log"),
         config: ChildConfig {
             servers,
+            backup: BackupServerOptions {
+                port: 0,
+                data_dir: args.data_dir.clone(),
+                scope: format!("{}:{}", cluster.region, cluster.account_id),
+                token: secret.clone(),
+            },
             log_filter,
         },
     };
@@ -149,6 +158,8 @@ pub(super) async fn start(
             ..EndpointOptions::default()
         };
     }
+    args.backup.storage_address = format!("127.0.0.1:{}", launcher.config.backup.port);
+    args.backup.storage_token = secret;
     let supervising = launcher.supervise(child, storage.stop.clone(), node_env.clone());
     storage.tasks.spawn(supervising);
     Ok(storage)
@@ -191,6 +202,7 @@ impl StorageProcessLauncher {
         let report = report
             .with_context(|| format!("the storage did not start: see {}", self.log.display()))?;
         let ports = serde_json::from_str::<StartReport>(&report)?.map_err(anyhow::Error::msg)?;
+        self.config.backup.port = ports.last().copied().unwrap_or_default();
         for ((_, options), port) in self.config.servers.iter_mut().zip(ports) {
             options.port = port;
         }
@@ -245,7 +257,7 @@ pub(crate) async fn serve() -> anyhow::Result<()> {
     let started = tokio::select! {
         biased;
         () = &mut stopped => return Ok(()),
-        started = start_servers(config.servers) => started,
+        started = start_servers(config.servers, config.backup) => started,
     };
     let report: StartReport = match &started {
         Ok(servers) => Ok(servers.iter().map(|server| server.addr.port()).collect()),
@@ -259,12 +271,17 @@ pub(crate) async fn serve() -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn start_servers(desired: Vec<(Service, Options)>) -> anyhow::Result<Vec<Server>> {
+async fn start_servers(
+    desired: Vec<(Service, Options)>,
+    backup: BackupServerOptions,
+) -> anyhow::Result<Vec<Server>> {
     let (node_env, mut servers) = (NodeEnv::system(), Vec::new());
     for (service, options) in desired {
         let name = format!("{service:?}").to_lowercase();
         let server = hearth_storage::start(service, options, &node_env).await;
         servers.push(server.with_context(|| format!("starting the server of {name}"))?);
     }
+    let server = hearth_storage::backup::serve(backup, &servers, &node_env).await;
+    servers.push(server.context("starting the server of backups")?);
     Ok(servers)
 }

@@ -2,30 +2,22 @@
 
 use std::convert::Infallible;
 use std::error::Error;
-use std::io::{self, BufWriter, Write};
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use hearth_node::blocking;
 use hearth_node::net::Caller;
-use hearth_node::shutdown::Shutdown;
 use hearth_node::tls::NodeRole;
 use http::header::CONNECTION;
 use http::{HeaderValue, Request, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt as _, Empty, StreamBody};
-use hyper::body::{Body, Frame, Incoming};
+use http_body_util::{BodyExt as _, Empty};
+use hyper::body::{Body, Incoming};
 use hyper::service::Service;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot};
-use tracing::{info, warn};
 
-use crate::backup::Snapshot;
+use crate::backup::BackupSender;
 use crate::dynamodb::Tables;
 use crate::json::JsonFrontend;
 use crate::kinesis::Streams;
@@ -34,18 +26,12 @@ use crate::s3::S3Frontend;
 /// The request header that selects the API.
 const API: &str = "x-hearth-storage";
 /// The request header with a gateway's `REGION:ACCOUNT`.
-const SCOPE: &str = "x-hearth-scope";
+pub(crate) const SCOPE: &str = "x-hearth-scope";
 /// The response header with the reason why a request did not reach its API.
 const REJECTION: &str = "x-hearth-rejection";
 
-/// A backup is abandoned if its client reads nothing for this long.
-const STALL_LIMIT: Duration = Duration::from_secs(60);
-/// The size of a chunk of a backup, and the number of chunks that may wait for the client.
-const CHUNK_BYTES: usize = 256 << 10;
-const CHUNKS_MAX: usize = 4;
-
-type BoxError = Box<dyn Error + Send + Sync>;
-type NodeResponse = Response<UnsyncBoxBody<Bytes, BoxError>>;
+pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
+pub(crate) type NodeResponse = Response<UnsyncBoxBody<Bytes, BoxError>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Api {
@@ -55,7 +41,7 @@ enum Api {
     Backup,
 }
 
-/// Each API with its name and the only role that may use it.
+/// Each API with its name and the role that may use it.
 const APIS: [(Api, &str, NodeRole); 4] = [
     (Api::S3, "s3", NodeRole::Gateway),
     (Api::DynamoDb, "dynamodb", NodeRole::Gateway),
@@ -65,7 +51,7 @@ const APIS: [(Api, &str, NodeRole); 4] = [
 
 /// The reason why a request does not reach its API.
 #[derive(Debug, PartialEq, Eq)]
-struct Rejection(StatusCode, String);
+pub(crate) struct Rejection(pub(crate) StatusCode, pub(crate) String);
 
 /// Returns the API that a request names, and its name, if the caller may use it. Where TLS is off,
 /// every caller may, as at the other roles.
@@ -77,6 +63,10 @@ fn authorize(caller: &Caller, name: &[u8]) -> Result<(Api, &'static str), Reject
     let who = match caller {
         Caller::Unknown => return Ok((api, name)),
         Caller::Node(node) if node.role == role => return Ok((api, name)),
+        // Controllers include the storage in the cluster's backups.
+        Caller::Node(node) if api == Api::Backup && node.role == NodeRole::Controller => {
+            return Ok((api, name));
+        }
         Caller::Node(node) => node.to_string(),
         Caller::Joining => "a caller without a certificate".to_owned(),
     };
@@ -85,7 +75,7 @@ fn authorize(caller: &Caller, name: &[u8]) -> Result<(Api, &'static str), Reject
 }
 
 impl Rejection {
-    fn into_response(self) -> NodeResponse {
+    pub(crate) fn into_response(self) -> NodeResponse {
         let mut response = boxed(Response::new(Empty::new()));
         *response.status_mut() = self.0;
         let reason = HeaderValue::from_bytes(self.1.as_bytes());
@@ -97,14 +87,14 @@ impl Rejection {
     }
 }
 
-fn boxed<B>(response: Response<B>) -> NodeResponse
+pub(crate) fn boxed<B>(response: Response<B>) -> NodeResponse
 where
     B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
 {
     response.map(|body| body.map_err(Into::into).boxed_unsync())
 }
 
-fn internal(error: impl ToString) -> Rejection {
+pub(crate) fn internal(error: impl ToString) -> Rejection {
     Rejection(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
 }
 
@@ -115,8 +105,7 @@ pub(super) struct Router {
     pub(super) kinesis: JsonFrontend<Streams>,
     /// This node's `REGION:ACCOUNT`.
     pub(super) scope: String,
-    pub(super) data_dir: PathBuf,
-    pub(super) shutdown: Shutdown,
+    pub(super) backups: BackupSender,
     pub(super) requests: Family<[(&'static str, &'static str); 2], Counter>,
 }
 
@@ -192,69 +181,8 @@ impl Router {
                 .await
                 .map(boxed)
                 .map_err(internal),
-            Api::Backup => self.backup().await,
+            Api::Backup => self.backups.respond().await,
         }
-    }
-
-    /// Takes a snapshot, and responds with its backup. If writing fails, the body ends without its
-    /// checksum.
-    async fn backup(&self) -> Result<NodeResponse, Rejection> {
-        let (report, taken) = oneshot::channel();
-        let (sender, mut chunks) = mpsc::channel(CHUNKS_MAX);
-        let Some(files) = self.s3.defer_deletions() else {
-            let reason = "another backup is running: try again when it has finished";
-            return Err(Rejection(StatusCode::CONFLICT, reason.to_owned()));
-        };
-        let (dynamodb, data_dir) = (self.dynamodb.clone(), self.data_dir.clone());
-        let work = async move {
-            let (only_atomic, runtime) = (dynamodb.only_atomic().await, Handle::current());
-            blocking::run(move || {
-                let snapshot = Snapshot::take(data_dir, files, only_atomic);
-                let _ = report.send(snapshot.as_ref().map(drop).map_err(ToString::to_string));
-                let mut out =
-                    BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter { sender, runtime });
-                // The snapshot is dropped before the body ends, so the client can start the next
-                // backup at once.
-                let written = snapshot.and_then(|snapshot| snapshot.write(&mut out));
-                // Do not flush again after a failure, which would wait for the client once more.
-                drop(out.into_parts());
-                match written {
-                    Ok(()) => info!("a backup was sent"),
-                    Err(error) => warn!(%error, "a backup failed"),
-                }
-            })
-            .await
-        };
-        let work = self.shutdown.token().run_until_cancelled_owned(work);
-        self.shutdown.spawn("backup", async { drop(work.await) });
-        let taken = taken.await.map_err(internal)?;
-        taken.map_err(|error| internal(format!("the snapshot failed: {error}")))?;
-        let frames = futures::stream::poll_fn(move |cx| {
-            let chunk = chunks.poll_recv(cx);
-            chunk.map(|chunk| chunk.map(|chunk| Ok::<_, Infallible>(Frame::data(chunk))))
-        });
-        Ok(boxed(Response::new(StreamBody::new(frames))))
-    }
-}
-
-/// Passes the bytes that a blocking thread writes to the body of a response.
-struct ChunkWriter {
-    sender: mpsc::Sender<Bytes>,
-    runtime: Handle,
-}
-
-impl Write for ChunkWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let sent = self
-            .sender
-            .send_timeout(Bytes::copy_from_slice(bytes), STALL_LIMIT);
-        let sent = self.runtime.block_on(sent);
-        sent.map_err(|_| io::Error::other("the client stopped reading"))?;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }
 
@@ -274,7 +202,7 @@ mod tests {
             }
             assert_eq!(
                 authorize(&caller, b"backup").is_ok(),
-                role == NodeRole::Operator
+                matches!(role, NodeRole::Operator | NodeRole::Controller)
             );
             assert!(authorize(&caller, b"").is_err());
         }

@@ -1,0 +1,110 @@
+//! The places from which a backup is read: a file, or an object in an S3 bucket.
+
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use futures::{StreamExt as _, stream};
+use object_store::aws::AmazonS3Builder;
+use object_store::path::Path;
+use object_store::{ClientOptions, ObjectStore, ObjectStoreExt as _, RetryConfig};
+use tokio::io::{AsyncRead, BufReader};
+use tokio_util::io::StreamReader;
+
+use super::bucket::BackupBucket;
+use crate::blobs::CHUNK_BYTES;
+
+const SCHEME: &str = "s3://";
+/// The size of one request for an object, bytes. An object is read in ranges, because each request
+/// has a timeout.
+const RANGE_BYTES: u64 = 8 << 20;
+/// The number of retries of one request.
+const RETRIES: usize = 4;
+
+pub(super) type BackupInput = Pin<Box<dyn AsyncRead + Send>>;
+
+/// The location of a backup.
+#[derive(Clone, Debug)]
+pub enum BackupSource {
+    File(PathBuf),
+    Object {
+        store: Arc<dyn ObjectStore>,
+        bucket: String,
+        key: Path,
+    },
+}
+
+impl BackupSource {
+    /// Whether an operator's argument names an object.
+    pub fn is_url(location: &std::path::Path) -> bool {
+        location.to_string_lossy().starts_with(SCHEME)
+    }
+
+    /// Resolves an operator's argument: a file, `s3://BUCKET/KEY`, or `s3://BUCKET/PREFIX/` for the
+    /// newest verified backup there. The endpoint and the credentials are in AWS's variables.
+    pub async fn resolve(location: &std::path::Path) -> io::Result<Self> {
+        let text = location.to_string_lossy();
+        let Some(rest) = text.strip_prefix(SCHEME) else {
+            return Ok(Self::File(location.to_owned()));
+        };
+        let (bucket, key) = rest.split_once('/').unwrap_or((rest, ""));
+        let retry = RetryConfig {
+            max_retries: RETRIES,
+            ..RetryConfig::default()
+        };
+        let store = AmazonS3Builder::from_env()
+            .with_bucket_name(bucket)
+            .with_client_options(ClientOptions::new().with_allow_http(true))
+            .with_retry(retry);
+        let store: Arc<dyn ObjectStore> = Arc::new(store.build().map_err(store_error)?);
+        let (is_prefix, bucket) = (key.is_empty() || key.ends_with('/'), bucket.to_owned());
+        let key = Path::from(key);
+        if !is_prefix {
+            return Ok(Self::Object { store, bucket, key });
+        }
+        let bucket = BackupBucket {
+            store,
+            name: bucket,
+            prefix: key,
+        };
+        let newest = bucket.list().await?.into_iter().rfind(|b| b.is_verified);
+        let newest = newest.ok_or_else(|| io::Error::other("there is no verified backup"))?;
+        Ok(bucket.source(&newest))
+    }
+
+    /// Returns the backup's length and content.
+    pub(super) async fn open(&self) -> io::Result<(u64, BackupInput)> {
+        let (store, key) = match self {
+            Self::File(path) => {
+                let file = tokio::fs::File::open(path).await?;
+                let length = file.metadata().await?.len();
+                let input = BufReader::with_capacity(CHUNK_BYTES, file);
+                return Ok((length, Box::pin(input)));
+            }
+            Self::Object { store, key, .. } => (Arc::clone(store), key.clone()),
+        };
+        let length = store.head(&key).await.map_err(store_error)?.size;
+        let ranges = stream::iter(0..length.div_ceil(RANGE_BYTES)).then(move |number| {
+            let (store, key, start) = (Arc::clone(&store), key.clone(), number * RANGE_BYTES);
+            let range = start..length.min(start + RANGE_BYTES);
+            async move { store.get_range(&key, range).await.map_err(store_error) }
+        });
+        Ok((length, Box::pin(StreamReader::new(ranges))))
+    }
+}
+
+/// Converts an error of the object store. Its text may have a response of several lines.
+pub(super) fn store_error(error: object_store::Error) -> io::Error {
+    let text = error.to_string();
+    io::Error::other(text.split_whitespace().collect::<Vec<_>>().join(" "))
+}
+
+impl fmt::Display for BackupSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(path) => write!(f, "{}", path.display()),
+            Self::Object { bucket, key, .. } => write!(f, "{SCHEME}{bucket}/{key}"),
+        }
+    }
+}

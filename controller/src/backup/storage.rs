@@ -1,0 +1,117 @@
+//! Fetches the backup of the embedded S3, DynamoDB and Kinesis. `hearth_storage::backup` is the
+//! server, and defines the content.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use hearth_node::config::Secret;
+use hearth_node::net::SharedNet;
+use http::header::{AUTHORIZATION, HOST};
+use http::{Request, StatusCode};
+use http_body_util::{BodyExt as _, Empty};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use sha2::{Digest as _, Sha256};
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::stream::ChunkStream;
+use super::{BackupError, PART_CHUNK_BYTES};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest wait for the storage to copy its databases.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_hours(1);
+/// The download fails if the storage sends nothing for this long.
+const SILENCE: Duration = Duration::from_secs(60);
+/// The size of the SHA-256 with which the storage's backup ends.
+const CHECKSUM_BYTES: usize = 32;
+
+/// The storage node, or the storage process of `hearth up`.
+#[derive(Clone, Debug)]
+pub(crate) struct StorageClient {
+    pub(crate) net: SharedNet,
+    pub(crate) address: String,
+    /// The bearer token. It is empty for a storage node, which checks the certificate.
+    pub(crate) token: Secret,
+}
+
+/// A snapshot that the storage has taken, and is about to send.
+pub(crate) struct StorageSnapshot {
+    /// The storage's `REGION:ACCOUNT`.
+    pub(crate) scope: String,
+    pub(crate) chunks: ChunkStream,
+}
+
+impl StorageClient {
+    /// Requests a snapshot. The error has the kind `ResourceBusy` if another backup is running.
+    pub(crate) async fn snapshot(&self) -> io::Result<StorageSnapshot> {
+        let socket = timeout(CONNECT_TIMEOUT, self.net.connect(&self.address)).await??;
+        let handshake = hyper::client::conn::http1::handshake(TokioIo::new(socket)).await;
+        let (mut sender, connection) = handshake.map_err(io::Error::other)?;
+        let connection = AbortOnDropHandle::new(tokio::spawn(async { drop(connection.await) }));
+        let request = Request::post("/")
+            .header(HOST, "storage")
+            .header("x-hearth-storage", "backup")
+            .header(AUTHORIZATION, format!("Bearer {}", self.token.0))
+            .body(Empty::<Bytes>::new());
+        let responding = sender.send_request(request.map_err(io::Error::other)?);
+        let response = timeout(SNAPSHOT_TIMEOUT, responding).await?;
+        let (head, body) = response.map_err(io::Error::other)?.into_parts();
+        let text = |name: &str| Some(head.headers.get(name)?.to_str().ok()?.to_owned());
+        if head.status != StatusCode::OK {
+            let reason = text("x-hearth-rejection").unwrap_or_else(|| head.status.to_string());
+            let kind = match head.status {
+                StatusCode::CONFLICT => io::ErrorKind::ResourceBusy,
+                _ => io::ErrorKind::Other,
+            };
+            return Err(io::Error::new(kind, reason));
+        }
+        let download = Download {
+            body: Some(body),
+            buffer: BytesMut::new(),
+            sum: Sha256::new(),
+            _connection: connection,
+        };
+        let chunks = stream::try_unfold(download, Download::next);
+        Ok(StorageSnapshot {
+            scope: text("x-hearth-scope").unwrap_or_default(),
+            chunks: chunks.map_err(BackupError::Storage).boxed(),
+        })
+    }
+}
+
+struct Download {
+    /// `None` once the last chunk was returned.
+    body: Option<Incoming>,
+    buffer: BytesMut,
+    sum: Sha256,
+    _connection: AbortOnDropHandle<()>,
+}
+
+impl Download {
+    /// Returns the next chunk. The last one is returned only if the checksum is right, because a
+    /// storage that fails midway ends its response without an error.
+    async fn next(mut self) -> io::Result<Option<(Bytes, Self)>> {
+        let Some(mut body) = self.body.take() else {
+            return Ok(None);
+        };
+        while self.buffer.len() < PART_CHUNK_BYTES + CHECKSUM_BYTES {
+            let Some(frame) = timeout(SILENCE, body.frame()).await? else {
+                let last = self.buffer.split().freeze();
+                let (content, checksum) = last.split_at(last.len().saturating_sub(CHECKSUM_BYTES));
+                if self.sum.clone().chain_update(content).finalize()[..] != *checksum {
+                    return Err(io::Error::other("it stopped sending; see its log"));
+                }
+                return Ok(Some((last, self)));
+            };
+            let data = frame.map_err(io::Error::other)?.into_data();
+            self.buffer.extend_from_slice(&data.unwrap_or_default());
+        }
+        let chunk = self.buffer.split_to(PART_CHUNK_BYTES).freeze();
+        self.sum.update(&chunk);
+        self.body = Some(body);
+        Ok(Some((chunk, self)))
+    }
+}

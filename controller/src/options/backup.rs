@@ -1,0 +1,52 @@
+//! The settings of backups.
+
+use hearth_node::config::{HumanDuration, Secret};
+use serde::{Deserialize, Serialize};
+
+use super::{OptionsError, S3, wrong};
+
+/// The sources of backups, and their schedule.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct BackupOptions {
+    /// Interval of scheduled backups. Default 24h.
+    pub every: HumanDuration,
+    /// Number of verified backups that stay in the bucket. Default 14 backups.
+    pub keep: usize,
+    /// The storage node, `host:port`. Default empty: the one that `hearth init` or `hearth up` has
+    /// set up, if any.
+    pub storage_address: String,
+    /// The token of the storage of `hearth up`, which sets it. Default empty: a storage node checks
+    /// the controller's certificate.
+    pub storage_token: Secret,
+    /// The bucket of scheduled backups. Without a bucket there is no schedule.
+    pub s3: S3,
+}
+
+impl Default for BackupOptions {
+    fn default() -> Self {
+        Self {
+            every: HumanDuration::from_secs(86_400),
+            keep: 14,
+            storage_address: String::new(),
+            storage_token: Secret::default(),
+            s3: S3::default(),
+        }
+    }
+}
+
+impl BackupOptions {
+    pub(super) fn validate(&self) -> Result<(), OptionsError> {
+        if self.every.0.as_secs() == 0 {
+            return wrong("backup.every", "must be at least 1s");
+        }
+        if self.keep == 0 {
+            return wrong("backup.keep", "must be at least 1");
+        }
+        let has_schedule = self.every != Self::default().every || self.s3 != S3::default();
+        if has_schedule && self.s3.bucket.is_empty() {
+            return wrong("backup.s3.bucket", "is needed for scheduled backups");
+        }
+        Ok(())
+    }
+}

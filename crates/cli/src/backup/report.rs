@@ -1,0 +1,108 @@
+//! Tells the operator what a backup has, and what it lacks.
+
+use std::collections::BTreeMap;
+
+use hearth_controller::backup::{Inventory, Manifest, MessageGroupInfo, StorageStatus};
+
+/// What no backup has, and what to do about it.
+const NEVER_INCLUDED: [&str; 6] = [
+    "keys: the backup cannot be restored without /etc/hearth/secrets (HEARTH_SESSION_KEY and the root credentials), \
+     or credentials.json of `hearth up`. Keep them in another place",
+    "external servers: their buckets, tables, streams, queues, topics and container images need backups of their own",
+    "the CA and the certificates of the nodes, and the options of the roles",
+    "runtimes that were installed on one worker, and not with `hearth runtime install --cluster`",
+    "running synchronous invocations and WebSocket connections",
+    "logs, metrics and usage that workers had not uploaded yet",
+];
+
+/// Returns a summary of a backup in one line.
+pub(crate) fn summary(manifest: &Manifest) -> String {
+    format!(
+        "backup of cluster {} as of index {}: {} functions, {} blobs, every digest is right",
+        manifest.cluster_id,
+        manifest.applied_index,
+        manifest.functions,
+        manifest.blobs()
+    )
+}
+
+/// Whether a list is about a backup, or about its restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Report {
+    Backup,
+    Restore,
+    /// A restore on a machine that has no storage role.
+    RestoreWithoutStorage,
+}
+
+/// Lists the state that a backup has, and the state that it lacks.
+pub(crate) fn contents(manifest: &Manifest, report: Report) -> String {
+    let bytes: u64 = manifest.members.iter().skip(1).map(|m| m.bytes).sum();
+    let mut present = vec![
+        format!("functions: {}", manifest.functions),
+        format!(
+            "blobs (code, layers, runtimes, logs, metrics, the bill): {}, {bytes} bytes",
+            manifest.blobs()
+        ),
+    ];
+    let mut absent = Vec::new();
+    let storage = "embedded buckets, tables and streams";
+    if let Some(inventory) = &manifest.inventory {
+        present.extend(resources(inventory));
+        present.push(messages(&inventory.message_groups));
+        match &inventory.storage {
+            StorageStatus::Included { .. } if report == Report::RestoreWithoutStorage => {
+                absent.push(format!(
+                    "{storage}: run `hearth storage restore` with this backup on the machine with the storage role"
+                ));
+            }
+            StorageStatus::Included { .. } => present.push(storage.to_owned()),
+            StorageStatus::NotConfigured => absent.push(format!(
+                "{storage}: the controllers know no storage node (`backup.storage_address`)"
+            )),
+            StorageStatus::Failed { reason } => absent.push(format!("{storage}: {reason}")),
+        }
+    } else {
+        present.push("the resources of all services".to_owned());
+        absent.push(format!(
+            "queued messages, pending events, event archives, Firehose buffers, logs, metrics, the bill, and {storage}: \
+             backups of format 1 lack them"
+        ));
+    }
+    absent.extend(NEVER_INCLUDED.map(str::to_owned));
+    let headings = if report == Report::Backup {
+        ["In the backup:", "Not in the backup:"]
+    } else {
+        present.push("timers: the gateways rebuild them from their resources".to_owned());
+        ["Restored:", "Not restored:"]
+    };
+    let list =
+        |(heading, lines): (&str, Vec<String>)| format!("{heading}\n  {}\n", lines.join("\n  "));
+    headings
+        .into_iter()
+        .zip([present, absent])
+        .map(list)
+        .collect()
+}
+
+/// Returns one line for each service, such as `sqs: move 1, queue 2`.
+fn resources(inventory: &Inventory) -> Vec<String> {
+    let mut services: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (kind, count) in &inventory.documents {
+        let (service, kind) = kind.split_once('/').unwrap_or((kind, "record"));
+        let counts = services.entry(service).or_default();
+        counts.push(format!("{kind} {count}"));
+    }
+    let line = |(service, counts): (&str, Vec<String>)| format!("{service}: {}", counts.join(", "));
+    services.into_iter().map(line).collect()
+}
+
+fn messages(groups: &[MessageGroupInfo]) -> String {
+    let sum = |count: fn(&MessageGroupInfo) -> u64| groups.iter().map(count).sum::<u64>();
+    format!(
+        "messages (queues, events, archives, Firehose buffers, timers): {} waiting, {} in flight, {} failed",
+        sum(|group| group.waiting),
+        sum(|group| group.in_flight),
+        sum(|group| group.failed)
+    )
+}

@@ -1,0 +1,81 @@
+//! Verifies a backup of the cluster, and creates the data directories of nodes from it.
+
+use std::io::{self, BufReader, Read};
+use std::path::Path;
+
+use anyhow::Context as _;
+use bytes::{Buf as _, Bytes};
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use hearth_controller::backup::{self, BackupSource, Manifest, NewCluster, RestoreSummary};
+use hearth_node::{NodeEnv, blocking};
+use hearth_storage::backup::Summary;
+use tokio::runtime::Handle;
+
+use super::Progress;
+
+/// A backup whose digests are right.
+#[derive(Debug)]
+pub(crate) struct VerifiedBackup {
+    pub(crate) source: BackupSource,
+    pub(crate) manifest: Manifest,
+}
+
+impl VerifiedBackup {
+    /// Reads and checks the whole backup at a path or an `s3://` URL.
+    pub(crate) async fn open(location: &Path) -> anyhow::Result<Self> {
+        let source = BackupSource::resolve(location).await;
+        let source = source.with_context(|| location.display().to_string())?;
+        let mut progress = Progress::new(&NodeEnv::system().clock, "checked").into_fn();
+        let manifest = backup::verify(&source, &mut progress).await;
+        let manifest = manifest.with_context(|| source.to_string())?;
+        Ok(Self { source, manifest })
+    }
+
+    /// Creates the data directory of the first controller.
+    pub(crate) async fn restore_controller(
+        &self,
+        new: &NewCluster,
+    ) -> anyhow::Result<RestoreSummary> {
+        let mut progress = Progress::new(&NodeEnv::system().clock, "restored").into_fn();
+        let restored = backup::restore(&self.source, new, &mut progress).await;
+        restored.with_context(|| self.source.to_string())
+    }
+
+    /// Creates the data directory of a storage node. Returns `None` if the backup has no storage.
+    pub(crate) async fn restore_storage(&self, data_dir: &Path) -> anyhow::Result<Option<Summary>> {
+        if self.manifest.storage_scope().is_none() {
+            return Ok(None);
+        }
+        let input = BufReader::new(BlockingReader {
+            chunks: backup::storage_part(&self.source).await?,
+            chunk: Bytes::new(),
+            runtime: Handle::current(),
+        });
+        let (dir, now_ms) = (data_dir.to_owned(), NodeEnv::system().clock.unix_ms());
+        let restored = blocking::run(move || hearth_storage::backup::restore(input, &dir, now_ms));
+        let what = || format!("restoring {} into {}", self.source, data_dir.display());
+        restored.await?.map(Some).with_context(what)
+    }
+}
+
+/// Lets a blocking thread read a stream.
+struct BlockingReader {
+    chunks: BoxStream<'static, io::Result<Bytes>>,
+    chunk: Bytes,
+    runtime: Handle,
+}
+
+impl Read for BlockingReader {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        while self.chunk.is_empty() {
+            match self.runtime.block_on(self.chunks.next()) {
+                Some(chunk) => self.chunk = chunk?,
+                None => return Ok(0),
+            }
+        }
+        let length = out.len().min(self.chunk.len());
+        self.chunk.copy_to_slice(&mut out[..length]);
+        Ok(length)
+    }
+}

@@ -1,0 +1,382 @@
+"""A restore restores everything: resources of every kind, messages, timers, and the embedded storage."""
+
+import concurrent.futures
+import dataclasses
+import datetime
+import hashlib
+import json
+import os
+import pathlib
+import shutil
+import subprocess
+import tarfile
+import time
+
+import aws_durable_execution_sdk_python
+import pytest
+
+from support.harness import HEARTH, Cluster, create, hearth, invoke, until
+from support.members import Joining, controllers, roles
+from support.metrics import metric
+from support.stack_cases import ACCOUNT, CASES, allow, trust
+from support.stacks import BASE, FIRST, Services, Stack, create_shared, observe, template
+from support.storage_role import RoleCluster
+
+ROLE = f"arn:aws:iam::{ACCOUNT}:role/all"
+# It reports each record or event to a queue. An event waits until the bucket has the object `go`.
+REPORTER = """
+import base64, boto3, json, time
+s3, sqs = boto3.client("s3"), boto3.client("sqs")
+
+def report(queue, text):
+    sqs.send_message(QueueUrl=sqs.get_queue_url(QueueName=queue)["QueueUrl"], MessageBody=text)
+
+def handler(event, context):
+    print("reporter", json.dumps(event))
+    for record in event.get("Records", []):
+        if "kinesis" in record:
+            report("records", base64.b64decode(record["kinesis"]["data"]).decode())
+        else:
+            report("items", record["dynamodb"]["Keys"]["id"]["S"])
+    if "event" in event:
+        report("events", "started")
+        while not s3.list_objects_v2(Bucket="data", Prefix="go")["KeyCount"]:
+            time.sleep(0.5)
+        report("events", event["event"])
+"""
+SLEEPER = """
+import time
+from aws_durable_execution_sdk_python import durable_execution
+from aws_durable_execution_sdk_python.config import Duration
+
+@durable_execution
+def handler(event, context):
+    before = context.step(lambda _: time.time(), name="before")
+    context.wait(Duration.from_seconds(event["seconds"]), name="sleep")
+    return [before, context.step(lambda _: time.time(), name="after")]
+"""
+SLEEP_SECONDS = 30
+
+
+def run(*words, env=None):
+    return subprocess.run([HEARTH, *map(str, words)], capture_output=True, text=True, timeout=150, env=env)
+
+
+def arn(service, resource):
+    return f"arn:aws:{service}:us-east-1:{ACCOUNT}:{resource}"
+
+
+def url(api, queue):
+    return api("sqs").get_queue_url(QueueName=queue)["QueueUrl"]
+
+
+def receive(api, queue, is_done, timeout=120):
+    """Receives and deletes messages until `is_done` accepts their bodies, and returns those."""
+    bodies, address = [], url(api, queue)
+
+    def poll():
+        found = api("sqs").receive_message(QueueUrl=address, MaxNumberOfMessages=10, WaitTimeSeconds=1)
+        for message in found.get("Messages", []):
+            bodies.append(message["Body"])
+            api("sqs").delete_message(QueueUrl=address, ReceiptHandle=message["ReceiptHandle"])
+        return bodies and is_done(bodies)
+
+    until(poll, f"the messages of {queue}", timeout)
+    return bodies
+
+
+def create_role_and_queues(api, *queues):
+    services = trust("lambda", "scheduler", "firehose", "events")
+    api("iam").create_role(RoleName="all", AssumeRolePolicyDocument=json.dumps(services))
+    api("iam").put_role_policy(RoleName="all", PolicyName="all", PolicyDocument=json.dumps(allow("*")))
+    policy = json.dumps(allow("sqs:SendMessage", Principal={"Service": "events.amazonaws.com"}))
+    for name in queues:
+        fifo = {"FifoQueue": "true", "ContentBasedDeduplication": "true"} if name.endswith(".fifo") else {}
+        api("sqs").create_queue(QueueName=name, Attributes={"Policy": policy, **fifo})
+
+
+def start_timers(api):
+    """Starts a schedule, a rule and a durable execution, and returns the execution's ARN once it sleeps."""
+    folder = pathlib.Path(aws_durable_execution_sdk_python.__file__).parent
+    files = {str(path.relative_to(folder.parent)): path.read_bytes() for path in folder.rglob("*.py")}
+    durable = {"ExecutionTimeout": 900, "RetentionPeriodInDays": 1}
+    create(api("lambda"), "sleeper", {**files, "app.py": SLEEPER}, role=ROLE, Timeout=60, DurableConfig=durable)
+    api("scheduler").create_schedule(
+        Name="minutely",
+        ScheduleExpression="rate(1 minute)",
+        FlexibleTimeWindow={"Mode": "OFF"},
+        Target={"Arn": arn("sqs", "schedule"), "RoleArn": ROLE},
+    )
+    api("events").put_rule(Name="minutely", ScheduleExpression="rate(1 minute)")
+    api("events").put_targets(Rule="minutely", Targets=[{"Id": "1", "Arn": arn("sqs", "rule")}])
+    payload = {"seconds": SLEEP_SECONDS}
+    execution = invoke(api("lambda"), "sleeper:$LATEST", payload, InvocationType="Event")[0]["DurableExecutionArn"]
+
+    def is_asleep():
+        events = api("lambda").get_durable_execution_history(DurableExecutionArn=execution)["Events"]
+        return {"WaitStarted", "InvocationCompleted"} <= {event["EventType"] for event in events}
+
+    until(is_asleep, "the execution sleeps", every=0.2)
+    return execution
+
+
+def check_timers(api, execution, destroyed):
+    def result():
+        return api("lambda").get_durable_execution(DurableExecutionArn=execution).get("Result")
+
+    before, after = json.loads(until(result, "the execution has woken up", 120, every=0.5))
+    assert before < destroyed < after and after - before >= SLEEP_SECONDS, "only the second step ran here"
+    for queue in ("schedule", "rule"):
+        at = lambda body: datetime.datetime.fromisoformat(json.loads(body)["time"]).timestamp()
+        times = [at(body) for body in receive(api, queue, lambda bodies: max(map(at, bodies)) > destroyed)]
+        assert len(set(times)) == len(times), f"the {queue} fires once for each time"
+
+
+def start_streams(api):
+    api("s3").create_bucket(Bucket="data")
+    api("s3").put_object(Bucket="data", Key="object", Body=b"content" * 500_000)
+    create(api("lambda"), "reporter", {"app.py": REPORTER}, role=ROLE, Timeout=120)
+    table = api("dynamodb").create_table(
+        TableName="table",
+        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
+        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
+        BillingMode="PAY_PER_REQUEST",
+        StreamSpecification={"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"},
+    )
+    api("kinesis").create_stream(StreamName="stream", ShardCount=1)
+    for source in (table["TableDescription"]["LatestStreamArn"], arn("kinesis", "stream/stream")):
+        api("lambda").create_event_source_mapping(
+            FunctionName="reporter", EventSourceArn=source, StartingPosition="TRIM_HORIZON"
+        )
+    write_and_see(api, "before")
+
+
+def write_and_see(api, text):
+    """Writes to the table and to the stream, and waits for their mappings."""
+    api("dynamodb").put_item(TableName="table", Item={"id": {"S": text}})
+    api("kinesis").put_record(StreamName="stream", PartitionKey="k", Data=text.encode())
+    return [receive(api, queue, lambda bodies: text in bodies) for queue in ("items", "records")]
+
+
+def check_storage(api):
+    assert api("s3").get_object(Bucket="data", Key="object")["Body"].read() == b"content" * 500_000
+    assert "Item" in api("dynamodb").get_item(TableName="table", Key={"id": {"S": "before"}})
+
+
+def start_messages(api):
+    sqs, events = api("sqs"), api("events")
+    events.create_event_bus(Name="shop")
+    events.create_archive(ArchiveName="orders", EventSourceArn=arn("events", "event-bus/shop"))
+    events.put_events(Entries=[{"EventBusName": "shop", "Source": "shop", "DetailType": "order", "Detail": "{}"}])
+    until(lambda: events.describe_archive(ArchiveName="orders")["EventCount"], "the event is archived")
+    api("lambda").invoke(FunctionName="reporter", InvocationType="Event", Payload='{"event": "finished"}')
+    receive(api, "events", lambda bodies: "started" in bodies)
+    for number in range(5):
+        sqs.send_message(QueueUrl=url(api, "ordered.fifo"), MessageBody=f"{number}" * 250_000, MessageGroupId="g")
+    sqs.send_message(QueueUrl=url(api, "work"), MessageBody="in flight")
+    assert sqs.receive_message(QueueUrl=url(api, "work"), VisibilityTimeout=45, WaitTimeSeconds=10)["Messages"]
+    sqs.send_message(QueueUrl=url(api, "work"), MessageBody="delayed", DelaySeconds=45)
+    destination = {"BucketARN": "arn:aws:s3:::data", "RoleARN": ROLE, "Prefix": "firehose/"}
+    api("firehose").create_delivery_stream(
+        DeliveryStreamName="buffer",
+        ExtendedS3DestinationConfiguration={**destination, "BufferingHints": {"IntervalInSeconds": 60, "SizeInMBs": 5}},
+    )
+    api("firehose").put_record(DeliveryStreamName="buffer", Record={"Data": b"buffered"})
+
+
+def check_messages(api):
+    s3, events = api("s3"), api("events")
+    s3.put_object(Bucket="data", Key="go")
+    api("sqs").send_message(QueueUrl=url(api, "ordered.fifo"), MessageBody="5", MessageGroupId="g")
+    ordered = receive(api, "ordered.fifo", lambda bodies: len(bodies) == 6)
+    assert ordered == [f"{number}" * 250_000 for number in range(5)] + ["5"]
+    assert sorted(receive(api, "work", lambda bodies: len(bodies) == 2)) == ["delayed", "in flight"]
+    receive(api, "events", lambda bodies: "finished" in bodies, 240)
+    events.put_rule(Name="all", EventBusName="shop", EventPattern='{"source": ["shop"]}')
+    events.put_targets(Rule="all", EventBusName="shop", Targets=[{"Id": "1", "Arn": arn("sqs", "replayed")}])
+    events.start_replay(
+        ReplayName="again",
+        EventSourceArn=arn("events", "archive/orders"),
+        EventStartTime=time.time() - 3600,
+        EventEndTime=time.time(),
+        Destination={"Arn": arn("events", "event-bus/shop")},
+    )
+    assert json.loads(receive(api, "replayed", len)[0])["detail-type"] == "order"
+    [found] = until(lambda: s3.list_objects_v2(Bucket="data", Prefix="firehose/")["Contents"], "the buffer", 120, 0.5)
+    assert s3.get_object(Bucket="data", Key=found["Key"])["Body"].read() == b"buffered"
+
+
+class Sample:
+    """A stack with one resource of a type."""
+
+    def __init__(self, api, number, case):
+        self.case = dataclasses.replace(case, values=dict(list(case.values.items())[:1]))
+        self.stack = Stack(api, f"s{number}")
+        self.stack.expect(template(self.case, BASE), "CREATE_COMPLETE")
+        if case.data:
+            case.data[0](api, self.stack.ids()["X0"])
+        self.before = self.state(api)
+
+    def state(self, api):
+        text = json.dumps(observe(api, self.case, self.stack, self.stack.ids()))
+        assert '"missing: ' not in text, self.case.kind
+        return text.replace(":" + api.cluster.info["endpoint"].rsplit(":", 1)[1], ":PORT")
+
+    def check(self, api):
+        """The resource is as it was, and can be changed and deleted."""
+        self.stack.calls = api("cloudformation")
+        assert self.state(api) == self.before
+        assert not self.case.data or self.case.data[1](api, self.stack.ids()["X0"]), self.case.kind
+        if self.case.values:
+            self.stack.expect(template(self.case, FIRST), "UPDATE_COMPLETE")
+        assert self.stack.delete() == "DELETE_COMPLETE", self.stack.failures()
+
+
+def destroy(cluster):
+    """Kills all nodes and deletes their data. Returns the keys, which an operator keeps elsewhere."""
+    keys = (cluster.data_dir / "data/credentials.json").read_text()
+    cluster.kill_everything()
+    until(lambda: shutil.rmtree(cluster.data_dir) is None, "the old cluster's directory is removed")
+    return keys
+
+
+def restore(backup, cluster, keys, env=None):
+    """Restores a backup into the directory of a cluster that has not started yet, and returns the report."""
+    done = run("restore", backup, "--data-dir", cluster.data_dir / "data", env=env)
+    assert done.returncode == 0, done.stderr
+    (cluster.data_dir / "data/credentials.json").write_text(keys)
+    return done.stdout.split("Not restored:")
+
+
+@pytest.fixture
+def cleanup():
+    """A function that registers a cluster or a node, so that it is stopped."""
+    started = []
+    yield lambda one: started.append(one) or one
+    for one in reversed(started):
+        if one.process:
+            one.stop()
+
+
+@pytest.mark.slow
+def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup):
+    old, file = cleanup(Cluster(tmp_path / "old")).start(), tmp_path / "backup.tar"
+    api, pool = Services(old), concurrent.futures.ThreadPoolExecutor(8)
+    create_shared(api)
+    samples = list(pool.map(lambda pair: Sample(api, *pair), enumerate(CASES.values())))
+    create_role_and_queues(api, "schedule", "rule", "items", "records", "events", "work", "ordered.fifo", "replayed")
+    start_streams(api)
+    start_messages(api)
+    execution = start_timers(api)
+    hearth(old, "backup", file)
+    assert api("lambda").get_durable_execution(DurableExecutionArn=execution)["Status"] == "RUNNING"
+    keys, destroyed = destroy(old), time.time()
+
+    new = cleanup(Cluster(tmp_path / "new"))
+    restored, missing = restore(file, new, keys)
+    for text in ("scheduler: ", "durable-execution 1", " in flight", "embedded buckets, tables and streams"):
+        assert text in restored and text not in missing
+    assert "keys: " in missing and "external servers: " in missing
+    data, api = new.start().data_dir / "data", Services(new)
+    for id in (2, 3):
+        one = cleanup(Joining(tmp_path, id, json.loads((data / "cluster.json").read_text())["cluster_id"], data))
+        code, text, error = controllers("add", one.id, one.addr, "--data-dir", data)
+        assert code == 0 and roles(text)[id] == "voter", (text, error)
+    check_storage(api)
+    assert write_and_see(api, "after") == [["after"], ["after"]], "mappings continue from their positions"
+    checks = {sample.case.kind: pool.submit(sample.check, api) for sample in samples}
+    checks["messages"] = pool.submit(check_messages, api)
+    checks["timers"] = pool.submit(check_timers, api, execution, destroyed)
+    failures = [f"{name}: {check.exception()!r}" for name, check in checks.items() if check.exception()]
+    assert not failures, "\n".join(failures)
+
+
+def as_format_1(file):
+    """Rewrites a backup as an earlier release wrote it: without messages and storage."""
+    whole, parts = file.read_bytes(), []
+    with tarfile.open(file) as archive:
+        for member in archive:
+            header = whole[member.offset : member.offset_data]
+            content = whole[member.offset_data :][: member.size]
+            if member.name == "manifest.json":
+                manifest = {**json.loads(content), "format_version": 1}
+                del manifest["inventory"]
+                content = json.dumps(manifest).encode().ljust(member.size)
+            if member.name == "digest.sha256":
+                content = hashlib.sha256(b"".join(parts)).hexdigest().encode() + b"\n"
+            if not member.name.startswith(("messages/", "storage/")):
+                parts.append(header + content + bytes(-member.size % 512))
+    file.write_bytes(b"".join(parts) + bytes(1024))
+
+
+@pytest.mark.slow
+def test_timers_are_rebuilt_from_a_backup_without_messages(tmp_path, cleanup):
+    old, file = cleanup(Cluster(tmp_path / "old")).start(), tmp_path / "backup.tar"
+    create_role_and_queues(Services(old), "schedule", "rule")
+    execution = start_timers(Services(old))
+    hearth(old, "backup", file)
+    keys, destroyed = destroy(old), time.time()
+    as_format_1(file)
+    new = cleanup(Cluster(tmp_path / "new", gateways=2))
+    assert "queued messages" in restore(file, new, keys)[1]
+    check_timers(Services(new.start()), execution, destroyed)
+
+
+def test_the_storage_role_is_in_the_backup_and_mappings_survive_its_restore(tmp_path, cleanup):
+    cluster, file = cleanup(RoleCluster(tmp_path / "c")).start(), tmp_path / "backup.tar"
+    api = Services(cluster, retries=8)
+    create_role_and_queues(api, "items", "records")
+    start_streams(api)
+    hearth(cluster, "backup", file)
+    # The mappings' positions are now ahead of the streams in the backup.
+    write_and_see(api, "lost")
+    cluster.storage.stop()
+    partial = hearth(cluster, "backup", tmp_path / "partial.tar", check=False)
+    assert partial.returncode == 1 and "lacks the buckets, tables and streams" in partial.stderr
+    assert (tmp_path / "partial.tar").exists()
+    shutil.rmtree(cluster.storage.data_dir)
+    assert run("storage", "restore", file, "--data-dir", cluster.storage.data_dir).returncode == 0
+    cluster.storage.start()
+    check_storage(api)
+    assert "Item" not in api("dynamodb").get_item(TableName="table", Key={"id": {"S": "lost"}})
+    write_and_see(api, "after")
+
+
+def test_scheduled_backups_are_verified_retained_and_restored_from_a_bucket(tmp_path, cleanup):
+    vault = cleanup(Cluster(tmp_path / "vault")).start()
+    s3, info = vault.client(service="s3"), vault.info
+    (tmp_path / "secret").write_text(info["secret_access_key"])
+    (tmp_path / "options.toml").write_text(
+        f'[controller.backup]\nevery = "2s"\nkeep = 2\n[controller.backup.s3]\nendpoint = "{info["endpoint"]}"\n'
+        f'region = "us-east-1"\nbucket = "backups"\nprefix = "prod"\nallow_http = true\n'
+        f'access_key_id = "{info["access_key_id"]}"\nsecret_access_key_file = "{tmp_path}/secret"\n'
+    )
+    old = cleanup(Cluster(tmp_path / "old", extra=["--options", str(tmp_path / "options.toml")])).start()
+    api, [controller] = Services(old), old.nodes("controller")
+    last_success = lambda: metric(controller, "hearth_backup_last_success_timestamp_seconds")
+    until(lambda: metric(controller, "hearth_backup_failures_total"), "a backup without a bucket fails")
+    assert last_success() == 0
+    create_role_and_queues(api, "work")
+    api("sqs").send_message(QueueUrl=url(api, "work"), MessageBody="kept")
+    s3.create_bucket(Bucket="backups")
+    s3.put_object(Bucket="backups", Key="prod/notes.tar")
+    keys_in_bucket = lambda: [one["Key"] for one in s3.list_objects_v2(Bucket="backups")["Contents"]]
+    [first, *_] = until(lambda: [key for key in keys_in_bucket() if key.endswith(".verified")], "a verified backup")
+    until(lambda: first.removesuffix(".verified") not in keys_in_bucket(), "the first backup has expired")
+    assert time.time() - 120 < last_success() <= time.time()
+    keys = destroy(old)
+    verified = [key for key in keys_in_bucket() if key.endswith(".verified")]
+    assert len(verified) in (2, 3) and "prod/notes.tar" in keys_in_bucket()
+
+    env, new = vault.env(), cleanup(Cluster(tmp_path / "new"))
+    newest = verified[-1].removesuffix(".verified")
+    assert newest in run("backup", "verify", "s3://backups/prod/", env=env).stdout
+    damaged = bytearray(s3.get_object(Bucket="backups", Key=newest)["Body"].read())
+    damaged[-3000] ^= 1
+    s3.put_object(Bucket="backups", Key="damaged.tar", Body=bytes(damaged))
+    for key, reason in (("damaged.tar", "damaged"), ("none.tar", "not found"), ("none/", "no verified backup")):
+        done = run("restore", f"s3://backups/{key}", "--data-dir", tmp_path / "never", env=env)
+        assert done.returncode == 1 and reason in done.stderr and len(done.stderr.splitlines()) == 1, done.stderr
+        assert not os.path.exists(tmp_path / "never")
+    restore("s3://backups/prod/", new, keys, env)
+    assert receive(Services(new.start()), "work", len) == ["kept"]
