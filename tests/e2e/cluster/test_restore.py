@@ -4,6 +4,7 @@ import concurrent.futures
 import dataclasses
 import datetime
 import hashlib
+import hmac
 import json
 import os
 import pathlib
@@ -259,7 +260,7 @@ def cleanup():
 
 
 @pytest.mark.slow
-def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup):
+def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup, monkeypatch):
     old, file = cleanup(Cluster(tmp_path / "old")).start(), tmp_path / "backup.tar"
     api, pool = Services(old), concurrent.futures.ThreadPoolExecutor(8)
     create_shared(api)
@@ -278,10 +279,13 @@ def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup):
         assert text in restored and text not in missing
     assert "keys: " in missing and "external servers: " in missing
     data, api = new.start().data_dir / "data", Services(new)
+    # Any of the three may lead, so all need the key.
+    secret = json.loads(keys)["secret_access_key"].encode()
+    monkeypatch.setenv("HEARTH_SESSION_KEY", hmac.new(secret, b"hearth iam session key\n", "sha256").hexdigest())
     for id in (2, 3):
         one = cleanup(Joining(tmp_path, id, json.loads((data / "cluster.json").read_text())["cluster_id"], data))
         code, text, error = controllers("add", one.id, one.addr, "--data-dir", data)
-        assert code == 0 and roles(text)[id] == "voter", (text, error)
+        assert code == 0 and roles(text)[id] in ("voter", "leader"), (text, error)
     check_storage(api)
     assert write_and_see(api, "after") == [["after"], ["after"]], "mappings continue from their positions"
     checks = {sample.case.kind: pool.submit(sample.check, api) for sample in samples}
