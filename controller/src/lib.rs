@@ -10,6 +10,7 @@
 //! | `raft` | openraft on sled, and on fjall for messages |
 //! | `encryption` | encryption of logs and snapshots on disk |
 //! | `blobs` | code blobs |
+//! | `segments` | logs, metrics and usage in the blob store |
 //! | `backup` | the file of a backup: writing, checking, restoring |
 //! | `messages` | the message log, in Raft groups of its own |
 //! | `leader` | the leader's soft state: sessions, permits, capacity |
@@ -41,6 +42,7 @@ mod proposals;
 pub mod raft;
 mod reconcile;
 mod rules;
+mod segments;
 mod shares;
 mod start;
 pub mod state;
@@ -50,6 +52,7 @@ pub use encryption::KeyError;
 pub use hearth_node::NodeEnv;
 pub use options::{
     AccountOptions, BackupOptions, BlobOptions, BlobStoreKind, EnvironmentOptions, IamOptions,
-    KmsOptions, MessageOptions, Options, OptionsError, RaftOptions, S3, WorkerOptions,
+    KmsOptions, MessageOptions, Options, OptionsError, RaftOptions, S3, SegmentOptions,
+    WorkerOptions,
 };
 pub use start::{Controller, StartError, start, start_on};

@@ -2,6 +2,7 @@
 
 mod backup;
 mod raft;
+mod segments;
 mod text_keys;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::backup::BackupOptions;
 pub use self::raft::RaftOptions;
+pub use self::segments::SegmentOptions;
 use crate::blobs::S3Options;
 
 /// Settings of a controller.
@@ -52,6 +54,8 @@ pub struct Options {
     pub accounts: AccountOptions,
     pub blobs: BlobOptions,
     pub backup: BackupOptions,
+    /// Logs, metrics and usage in the blob store.
+    pub segments: SegmentOptions,
     /// Worker timeouts.
     pub workers: WorkerOptions,
     pub raft: RaftOptions,
@@ -292,6 +296,7 @@ impl Default for Options {
             accounts: AccountOptions::default(),
             blobs: BlobOptions::default(),
             backup: BackupOptions::default(),
+            segments: SegmentOptions::default(),
             workers: WorkerOptions::default(),
             raft: RaftOptions::default(),
             iam: IamOptions::default(),
@@ -395,6 +400,9 @@ impl Options {
         }
         if self.workers.lease.as_millis() <= self.workers.silent_after.as_millis() {
             return wrong("workers.lease", "must be longer than workers.silent_after");
+        }
+        if self.segments.sweep_every.0.is_zero() {
+            return wrong("segments.sweep_every", "must be positive");
         }
         if self.blobs.collect_every.0.is_zero() {
             return wrong("blobs.collect_every", "must be positive");

@@ -327,6 +327,7 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
     let lambda = lambda(options, node_env, &routing, events)?;
     let readers = LogReaders::new(
         Arc::clone(&routing.functions.invoker),
+        Arc::clone(&routing.controllers),
         dialer(NodeRole::Worker),
         routing.drain.clone(),
     );

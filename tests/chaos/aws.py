@@ -162,6 +162,38 @@ def billed(endpoint):
     return counts
 
 
+def json_call(endpoint, service, target, members):
+    headers = {"Content-Type": "application/x-amz-json-1.1", "X-Amz-Target": target}
+    return call(endpoint, "POST", "/", json.dumps(members).encode(), headers, service=service).json()
+
+
+def logged(endpoint, name):
+    """The number of REPORT lines of a function."""
+    members, count = {"logGroupName": f"/aws/lambda/{name}", "filterPattern": '"REPORT RequestId"'}, 0
+    while True:
+        page = json_call(endpoint, "logs", "Logs_20140328.FilterLogEvents", members)
+        count += len(page["events"])
+        if not page.get("nextToken"):
+            return count
+        members["nextToken"] = page["nextToken"]
+
+
+def measured(endpoint, name):
+    """The sum of a function's metric Invocations."""
+    now = int(time.time())
+    members = {
+        "Namespace": "AWS/Lambda",
+        "MetricName": "Invocations",
+        "Dimensions": [{"Name": "FunctionName", "Value": name}],
+        "StartTime": now - 86_400,
+        "EndTime": now + 3_600,
+        "Period": 3_600,
+        "Statistics": ["Sum"],
+    }
+    response = json_call(endpoint, "monitoring", "GraniteServiceVersion20100801.GetMetricStatistics", members)
+    return round(sum(point["Sum"] for point in response["Datapoints"]))
+
+
 def wait_active(endpoint, name, timeout=60):
     deadline = time.monotonic() + timeout
     while time.monotonic() < deadline:

@@ -1,5 +1,6 @@
 """The faults a data centre knows, each a context: it begins with what is broken and ends with it mended."""
 
+import shutil
 import signal
 import time
 from contextlib import contextmanager
@@ -39,6 +40,17 @@ def killed(choose, leader_lost=False):
         node.start()
 
     return fault
+
+
+@contextmanager
+def lost_with_disk(cluster):
+    """The worker never returns. An empty one takes its place."""
+    node = worker(cluster)
+    hit = Hit(node, worker_lost=True)
+    node.kill()
+    shutil.rmtree(node.data)
+    yield hit
+    node.start()
 
 
 def stopped(choose, leader_lost=False):
@@ -142,6 +154,7 @@ def controllers_only(cluster, node):
 FAULTS = [
     ("kill -9 leader", killed(leader, leader_lost=True), 8),
     ("kill -9 worker", killed(worker), 8),
+    ("worker lost with its disk", lost_with_disk, 8),
     ("kill -9 follower", killed(follower), 8),
     ("kill -9 gateway", killed(gateway), 6),
     ("SIGSTOP leader", stopped(leader, leader_lost=True), 10),

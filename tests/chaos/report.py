@@ -14,6 +14,8 @@ LOST = "500 ServiceException"
 NS = 1_000_000_000
 # A worker responds before it writes the usage. So a kill may cost the usage of the responses in this time before it.
 UNWRITTEN_S = 0.25
+# The default of the workers' option `loss_window`.
+LOSS_WINDOW_S = 10
 
 
 def is_throttle(sample):
@@ -87,26 +89,39 @@ def judge(cluster, load, windows, found, begun, ended):
     }
 
 
-def bill_bounds(samples, windows):
-    """The fewest and the most requests that the bill may have for the samples of one function."""
-    kills = [window["at"] for window in windows if window["fault"] == "kill -9 worker"]
+def spans_at_risk(kind, window):
+    """The times of the responses for which a fault may cost the records of a kind: bill, metrics or logs."""
+    at, fault = window["at"], window["fault"]
+    if fault == "worker lost with its disk" or (fault == "kill -9 worker" and kind == "metrics"):
+        return [(at - LOSS_WINDOW_S, at + UNWRITTEN_S)]
+    if fault == "kill -9 worker":
+        return [(at - UNWRITTEN_S, at + UNWRITTEN_S)]
+    if fault == "full disk of a worker" and kind != "bill":
+        return [(at - LOSS_WINDOW_S, window["until"])]
+    return []
+
+
+def record_bounds(kind, samples, windows):
+    """The fewest and the most invocations that the records of a kind may have for the samples of one function."""
+    spans = [span for window in windows for span in spans_at_risk(kind, window)]
     answered = [s for s in samples if s.kind == "ok"]
-    unwritten = [s for s in answered if any(abs(at - s.end) <= UNWRITTEN_S for at in kills)]
+    at_risk = [s for s in answered if any(since <= s.end <= until for since, until in spans)]
     # The client cannot know whether these ran to their end.
     unknown = [s for s in samples if is_failure(s) and not s.kind.startswith(("not sent", "429"))]
-    return len(answered) - len(unwritten), len(answered) + len(unknown)
+    return len(answered) - len(at_risk), len(answered) + len(unknown)
 
 
-def add_bill(result, streams, windows, billed):
-    """Compares the bill with the responses of the clients. The harness itself also invokes the function `warm`."""
-    result["bill"] = {}
-    for stream in (stream for stream in streams if stream.name != "warm"):
-        least, most = bill_bounds(stream.samples, windows)
-        count = billed[stream.function]
-        answered = sum(s.kind == "ok" for s in stream.samples)
-        result["bill"][stream.name] = {"billed": count, "answered": answered, "least": least, "most": most}
-        if not least <= count <= most:
-            result["broken"].append(f"the bill has {count} requests of {stream.function}, not {least} to {most}")
+def add_records(result, streams, windows, records):
+    """Compares bill, metrics and logs with the responses of the clients. The harness itself also invokes `warm`."""
+    for kind, counts in records.items():
+        result[kind] = {}
+        for stream in (stream for stream in streams if stream.name != "warm"):
+            least, most = record_bounds(kind, stream.samples, windows)
+            count = counts[stream.function]
+            answered = sum(s.kind == "ok" for s in stream.samples)
+            result[kind][stream.name] = {"counted": count, "answered": answered, "least": least, "most": most}
+            if not least <= count <= most:
+                result["broken"].append(f"{kind}: {count} invocations of {stream.function}, not {least} to {most}")
 
 
 def check(histories):
@@ -187,7 +202,7 @@ def table(result):
         f" ({result['runs_that_died']} died with their worker)",
         f"metadata: {dict(result['metadata_writes'])}; {result['acknowledged_functions']} functions acknowledged,"
         f" {len(result['lost_functions'])} lost; {result['wrong_answers']} wrong answers",
-        f"bill: {result['bill']}",
+        *(f"{kind}: {result[kind]}" for kind in ("bill", "metrics", "logs")),
         f"histories: {result['history_operations']} operations on {result['histories']} names,"
         f" {len(result['not_linearizable'])} not linearizable; {dict(result['history_outcomes'])}",
     ]

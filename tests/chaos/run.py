@@ -149,13 +149,18 @@ def main():
         load.end()
         ended = time.monotonic()
         found = final_reads(load)
-        billed = aws.billed(load.endpoints[0])
+        first, functions = load.endpoints[0], [stream.function for stream in load.streams]
+        records = {
+            "bill": aws.billed(first),
+            "metrics": {name: aws.measured(first, name) for name in functions},
+            "logs": {name: aws.logged(first, name) for name in functions},
+        }
     finally:
         if cluster:
             cluster.stop()
         net.stop()
     result = report.judge(cluster, load, windows, found, begun, ended)
-    report.add_bill(result, load.streams, windows, billed)
+    report.add_records(result, load.streams, windows, records)
     with open(base / "failures.json", "w") as file:
         for stream in (*load.streams, load.cold):
             for sample in stream.samples:

@@ -1,7 +1,7 @@
 """What counts as a broken promise."""
 
 from load import Sample
-from report import bill_bounds, broken_by, is_failure
+from report import broken_by, is_failure, record_bounds
 
 LOST = "500 ServiceException: The execution environment was lost"
 
@@ -43,5 +43,11 @@ def test_a_lost_worker_fails_what_it_was_running_and_says_so():
 def test_the_bill_has_every_response_and_at_most_the_calls_without_one():
     kinds = ["ok", "ok", LOST, "not sent: connection ConnectionRefusedError", "429 TooManyRequestsException"]
     samples = [sample("quota", kind) for kind in kinds]
-    assert bill_bounds(samples, []) == (2, 3)
-    assert bill_bounds(samples, [{"fault": "kill -9 worker", "at": 100.2}]) == (0, 3)
+    assert record_bounds("bill", samples, []) == (2, 3)
+    assert record_bounds("bill", samples, [{"fault": "kill -9 worker", "at": 100.2}]) == (0, 3)
+
+
+def test_a_lost_disk_costs_only_the_records_of_the_window():
+    samples = [sample("quota", "ok", start) for start in (50.0, 89.0, 95.0, 120.0)]
+    for kind in ("bill", "metrics", "logs"):
+        assert record_bounds(kind, samples, [{"fault": "worker lost with its disk", "at": 100.0}]) == (3, 4)

@@ -19,7 +19,7 @@ mod architecture {
         ("crates/kit", "core aws-protocol"),
         ("crates/logstore", "core node"),
         ("services/storage", "bounded node aws-protocol"),
-        ("controller", "core proto node"),
+        ("controller", "core proto node logstore"),
         ("worker", "core proto node oci-registry logstore"),
         ("crates/routing", "core proto node kit"),
         (
@@ -46,7 +46,7 @@ mod architecture {
     const MAY_ALSO: &[(&str, &str)] = &[
         ("services/apigateway", "apigateway-shared"),
         ("services/apigatewayv2", "apigateway-shared"),
-        ("services/ce", "cloudwatch logs proto"),
+        ("services/ce", "cloudwatch proto"),
         ("services/cloudcontrol", "cloudformation"),
         ("services/cloudwatch", "logs node proto"),
         ("services/cognito-idp", "node"),

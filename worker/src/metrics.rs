@@ -84,6 +84,7 @@ pub(crate) struct OutputMetrics {
     pub(crate) bytes: Gauge,
     pub(crate) queued_bytes: Gauge,
     pub(crate) dropped: Counter,
+    pub(crate) upload_failing: Gauge,
 }
 
 impl PhaseDurations {
@@ -124,6 +125,10 @@ impl WorkerMetrics {
                     .register_counter("code_cache_misses", "Code that had to be fetched"),
             },
             output: OutputMetrics {
+                upload_failing: metrics.register_gauge(
+                    "worker_upload_failing",
+                    "1 while logs, metrics or usage cannot be uploaded to the blob store",
+                ),
                 bytes: metrics
                     .register_gauge("worker_log_bytes", "Log output of functions on disk"),
                 queued_bytes: metrics.register_gauge(

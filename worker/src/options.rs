@@ -85,6 +85,9 @@ pub struct Options {
     pub lease: HumanDuration,
     /// The time that running invocations have to complete when the worker stops. Default 30s.
     pub drain_timeout: HumanDuration,
+    /// The span of the newest logs, metrics and usage that the sudden loss of this worker can cost.
+    /// Default 10s.
+    pub loss_window: HumanDuration,
     /// The labels by which capacity providers select workers. Default none. The worker adds the
     /// label `architecture` itself.
     pub labels: BTreeMap<String, String>,
@@ -135,6 +138,7 @@ impl Default for Options {
             region: "us-east-1".into(),
             lease: HumanDuration::from_millis(WORKER_LEASE_MS),
             drain_timeout: HumanDuration::from_secs(30),
+            loss_window: HumanDuration::from_secs(10),
             labels: BTreeMap::new(),
             sandbox: NATIVE.into(),
             oci: BTreeMap::new(),
@@ -196,6 +200,8 @@ region = "us-east-1"
 lease = "30s"
 # The time that running invocations may continue after the worker gets a request to stop.
 drain_timeout = "30s"
+# The sudden loss of this worker costs at most the logs, metrics and usage of this span (docs/operate/records.md).
+loss_window = "10s"
 # The sandbox backend for functions whose tag hearth:sandbox names none: native, or a name from the
 # table oci.
 sandbox = "native"
@@ -329,6 +335,11 @@ impl Options {
             (
                 self.lease.as_millis() >= 1_000,
                 "lease",
+                "must be at least 1s",
+            ),
+            (
+                self.loss_window.as_millis() >= 1_000,
+                "loss_window",
                 "must be at least 1s",
             ),
         ];

@@ -200,7 +200,11 @@ impl ControlService {
                     role: "worker".to_owned(),
                     addr: worker.registration.addr.clone(),
                     alive: worker.reachable,
-                    sandboxes: status.map_or(0, |s| s.sandboxes),
+                    // A worker counts its final upload as a sandbox once it knows of its drain.
+                    sandboxes: status.map_or(0, |s| {
+                        let is_unaware = is_wanted && worker.reachable && !s.draining;
+                        s.sandboxes.max(is_unaware.into())
+                    }),
                     free_memory_mib: status.map_or(0, |s| s.free_memory_mib),
                     memory_mib: worker.registration.memory_mib,
                     in_flight: status.map_or(0, |s| s.in_flight),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use hearth_node::grpc::{self, ClusterRouter};
 use hearth_proto::internal::v1 as pb;
+use pb::segment_store_server::SegmentStoreServer;
 use pb::trust_server::TrustServer;
 
 use super::{BlobStores, ControllerComponents};
@@ -26,6 +27,8 @@ use crate::blobs::BlobPeerService;
 use crate::mirror::ReplicaChecker;
 use crate::options::{BlobStoreKind, Options};
 use crate::promotion::LearnerPromoter;
+use crate::segments::service::SegmentService;
+use crate::segments::{SegmentStore, compactor};
 use crate::{encryption, leader};
 
 /// Largest message that the certificate service accepts. It is small because callers without a
@@ -103,6 +106,7 @@ impl ControllerComponents {
             .add_service(pb::cluster_admin_server::ClusterAdminServer::new(admin))
             .add_service(pb::blobs_server::BlobsServer::new(blobs))
             .add_service(pb::backups_server::BackupsServer::new(backups))
+            .add_service(self.segments(stores))
             .add_service(trust)
             .add_service(message_peers)
             .add_service(message_log)
@@ -132,6 +136,18 @@ impl ControllerComponents {
             joining,
             controllers,
         }
+    }
+
+    fn segments(&self, stores: &BlobStores) -> SegmentStoreServer<SegmentService> {
+        let store = Arc::new(SegmentStore::new(
+            self.consensus.clone(),
+            Arc::clone(&stores.store),
+            self.node_env.clock.clone(),
+            self.options.segments,
+        ));
+        let compacting = compactor::run(Arc::clone(&store), self.shutdown.token());
+        self.shutdown.spawn("compactor", compacting);
+        SegmentService::server(store)
     }
 
     fn issuer(&self) -> Arc<CredentialIssuer> {

@@ -15,6 +15,7 @@ pub mod nodes;
 mod provisioned;
 mod published;
 pub mod reply;
+pub(crate) mod segments;
 mod settings;
 pub mod snapshot;
 #[cfg(test)]
@@ -488,11 +489,18 @@ impl State {
 
     /// Returns the digests of all blobs that functions or documents reference.
     pub fn digests(&self) -> BTreeSet<Digest> {
-        self.blobs().into_keys().collect()
+        self.declared_blobs().into_keys().collect()
     }
 
     /// Returns all blobs that functions or documents reference, with their sizes in bytes.
     pub fn blobs(&self) -> BTreeMap<Digest, u64> {
+        let mut blobs = self.declared_blobs();
+        blobs.extend(self.segment_blobs());
+        blobs
+    }
+
+    /// Returns the same blobs with the sizes that count as code storage.
+    fn declared_blobs(&self) -> BTreeMap<Digest, u64> {
         // Skip container images, because they are stored in their registries and not as blobs.
         let codes = self.functions.codes().filter(|code| code.image.is_none());
         let codes = codes.map(|code| (code.digest, code.size_bytes));

@@ -237,6 +237,12 @@ impl StoreIndex {
         self.groups.keys().cloned().collect()
     }
 
+    /// Returns the groups of one account.
+    pub(crate) fn keys_of(&self, account: &AccountId) -> Vec<GroupKey> {
+        let keys = self.groups.keys().filter(|key| key.account == *account);
+        keys.cloned().collect()
+    }
+
     /// Returns the number of times that a log group without events got its first ones. A change
     /// shows that there may be a new group.
     pub(crate) fn groups_started(&self) -> u64 {
@@ -275,6 +281,7 @@ impl StoreIndex {
             is_active: segment.is_active,
         };
         let group = |(key, segments): (&GroupKey, &Segments)| GroupInfo {
+            account: Some(key.account.clone()),
             retention: self.retention.get(key).copied(),
             segments: segments.iter().map(facts).collect(),
         };

@@ -2,7 +2,7 @@
 //! this node. Bytes, memory and open files are bounded, and each group has a retention.
 //!
 //! The rules of the logs API are in `hearth_core::logs`. The sources and readers of events are
-//! elsewhere.
+//! elsewhere. [`segment`] is the format in which events, metrics and usage leave the node.
 //!
 //! - **Appending never waits.** [`LogStore::append`] copies events into a bounded queue, and one
 //!   [`Writer`] takes them from it. Events that do not fit are dropped and counted, and a line in
@@ -60,6 +60,7 @@ mod queue;
 mod read;
 mod record;
 mod recover;
+pub mod segment;
 mod select;
 pub mod selection;
 mod share;

@@ -2,9 +2,9 @@
 //! sizes are passed as arguments.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-use hearth_core::ids::UnixMs;
+use hearth_core::ids::{AccountId, UnixMs};
 use hearth_core::logs::RetentionDays;
 
 use crate::options::StoreOptions;
@@ -26,6 +26,7 @@ pub(crate) struct SegmentInfo {
 /// A group's metadata, with its segments from the oldest to the newest.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupInfo {
+    pub(crate) account: Option<AccountId>,
     pub(crate) retention: Option<RetentionDays>,
     pub(crate) segments: Vec<SegmentInfo>,
 }
@@ -79,8 +80,8 @@ pub(crate) fn expired(groups: &[GroupInfo], now: UnixMs) -> BTreeSet<SegmentPosi
 }
 
 /// Returns the segments to delete so that the store is within its limits. It repeatedly picks the
-/// oldest segment of the largest group until there is enough room. An active segment is the newest
-/// of its group, so it is deleted last.
+/// oldest segment of the largest account's largest group until there is enough room. An active
+/// segment is the newest of its group, so it is deleted last.
 pub(crate) fn surplus(groups: &[GroupInfo], excess: LimitExcess) -> BTreeSet<SegmentPosition> {
     let mut places = BTreeSet::new();
     reclaim(groups, excess.bytes, |s| s.bytes, &mut places);
@@ -102,21 +103,26 @@ fn reclaim(
     if excess == 0 {
         return;
     }
-    // Each entry has the remaining size of a group and the position of its oldest segment.
-    let mut largest = BinaryHeap::new();
+    // An account has its remaining size, and a heap with the remaining size of each group and the
+    // position of its oldest segment.
+    let mut accounts: BTreeMap<_, (u64, BinaryHeap<_>)> = BTreeMap::new();
     for (group, facts) in groups.iter().enumerate() {
         let oldest = (0..facts.segments.len()).find(|s| !places.contains(&(group, *s)));
         if let Some(oldest) = oldest {
             let left: u64 = facts.segments[oldest..].iter().map(measure).sum();
+            let (size, largest) = accounts.entry(&facts.account).or_default();
+            *size += left;
             largest.push((left, Reverse(group), oldest));
         }
     }
     while excess > 0
+        && let Some((size, largest)) = accounts.values_mut().max_by_key(|(size, _)| *size)
         && let Some((left, Reverse(group), oldest)) = largest.pop()
     {
         let segments = &groups[group].segments;
         let freed = measure(&segments[oldest]);
         places.insert((group, oldest));
+        *size -= freed;
         excess = excess.saturating_sub(freed);
         if oldest + 1 < segments.len() {
             largest.push((left - freed, Reverse(group), oldest + 1));
@@ -142,6 +148,7 @@ mod tests {
             is_active: false,
         };
         GroupInfo {
+            account: None,
             retention: None,
             segments: (0..).zip(bytes).map(segment).collect(),
         }
@@ -213,6 +220,18 @@ mod tests {
         // One segment is already deleted for the disk limit, and it counts towards the index limit
         // too.
         assert_eq!(surplus(&groups, index), [(1, 0), (0, 0)].into());
+    }
+
+    #[test]
+    fn an_account_with_many_small_groups_evicts_only_its_own() {
+        let mut groups = vec![group(&[10]); 6];
+        groups[0] = group(&[15, 15]);
+        groups[0].account = Some("123456789012".parse().unwrap());
+        let excess = LimitExcess {
+            bytes: 20,
+            index_bytes: 0,
+        };
+        assert_eq!(surplus(&groups, excess), [(1, 0), (2, 0)].into());
     }
 
     proptest! {

@@ -273,6 +273,22 @@ impl LogStore {
         NewEventsIter::find(&shared.index(), &keys, after, settled, path_of, source)
     }
 
+    /// Works like [`LogStore::new_events`] for all groups of an account, including those that are
+    /// being created. So a cursor for the account skips no event.
+    pub fn new_events_of_account(&self, account: &AccountId, after: u64) -> NewEventsIter {
+        let (shared, settled) = (self.shared(), self.last_written());
+        let index = shared.index();
+        let keys = index.keys_of(account);
+        let path_of = |key: &GroupKey, seq| path::segment(&shared.dir, key, seq);
+        let source = shared.options.source;
+        NewEventsIter::find(&index, &keys, after, settled, path_of, source)
+    }
+
+    /// Returns the ingestion number up to which all events can be read.
+    pub fn last_written(&self) -> u64 {
+        self.shared().settled.load(Ordering::Acquire)
+    }
+
     /// Subscribes to new events of some groups. They are sent as they are written. Returns `None`
     /// if the writer has exited.
     pub fn subscribe(

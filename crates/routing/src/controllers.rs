@@ -182,6 +182,32 @@ impl ControllerClient {
         }
     }
 
+    /// Sends a query to one controller after the other, until one responds. Each attempt may take
+    /// as long as `limit`.
+    ///
+    /// # Errors
+    /// The error of the last controller.
+    pub async fn query<T, F>(
+        &self,
+        limit: Duration,
+        call: impl Fn(Channel) -> F,
+    ) -> Result<T, Status>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
+        let mut last = Status::unavailable("there are no controllers");
+        for controller in self.in_order() {
+            let response =
+                hearth_node::grpc::with_deadline(call(controller.channel()), limit).await;
+            self.record_attempt(&controller, &response);
+            match response {
+                Ok(response) => return Ok(response),
+                Err(status) => last = status,
+            }
+        }
+        Err(last)
+    }
+
     /// Returns a client for the catalog watch, connected to the controller after the one that was
     /// `watched` last.
     pub(crate) fn catalog_client(

@@ -1,18 +1,15 @@
 //! Access to the usage data, which workers store. A gateway writes its own counts to one worker,
-//! and reads query all workers.
+//! and reads query all workers and their uploaded segments.
 //!
 //! Without workers, as in tests, the usage stays in the node's memory.
 
 use std::time::Duration;
 
-use futures::future::join_all;
-use hearth_cloudwatch::{Client, collect, with_deadline, workers};
+use hearth_cloudwatch::{Client, QueryKind, query_all, with_deadline, workers};
 use hearth_core::ids::NodeId;
 use hearth_core::usage::{Query, UsageRecord, merge};
 use hearth_kit::{BackgroundTaskFuture, Context, Error, UsageBuffer};
-use hearth_logs::LogReaders;
 use hearth_proto::internal::v1 as pb;
-use tonic::Code;
 use tracing::{debug, warn};
 
 use crate::invalid;
@@ -71,38 +68,18 @@ pub(crate) fn write_periodically(cx: Context) -> BackgroundTaskFuture {
     })
 }
 
-/// Returns the usage that matches a query, and whether it is complete, i.e. all existing workers
-/// have responded.
+/// Returns the usage that matches a query, and whether it is complete, i.e. each worker has
+/// responded or its uploads were read.
 pub(crate) async fn read(cx: &Context, query: &Query) -> Result<(Vec<UsageRecord>, bool), Error> {
-    let Some(workers) = workers(cx) else {
-        return Ok((query.select(cx.part::<UsageBuffer>().all()), true));
-    };
     // Usage that is still buffered locally is left out. A worker may be receiving it right now, and
     // it would then count twice.
-    let is_written = write(cx).await;
-    let readers = cx.platform.parts().get::<LogReaders>();
-    let are_all = readers.is_some_and(|readers| readers.covers_all_workers(workers.len()));
-    let mut is_complete = is_written && are_all;
-    let mut all: Vec<UsageRecord> = Vec::new();
-    let request = pb::UsageRequest {
-        query: serde_json::to_vec(query).unwrap_or_default().into(),
+    let is_written = workers(cx).is_none() || write(cx).await;
+    let Some(all) = query_all::<UsageRecord>(cx, QueryKind::Usage, query).await else {
+        return Ok((query.select(cx.part::<UsageBuffer>().all()), true));
     };
-    let requests = workers.into_iter().map(|(id, mut client)| {
-        let request = request.clone();
-        async move { (id, with_deadline(cx, collect(client.usage(request))).await) }
-    });
-    for (id, response) in join_all(requests).await {
-        match response {
-            Ok(used) => all.extend::<Vec<UsageRecord>>(used),
-            Err(status) if status.code() == Code::ResourceExhausted => {
-                let text = "The response is too large. Request a shorter time, or for months.";
-                return Err(invalid(text));
-            }
-            Err(status) => {
-                is_complete = false;
-                warn!(worker = %id, %status, "the bill lacks the usage of one worker");
-            }
-        }
+    if all.is_too_large {
+        let text = "The response is too large. Request a shorter time, or for months.";
+        return Err(invalid(text));
     }
-    Ok((merge(all), is_complete))
+    Ok((merge(all.found), is_written && all.is_complete))
 }

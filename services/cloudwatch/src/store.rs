@@ -1,6 +1,6 @@
 //! Reads and writes metric values, which are stored on the workers. A write goes to one worker, so
-//! a read queries all workers. A read also includes the values that this gateway has counted but
-//! not yet written to a worker.
+//! a read queries all workers, and the uploaded segments of those that do not respond. A read also
+//! includes the values that this gateway has counted but not yet written to a worker.
 //!
 //! Without workers, as in tests, the node's own counters keep all values.
 
@@ -10,16 +10,16 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::{Either, join_all, select};
-use hearth_core::ids::{AccountId, NodeId};
+use hearth_core::ids::NodeId;
 use hearth_core::metrics::{self, Metric, MetricListQuery, MetricRow, Point, Query};
 use hearth_kit::{BackgroundTaskFuture, Context, Counters, Error};
-use hearth_logs::LogReaders;
+use hearth_logs::{LogReaders, SegmentClient};
 use hearth_node::grpc::ClusterChannel;
 use hearth_proto::internal::v1 as pb;
 use pb::metric_store_client::MetricStoreClient;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tonic::{Response, Status, Streaming};
+use tonic::{Code, Response, Status, Streaming};
 use tracing::warn;
 
 use crate::model::codes;
@@ -158,78 +158,140 @@ pub(crate) fn write_periodically(cx: Context) -> BackgroundTaskFuture {
     })
 }
 
-/// Reads the chunks of a response.
-///
-/// # Errors
-/// The worker rejects the request, or the response is malformed.
-pub async fn collect<T: DeserializeOwned>(
-    request: impl Future<Output = Result<Response<Streaming<pb::MetricsPart>>, Status>>,
-) -> Result<Vec<T>, Status> {
-    let mut parts = request.await?.into_inner();
-    let mut all = Vec::new();
+/// A query that workers and segments both serve.
+#[derive(Clone, Copy, Debug)]
+pub enum QueryKind {
+    Values,
+    Listing,
+    Usage,
+}
+
+/// The responses of the workers and of the segments, in which each value is once.
+#[derive(Debug)]
+pub struct Responses<T> {
+    pub found: Vec<T>,
+    /// Whether each worker's values are included, from the worker itself or from its uploads.
+    pub is_complete: bool,
+    /// Whether a part is missing because it is too large.
+    pub is_too_large: bool,
+}
+
+/// Reads the chunks of a response, and the id of the database that they are from.
+async fn collect<T: DeserializeOwned>(
+    response: Response<Streaming<pb::MetricsPart>>,
+) -> Result<(Vec<T>, u64), Status> {
+    let (mut parts, mut all, mut source) = (response.into_inner(), Vec::new(), 0);
     while let Some(part) = parts.message().await? {
+        source = part.source;
         let part: Vec<T> = serde_json::from_slice(&part.content)
             .map_err(|error| Status::data_loss(error.to_string()))?;
         all.extend(part);
     }
-    Ok(all)
+    Ok((all, source))
 }
 
-/// Merges the response chunks of all workers. A worker that did not respond is skipped, as in reads
-/// of logs.
-fn merge_responses<T>(responses: Vec<(NodeId, Result<Vec<T>, Status>)>) -> impl Iterator<Item = T> {
-    responses.into_iter().flat_map(|(id, response)| {
-        response.unwrap_or_else(|status| {
-            warn!(worker = %id, %status, "a response lacks the metrics of one worker");
-            Vec::new()
-        })
-    })
-}
-
-/// Returns the values that match a query, by metric and time, and whether all workers responded.
-pub(crate) async fn read(cx: &Context, query: &Query) -> (Vec<MetricRow>, bool) {
-    let account = cx.account();
-    let counters = cx.part::<Counters>();
-    let local = counters.with(|table| table.read(account, query));
-    let Some(workers) = workers(cx) else {
-        return (local, true);
+async fn query_worker<T: DeserializeOwned>(
+    mut client: Client,
+    kind: QueryKind,
+    request: pb::SegmentQuery,
+) -> Result<(Vec<T>, u64), Status> {
+    let pb::SegmentQuery { account, query, .. } = request;
+    let response = match kind {
+        QueryKind::Values => client.read(pb::ReadMetricsRequest { account, query }).await,
+        QueryKind::Listing => {
+            let listing = query;
+            client
+                .list(pb::ListMetricsRequest { account, listing })
+                .await
+        }
+        QueryKind::Usage => client.usage(pb::UsageRequest { query }).await,
     };
-    let readers = cx.platform.parts().get::<LogReaders>();
-    let are_all = readers.is_some_and(|readers| readers.covers_all_workers(workers.len()));
-    let request = pb::ReadMetricsRequest {
-        account: account.to_string(),
+    collect(response?).await
+}
+
+async fn query_segments<T: DeserializeOwned>(
+    mut client: SegmentClient,
+    kind: QueryKind,
+    request: pb::SegmentQuery,
+) -> Result<Vec<T>, Status> {
+    let response = match kind {
+        QueryKind::Values => client.read_metrics(request).await,
+        QueryKind::Listing => client.list_metrics(request).await,
+        QueryKind::Usage => client.usage(request).await,
+    };
+    Ok(collect(response?).await?.0)
+}
+
+/// Queries the workers, and then the segments of all workers that did not respond or no longer
+/// exist. Returns `None` if the node has no workers at all.
+pub async fn query_all<T: DeserializeOwned>(
+    cx: &Context,
+    kind: QueryKind,
+    query: &impl Serialize,
+) -> Option<Responses<T>> {
+    let (readers, workers) = (cx.platform.parts().get::<LogReaders>()?, workers(cx)?);
+    let mut request = pb::SegmentQuery {
+        account: cx.account().to_string(),
         query: written(query).into(),
+        live_sources: Vec::new(),
     };
-    let requests = workers.into_iter().map(|(id, mut client)| {
-        let request = request.clone();
-        async move { (id, with_deadline(cx, collect(client.read(request))).await) }
+    let mut all = Responses {
+        found: Vec::new(),
+        is_complete: readers.covers_all_workers(workers.len()),
+        is_too_large: false,
+    };
+    let requests = workers.into_iter().map(|(id, client)| {
+        let response = query_worker::<T>(client, kind, request.clone());
+        async move { (id, with_deadline(cx, response).await) }
     });
     let responses = join_all(requests).await;
-    let is_complete = are_all && responses.iter().all(|(_, response)| response.is_ok());
-    (
-        metrics::merge(merge_responses(responses).chain(local)),
-        is_complete,
-    )
+    for (id, response) in responses {
+        match response {
+            Ok((found, source)) => {
+                all.found.extend(found);
+                request.live_sources.push(source);
+            }
+            Err(status) => {
+                warn!(worker = %id, %status, "a response lacks the newest values of one worker");
+                all.is_complete = false;
+                all.is_too_large |= status.code() == Code::ResourceExhausted;
+            }
+        }
+    }
+    let stored = readers.segments(|client| query_segments::<T>(client, kind, request.clone()));
+    match stored.await {
+        Ok(Some(found)) => {
+            all.found.extend(found);
+            all.is_complete = true;
+        }
+        Ok(None) => {}
+        Err(status) => {
+            all.is_complete = false;
+            all.is_too_large |= status.code() == Code::ResourceExhausted;
+        }
+    }
+    Some(all)
+}
+
+/// Returns the values that match a query, by metric and time, and whether they are complete.
+pub(crate) async fn read(cx: &Context, query: &Query) -> (Vec<MetricRow>, bool) {
+    let counters = cx.part::<Counters>();
+    let local = counters.with(|table| table.read(cx.account(), query));
+    let Some(all) = query_all::<MetricRow>(cx, QueryKind::Values, query).await else {
+        return (local, true);
+    };
+    let rows = metrics::merge(all.found.into_iter().chain(local));
+    (rows, all.is_complete)
 }
 
 /// Returns the metrics that match a query, sorted by their keys.
 pub(crate) async fn list(cx: &Context, listing: &MetricListQuery) -> Vec<Metric> {
-    let account: &AccountId = cx.account();
     let counters = cx.part::<Counters>();
-    let local = counters.with(|table| table.list(account, listing));
-    let Some(workers) = workers(cx) else {
+    let local = counters.with(|table| table.list(cx.account(), listing));
+    let Some(all) = query_all::<Metric>(cx, QueryKind::Listing, listing).await else {
         return local;
     };
-    let request = pb::ListMetricsRequest {
-        account: account.to_string(),
-        listing: written(listing).into(),
-    };
-    let requests = workers.into_iter().map(|(id, mut client)| {
-        let request = request.clone();
-        async move { (id, with_deadline(cx, collect(client.list(request))).await) }
-    });
-    let found = merge_responses(join_all(requests).await).chain(local);
-    let sorted: BTreeMap<String, Metric> =
-        found.map(|metric: Metric| (metric.key(), metric)).collect();
+    let found = all.found.into_iter().chain(local);
+    let sorted: BTreeMap<String, Metric> = found.map(|metric| (metric.key(), metric)).collect();
     sorted.into_values().take(listing.limit).collect()
 }

@@ -53,7 +53,7 @@ use hearth_aws_protocol::model::{Model, Operation};
 use hearth_core::logs::GroupName;
 use hearth_kit::{BackgroundTaskFuture, Context, InputMembers, PeriodicTaskFuture, Service};
 pub use model::*;
-pub use workers::LogReaders;
+pub use workers::{LogReaders, SegmentClient};
 
 use crate::arn::LogArn;
 

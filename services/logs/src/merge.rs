@@ -1,11 +1,14 @@
 //! Merges the events of several workers into one ordered sequence. Each worker sends its events in
 //! order, in chunks. At most one chunk per worker is held. So the cost of a page depends on the
 //! page, not on the number of stored events.
+//!
+//! A controller sends the events of uploaded segments in the same way. An event has the same
+//! position there as on its worker, so the second copy is skipped.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use hearth_aws_protocol::ApiError;
 use hearth_core::ids::{AccountId, NodeId};
 use hearth_core::logs::GroupName;
@@ -13,9 +16,12 @@ use hearth_logstore::page::{EventPosition, PageEvent};
 use hearth_logstore::selection::StreamSelection;
 use hearth_logstore::size::counted_bytes;
 use hearth_proto::internal::v1 as pb;
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Response, Status, Streaming};
+use tracing::warn;
 
-use super::workers::{DEADLINE, WorkerReader, missing, streams_to_proto, timed_out};
+use super::workers::{
+    DEADLINE, LogReaders, SegmentClient, WorkerReader, missing, streams_to_proto, timed_out,
+};
 use crate::codes;
 
 /// The maximum total size of the events that are scanned for one page, in bytes, with sizes counted
@@ -76,7 +82,8 @@ pub(super) struct EventBatch {
 }
 
 struct WorkerEvents {
-    id: NodeId,
+    /// The worker. `None`: the events are from segments.
+    id: Option<NodeId>,
     buffer: VecDeque<LogEvent>,
     /// The stream of further chunks.
     parts: Option<Streaming<pb::LogEventsPart>>,
@@ -96,10 +103,25 @@ impl WorkerEvents {
             }
         };
         Self {
-            id: reader.id,
+            id: Some(reader.id),
             buffer: VecDeque::new(),
             parts,
             is_broken,
+        }
+    }
+
+    /// Opens the events in segments. Without a controller, the workers' events are still read.
+    async fn open_segments(readers: &LogReaders, request: &pb::ReadLogEventsRequest) -> Self {
+        let call = |mut client: SegmentClient| {
+            let request = request.clone();
+            async move { client.read(request).await }
+        };
+        let opened = readers.segments(call).await;
+        Self {
+            id: None,
+            buffer: VecDeque::new(),
+            is_broken: opened.as_ref().is_err_and(is_busy),
+            parts: opened.ok().flatten().map(Response::into_inner),
         }
     }
 
@@ -112,7 +134,7 @@ impl WorkerEvents {
             match part.unwrap_or_else(|_| Err(timed_out())) {
                 Ok(Some(part)) => {
                     if part.incomplete {
-                        missing(self.id, &Status::data_loss("some events cannot be read"));
+                        log_missing(self.id, &Status::data_loss("some events cannot be read"));
                     }
                     let events = part.events.into_iter().filter_map(LogEvent::read);
                     self.buffer.extend(events);
@@ -129,9 +151,16 @@ impl WorkerEvents {
 
 impl WorkerEvents {
     fn broke(&mut self, status: &Status) {
-        missing(self.id, status);
+        log_missing(self.id, status);
         self.parts = None;
         self.is_broken = true;
+    }
+}
+
+fn log_missing(worker: Option<NodeId>, status: &Status) {
+    match worker {
+        Some(worker) => missing(worker, status),
+        None => warn!(%status, "a response lacks log events from the blob store"),
     }
 }
 
@@ -160,7 +189,7 @@ fn next(heads: impl Iterator<Item = Option<EventPosition>>, is_ascending: bool) 
 /// A busy worker, or one whose stream is interrupted, is an error: the token for the next page
 /// would skip its events.
 pub(super) async fn read(
-    readers: Vec<WorkerReader>,
+    readers: &LogReaders,
     selection: &EventSelection<'_>,
 ) -> Result<EventBatch, ApiError> {
     let request = pb::ReadLogEventsRequest {
@@ -178,9 +207,12 @@ pub(super) async fn read(
         return Ok(found);
     }
     let opening = readers
+        .readers()
         .into_iter()
         .map(|reader| WorkerEvents::open(reader, request.clone()));
-    let mut sources = join_all(opening).await;
+    let segments = WorkerEvents::open_segments(readers, &request);
+    let (mut sources, segments) = join(join_all(opening), segments).await;
+    sources.push(segments);
     let mut bytes = 0;
     loop {
         if sources.iter().any(|source| source.buffer.is_empty()) {
@@ -199,6 +231,9 @@ pub(super) async fn read(
         let Some(event) = next.and_then(|source| sources[source].buffer.pop_front()) else {
             return Ok(found);
         };
+        if found.events.last().is_some_and(|last| last.at == event.at) {
+            continue;
+        }
         bytes += counted_bytes(event.message.len());
         found.events.push(event);
         if found.events.len() >= selection.count || bytes > SCANNED_MAX_BYTES {

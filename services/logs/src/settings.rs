@@ -94,8 +94,7 @@ impl Group {
     /// such time, by the workers' clocks.
     pub(super) async fn flush_output(&self, cx: &Context) -> Result<u64, ApiError> {
         // Workers flush their buffered events before they respond.
-        let listed = self.listed(cx).await?;
-        Ok(latest(&listed.found))
+        Ok(latest(&workers(cx).flush(cx.account(), &self.name).await?))
     }
 
     /// Checks that the group exists.

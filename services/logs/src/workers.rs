@@ -1,22 +1,24 @@
 //! Requests for function logs on the workers. Each worker has the logs of its own invocations, so
-//! all connected workers are queried, each with a deadline. If a worker does not respond, its part
-//! is missing from the response, and this gateway logs that.
+//! all connected workers are queried, each with a deadline. A controller is queried too, for the
+//! segments that workers have uploaded. If a worker does not respond, only its newest events are
+//! missing from the response, and this gateway logs that.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, FutureExt as _, join_all};
+use futures::future::{BoxFuture, FutureExt as _, join, join_all};
 use hearth_aws_protocol::ApiError;
 use hearth_core::ids::{AccountId, NodeId, UnixMs};
 use hearth_core::logs::{GroupName, StreamName};
 use hearth_logstore::selection::StreamSelection;
 use hearth_node::grpc::ClusterChannel;
 use hearth_proto::internal::v1 as pb;
-use hearth_routing::{Dialer, DrainHandle, Invoker, MESSAGE_MAX_BYTES};
+use hearth_routing::{ControllerClient, Dialer, DrainHandle, Invoker, MESSAGE_MAX_BYTES};
 use pb::function_logs_client::FunctionLogsClient;
+use pb::segment_store_client::SegmentStoreClient;
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tonic::{Response, Status, Streaming};
+use tonic::{Code, Response, Status, Streaming};
 use tracing::warn;
 
 use super::merge::{self, EventBatch, EventSelection};
@@ -34,6 +36,13 @@ const PERMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of groups or streams that are read from one worker.
 const LIST_MAX: usize = 100_000;
 
+/// The timeout for the response of one controller about its segments.
+const SEGMENTS_DEADLINE: Duration = Duration::from_secs(5);
+/// The maximum size of a part of such a response.
+const SEGMENTS_PART_BYTES: usize = 16 << 20;
+
+/// The client for the segments at one controller.
+pub type SegmentClient = SegmentStoreClient<ClusterChannel>;
 type Client = FunctionLogsClient<ClusterChannel>;
 /// A pending response from a worker.
 type PendingResponse<P> = BoxFuture<'static, Result<Response<Streaming<P>>, Status>>;
@@ -49,6 +58,7 @@ pub(super) struct WorkerReader {
 #[derive(Debug)]
 pub struct LogReaders {
     invoker: Arc<Invoker>,
+    controllers: Arc<ControllerClient>,
     dialer: Dialer,
     /// The gRPC channels for log requests, by worker. Invocations use separate channels, because a
     /// large page of logs would delay them.
@@ -69,6 +79,11 @@ pub(super) struct WorkerListing<T> {
 }
 
 impl<T> WorkerListing<T> {
+    fn extend(&mut self, other: Self) {
+        self.found.extend(other.found);
+        self.is_complete &= other.is_complete;
+    }
+
     fn map<U>(self, read: impl FnMut(T) -> Option<U>) -> WorkerListing<U> {
         WorkerListing {
             found: self.found.into_iter().filter_map(read).collect(),
@@ -98,15 +113,72 @@ pub(super) struct WorkerLogStream {
 
 impl LogReaders {
     /// Creates the clients, without connecting.
-    pub fn new(invoker: Arc<Invoker>, dialer: Dialer, drain: DrainHandle) -> Self {
+    pub fn new(
+        invoker: Arc<Invoker>,
+        controllers: Arc<ControllerClient>,
+        dialer: Dialer,
+        drain: DrainHandle,
+    ) -> Self {
         Self {
             invoker,
+            controllers,
             dialer,
             channels: Mutex::default(),
             reads: Semaphore::new(READS),
             drain,
             sessions: Arc::default(),
         }
+    }
+
+    /// Queries the segments in the blob store through any controller. Returns `None` if the
+    /// controllers run an earlier release, which has no segments.
+    ///
+    /// # Errors
+    /// No controller responds in full.
+    pub async fn segments<T, F>(
+        &self,
+        call: impl Fn(SegmentClient) -> F,
+    ) -> Result<Option<T>, Status>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
+        let call = |channel| {
+            call(SegmentClient::new(channel).max_decoding_message_size(SEGMENTS_PART_BYTES))
+        };
+        match self.controllers.query(SEGMENTS_DEADLINE, call).await {
+            Ok(response) => Ok(Some(response)),
+            Err(status) if status.code() == Code::Unimplemented => Ok(None),
+            Err(status) => {
+                warn!(%status, "a response lacks the records in the blob store");
+                Err(status)
+            }
+        }
+    }
+
+    /// Makes the workers flush the output of a group, and returns their entries for it.
+    pub(super) async fn flush(
+        &self,
+        account: &AccountId,
+        name: &GroupName,
+    ) -> Result<Vec<WorkerLogGroup>, ApiError> {
+        let request = pb::ListLogGroupsRequest {
+            account: account.to_string(),
+            name: name.to_string(),
+            deleted: Vec::new(),
+        };
+        let _permit = self.permit().await?;
+        Ok(self.worker_groups(&request).await.found)
+    }
+
+    async fn worker_groups(
+        &self,
+        request: &pb::ListLogGroupsRequest,
+    ) -> WorkerListing<WorkerLogGroup> {
+        let query = |mut client: Client| {
+            let request = request.clone();
+            async move { client.list_groups(request).await }.boxed()
+        };
+        self.list(query, with_clock).await.map(group_entry)
     }
 
     /// Returns the connected workers.
@@ -171,20 +243,25 @@ impl LogReaders {
             name: name.map(GroupName::to_string).unwrap_or_default(),
             deleted: deleted.iter().map(deletion).collect(),
         };
-        let query = |mut client: Client| {
+        let stored = |mut client: SegmentClient| {
             let request = request.clone();
             async move { client.list_groups(request).await }.boxed()
         };
-        let group = |(found, now_ms): (pb::LogGroupSummary, u64)| {
-            let name = found.name.parse().ok()?;
-            Some(WorkerLogGroup {
-                name,
-                created_ms: found.created_ms,
-                bytes: found.bytes,
-                now_ms,
-            })
-        };
-        Ok(self.list(query, with_clock).await?.map(group))
+        let _permit = self.permit().await?;
+        let stored = self.list_stored(stored, with_clock);
+        let (mut listed, stored) = join(self.worker_groups(&request), stored).await;
+        // Most events are both on a worker and in a segment, so only the difference counts.
+        let mut on_workers: HashMap<GroupName, u64> = HashMap::new();
+        for group in &listed.found {
+            *on_workers.entry(group.name.clone()).or_default() += group.bytes;
+        }
+        listed.extend(stored.map(|entry| {
+            let mut group = group_entry(entry)?;
+            let counted = on_workers.get(&group.name).copied().unwrap_or_default();
+            group.bytes = group.bytes.saturating_sub(counted);
+            Some(group)
+        }));
+        Ok(listed)
     }
 
     /// Returns a group's streams with events, if their names start with `prefix`.
@@ -214,10 +291,39 @@ impl LogReaders {
                 last_ingested_ms: found.last_ingested_ms,
             })
         };
-        let listed = self
-            .list(query, |part: pb::LogStreamsPart| part.streams)
-            .await?;
+        let stored = |mut client: SegmentClient| {
+            let request = request.clone();
+            async move { client.list_streams(request).await }.boxed()
+        };
+        let entries = |part: pb::LogStreamsPart| part.streams;
+        let _permit = self.permit().await?;
+        let stored = self.list_stored(stored, entries);
+        let (mut listed, stored) = join(self.list(query, entries), stored).await;
+        listed.extend(stored);
         Ok(listed.map(stream))
+    }
+
+    /// Returns the entries of a controller's response.
+    async fn list_stored<P, T>(
+        &self,
+        query: impl Fn(SegmentClient) -> PendingResponse<P>,
+        entries: fn(P) -> Vec<T>,
+    ) -> WorkerListing<T> {
+        let call = |client| {
+            let request = query(client);
+            async move {
+                let mut all = Vec::new();
+                collect(request, entries, &mut all).await?;
+                Ok(all)
+            }
+        };
+        let stored = self.segments(call).await;
+        let has_responded = stored.is_ok();
+        let found = stored.ok().flatten().unwrap_or_default();
+        WorkerListing {
+            is_complete: has_responded && found.len() < LIST_MAX,
+            found,
+        }
     }
 
     /// Returns the entries of all workers' responses.
@@ -225,8 +331,7 @@ impl LogReaders {
         &self,
         query: impl Fn(Client) -> PendingResponse<P>,
         entries: fn(P) -> Vec<T>,
-    ) -> Result<WorkerListing<T>, ApiError> {
-        let _permit = self.permit().await?;
+    ) -> WorkerListing<T> {
         let readers = self.readers();
         let is_missed = !self.covers_all_workers(readers.len());
         let lists = readers
@@ -235,7 +340,7 @@ impl LogReaders {
         let lists = join_all(lists).await;
         let is_complete = !is_missed && lists.iter().all(|list| list.is_complete);
         let found = lists.into_iter().flat_map(|list| list.found).collect();
-        Ok(WorkerListing { found, is_complete })
+        WorkerListing { found, is_complete }
     }
 
     /// Returns events in the requested order.
@@ -244,7 +349,7 @@ impl LogReaders {
         requested: &EventSelection<'_>,
     ) -> Result<EventBatch, ApiError> {
         let _permit = self.permit().await?;
-        merge::read(self.readers(), requested).await
+        merge::read(self, requested).await
     }
 
     async fn permit(&self) -> Result<SemaphorePermit<'_>, ApiError> {
@@ -275,6 +380,31 @@ fn with_clock(part: pb::LogGroupsPart) -> Vec<(pb::LogGroupSummary, u64)> {
     groups.map(|group| (group, now_ms)).collect()
 }
 
+fn group_entry(entry: (pb::LogGroupSummary, u64)) -> Option<WorkerLogGroup> {
+    let (found, now_ms) = entry;
+    Some(WorkerLogGroup {
+        name: found.name.parse().ok()?,
+        created_ms: found.created_ms,
+        bytes: found.bytes,
+        now_ms,
+    })
+}
+
+/// Adds the entries of a response to `all`, up to the limit of a list.
+async fn collect<P, T>(
+    request: PendingResponse<P>,
+    entries: fn(P) -> Vec<T>,
+    all: &mut Vec<T>,
+) -> Result<(), Status> {
+    let mut parts = request.await?.into_inner();
+    while all.len() < LIST_MAX
+        && let Some(part) = parts.message().await?
+    {
+        all.extend(entries(part));
+    }
+    Ok(())
+}
+
 /// Returns one worker's list.
 async fn list_of<P, T>(
     worker: NodeId,
@@ -282,15 +412,7 @@ async fn list_of<P, T>(
     entries: fn(P) -> Vec<T>,
 ) -> WorkerListing<T> {
     let mut all = Vec::new();
-    let listing = async {
-        let mut parts = request.await?.into_inner();
-        while all.len() < LIST_MAX
-            && let Some(part) = parts.message().await?
-        {
-            all.extend(entries(part));
-        }
-        Ok(())
-    };
+    let listing = collect(request, entries, &mut all);
     let listed = tokio::time::timeout(DEADLINE, listing).await;
     let listed = listed.unwrap_or_else(|_| Err(timed_out()));
     if let Err(status) = &listed {
@@ -368,7 +490,12 @@ mod tests {
             metrics: &Metrics::new("gateway"),
         });
         let routing = routing.unwrap();
-        let readers = LogReaders::new(routing.functions.invoker, dialer, routing.drain);
+        let readers = LogReaders::new(
+            routing.functions.invoker,
+            routing.controllers,
+            dialer,
+            routing.drain,
+        );
         let account = "000000000000".parse().unwrap();
         let listed = readers.groups(&account, None, &[]).await.unwrap();
         assert!(!listed.is_complete);

@@ -4,6 +4,7 @@
 //! the counters to the store every few seconds. Gateways add the values of services and clients,
 //! and read everything ([`serve`]).
 
+pub(crate) mod changes;
 pub(crate) mod serve;
 mod store;
 pub(crate) mod usage;
@@ -14,9 +15,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use changes::ChangeSource;
 use hearth_core::Arn;
 use hearth_core::ids::{AccountId, Version, VersionKey};
 use hearth_core::metrics::{MINUTE_S, Metric, MetricBuffer, Point, Stats, embedded};
+use hearth_logstore::segment::SegmentKind;
 use hearth_node::blocking;
 use hearth_node::clock::SharedClock;
 use store::MetricDatabase;
@@ -144,6 +147,16 @@ impl MetricsRecorder {
         let invocations = Arc::clone(functions.entry(version.clone()).or_default());
         let all = Arc::clone(self);
         Some(SandboxCounters { all, invocations })
+    }
+
+    /// Returns the databases whose rows are uploaded, the bill first.
+    pub(crate) fn change_sources(&self) -> Vec<(SegmentKind, Arc<dyn ChangeSource>)> {
+        let mut sources: Vec<(SegmentKind, Arc<dyn ChangeSource>)> = Vec::new();
+        if let (Some(usage), Some(store)) = (self.usage.clone(), self.store.clone()) {
+            sources.push((SegmentKind::Usage, usage));
+            sources.push((SegmentKind::Metrics, store));
+        }
+        sources
     }
 
     fn minute_s(&self) -> u64 {
@@ -340,7 +353,7 @@ impl Engine {
     }
 
     /// Writes the metrics counted so far to the store.
-    async fn write_metrics(&self) {
+    pub(crate) async fn write_metrics(&self) {
         let mut busy: BTreeMap<(AccountId, String), u32> = BTreeMap::new();
         for pool in self.all_pools() {
             let function = (

@@ -40,6 +40,11 @@ impl MetricService {
             .max_encoding_message_size(largest)
     }
 
+    fn source(&self) -> u64 {
+        let store = self.0.measured().store.as_ref();
+        store.map_or(0, |store| store.source)
+    }
+
     /// Runs work with the store on a thread that may block. `None`: this worker stores no metrics.
     async fn run<T: Send + 'static>(
         &self,
@@ -67,13 +72,16 @@ fn parse<T: DeserializeOwned>(content: &Bytes) -> Result<T, Status> {
     parsed.map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-/// Streams a list as a response, split into parts.
-fn parts<T: Serialize>(all: &[T]) -> Response<PartStream> {
+/// Streams a list as a response, split into parts. There is at least one, so that the gateway learns
+/// the `source` and does not count its uploaded values again.
+fn parts<T: Serialize>(all: &[T], source: u64) -> Response<PartStream> {
     let parts: Vec<_> = all
         .chunks(PART)
+        .chain(all.is_empty().then_some(all))
         .map(|part| match serde_json::to_vec(part) {
             Ok(content) => Ok(pb::MetricsPart {
                 content: content.into(),
+                source,
             }),
             Err(error) => Err(Status::internal(error.to_string())),
         })
@@ -99,6 +107,7 @@ impl MetricStore for MetricService {
         let rejected = rejected.await?;
         let rejected =
             rejected.ok_or_else(|| Status::unavailable("this worker keeps no metrics"))?;
+        self.0.upload_if_draining().await;
         Ok(Response::new(pb::AppendMetricsReply { refused: rejected }))
     }
 
@@ -111,7 +120,7 @@ impl MetricStore for MetricService {
         let query: Query = parse(&request.query)?;
         self.0.write_for_reader().await;
         let rows = self.run(move |store| store.read(&account, &query)).await?;
-        Ok(parts(&rows.unwrap_or_default()))
+        Ok(parts(&rows.unwrap_or_default(), self.source()))
     }
 
     async fn list(
@@ -123,7 +132,7 @@ impl MetricStore for MetricService {
         let listing: MetricListQuery = parse(&request.listing)?;
         self.0.write_for_reader().await;
         let found = self.run(move |store| store.list(&account, &listing));
-        Ok(parts(&found.await?.unwrap_or_default()))
+        Ok(parts(&found.await?.unwrap_or_default(), self.source()))
     }
 
     async fn add_usage(
@@ -135,6 +144,7 @@ impl MetricStore for MetricService {
         let usage = usage.ok_or_else(|| Status::unavailable("this worker keeps no usage"))?;
         let added = blocking::run(move || usage.add(&used)).await;
         if added.map_err(|error| Status::internal(error.to_string()))? {
+            self.0.upload_if_draining().await;
             Ok(Response::new(pb::AddUsageReply {}))
         } else {
             // On this error the gateway keeps the usage records, and may send them to another
@@ -150,8 +160,9 @@ impl MetricStore for MetricService {
         let query: usage::Query = parse(&request.into_inner().query)?;
         self.0.write_usage().await;
         let Some(usage) = self.0.measured().usage.clone() else {
-            return Ok(parts::<UsageRecord>(&[]));
+            return Ok(parts::<UsageRecord>(&[], 0));
         };
+        let source = usage.source;
         let read = blocking::run(move || usage.read(&query)).await;
         let read = read.map_err(|error| Status::internal(error.to_string()))?;
         let used = read.map_err(|error| {
@@ -161,7 +172,7 @@ impl MetricStore for MetricService {
         if used.len() > ROWS_MAX {
             Err(Status::resource_exhausted("the usage has too many parts"))
         } else {
-            Ok(parts(&used))
+            Ok(parts(&used, source))
         }
     }
 }

@@ -13,9 +13,11 @@ use hearth_core::ids::AccountId;
 use hearth_core::metrics::{
     Metric, MetricListQuery, MetricRow, Point, Query, RequestedMetric, Stats,
 };
+use hearth_logstore::segment::SegmentRecord;
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Result, Transaction, params};
 use tracing::warn;
 
+use super::changes::{self, ChangeSource, ChangedRows};
 use crate::options::MetricsOptions;
 
 /// The SQLite schema. The column `last` is the time of a metric's latest value, accurate to a few
@@ -35,6 +37,30 @@ CREATE TABLE IF NOT EXISTS points (
 ) STRICT, WITHOUT ROWID;
 ";
 
+/// The raw values that wait for their upload. Sums over longer periods are not uploaded.
+const CHANGES_SCHEMA: &str = "
+CREATE TABLE changes (
+    number INTEGER PRIMARY KEY AUTOINCREMENT, account TEXT NOT NULL, metric INTEGER NOT NULL,
+    at INTEGER NOT NULL, UNIQUE (metric, at)
+) STRICT;
+CREATE TRIGGER point_written AFTER INSERT ON points WHEN NEW.step = 0 BEGIN
+    DELETE FROM changes WHERE metric = NEW.metric AND at = NEW.at;
+    INSERT INTO changes SELECT NULL, account, id, NEW.at FROM metrics WHERE id = NEW.metric;
+END;
+CREATE TRIGGER point_deleted AFTER DELETE ON points WHEN OLD.step = 0 BEGIN
+    DELETE FROM changes WHERE metric = OLD.metric AND at = OLD.at;
+END;
+CREATE TRIGGER metric_deleted AFTER DELETE ON metrics BEGIN
+    DELETE FROM changes WHERE metric = OLD.id;
+END;
+INSERT INTO changes SELECT NULL, account, id, at FROM points JOIN metrics ON id = metric WHERE step = 0;
+";
+const CHANGES: &str = "
+SELECT number, key, unit, p.at, count, sum, min, max, bins FROM changes c
+CROSS JOIN metrics m ON m.id = c.metric
+CROSS JOIN points p ON day = c.at / 86400 AND p.metric = c.metric AND step = 0 AND p.at = c.at
+WHERE c.account = ?1 ORDER BY number";
+
 const DAY_S: u64 = 86_400;
 /// The aggregation periods in seconds, longest first.
 const STEPS_S: [u64; 2] = [3_600, 300];
@@ -49,6 +75,8 @@ const METRICS_OF_ACCOUNT_MAX: usize = 100_000;
 #[derive(Debug)]
 pub(super) struct MetricDatabase {
     inner: Mutex<Inner>,
+    /// The random id of the database, which uploaded values carry.
+    pub(super) source: u64,
     max_bytes: u64,
     keep_s: u64,
 }
@@ -136,6 +164,7 @@ impl MetricDatabase {
         connection.execute_batch(SCHEMA)?;
         let metrics = count_metrics(&connection)?;
         Ok(Self {
+            source: changes::open(&connection, CHANGES_SCHEMA)?,
             inner: Mutex::new(Inner {
                 connection,
                 metrics,
@@ -277,6 +306,24 @@ impl MetricDatabase {
         let metrics = count_metrics(connection)?;
         (inner.is_full, inner.metrics) = (is_full, metrics);
         Ok(())
+    }
+}
+
+impl ChangeSource for MetricDatabase {
+    fn accounts(&self) -> Result<Vec<AccountId>> {
+        changes::accounts(&self.inner().connection)
+    }
+
+    fn changes(&self, account: &AccountId) -> Result<ChangedRows> {
+        changes::read(&self.inner().connection, CHANGES, account, |row| {
+            let (at_s, stats) = (unsigned(row.get(3)?), stats(row, 4, true)?);
+            let record = SegmentRecord::from_stats(self.source, row.get(2)?, at_s, &stats);
+            Ok((row.get(1)?, record))
+        })
+    }
+
+    fn acknowledge(&self, account: &AccountId, last: i64) -> Result<()> {
+        changes::acknowledge(&self.inner().connection, account, last)
     }
 }
 
@@ -484,6 +531,28 @@ mod tests {
         store.clean(NOW_S + 16 * DAY_S).unwrap();
         assert_eq!(list(&listing("n", "")), [""; 0]);
         assert_eq!(sums(60, NOW_S - 3_600, NOW_S + 60), [0.0; 0]);
+    }
+
+    #[test]
+    fn a_value_that_changes_during_its_upload_is_uploaded_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || MetricDatabase::open(&dir.path().join("m"), &MetricsOptions::default());
+        let account: AccountId = "123456789012".parse().unwrap();
+        let store = open().unwrap();
+        let points = [point("a", NOW_S, 1.0), point("b", NOW_S, 1.0)];
+        store.add(&account, &points, NOW_S).unwrap();
+        let (source, first) = (store.source, store.changes(&account).unwrap());
+        assert_eq!(first.segment.len(), 2);
+        store.add(&account, &points[1..], NOW_S).unwrap();
+        store.acknowledge(&account, first.last).unwrap();
+        drop(store);
+        let store = open().unwrap();
+        let second = store.changes(&account).unwrap();
+        let records = second.segment.records();
+        let totals = records.map(|(_, one)| (one.source, one.version));
+        assert_eq!(totals.collect::<Vec<_>>(), [(source, 2_f64.to_bits())]);
+        store.acknowledge(&account, second.last).unwrap();
+        assert!(store.accounts().unwrap().is_empty());
     }
 
     #[test]

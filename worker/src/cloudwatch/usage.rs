@@ -17,20 +17,20 @@ use hearth_core::function::FunctionConfig;
 use hearth_core::ids::{AccountId, VersionKey};
 use hearth_core::limits::EPHEMERAL_STORAGE_DEFAULT_MIB;
 use hearth_core::usage::items::{DURATION, PROVISIONED, PROVISIONED_DURATION, REQUESTS, STORAGE};
-use hearth_core::usage::{BillableItem, DAY_S, HOUR_S, KEEP_HOURS_S, Query, UsageRecord};
+use hearth_core::usage::{BillableItem, DAY_S, HOUR_S, Query, UsageRecord};
+use hearth_logstore::segment::{SegmentRecord, USAGE_STEPS};
 use hearth_node::blocking;
 use hearth_node::clock::SharedClock;
 use rusqlite::{Connection, Result, params};
 use tracing::{info, warn};
 
+use super::changes::{self, ChangeSource, ChangedRows};
 use super::locked;
 use super::store::{open_or_replace, signed, unsigned};
 use crate::pool::Engine;
 
 /// The name of the file within the data directory.
 const FILE: &str = "usage.sqlite";
-/// The aggregation periods and their retention times. Cost Explorer shows 13 months.
-const STEPS: [(u64, u64); 2] = [(HOUR_S, KEEP_HOURS_S), (DAY_S, 400 * DAY_S)];
 /// The maximum number of rows in a response. The limit is Hearth-specific.
 pub(super) const ROWS_MAX: usize = 500_000;
 /// The interval between durable writes, which survive a power loss. Logs use the same interval.
@@ -44,6 +44,28 @@ CREATE TABLE IF NOT EXISTS amounts (
     PRIMARY KEY (step, at, account, item, resource)
 ) STRICT, WITHOUT ROWID;
 ";
+/// The amounts that wait for their upload.
+const CHANGES_SCHEMA: &str = "
+CREATE TABLE changes (
+    number INTEGER PRIMARY KEY AUTOINCREMENT, step INTEGER NOT NULL, at INTEGER NOT NULL,
+    account TEXT NOT NULL, item TEXT NOT NULL, resource TEXT NOT NULL,
+    UNIQUE (step, at, account, item, resource)
+) STRICT;
+CREATE TRIGGER amount_inserted AFTER INSERT ON amounts BEGIN
+    INSERT INTO changes VALUES (NULL, NEW.step, NEW.at, NEW.account, NEW.item, NEW.resource);
+END;
+CREATE TRIGGER amount_updated AFTER UPDATE ON amounts BEGIN
+    DELETE FROM changes WHERE (step, at, account, item, resource) = (NEW.step, NEW.at, NEW.account, NEW.item, NEW.resource);
+    INSERT INTO changes VALUES (NULL, NEW.step, NEW.at, NEW.account, NEW.item, NEW.resource);
+END;
+CREATE TRIGGER amount_deleted AFTER DELETE ON amounts BEGIN
+    DELETE FROM changes WHERE (step, at, account, item, resource) = (OLD.step, OLD.at, OLD.account, OLD.item, OLD.resource);
+END;
+INSERT INTO changes SELECT NULL, step, at, account, item, resource FROM amounts;
+";
+const CHANGES: &str = "
+SELECT number, step, at, item || char(10) || resource, amount FROM changes
+CROSS JOIN amounts USING (step, at, account, item, resource) WHERE account = ?1 ORDER BY number";
 const ADD: &str = "
 INSERT INTO amounts VALUES (?1, ?2, ?3, ?4, ?5, ?6)
 ON CONFLICT (step, at, account, item, resource) DO UPDATE SET amount = amount + excluded.amount";
@@ -82,6 +104,8 @@ pub(crate) struct UsageStore {
     clock: SharedClock,
     /// The time up to which the usage of provisioned concurrency has been counted.
     provisioned_ms: AtomicU64,
+    /// The random id of the database, which uploaded amounts carry.
+    pub(super) source: u64,
 }
 
 #[derive(Debug)]
@@ -160,7 +184,7 @@ impl UsageWriter {
         let tx = self.connection.transaction()?;
         let own = self.unwritten.iter().map(|(used, amount)| (used, *amount));
         for (used, amount) in own.chain(more.iter().map(|used| (used, used.amount))) {
-            for (step_s, _) in STEPS {
+            for (step_s, _) in USAGE_STEPS {
                 tx.prepare_cached(ADD)?.execute(params![
                     signed(step_s),
                     signed(used.at_s - used.at_s % step_s),
@@ -172,7 +196,7 @@ impl UsageWriter {
             }
         }
         if self.cleaned_s != hour_s {
-            for (step_s, keep_s) in STEPS {
+            for (step_s, keep_s) in USAGE_STEPS {
                 let expired = [step_s, hour_s.saturating_sub(keep_s)].map(signed);
                 tx.execute("DELETE FROM amounts WHERE step = ?1 AND at < ?2", expired)?;
             }
@@ -207,6 +231,7 @@ impl UsageStore {
         connection.execute_batch(SCHEMA)?;
         let now_ms = clock.monotonic_ms();
         Ok(Arc::new(Self {
+            source: changes::open(&connection, CHANGES_SCHEMA)?,
             waiting: Mutex::default(),
             counted: Mutex::default(),
             writer: Mutex::new(UsageWriter {
@@ -334,6 +359,29 @@ impl UsageStore {
     }
 }
 
+impl ChangeSource for UsageStore {
+    fn accounts(&self) -> Result<Vec<AccountId>> {
+        changes::accounts(&locked(&self.reader))
+    }
+
+    fn changes(&self, account: &AccountId) -> Result<ChangedRows> {
+        changes::read(&locked(&self.reader), CHANGES, account, |row| {
+            let record = SegmentRecord {
+                at_ms: unsigned(row.get(2)?).saturating_mul(1_000),
+                source: self.source,
+                label: row.get(3)?,
+                version: unsigned(row.get(4)?),
+                ..SegmentRecord::default()
+            };
+            Ok((row.get::<_, i64>(1)?.to_string(), record))
+        })
+    }
+
+    fn acknowledge(&self, account: &AccountId, last: i64) -> Result<()> {
+        changes::acknowledge(&locked(&self.writer).connection, account, last)
+    }
+}
+
 impl Engine {
     /// Writes the usage that was counted so far, and the time of provisioned concurrency.
     pub(crate) async fn write_usage(&self) {
@@ -364,6 +412,7 @@ impl Engine {
 
 #[cfg(test)]
 mod tests {
+    use hearth_core::usage::KEEP_HOURS_S;
     use hearth_node::clock::ManualClock;
 
     use super::*;

@@ -340,6 +340,7 @@ impl FunctionLogs for LogService {
         let measured = self.engine.measured();
         kept.for_each(|event| measured.add_embedded(&account, &event.message));
         store.flushed().await;
+        self.engine.upload_if_draining().await;
         Ok(Response::new(pb::AppendLogEventsReply {
             accepted: u32::try_from(accepted).unwrap_or(u32::MAX),
         }))

@@ -17,6 +17,7 @@ use super::{SandboxLog, VersionLog};
 use crate::cloudwatch::MetricsRecorder;
 use crate::metrics::WorkerMetrics;
 use crate::options::LogsOptions;
+use crate::upload::UploadStatus;
 
 /// The directory of the store within the data directory.
 const DIRECTORY: &str = "logs";
@@ -28,6 +29,7 @@ pub(crate) struct Logs {
     clock: SharedClock,
     /// The counters for invocations and for metrics in log lines.
     pub(crate) measured: Arc<MetricsRecorder>,
+    pub(crate) uploads: Arc<UploadStatus>,
 }
 
 impl Logs {
@@ -45,6 +47,7 @@ impl Logs {
                 store: None,
                 clock,
                 measured,
+                uploads: Arc::default(),
             };
             return Ok((logs, None));
         }
@@ -60,6 +63,7 @@ impl Logs {
             store: Some(store),
             clock,
             measured,
+            uploads: Arc::default(),
         };
         Ok((logs, Some(writer)))
     }

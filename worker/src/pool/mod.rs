@@ -157,6 +157,7 @@ impl Engine {
     /// Sets the operator's order to drain. The gateways and the leader learn of it soon.
     pub(crate) fn order_drain(&self, drain: bool) {
         self.condition.drain_ordered.store(drain, Ordering::Release);
+        self.wake_uploader();
         self.shared.changes.next();
     }
 

@@ -203,7 +203,8 @@ impl LeaderSearch {
         report(Report::Heartbeat(pb::Heartbeat {
             sent_at_ms: renewal.sent_at.0,
             free_memory_mib: self.engine.shared.memory.free_mib(),
-            sandboxes: self.engine.sandbox_count(),
+            // A drain is complete when no sandbox is left, so the final upload counts as one.
+            sandboxes: (self.engine.sandbox_count()).max(self.engine.has_final_uploads().into()),
             pools: renewal.pools.iter().map(|(k, r)| pool_use(k, r)).collect(),
             draining: self.engine.is_draining(),
             session: renewal.session,

@@ -10,6 +10,7 @@ use super::Worker;
 use crate::controllers::Controllers;
 use crate::logs::rules;
 use crate::options::{Options, usable_memory_mib};
+use crate::upload::Uploader;
 use crate::{catalog, disk, session};
 
 /// The time between two checks for idle sandboxes and deleted functions.
@@ -99,6 +100,11 @@ impl Worker {
             let (store, node_env) = (store.clone(), node_env.clone());
             let ruling = rules::follow(store, controllers.clone(), node_env, self.streams.clone());
             self.shutdown.spawn("rules of logs", ruling);
+        }
+        if options.logs.enabled || options.metrics.enabled {
+            let uploader = Uploader::new(Arc::clone(&self.engine), controllers.clone(), options);
+            self.shutdown
+                .spawn("uploads", uploader.run(self.session.clone()));
         }
         let following = catalog::follow(
             self.engine.sources.catalog.clone(),

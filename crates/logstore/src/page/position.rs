@@ -57,6 +57,11 @@ impl EventPosition {
         self.ingested
     }
 
+    /// Returns the node that ingested the event.
+    pub fn source(self) -> u32 {
+        self.source
+    }
+
     /// Returns the position right after this one.
     pub fn next(self) -> Self {
         if self == Self::LAST {

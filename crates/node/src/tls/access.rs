@@ -58,6 +58,8 @@ const TABLE: &[AccessRule] = &[
     ("Blobs", "*", &[GATEWAY]),
     ("FunctionLogs", "*", &[GATEWAY]),
     ("MetricStore", "*", &[GATEWAY]),
+    ("SegmentStore", "Upload", &[WORKER]),
+    ("SegmentStore", "*", &[GATEWAY]),
     ("Invocations", "*", &[GATEWAY]),
     ("Trust", "Join", &[CallerKind::Joining]),
     ("Trust", "Enroll", &[CallerKind::Joining]),

@@ -1,0 +1,254 @@
+//! The leader's task that merges small segments, deletes expired and deleted records, and enforces
+//! the size limits. It proposes nothing while there is nothing to change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use hearth_core::ids::{AccountId, Digest};
+use hearth_core::logs::LogGroup;
+use hearth_core::store::KeyPrefix;
+use hearth_logstore::segment::{IndexEntry, Segment, SegmentKind, SegmentRecord, USAGE_STEPS};
+use tokio_util::sync::CancellationToken;
+use tonic::{Code, Status};
+use tracing::warn;
+
+use super::plan::{self, CHANGE_MAX, Cutoff, DAY_MS};
+use super::{SMALL, SegmentChange, SegmentStore, document_kind};
+use crate::state::segments::SegmentInfo;
+
+/// The pause after a round that merged nothing.
+const PAUSE: Duration = Duration::from_secs(5);
+/// The maximum number of segments of one account and kind that a sweep rewrites, so that a large
+/// deletion does not delay merges.
+const REWRITES_MAX: usize = 64;
+
+/// The rules by which the records of one account and kind expire.
+#[derive(Clone, Debug)]
+struct Retention {
+    kind: SegmentKind,
+    now_ms: u64,
+    metrics_ms: u64,
+    groups: Arc<BTreeMap<String, LogGroup>>,
+}
+
+impl Retention {
+    fn cutoff(&self, key: &str, label: &str) -> Cutoff {
+        let older_than = |age_ms: u64| Cutoff {
+            expired_ms: self.now_ms.saturating_sub(age_ms),
+            deleted_ms: 0,
+        };
+        let cutoff = match self.kind {
+            SegmentKind::Logs => Cutoff::for_stream(self.groups.get(key), label, self.now_ms),
+            SegmentKind::Metrics => older_than(self.metrics_ms),
+            SegmentKind::Usage => {
+                let mut steps = USAGE_STEPS.into_iter();
+                let step = steps.find(|(step_s, _)| key.parse() == Ok(*step_s));
+                older_than(step.map_or(u64::MAX, |(_, keep_s)| keep_s * 1_000))
+            }
+        };
+        cutoff.by_day()
+    }
+
+    /// Whether a segment's index must be read to find out if it has records to delete.
+    fn may_apply_to(&self, info: &SegmentInfo) -> bool {
+        match self.kind {
+            SegmentKind::Logs => self.groups.values().any(|group| {
+                let cutoff = Cutoff::for_stream(Some(group), "", self.now_ms);
+                let has_deletions = cutoff.deleted_ms > 0 || !group.deleted_streams.is_empty();
+                has_deletions || info.first_ms < cutoff.expired_ms
+            }),
+            SegmentKind::Metrics => info.first_ms < self.cutoff("", "").expired_ms,
+            SegmentKind::Usage => true,
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Compactor {
+    store: Arc<SegmentStore>,
+    /// The segments that could not be read since the last sweep. Merges leave them out.
+    unreadable: BTreeSet<Digest>,
+    swept_ms: u64,
+}
+
+/// Runs until `stop` is cancelled.
+pub(crate) async fn run(store: Arc<SegmentStore>, stop: CancellationToken) {
+    let mut compactor = Compactor {
+        swept_ms: store.clock.monotonic_ms(),
+        store,
+        unreadable: BTreeSet::new(),
+    };
+    let mut has_failed = false;
+    let rounds = async {
+        loop {
+            let round = compactor.round().await;
+            if let (Err(status), false) = (&round, has_failed) {
+                warn!(error = status.message(), "segments cannot be compacted");
+            }
+            has_failed = round.is_err();
+            if !round.unwrap_or_default() {
+                let sweep_every = compactor.store.options.sweep_every.0;
+                tokio::time::sleep(PAUSE.min(sweep_every)).await;
+            }
+        }
+    };
+    stop.run_until_cancelled(rounds).await;
+}
+
+impl Compactor {
+    /// Gives each account one merge of each kind. Returns whether there was any.
+    async fn round(&mut self) -> Result<bool, Status> {
+        let store = Arc::clone(&self.store);
+        if !store.consensus.leadership().is_leader {
+            return Ok(false);
+        }
+        let now_ms = store.clock.monotonic_ms();
+        let is_sweep = now_ms - self.swept_ms >= store.options.sweep_every.as_millis();
+        if is_sweep {
+            self.swept_ms = now_ms;
+            self.unreadable.clear();
+            self.evict().await?;
+        }
+        let mut has_merged = false;
+        for account in store.accounts() {
+            for kind in SegmentKind::ALL {
+                if is_sweep {
+                    self.expire(&account, kind).await?;
+                }
+                let prefix = KeyPrefix::new(document_kind(kind), SMALL);
+                let mut small: Vec<SegmentInfo> = store.documents(&account, &prefix);
+                small.retain(|info| !self.unreadable.contains(&info.digest));
+                if let Some(merge) = plan::next_merge(small) {
+                    let retention = self.retention(&account, kind);
+                    self.rewrite(&account, &retention, &merge).await?;
+                    has_merged = true;
+                }
+            }
+        }
+        Ok(has_merged)
+    }
+
+    fn retention(&self, account: &AccountId, kind: SegmentKind) -> Retention {
+        let groups = (kind == SegmentKind::Logs).then(|| self.store.log_groups(account, ""));
+        Retention {
+            kind,
+            now_ms: self.store.clock.unix_ms(),
+            metrics_ms: u64::from(self.store.options.metrics_days) * DAY_MS,
+            groups: Arc::new(groups.unwrap_or_default()),
+        }
+    }
+
+    /// Returns `None` for a segment that is missing or damaged, and remembers it.
+    fn if_readable<T>(
+        &mut self,
+        info: &SegmentInfo,
+        read: Result<T, Status>,
+    ) -> Result<Option<T>, Status> {
+        match read {
+            Err(status) if status.code() == Code::DataLoss => {
+                warn!(error = status.message(), "a segment cannot be read");
+                self.unreadable.insert(info.digest);
+                Ok(None)
+            }
+            read => read.map(Some),
+        }
+    }
+
+    /// Replaces segments with one that has the records that are retained.
+    async fn rewrite(
+        &mut self,
+        account: &AccountId,
+        retention: &Retention,
+        removed: &[SegmentInfo],
+    ) -> Result<(), Status> {
+        let (store, kind) = (Arc::clone(&self.store), retention.kind);
+        let mut merged = Segment::default();
+        for info in removed {
+            let retention = retention.clone();
+            let adding = async {
+                let content = store.content(info).await?;
+                let add = move || {
+                    let retains = |key: &str, record: &SegmentRecord| {
+                        retention.cutoff(key, &record.label).retains(record)
+                    };
+                    merged.add_encoded(&content, |_| true, retains)?;
+                    Ok(merged)
+                };
+                store.decode(add).await
+            };
+            match self.if_readable(info, adding.await)? {
+                Some(added) => merged = added,
+                None => return Ok(()),
+            }
+        }
+        let added = if merged.is_empty() {
+            None
+        } else {
+            let content = store.decode(move || Ok(merged.encode())).await?;
+            Some(store.put(kind, content).await?)
+        };
+        let change = SegmentChange {
+            account,
+            kind,
+            removed,
+            added,
+        };
+        store.commit(change).await
+    }
+
+    async fn expire(&mut self, account: &AccountId, kind: SegmentKind) -> Result<(), Status> {
+        let store = Arc::clone(&self.store);
+        let (retention, mut rewrites) = (self.retention(account, kind), 0);
+        for info in store.list(account, kind) {
+            if rewrites == REWRITES_MAX || !retention.may_apply_to(&info) {
+                continue;
+            }
+            let Some(index) = self.if_readable(&info, store.index(&info).await)? else {
+                continue;
+            };
+            let is_retained = |entry: &IndexEntry| {
+                retention
+                    .cutoff(&entry.key, &entry.label)
+                    .retains_all(entry)
+            };
+            if !index.entries.iter().all(is_retained) {
+                self.rewrite(account, &retention, &[info]).await?;
+                rewrites += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Enforces the size limits on logs and metrics. Usage is never evicted.
+    async fn evict(&self) -> Result<(), Status> {
+        let (store, accounts) = (&self.store, self.store.accounts());
+        let mut owners = Vec::new();
+        for account in &accounts {
+            owners.extend([SegmentKind::Logs, SegmentKind::Metrics].map(|kind| (account, kind)));
+        }
+        let mut segments = Vec::new();
+        for (account, kind) in &owners {
+            segments.push(store.list(account, *kind));
+        }
+        let (each, total) = (store.options.account_size.0, store.options.max_size.0);
+        let evicted = plan::evictions(segments, each, total);
+        for ((account, kind), evicted) in owners.into_iter().zip(evicted) {
+            for removed in evicted.chunks(CHANGE_MAX) {
+                warn!(
+                    %account,
+                    kind = kind.name(),
+                    "the oldest segments are deleted for lack of space: raise [segments] account_size and max_size"
+                );
+                let change = SegmentChange {
+                    account,
+                    kind,
+                    removed,
+                    added: None,
+                };
+                store.commit(change).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,304 @@
+//! Logs, metrics and usage in the blob store (docs/internals/adr/0051). Each segment is a blob, and
+//! a document of its account refers to it. So replication, backups and garbage collection treat
+//! segments as they treat code.
+//!
+//! - [`service`]: the calls of workers and gateways.
+//! - [`logs`], [`totals`]: queries.
+//! - [`compactor`]: the leader's task that merges and deletes segments, by the rules in [`plan`].
+
+pub(crate) mod compactor;
+mod logs;
+mod plan;
+pub(crate) mod service;
+mod totals;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::TryStreamExt as _;
+use hearth_core::ids::{self, AccountId};
+use hearth_core::logs::LogGroup;
+use hearth_core::store::{
+    Blob, DocumentContent, DocumentQuery, DocumentType as _, DocumentWrite, JsonBody, Key,
+    KeyPrefix, Transaction, TransactionCheck,
+};
+use hearth_logstore::segment::{self, FULL_BYTES, SegmentIndex, SegmentKind};
+use hearth_node::blocking;
+use hearth_node::clock::SharedClock;
+use serde::de::DeserializeOwned;
+use tokio::sync::Semaphore;
+use tonic::Status;
+
+use crate::blobs::{BlobError, BlobStore, Digest};
+use crate::machine::ReplicatedState;
+use crate::options::SegmentOptions;
+use crate::raft::Consensus;
+use crate::state::command::Command;
+use crate::state::reply::Reply;
+use crate::state::segments::{KINDS, SegmentInfo};
+
+/// The prefix of the names of segments that are not full, which compaction merges.
+const SMALL: &str = "small/";
+/// The maximum number of such segments of one account and kind. If compaction falls this far
+/// behind, uploads are rejected and the records wait on the workers.
+const SMALL_MAX: u32 = 2_000;
+/// The time limit for reading a blob. It is shorter than the deadlines of gateways.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time limit for storing a blob.
+const PUT_TIMEOUT: Duration = Duration::from_secs(20);
+/// The memory for cached indexes.
+const CACHE_BYTES: usize = 64 << 20;
+/// The memory of an index entry in addition to its key and label.
+const ENTRY_BYTES: usize = 128;
+/// The maximum number of segments that are decoded at a time, so that queries leave CPUs for Raft.
+const DECODERS: usize = 2;
+
+/// The segments of all accounts.
+#[derive(Debug)]
+pub(crate) struct SegmentStore {
+    consensus: Consensus<ReplicatedState>,
+    blobs: Arc<dyn BlobStore>,
+    clock: SharedClock,
+    options: SegmentOptions,
+    indexes: Mutex<IndexCache>,
+    decoders: Semaphore,
+}
+
+#[derive(Debug, Default)]
+struct IndexCache {
+    indexes: BTreeMap<ids::Digest, Arc<SegmentIndex>>,
+    bytes: usize,
+}
+
+impl IndexCache {
+    fn insert(&mut self, digest: ids::Digest, index: Arc<SegmentIndex>) {
+        let bytes = |index: &SegmentIndex| -> usize {
+            let entries = index.entries.iter();
+            let sizes = entries.map(|one| ENTRY_BYTES + one.key.len() + one.label.len());
+            sizes.sum::<usize>() + ENTRY_BYTES
+        };
+        // The order of digests is random. Random eviction suits scans better than LRU does.
+        while self.bytes > CACHE_BYTES {
+            let next = self.indexes.range(digest..).next().map(|(next, _)| *next);
+            let evicted = next.and_then(|next| self.indexes.remove(&next));
+            let Some(evicted) = evicted.or_else(|| Some(self.indexes.pop_first()?.1)) else {
+                break;
+            };
+            self.bytes -= bytes(&evicted);
+        }
+        self.bytes += bytes(&index);
+        if let Some(replaced) = self.indexes.insert(digest, index) {
+            self.bytes -= bytes(&replaced);
+        }
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn document_kind(kind: SegmentKind) -> &'static str {
+    match kind {
+        SegmentKind::Usage => KINDS[0],
+        SegmentKind::Metrics => KINDS[1],
+        SegmentKind::Logs => KINDS[2],
+    }
+}
+
+fn document_key(kind: SegmentKind, info: &SegmentInfo) -> Key {
+    let prefix = if info.bytes < FULL_BYTES { SMALL } else { "" };
+    let digest = Digest::from_bytes(info.digest.0);
+    Key::new(document_kind(kind), format!("{prefix}{digest}"))
+}
+
+fn unavailable(error: impl std::fmt::Display) -> Status {
+    Status::unavailable(error.to_string())
+}
+
+/// Reads from the blob store. The status is `DataLoss` if only this blob is affected.
+async fn read_blob<T>(read: impl Future<Output = Result<T, BlobError>>) -> Result<T, Status> {
+    match tokio::time::timeout(READ_TIMEOUT, read).await {
+        Ok(Ok(read)) => Ok(read),
+        Ok(Err(error @ (BlobError::NotFound(_) | BlobError::Corrupted(_)))) => {
+            Err(Status::data_loss(error.to_string()))
+        }
+        Ok(Err(error)) => Err(unavailable(error)),
+        Err(_) => Err(unavailable("the blob store does not respond")),
+    }
+}
+
+/// A change to the segments of one account and kind, which is applied atomically.
+struct SegmentChange<'a> {
+    account: &'a AccountId,
+    kind: SegmentKind,
+    removed: &'a [SegmentInfo],
+    added: Option<SegmentInfo>,
+}
+
+impl SegmentStore {
+    pub(crate) fn new(
+        consensus: Consensus<ReplicatedState>,
+        blobs: Arc<dyn BlobStore>,
+        clock: SharedClock,
+        options: SegmentOptions,
+    ) -> Self {
+        Self {
+            consensus,
+            blobs,
+            clock,
+            options,
+            indexes: Mutex::default(),
+            decoders: Semaphore::new(DECODERS),
+        }
+    }
+
+    fn accounts(&self) -> Vec<AccountId> {
+        let accounts = |m: &ReplicatedState| m.state().documents.accounts().cloned().collect();
+        self.consensus.read(accounts)
+    }
+
+    /// Returns the documents with a prefix, all from one version of the state.
+    fn documents<T: DeserializeOwned>(&self, account: &AccountId, prefix: &KeyPrefix) -> Vec<T> {
+        let bodies = self.consensus.read(|machine| {
+            let (mut bodies, mut after) = (Vec::new(), None);
+            loop {
+                let query = DocumentQuery::Scan {
+                    prefix: prefix.clone(),
+                    after: after.take(),
+                    limit: usize::MAX,
+                };
+                let page = machine.state().documents.query(account, &query);
+                for (key, document) in page.documents {
+                    after = Some(key.name);
+                    bodies.push(document.content.body);
+                }
+                if !page.more {
+                    return bodies;
+                }
+            }
+        });
+        bodies.iter().filter_map(|body| body.read().ok()).collect()
+    }
+
+    fn list(&self, account: &AccountId, kind: SegmentKind) -> Vec<SegmentInfo> {
+        self.documents(account, &KeyPrefix::new(document_kind(kind), ""))
+    }
+
+    /// Returns the log groups with settings whose names start with `prefix`, by name.
+    fn log_groups(&self, account: &AccountId, prefix: &str) -> BTreeMap<String, LogGroup> {
+        let groups = self.documents::<LogGroup>(account, &KeyPrefix::new(LogGroup::KIND, prefix));
+        let by_name = groups.into_iter().map(|one| (one.name.to_string(), one));
+        by_name.collect()
+    }
+
+    /// Runs the decoding or encoding of a segment on a blocking thread.
+    async fn decode<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> Result<T, Status> {
+        let _permit = self.decoders.acquire().await;
+        let done = blocking::run(work).await.map_err(unavailable)?;
+        done.map_err(|error| Status::data_loss(error.to_string()))
+    }
+
+    async fn content(&self, info: &SegmentInfo) -> Result<Bytes, Status> {
+        read_blob(self.blobs.get(Digest::from_bytes(info.digest.0))).await
+    }
+
+    /// Returns the index of a segment, and reads only the start of its blob.
+    async fn index(&self, info: &SegmentInfo) -> Result<Arc<SegmentIndex>, Status> {
+        let cached = locked(&self.indexes).indexes.get(&info.digest).cloned();
+        if let Some(index) = cached {
+            return Ok(index);
+        }
+        let start = read_blob(async {
+            let digest = Digest::from_bytes(info.digest.0);
+            let (mut chunks, mut start) = (self.blobs.get_stream(digest).await?, Vec::new());
+            while segment::index_end(&start).is_none_or(|end| start.len() < end)
+                && let Some(chunk) = chunks.try_next().await?
+            {
+                start.extend_from_slice(&chunk);
+            }
+            Ok(start)
+        });
+        let start = start.await?;
+        let index = self.decode(move || SegmentIndex::decode_from(&start));
+        let index = Arc::new(index.await?);
+        locked(&self.indexes).insert(info.digest, Arc::clone(&index));
+        Ok(index)
+    }
+
+    /// Stores a segment as a blob. No query reads it until it is committed.
+    async fn put(&self, kind: SegmentKind, content: Bytes) -> Result<SegmentInfo, Status> {
+        let bytes = content.clone();
+        let read = move || (Digest::of(&bytes), SegmentIndex::decode_from(&bytes));
+        // This takes no decoder, so that uploads do not wait for queries.
+        let (digest, index) = blocking::run(read).await.map_err(unavailable)?;
+        let index = index.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let entries = || index.entries.iter();
+        let info = SegmentInfo {
+            digest: ids::Digest(*digest.as_bytes()),
+            stored_bytes: content.len() as u64,
+            bytes: entries().fold(0, |sum, one| one.bytes.saturating_add(sum)),
+            first_ms: entries().map(|one| one.first_ms).min().unwrap_or(0),
+            last_ms: entries().map(|one| one.last_ms).max().unwrap_or(0),
+            sources: match kind {
+                SegmentKind::Logs => Vec::new(),
+                SegmentKind::Metrics | SegmentKind::Usage => index.sources,
+            },
+        };
+        let put = tokio::time::timeout(PUT_TIMEOUT, self.blobs.put(digest, content)).await;
+        let put = put.map_err(|_| unavailable("the blob store does not respond"))?;
+        put.map_err(unavailable)?;
+        Ok(info)
+    }
+
+    async fn commit(&self, change: SegmentChange<'_>) -> Result<(), Status> {
+        let write = |info: &SegmentInfo, content| DocumentWrite {
+            key: document_key(change.kind, info),
+            content,
+        };
+        let removed = change.removed.iter();
+        let mut writes: Vec<DocumentWrite> = removed.map(|info| write(info, None)).collect();
+        if let Some(info) = &change.added {
+            let content = DocumentContent {
+                schema: 1,
+                tags: BTreeMap::new(),
+                body: JsonBody::from_value(info).map_err(unavailable)?,
+                secret: None,
+                blobs: vec![Blob {
+                    digest: info.digest,
+                    size_bytes: 0,
+                }],
+            };
+            writes.push(write(info, Some(content)));
+        }
+        let kind = document_kind(change.kind);
+        let check = if change.removed.is_empty() {
+            TransactionCheck::Fewer(KeyPrefix::new(kind, SMALL), SMALL_MAX)
+        } else {
+            // A merge must not bring back segments that were deleted with their account.
+            let key = &writes[0].key;
+            let revision = |m: &ReplicatedState| {
+                let document = m.state().documents.get(change.account, key);
+                document.map_or(0, |document| document.revision)
+            };
+            TransactionCheck::Revision(key.clone(), self.consensus.read(revision))
+        };
+        let transaction = Transaction {
+            account: change.account.clone(),
+            checks: vec![check],
+            writes,
+        };
+        let command = Command::Transact { transaction };
+        match self.consensus.commit(&command).await.map_err(unavailable)? {
+            Reply::Transacted(Ok(_)) => Ok(()),
+            _ => Err(Status::resource_exhausted(
+                "the segments have changed, or too many wait for compaction",
+            )),
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! The gRPC service through which workers upload segments and gateways query them.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use futures::stream::{self, BoxStream, StreamExt as _};
+use hearth_core::ids::AccountId;
+use hearth_logstore::segment::{MAX_BYTES, SegmentKind};
+use hearth_proto::internal::v1 as pb;
+use pb::segment_store_server::{self, SegmentStoreServer};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::{Request, Response, Status};
+
+use super::{SegmentChange, SegmentStore, locked, logs, unavailable};
+
+/// The maximum number of entries in a part of a response. A metric has up to 40 kB.
+const PART: usize = 100;
+/// The maximum number of concurrent queries. A reader of events buffers up to 10 MB.
+const QUERIES: usize = 32;
+/// The fraction of `account_size` that an account may upload in a minute. Deleted blobs stay for an
+/// hour, so this bounds the space that a flood takes.
+const MINUTES: u64 = 60;
+/// The bytes that an account may upload in a minute, however small `account_size` is.
+const MINUTE_LEAST_BYTES: u64 = 1 << 20;
+
+type Parts<T> = BoxStream<'static, Result<T, Status>>;
+
+#[derive(Debug)]
+pub(crate) struct SegmentService {
+    store: Arc<SegmentStore>,
+    queries: Arc<Semaphore>,
+    uploads: Mutex<UploadCounts>,
+}
+
+/// The bytes that accounts have uploaded in the current minute.
+#[derive(Debug, Default)]
+struct UploadCounts {
+    minute: u64,
+    bytes: BTreeMap<(AccountId, SegmentKind), u64>,
+}
+
+fn account(text: &str) -> Result<AccountId, Status> {
+    let parsed = text.parse();
+    parsed.map_err(|_| Status::invalid_argument("malformed account"))
+}
+
+fn parse<T: DeserializeOwned>(query: &[u8]) -> Result<T, Status> {
+    serde_json::from_slice(query).map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+fn parts<S, T: Send + 'static>(all: &[S], part: impl Fn(&[S]) -> T) -> Response<Parts<T>> {
+    let parts: Vec<_> = all.chunks(PART).map(part).map(Ok).collect();
+    Response::new(stream::iter(parts).boxed())
+}
+
+fn json_part<T: Serialize>(part: &[T]) -> pb::MetricsPart {
+    pb::MetricsPart {
+        // Metrics and usage always serialize to JSON.
+        content: serde_json::to_vec(part).unwrap_or_default().into(),
+        source: 0,
+    }
+}
+
+impl SegmentService {
+    pub(crate) fn server(store: Arc<SegmentStore>) -> SegmentStoreServer<Self> {
+        let service = Self {
+            store,
+            queries: Arc::new(Semaphore::new(QUERIES)),
+            uploads: Mutex::default(),
+        };
+        SegmentStoreServer::new(service).max_decoding_message_size(MAX_BYTES)
+    }
+
+    /// Waits for a turn, and until this controller knows all segments that were committed before.
+    async fn begin_query(&self) -> Result<OwnedSemaphorePermit, Status> {
+        let permit = Arc::clone(&self.queries).acquire_owned().await;
+        let consensus = &self.store.consensus;
+        consensus.read_index().await.map_err(unavailable)?;
+        permit.map_err(unavailable)
+    }
+
+    /// Adds to an account's uploads of this minute. Returns whether it is still below its limit.
+    fn count_upload(&self, account: &AccountId, kind: SegmentKind, bytes: u64) -> bool {
+        let minute = self.store.clock.monotonic_ms() / 60_000;
+        let mut uploads = locked(&self.uploads);
+        if std::mem::replace(&mut uploads.minute, minute) != minute {
+            uploads.bytes.clear();
+        }
+        let uploaded = uploads.bytes.entry((account.clone(), kind)).or_default();
+        *uploaded += bytes;
+        let limit = (self.store.options.account_size.0 / MINUTES).max(MINUTE_LEAST_BYTES);
+        kind == SegmentKind::Usage || *uploaded < limit
+    }
+}
+
+#[tonic::async_trait]
+impl segment_store_server::SegmentStore for SegmentService {
+    type ListGroupsStream = Parts<pb::LogGroupsPart>;
+    type ListStreamsStream = Parts<pb::LogStreamsPart>;
+    type ReadStream = Parts<pb::LogEventsPart>;
+    type ReadMetricsStream = Parts<pb::MetricsPart>;
+    type ListMetricsStream = Parts<pb::MetricsPart>;
+    type UsageStream = Parts<pb::MetricsPart>;
+
+    async fn upload(
+        &self,
+        request: Request<pb::UploadSegmentRequest>,
+    ) -> Result<Response<pb::UploadSegmentReply>, Status> {
+        let request = request.into_inner();
+        let account = account(&request.account)?;
+        let mut kinds = SegmentKind::ALL.into_iter();
+        let kind = kinds.find(|kind| kind.name() == request.kind);
+        let kind = kind.ok_or_else(|| Status::invalid_argument("unknown kind of segment"))?;
+        if !self.count_upload(&account, kind, 0) {
+            return Err(Status::resource_exhausted(
+                "the account has uploaded a sixtieth of [segments] account_size in this minute",
+            ));
+        }
+        let info = self.store.put(kind, request.content).await?;
+        self.count_upload(&account, kind, info.stored_bytes);
+        let change = SegmentChange {
+            account: &account,
+            kind,
+            removed: &[],
+            added: Some(info),
+        };
+        self.store.commit(change).await?;
+        Ok(Response::new(pb::UploadSegmentReply {}))
+    }
+
+    async fn list_groups(
+        &self,
+        request: Request<pb::ListLogGroupsRequest>,
+    ) -> Result<Response<Self::ListGroupsStream>, Status> {
+        let request = request.into_inner();
+        let account = account(&request.account)?;
+        let name = Some(request.name.as_str()).filter(|name| !name.is_empty());
+        let _permit = self.begin_query().await?;
+        let groups = self.store.groups(&account, name).await?;
+        Ok(parts(&groups, |groups| pb::LogGroupsPart {
+            groups: groups.to_vec(),
+            now_ms: 0,
+        }))
+    }
+
+    async fn list_streams(
+        &self,
+        request: Request<pb::ListLogStreamsRequest>,
+    ) -> Result<Response<Self::ListStreamsStream>, Status> {
+        let request = request.into_inner();
+        let account = account(&request.account)?;
+        let _permit = self.begin_query().await?;
+        let streams = self.store.streams(&account, &request).await?;
+        Ok(parts(&streams, |streams| pb::LogStreamsPart {
+            streams: streams.to_vec(),
+        }))
+    }
+
+    async fn read(
+        &self,
+        request: Request<pb::ReadLogEventsRequest>,
+    ) -> Result<Response<Self::ReadStream>, Status> {
+        let request = request.into_inner();
+        let account = account(&request.account)?;
+        let permit = self.begin_query().await?;
+        let parts = logs::read(Arc::clone(&self.store), &account, request)?;
+        let parts = parts.inspect(move |_| {
+            let _held = &permit;
+        });
+        Ok(Response::new(parts.boxed()))
+    }
+
+    async fn read_metrics(
+        &self,
+        request: Request<pb::SegmentQuery>,
+    ) -> Result<Response<Self::ReadMetricsStream>, Status> {
+        let request = request.into_inner();
+        let (account, query) = (account(&request.account)?, parse(&request.query)?);
+        let _permit = self.begin_query().await?;
+        let live = request.live_sources;
+        let rows = self.store.metric_rows(&account, query, live).await?;
+        Ok(parts(&rows, json_part))
+    }
+
+    async fn list_metrics(
+        &self,
+        request: Request<pb::SegmentQuery>,
+    ) -> Result<Response<Self::ListMetricsStream>, Status> {
+        let request = request.into_inner();
+        let (account, listing) = (account(&request.account)?, parse(&request.query)?);
+        let _permit = self.begin_query().await?;
+        let live = request.live_sources;
+        let metrics = self.store.metrics(&account, &listing, live).await?;
+        Ok(parts(&metrics, json_part))
+    }
+
+    async fn usage(
+        &self,
+        request: Request<pb::SegmentQuery>,
+    ) -> Result<Response<Self::UsageStream>, Status> {
+        let request = request.into_inner();
+        let query = parse(&request.query)?;
+        let _permit = self.begin_query().await?;
+        let used = self.store.usage(&query, request.live_sources).await?;
+        Ok(parts(&used, json_part))
+    }
+}

@@ -1,0 +1,196 @@
+//! Queries of the metrics and usage in segments. A record is the running total of one worker's
+//! database. A worker that responds has the same totals or newer ones, so its records are left out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use hearth_core::ids::AccountId;
+use hearth_core::metrics::{self, Metric, MetricListQuery, MetricRow};
+use hearth_core::usage::{self, DAY_S, HOUR_S, UsageRecord};
+use hearth_logstore::segment::{Segment, SegmentKind, SegmentRecord};
+use tonic::Status;
+
+use super::SegmentStore;
+use crate::state::segments::SegmentInfo;
+
+/// The maximum number of totals that one query holds in memory.
+const RECORDS_MAX: usize = 500_000;
+
+/// The records that a query needs.
+struct Selection {
+    kind: SegmentKind,
+    keys: BTreeSet<String>,
+    span_s: Range<u64>,
+    live_sources: Vec<u64>,
+}
+
+impl Selection {
+    fn overlaps(&self, first_ms: u64, last_ms: u64) -> bool {
+        first_ms / 1_000 < self.span_s.end && last_ms / 1_000 >= self.span_s.start
+    }
+
+    fn may_be_in(&self, info: &SegmentInfo) -> bool {
+        let mut sources = info.sources.iter();
+        self.overlaps(info.first_ms, info.last_ms)
+            && sources.any(|source| !self.live_sources.contains(source))
+    }
+
+    fn includes(&self, record: &SegmentRecord) -> bool {
+        self.overlaps(record.at_ms, record.at_ms) && !self.live_sources.contains(&record.source)
+    }
+}
+
+impl SegmentStore {
+    /// Returns the newest version of each selected total.
+    async fn totals(
+        &self,
+        account: &AccountId,
+        selection: &Arc<Selection>,
+    ) -> Result<Segment, Status> {
+        let mut found = Segment::default();
+        for info in self.list(account, selection.kind) {
+            if !selection.may_be_in(&info) {
+                continue;
+            }
+            let index = self.index(&info).await?;
+            let has_key = |key: &String| index.entries_of(key).next().is_some();
+            if !selection.keys.iter().any(has_key) {
+                continue;
+            }
+            let (content, selection) = (self.content(&info).await?, Arc::clone(selection));
+            let add = move || {
+                let wants_key = |key: &str| selection.keys.contains(key);
+                found.add_encoded(&content, wants_key, |_, record| selection.includes(record))?;
+                Ok(found)
+            };
+            found = self.decode(add).await?;
+            if found.len() > RECORDS_MAX {
+                return Err(Status::resource_exhausted("the response is too large"));
+            }
+        }
+        Ok(found)
+    }
+
+    pub(super) async fn metric_rows(
+        &self,
+        account: &AccountId,
+        query: metrics::Query,
+        live_sources: Vec<u64>,
+    ) -> Result<Vec<MetricRow>, Status> {
+        let mut wanted: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+        for (index, requested) in query.wanted.iter().enumerate() {
+            wanted
+                .entry(requested.metric.key())
+                .or_default()
+                .push(index);
+        }
+        let selection = Arc::new(Selection {
+            kind: SegmentKind::Metrics,
+            keys: wanted.keys().cloned().collect(),
+            span_s: query.from_s..query.to_s,
+            live_sources,
+        });
+        let found = self.totals(account, &selection).await?;
+        if found.is_empty() {
+            return Ok(Vec::new());
+        }
+        let merge = move || {
+            let query = &query;
+            let rows = found.records().flat_map(|(key, record)| {
+                let indexes = wanted.get(key).into_iter().flatten();
+                indexes.filter_map(move |&index| {
+                    Some(MetricRow {
+                        index,
+                        unit: record.label.clone(),
+                        at_s: query.period_of(record.at_ms / 1_000, query.wanted[index].period_s),
+                        stats: serde_json::from_slice(&record.value).ok()?,
+                    })
+                })
+            });
+            Ok(metrics::merge(rows))
+        };
+        self.decode(merge).await
+    }
+
+    pub(super) async fn metrics(
+        &self,
+        account: &AccountId,
+        listing: &MetricListQuery,
+        live_sources: Vec<u64>,
+    ) -> Result<Vec<Metric>, Status> {
+        let selection = Selection {
+            kind: SegmentKind::Metrics,
+            keys: BTreeSet::new(),
+            span_s: listing.since_s..u64::MAX,
+            live_sources,
+        };
+        let mut found = BTreeMap::new();
+        for info in self.list(account, selection.kind) {
+            if !selection.may_be_in(&info) {
+                continue;
+            }
+            let index = self.index(&info).await?;
+            for entry in &index.entries {
+                if entry.key > listing.after
+                    && selection.overlaps(entry.first_ms, entry.last_ms)
+                    && !found.contains_key(&entry.key)
+                    && let Some(metric) = Metric::from_key(&entry.key)
+                    && listing.includes(&metric)
+                {
+                    found.insert(entry.key.clone(), metric);
+                    if found.len() > listing.limit {
+                        found.pop_last();
+                    }
+                }
+            }
+        }
+        Ok(found.into_values().collect())
+    }
+
+    pub(super) async fn usage(
+        &self,
+        query: &usage::Query,
+        live_sources: Vec<u64>,
+    ) -> Result<Vec<UsageRecord>, Status> {
+        // As on a worker, a span of whole days is read from the sums of days.
+        let step_of = |span: &[u64]| {
+            let has_days = span.iter().all(|limit_s| limit_s.is_multiple_of(DAY_S));
+            (if has_days { DAY_S } else { HOUR_S }).to_string()
+        };
+        let limits_s = &query.limits_s;
+        let steps: Vec<String> = limits_s.windows(2).map(step_of).collect();
+        let (Some(first_s), Some(last_s)) = (limits_s.first(), limits_s.last()) else {
+            return Ok(Vec::new());
+        };
+        let selection = Arc::new(Selection {
+            kind: SegmentKind::Usage,
+            keys: steps.iter().cloned().collect(),
+            span_s: *first_s..*last_s,
+            live_sources,
+        });
+        let mut accounts = self.accounts();
+        accounts.retain(|one| query.account.as_ref().is_none_or(|account| account == one));
+        let mut all = Vec::new();
+        for account in accounts {
+            let found = self.totals(&account, &selection).await?;
+            let used = found.records().filter_map(|(step, record)| {
+                let at_s = record.at_ms / 1_000;
+                let span = limits_s.partition_point(|limit_s| *limit_s <= at_s);
+                let (item, resource) = record.label.split_once('\n')?;
+                (steps.get(span.checked_sub(1)?)? == step).then(|| UsageRecord {
+                    at_s,
+                    account: account.clone(),
+                    item: item.to_owned(),
+                    resource: resource.to_owned(),
+                    amount: record.version,
+                })
+            });
+            all.extend(query.select(used));
+            if all.len() > RECORDS_MAX {
+                return Err(Status::resource_exhausted("the response is too large"));
+            }
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,337 @@
+//! Uploads new logs, metrics and usage to the cluster's blob store, so that they outlive this worker
+//! (docs/internals/adr/0051). The records are read from the worker's own stores. So invocations do
+//! not wait for uploads, and while uploads fail, records wait within the limits of those stores.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use hearth_core::ids::AccountId;
+use hearth_logstore::segment::{FULL_BYTES, Segment, SegmentKind, SegmentRecord};
+use hearth_logstore::{LogStore, NewEventsIter};
+use hearth_node::blocking;
+use hearth_node::grpc::with_deadline;
+use hearth_proto::internal::v1 as pb;
+use pb::segment_store_client::SegmentStoreClient;
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio_util::sync::CancellationToken;
+use tonic::{Code, Status};
+use tracing::{info, warn};
+
+use crate::cloudwatch::changes::ChangeSource;
+use crate::controllers::Controllers;
+use crate::options::Options;
+use crate::pool::Engine;
+
+/// The file in the data directory with the last uploaded ingestion number of each account. If it is
+/// lost, events are uploaded again, which changes no response.
+const CURSORS_FILE: &str = "uploaded.json";
+/// The number of rounds within the loss window. One may fail, and the next is still in time.
+const ROUNDS: u32 = 4;
+/// The maximum number of uploads at a time. An account has at most one of each kind.
+const CONCURRENT: usize = 8;
+/// The time limit for one controller, plus one second for each [`SLOW_BYTES`] of the segment.
+const DEADLINE: Duration = Duration::from_secs(3);
+const SLOW_BYTES: u64 = 256 << 10;
+/// The time limit for the uploads of a worker that exits.
+const EXIT_LIMIT: Duration = Duration::from_secs(10);
+/// The time that a write to a draining worker waits for its upload. Gateways wait longer.
+const WRITE_LIMIT: Duration = Duration::from_secs(3);
+
+/// The state of the uploads, for other parts of the worker.
+#[derive(Debug, Default)]
+pub(crate) struct UploadStatus {
+    /// Whether a drain must wait for uploads.
+    is_pending: AtomicBool,
+    /// The number of calls of [`Engine::upload_if_draining`], and the number that are served.
+    requested: AtomicU64,
+    served: watch::Sender<u64>,
+    wake: Notify,
+}
+
+impl Engine {
+    /// Whether this worker drains, and has records that are not in the blob store yet.
+    pub(crate) fn has_final_uploads(&self) -> bool {
+        self.is_draining() && self.logs.uploads.is_pending.load(Ordering::Acquire)
+    }
+
+    /// Waits for the upload of all records if this worker drains, because its machine may be turned
+    /// off at any moment. The periodic upload is the fallback.
+    pub(crate) async fn upload_if_draining(&self) {
+        if self.is_draining() {
+            let status = &self.logs.uploads;
+            let ticket = status.requested.fetch_add(1, Ordering::AcqRel) + 1;
+            status.wake.notify_one();
+            let mut served = status.served.subscribe();
+            let done = served.wait_for(|served| *served >= ticket);
+            let _ = tokio::time::timeout(WRITE_LIMIT, done).await;
+        }
+    }
+
+    /// Starts a round of uploads now.
+    pub(crate) fn wake_uploader(&self) {
+        self.logs.uploads.wake.notify_one();
+    }
+}
+
+/// The records of one account and kind that may need an upload.
+enum UploadJob {
+    Totals(SegmentKind, Arc<dyn ChangeSource>),
+    Logs(LogStore),
+}
+
+/// The result of a round of uploads.
+#[derive(Debug, Default)]
+struct RoundOutcome {
+    /// Whether records remain that did not fit into this round.
+    has_more: bool,
+    failure: Option<Status>,
+}
+
+/// The task that uploads.
+#[derive(Debug)]
+pub(crate) struct Uploader {
+    engine: Arc<Engine>,
+    controllers: Controllers,
+    interval: Duration,
+    cursors_file: PathBuf,
+    cursors: Mutex<BTreeMap<AccountId, u64>>,
+    /// The controller that accepted the last upload.
+    preferred: Mutex<String>,
+}
+
+fn internal(error: impl std::fmt::Display) -> Status {
+    Status::internal(error.to_string())
+}
+
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> rusqlite::Result<T> + Send + 'static,
+) -> Result<T, Status> {
+    let done = blocking::run(work).await.map_err(internal)?;
+    done.map_err(internal)
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns the next events, as many as fill a segment. It is empty after the last event.
+fn next_segment(events: &mut NewEventsIter) -> Segment {
+    let (mut segment, mut bytes) = (Segment::default(), 0);
+    while bytes < FULL_BYTES
+        && let Some((group, events)) = events.next()
+    {
+        for record in events.into_iter().map(SegmentRecord::from_event) {
+            bytes += record.bytes(group.as_str());
+            segment.add(group.as_str(), record);
+        }
+    }
+    segment
+}
+
+impl Uploader {
+    pub(crate) fn new(engine: Arc<Engine>, controllers: Controllers, options: &Options) -> Self {
+        let cursors_file = options.data_dir.join(CURSORS_FILE);
+        let stored = std::fs::read(&cursors_file).unwrap_or_default();
+        let mut cursors: BTreeMap<AccountId, u64> =
+            serde_json::from_slice(&stored).unwrap_or_default();
+        // New events are numbered after the last one on disk, which may be below a cursor.
+        let last = engine.logs.store().map_or(0, LogStore::last_written);
+        cursors.values_mut().for_each(|one| *one = last.min(*one));
+        let status = &engine.logs.uploads;
+        status.is_pending.store(true, Ordering::Release);
+        Self {
+            engine,
+            controllers,
+            interval: options.loss_window.0 / ROUNDS,
+            cursors_file,
+            cursors: Mutex::new(cursors),
+            preferred: Mutex::default(),
+        }
+    }
+
+    /// Uploads periodically until `stop` is cancelled, and then uploads the rest.
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let status = &self.engine.logs.uploads;
+        let rounds = async {
+            let mut has_failed = false;
+            loop {
+                let next_round = tokio::time::sleep(self.interval);
+                let outcome = self.round().await;
+                match (&outcome.failure, has_failed) {
+                    (Some(failure), false) => warn!(
+                        error = failure.message(),
+                        "logs, metrics or usage cannot be uploaded: they are only on this worker"
+                    ),
+                    (None, true) => info!("logs, metrics and usage are uploaded again"),
+                    _ => {}
+                }
+                has_failed = outcome.failure.is_some();
+                let gauge = &self.engine.metrics.output.upload_failing;
+                gauge.set(i64::from(has_failed));
+                if !outcome.has_more {
+                    tokio::select! {
+                        () = next_round => {}
+                        () = status.wake.notified() => {}
+                    }
+                }
+            }
+        };
+        stop.run_until_cancelled(rounds).await;
+        let rest = async {
+            loop {
+                let outcome = self.round().await;
+                if !outcome.has_more {
+                    return outcome.failure.map_or(Ok(()), Err);
+                }
+            }
+        };
+        if let Err(failure) = with_deadline(rest, EXIT_LIMIT).await {
+            let error = failure.message();
+            warn!(error, "the last records are uploaded at the next start");
+        }
+    }
+
+    /// Uploads a limited amount for each account, so that a flood does not delay other accounts.
+    async fn round(&self) -> RoundOutcome {
+        let (engine, status) = (&self.engine, &self.engine.logs.uploads);
+        let requested = status.requested.load(Ordering::Acquire);
+        let is_drained = engine.is_draining() && engine.sandbox_count() == 0;
+        if let Some(store) = engine.logs.store() {
+            store.flushed().await;
+        }
+        engine.write_metrics().await;
+        engine.write_usage().await;
+        let mut outcome = RoundOutcome::default();
+        let jobs = self.jobs(&mut outcome).await;
+        let before = locked(&self.cursors).clone();
+        let permits = Semaphore::new(CONCURRENT);
+        let mut running = FuturesUnordered::new();
+        for (account, job) in jobs {
+            running.push(self.run_job(account, job, &permits));
+        }
+        while let Some(done) = running.next().await {
+            match done {
+                Ok(has_more) => outcome.has_more |= has_more,
+                Err(failure) => outcome.failure = Some(failure),
+            }
+        }
+        let cursors = locked(&self.cursors).clone();
+        if cursors != before {
+            let (file, json) = (self.cursors_file.clone(), serde_json::to_vec(&cursors));
+            // A failure only means that events are uploaded again after a restart.
+            let _ = blocking::run(move || std::fs::write(file, json.unwrap_or_default())).await;
+        }
+        let is_complete = !outcome.has_more && outcome.failure.is_none();
+        if is_complete {
+            status.served.send_replace(requested);
+        }
+        let is_pending = !(is_drained && is_complete);
+        status.is_pending.store(is_pending, Ordering::Release);
+        outcome
+    }
+
+    async fn jobs(&self, outcome: &mut RoundOutcome) -> Vec<(AccountId, UploadJob)> {
+        let mut jobs = Vec::new();
+        for (kind, source) in self.engine.measured().change_sources() {
+            let listed = Arc::clone(&source);
+            match run_blocking(move || listed.accounts()).await {
+                Ok(accounts) => {
+                    let job = |account| (account, UploadJob::Totals(kind, Arc::clone(&source)));
+                    jobs.extend(accounts.into_iter().map(job));
+                }
+                Err(failure) => outcome.failure = Some(failure),
+            }
+        }
+        if let Some(store) = self.engine.logs.store() {
+            let mut groups = store.groups_all();
+            groups.dedup_by(|one, other| one.0 == other.0);
+            for (account, _) in groups {
+                jobs.push((account, UploadJob::Logs(store.clone())));
+            }
+        }
+        jobs
+    }
+
+    /// Returns whether the job has more records.
+    async fn run_job(
+        &self,
+        account: AccountId,
+        job: UploadJob,
+        permits: &Semaphore,
+    ) -> Result<bool, Status> {
+        let _permit = permits.acquire().await;
+        match job {
+            UploadJob::Logs(store) => self.upload_logs(account, &store).await,
+            UploadJob::Totals(kind, source) => {
+                let (reader, owner) = (Arc::clone(&source), account.clone());
+                let changed = run_blocking(move || reader.changes(&owner)).await?;
+                let last = changed.last;
+                self.upload(&account, kind, changed.segment).await?;
+                run_blocking(move || source.acknowledge(&account, last)).await?;
+                Ok(changed.has_more)
+            }
+        }
+    }
+
+    async fn upload_logs(&self, account: AccountId, store: &LogStore) -> Result<bool, Status> {
+        let after = locked(&self.cursors).get(&account).copied().unwrap_or(0);
+        let written = store.last_written();
+        if written <= after {
+            return Ok(false);
+        }
+        let mut events = store.new_events_of_account(&account, after);
+        let until = events.until();
+        loop {
+            let read = blocking::run(move || (next_segment(&mut events), events));
+            let (segment, rest) = read.await.map_err(internal)?;
+            if segment.is_empty() {
+                break;
+            }
+            self.upload(&account, SegmentKind::Logs, segment).await?;
+            events = rest;
+        }
+        locked(&self.cursors).insert(account, until);
+        Ok(until < written)
+    }
+
+    /// Sends a segment to the first controller that stores it.
+    async fn upload(
+        &self,
+        account: &AccountId,
+        kind: SegmentKind,
+        segment: Segment,
+    ) -> Result<(), Status> {
+        if segment.is_empty() {
+            return Ok(());
+        }
+        let content = blocking::run(move || segment.encode()).await;
+        let request = pb::UploadSegmentRequest {
+            account: account.to_string(),
+            kind: kind.name().to_owned(),
+            content: content.map_err(internal)?,
+        };
+        let deadline = DEADLINE + Duration::from_secs(request.content.len() as u64 / SLOW_BYTES);
+        let mut addrs = self.controllers.in_random_order(&self.engine.node_env);
+        let preferred = locked(&self.preferred).clone();
+        addrs.sort_by_key(|addr| *addr != preferred);
+        let mut failure = Status::unavailable("no controller is known");
+        for addr in addrs {
+            let channel = self.controllers.channel(&addr).map_err(internal)?;
+            let mut client = SegmentStoreClient::new(channel);
+            match with_deadline(client.upload(request.clone()), deadline).await {
+                Ok(_) => {
+                    *locked(&self.preferred) = addr;
+                    return Ok(());
+                }
+                // The account is above a limit, which another controller must not circumvent.
+                Err(status) if status.code() == Code::ResourceExhausted => return Err(status),
+                Err(status) => failure = status,
+            }
+        }
+        Err(failure)
+    }
+}
