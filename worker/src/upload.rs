@@ -31,6 +31,8 @@ use crate::pool::Engine;
 const CURSORS_FILE: &str = "uploaded.json";
 /// The number of rounds within the loss window. One may fail, and the next is still in time.
 const ROUNDS: u32 = 4;
+/// The longest time between two rounds while a drain waits for them.
+const DRAIN_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of uploads at a time. An account has at most one of each kind.
 const CONCURRENT: usize = 8;
 /// The time limit for one controller, plus one second for each [`SLOW_BYTES`] of the segment.
@@ -159,7 +161,12 @@ impl Uploader {
         let rounds = async {
             let mut has_failed = false;
             loop {
-                let next_round = tokio::time::sleep(self.interval);
+                let interval = if self.engine.has_final_uploads() {
+                    self.interval.min(DRAIN_INTERVAL)
+                } else {
+                    self.interval
+                };
+                let next_round = tokio::time::sleep(interval);
                 let outcome = self.round().await;
                 match (&outcome.failure, has_failed) {
                     (Some(failure), false) => warn!(

@@ -68,7 +68,7 @@ impl SegmentStore {
             });
             let created_ms = entry.first_ingested_ms.max(cutoff.deleted_ms);
             group.created_ms = group.created_ms.min(created_ms);
-            group.bytes = group.bytes.saturating_add(entry.bytes);
+            group.bytes = group.bytes.saturating_add(entry.value_bytes);
         };
         self.each_stream(account, name, add).await?;
         Ok(groups.into_values().collect())
@@ -96,7 +96,7 @@ impl SegmentStore {
             stream.first_event_ms = stream.first_event_ms.min(entry.first_ms.max(deleted_ms));
             stream.last_event_ms = stream.last_event_ms.max(entry.last_ms);
             stream.last_ingested_ms = stream.last_ingested_ms.max(entry.last_ingested_ms);
-            stream.bytes = stream.bytes.saturating_add(entry.bytes);
+            stream.bytes = stream.bytes.saturating_add(entry.value_bytes);
         };
         self.each_stream(account, Some(&request.group), add).await?;
         let mut streams: Vec<_> = streams.into_values().collect();

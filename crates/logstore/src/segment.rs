@@ -147,6 +147,9 @@ pub struct IndexEntry {
     /// The sum of [`SegmentRecord::bytes`].
     #[prost(uint64, tag = "7")]
     pub bytes: u64,
+    /// The size of the values alone.
+    #[prost(uint64, tag = "8")]
+    pub value_bytes: u64,
 }
 
 /// The index at the start of a segment. Listings need nothing else.
@@ -294,6 +297,7 @@ impl Segment {
             entry.first_ingested_ms = entry.first_ingested_ms.min(record.ingested_ms());
             entry.last_ingested_ms = entry.last_ingested_ms.max(record.ingested_ms());
             entry.bytes += record.bytes(key);
+            entry.value_bytes += record.value.len() as u64;
             sources.insert(record.source);
         }
         SegmentIndex {

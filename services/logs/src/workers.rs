@@ -258,7 +258,8 @@ impl LogReaders {
         listed.extend(stored.map(|entry| {
             let mut group = group_entry(entry)?;
             let counted = on_workers.get(&group.name).copied().unwrap_or_default();
-            group.bytes = group.bytes.saturating_sub(counted);
+            // If the workers have more, the entry is left out, so that an upload changes nothing.
+            group.bytes = group.bytes.checked_sub(counted)?;
             Some(group)
         }));
         Ok(listed)
