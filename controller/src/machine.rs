@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use hearth_core::account::AccountRecord;
 use hearth_core::iam::IamEntity;
 use hearth_core::ids::{AccountId, NodeId};
 use hearth_core::name::FunctionName;
@@ -163,7 +164,9 @@ impl ReplicatedState {
         // IAM changes are always published, even if no reader watches them, because functions'
         // credentials depend on their roles.
         let watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
-        key.kind == IamEntity::KIND || watched.contains(&key.kind)
+        // The leader also needs the quotas in the records of accounts.
+        [IamEntity::KIND, AccountRecord::KIND].contains(&key.kind.as_str())
+            || watched.contains(&key.kind)
     }
 
     fn change(&self, index: u64, effect: Effect) -> CatalogChange {

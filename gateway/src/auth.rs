@@ -122,10 +122,10 @@ impl Authenticator {
         services.sort_unstable();
         services.dedup();
         let verifier = |name: &'static str| {
-            // Accept any signing region for these services. IAM and Cost Explorer are global, so
+            // Accept any signing region for these services. Most of them are global, so
             // clients sign for a region of their own choice. STS is in all regions, and a bucket
             // may be in any.
-            let is_global = ["ce", "iam", "s3", "sts"].contains(&name);
+            let is_global = ["ce", "hearth", "iam", "organizations", "s3", "sts"].contains(&name);
             let scope = Scope {
                 service: name.to_owned(),
                 region: (!is_global).then(|| options.region.clone()),
@@ -172,6 +172,14 @@ impl Authenticator {
             return Err(ApiError::access_denied(
                 "This account is reserved for the platform.",
             ));
+        }
+        if self.mode == Auth::Any
+            && !self
+                .iam
+                .directory
+                .is_account_active(&claimed.caller.account)
+        {
+            return Err(ApiError::access_denied("This account is suspended."));
         }
         Ok(claimed)
     }
@@ -242,8 +250,29 @@ impl Authenticator {
         }
     }
 
-    /// Returns the caller with these credentials, and the secret.
+    /// Returns the caller with these credentials, and the secret. The credentials of a suspended or
+    /// deleted account are not found.
     fn find(
+        &self,
+        key: &str,
+        token: Option<&str>,
+        unix_ms: u64,
+    ) -> (AccessKeyLookup, Option<String>) {
+        let (found, secret) = self.find_in_any_account(key, token, unix_ms);
+        match &found {
+            AccessKeyLookup::Caller(caller) if caller.account != self.root => {
+                let directory = &self.iam.directory;
+                if directory.is_complete() && directory.is_account_active(&caller.account) {
+                    (found, secret)
+                } else {
+                    (self.missing(), None)
+                }
+            }
+            _ => (found, secret),
+        }
+    }
+
+    fn find_in_any_account(
         &self,
         key: &str,
         token: Option<&str>,
@@ -268,11 +297,19 @@ impl Authenticator {
             let caller = Caller::root(self.root.clone());
             return (AccessKeyLookup::Caller(caller), Some(self.secret.0.clone()));
         }
+        let decrypt = |account: &AccountId, encrypted: &str| {
+            String::from_utf8(vault.open(&access_key_purpose(account, key), encrypted)?).ok()
+        };
+        if let Some((account, encrypted)) = directory.root_of(key) {
+            return match decrypt(&account, &encrypted) {
+                None => (AccessKeyLookup::Nobody, None),
+                secret => (AccessKeyLookup::Caller(Caller::root(account)), secret),
+            };
+        }
         let Some((account, user, encrypted)) = directory.user_of(key) else {
             return (self.missing(), None);
         };
-        let secret = vault.open(&access_key_purpose(&account, key), &encrypted);
-        let Some(secret) = secret.and_then(|bytes| String::from_utf8(bytes).ok()) else {
+        let Some(secret) = decrypt(&account, &encrypted) else {
             return (AccessKeyLookup::Nobody, None);
         };
         let caller = Caller {
@@ -314,7 +351,9 @@ impl Authenticator {
     /// Returns the root caller of the account that an access key names. As in AWS emulators, an
     /// access key of 12 digits is taken as the account id.
     fn account_of(&self, key: &str) -> Caller {
-        Caller::root(key.parse().unwrap_or_else(|_| self.root.clone()))
+        let member = || Some(self.iam.directory.root_of(key)?.0);
+        let account = key.parse().ok().or_else(member);
+        Caller::root(account.unwrap_or_else(|| self.root.clone()))
     }
 
     /// Returns the caller of a gRPC method, by the value of `authorization`.

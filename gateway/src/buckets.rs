@@ -27,7 +27,7 @@ use crate::app::App;
 use crate::proxy;
 use crate::proxy::s3::{PermissionDocument, S3Target, encoded_key};
 use crate::proxy::xml::{Element, malformed};
-use crate::proxy::{PolicyWork, keys, lookup, public_access};
+use crate::proxy::{PolicyWork, bucket_owners, keys, lookup, public_access};
 
 /// The maximum size of an S3 request or response document that the gateway buffers. It fits a
 /// `DeleteObjects` request with 1,000 keys of 1,024 bytes, even if each character is escaped as an
@@ -60,7 +60,16 @@ pub(crate) async fn authorize(
             .map(|()| Vec::new()),
         None => address.required_permissions(head),
     };
-    proxy::authorize(app, cx, proxy::unless_owner(app, cx, needed)?).await?;
+    // The root of the management account may send requests whose permissions are not known, but
+    // not for the buckets of other accounts.
+    let is_unchecked =
+        !proxy::has_conditions(app, cx) && !needed.as_ref().is_ok_and(|all| !all.is_empty());
+    let needed = proxy::unless_owner(app, cx, needed)?;
+    if is_unchecked && address.document(&head.method).is_none() {
+        bucket_owners::require_own(app, cx, &address, head).await?;
+    }
+    proxy::authorize(app, cx, needed).await?;
+    bucket_owners::check_expected(app, &address, head).await?;
     Ok(AuthorizedS3Target(address))
 }
 
@@ -89,7 +98,10 @@ pub(crate) async fn send(
         body = Body::from(text);
     }
     let document = address.document(&head.method);
-    if let Some(kind) = document.filter(|_| proxy::has_conditions(app, cx)) {
+    let is_checked = document.is_some()
+        && (proxy::has_conditions(app, cx)
+            || bucket_owners::find(app, &address.bucket).await? != *cx.account());
+    if let Some(kind) = document.filter(|_| is_checked) {
         let document = Element::parse(&read_request_document(app, &head.headers, body).await?)?;
         if kind == PermissionDocument::Deletions {
             return Box::pin(delete_objects(app, cx, address, head, document)).await;
@@ -99,7 +111,21 @@ pub(crate) async fn send(
     }
     Box::pin(keys::check_upload(app, cx, address, &mut head)).await?;
     let is_download = head.method == Method::GET;
-    let response = with_events(app, cx, address, head, body).await?;
+    if address.bucket.is_empty() {
+        return Box::pin(bucket_owners::list(
+            app,
+            cx,
+            address,
+            Request::from_parts(head, body),
+        ))
+        .await;
+    }
+    let change = Box::pin(bucket_owners::begin_change(app, cx, address, &head.method)).await?;
+    let response = with_events(app, cx, address, head, body).await;
+    if let Some(change) = change {
+        Box::pin(change.finish(&response)).await?;
+    }
+    let response = response?;
     if is_download {
         return Box::pin(keys::check_download(app, cx, address, response)).await;
     }
@@ -258,8 +284,9 @@ async fn with_events(
     // Use the context of the bucket's owner, because the stored bucket settings belong to that
     // account even if another account sends the request.
     let mut cx = Cow::Borrowed(cx);
-    if cx.account() != app.auth.root() {
-        cx = Cow::Owned(cx.in_account(app.auth.root()));
+    let owner = bucket_owners::find(app, bucket).await?;
+    if *cx.account() != owner {
+        cx = Cow::Owned(cx.in_account(&owner));
     }
     if is_configuration(&head, key) {
         let body = read_request_document(app, &head.headers, body).await?;

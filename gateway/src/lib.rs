@@ -6,6 +6,7 @@
 //! network) and gets a running [`Gateway`]. The caller sets up the telemetry of the process, from
 //! `Options::telemetry`.
 
+mod account_deletion;
 mod app;
 mod auth;
 mod buckets;
@@ -58,6 +59,7 @@ use hearth_node::health::Health;
 use hearth_node::listen::ListenError;
 use hearth_node::shutdown::Shutdown;
 use hearth_node::tls::{NodeRole, Tls, TlsError};
+use hearth_organizations::ManagementAccount;
 use hearth_routing::{BlobClient, Dialer, DrainHandle, Routing, RoutingConfig};
 pub use services::check_template;
 use tokio_util::sync::CancellationToken;
@@ -339,6 +341,7 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
         .with(Arc::new(iam.directory.clone()))
         .with(Arc::clone(&routing.functions.metrics.counters))
         .with(Arc::clone(&lambda));
+    let parts = parts.with(Arc::new(ManagementAccount(root.clone())));
     let parts = table.with_parts(parts).with(billing(options, &root)?);
     let metrics = Metrics::register(node.metrics);
     let app = |me: &Weak<App>| App {

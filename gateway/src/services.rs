@@ -72,6 +72,8 @@ impl ServiceRegistry {
             hearth_iam::service(),
             hearth_kms::service(),
             hearth_logs::service(),
+            hearth_organizations::service(),
+            hearth_organizations::operator_service(),
             hearth_pipes::service(),
             hearth_s3events::service(),
             hearth_scheduler::service(),
@@ -273,6 +275,10 @@ pub(crate) fn start_background_work(app: &Arc<App>, shutdown: &Shutdown) {
     );
     spawn("timers", rebuild_timers(Arc::clone(app)).boxed());
     spawn("deliveries", deliver(Arc::clone(app)).boxed());
+    spawn(
+        "deletion of accounts",
+        crate::account_deletion::run(Arc::clone(app)).boxed(),
+    );
     for (name, work) in app.services.work() {
         let caller = Caller::anonymous(app.auth.root().clone());
         spawn(
@@ -309,11 +315,12 @@ async fn deliver(app: Arc<App>) {
     deliveries::work(&cx, find).await;
 }
 
-/// Returns the cluster's own account, and the accounts with functions or watched documents.
+/// Returns the cluster's own account, and the active accounts with functions or watched documents.
 fn known_accounts(app: &App) -> std::collections::BTreeSet<AccountId> {
     let mut accounts = app.functions.catalog.accounts();
     accounts.append(&mut app.services.mirror.accounts());
     accounts.insert(app.auth.root().clone());
+    accounts.retain(|account| app.services.mirror.is_account_active(account));
     accounts
 }
 

@@ -58,6 +58,7 @@ mod architecture {
             "aws-client node oci-registry proto routing",
         ),
         ("services/logs", "logstore node proto routing"),
+        ("services/organizations", "iam node"),
         ("services/pipes", "events lambda"),
         ("services/sts", "iam node"),
     ];

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use hearth_core::account::AccountRecord;
 use hearth_core::attached::FunctionSettingsChange;
 use hearth_core::control::VersionChange;
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::ids::AccountId;
-use hearth_core::store::{DocumentSizes, Documents, Transaction};
+use hearth_core::store::{DocumentSizes, DocumentType as _, Documents, Transaction};
 
 use super::operations::Operations;
 use crate::machine::ReplicatedState;
@@ -46,6 +47,14 @@ impl Operations {
 
 fn check(machine: &ReplicatedState, command: &Command, capacity: u64) -> Result<()> {
     for growth in growth_of(command, &machine.state().documents) {
+        // Work that was in flight must not leave new data in a deleted account.
+        let record = AccountRecord::read(&machine.state().documents, growth.account);
+        if record.is_some_and(|record| record.state.is_deleted())
+            && growth.service != QuotaService::from_kind(AccountRecord::KIND)
+        {
+            let text = format!("The account {} is deleted.", growth.account);
+            return Err(Error::new(ErrorCode::LimitExceeded, text));
+        }
         let checked = machine.usage().check(&growth, capacity);
         // Use `LimitExceeded`, because clients do not retry that error.
         checked.map_err(|full| Error::new(ErrorCode::LimitExceeded, full.to_string()))?;

@@ -4,9 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hearth_core::account::AccountRecord;
 use hearth_core::ids::{AccountId, MonotonicMs, NodeId, PoolKey};
 use hearth_core::name::FunctionName;
 use hearth_core::permits::{GrantChange, GrantTable, LeaderPermits};
+use hearth_core::store::DocumentType as _;
 use hearth_proto::internal::v1 as pb;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
@@ -266,6 +268,9 @@ impl LeaderTerm {
                     on_function_changed(permits, table, &account, &name)
                 });
                 self.next_tick.is_move_needed |= is_lower;
+            }
+            Ok(CatalogChange::Document { key, .. }) if key.kind == AccountRecord::KIND => {
+                self.next_tick.are_limits_unsure = true;
             }
             // These changes cannot affect a concurrency limit.
             Ok(

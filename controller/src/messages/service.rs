@@ -253,7 +253,12 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         &self,
         request: Request<pb::PurgeMessagesRequest>,
     ) -> Result<Response<pb::PurgeMessagesReply>, Status> {
-        let target = target(request.into_inner().target.unwrap_or_default())?;
+        let named = request.into_inner().target.unwrap_or_default();
+        if named.kind.is_empty() && named.name.is_empty() {
+            self.purge_account(&named.account).await?;
+            return Ok(Response::new(pb::PurgeMessagesReply {}));
+        }
+        let target = target(named)?;
         let group = self.group_of(&target).await?;
         let up_to = group.consensus.applied_index();
         // Purge in rounds. If a message is leased between the read and the commit of one round, a
@@ -304,6 +309,37 @@ impl pb::message_log_server::MessageLog for MessageLogService {
 }
 
 impl MessageLogService {
+    /// Deletes all messages of an account, also those that are settled.
+    async fn purge_account(&self, account: &str) -> Result<(), Status> {
+        self.current().await?;
+        let selection = MessageFilter {
+            kind: "*".to_owned(),
+            account: Some(account.parse().map_err(|_| invalid("account"))?),
+            ..MessageFilter::default()
+        };
+        let delete = |message: &Message| MessageChange {
+            lease: message.lease_id(),
+            step: MessageStep::Delete { in_time: false },
+        };
+        for _ in 0..PURGE_ROUNDS {
+            let mut is_empty = true;
+            for group in self.log.groups.iter() {
+                let found = group
+                    .consensus
+                    .read(|machine| machine.group().list(&selection, MESSAGE_CHANGES_MAX));
+                if !found.is_empty() {
+                    is_empty = false;
+                    self.commit(group, found.iter().map(delete).collect())
+                        .await?;
+                }
+            }
+            if is_empty {
+                return Ok(());
+            }
+        }
+        Err(Status::unavailable("the account still has messages"))
+    }
+
     fn now(&self) -> UnixMs {
         UnixMs(self.clock.unix_ms())
     }

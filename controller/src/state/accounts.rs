@@ -1,10 +1,12 @@
-//! The limits of accounts, and the arithmetic of reservations. The cluster has one set of limits
-//! for all accounts.
+//! The limits of accounts, and the arithmetic of reservations. The cluster has default limits, and
+//! an account's record may have another concurrency limit.
 
+use hearth_core::account::AccountRecord;
 use hearth_core::control::AccountSummary;
 use hearth_core::error::{Error, ErrorCode};
 use hearth_core::ids::AccountId;
 use hearth_core::limits;
+use hearth_core::store::{DocumentType as _, Transaction};
 use serde::{Deserialize, Serialize};
 
 use super::State;
@@ -64,12 +66,28 @@ impl AccountLimits {
     }
 }
 
+/// Whether a transaction writes the record of its account.
+pub(crate) fn changes_record(transaction: &Transaction) -> bool {
+    let mut writes = transaction.writes.iter();
+    writes.any(|write| write.key.kind == AccountRecord::KIND)
+}
+
 impl State {
+    /// Returns the limits of an account.
+    pub(super) fn limits_of(&self, account: &AccountId) -> AccountLimits {
+        let own = AccountRecord::read(&self.documents, account).and_then(|own| own.concurrency);
+        AccountLimits {
+            concurrency: own.unwrap_or(self.limits.concurrency),
+            ..self.limits
+        }
+    }
+
     /// Returns the limits and the usage of an account.
     pub fn account(&self, account: &AccountId) -> AccountSummary {
+        let limits = self.limits_of(account);
         AccountSummary {
-            concurrency_limit: self.limits.concurrency,
-            unreserved: self.limits.unreserved(self.functions.set_aside(account)),
+            concurrency_limit: limits.concurrency,
+            unreserved: limits.unreserved(self.functions.set_aside(account)),
             code_storage_limit_bytes: self.limits.code_storage_bytes,
             code_bytes: self.code_bytes(account),
             functions: self.functions.in_account(account).map(|_| 1).sum(),

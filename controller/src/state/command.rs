@@ -19,7 +19,7 @@ use hearth_core::store::Transaction;
 use serde::{Deserialize, Serialize};
 
 /// The newest command level (version of the command set) that this release can read.
-pub const LEVEL: u32 = 1;
+pub const LEVEL: u32 = 2;
 /// The level of the first release. Every controller can read its commands.
 pub const FIRST_LEVEL: u32 = 1;
 
@@ -272,6 +272,8 @@ impl Command {
             | Self::ThenPublish { first, .. }
             | Self::WithDocuments { first, .. } => first.since_level(),
             Self::RaiseLevel { level } => *level,
+            // Earlier releases would ignore the quota in an account's record.
+            Self::Transact { transaction } if super::accounts::changes_record(transaction) => 2,
             _ => FIRST_LEVEL,
         }
     }

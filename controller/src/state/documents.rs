@@ -67,6 +67,9 @@ impl State {
     fn write_documents(&mut self, index: u64, transaction: &Transaction) -> Vec<Effect> {
         self.documents.write(index, transaction);
         let account = &transaction.account;
+        if super::accounts::changes_record(transaction) {
+            self.set_unreserved(index, account);
+        }
         let effect = |write: &DocumentWrite| Effect::Document(account.clone(), write.key.clone());
         transaction.writes.iter().map(effect).collect()
     }

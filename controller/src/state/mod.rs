@@ -47,7 +47,7 @@ use tokens::JoinTokens;
 pub struct State {
     /// The region that ARNs carry. It is empty until the first leader has configured the cluster.
     pub region: String,
-    /// The limits of each account.
+    /// The default limits of an account.
     pub limits: AccountLimits,
     pub functions: Functions,
     /// The pools and their grants.
@@ -380,7 +380,7 @@ impl State {
         let before = self.functions.set_aside(account);
         let expected = reserved.map_or(provisioned, u64::from);
         let after = before - function.dedicated_concurrency() + expected;
-        self.limits
+        self.limits_of(account)
             .check_set_aside("ReservedConcurrentExecutions", before, after)?;
         provisioned::check_reserved(*reserved, provisioned)?;
         let function = self
@@ -475,7 +475,9 @@ impl State {
     }
 
     fn set_unreserved(&mut self, index: u64, account: &AccountId) {
-        let limit = self.limits.unreserved(self.functions.set_aside(account));
+        let limit = self
+            .limits_of(account)
+            .unreserved(self.functions.set_aside(account));
         self.grants
             .set_unreserved(account, limit, GrantSequence(index));
     }

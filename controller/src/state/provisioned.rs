@@ -155,7 +155,8 @@ impl State {
                 Ok(())
             };
         }
-        let limit = self.limits.concurrency;
+        let limits = self.limits_of(&function.account);
+        let limit = limits.concurrency;
         if requested > limit {
             return Err(invalid(format!(
                 "Specified ConcurrentExecutions for function is greater than account's unreserved concurrency [{limit}]."
@@ -167,8 +168,7 @@ impl State {
         let known = known.unwrap_or(function).dedicated_concurrency();
         let before = self.functions.set_aside(&function.account);
         let after = before - known + total;
-        self.limits
-            .check_set_aside("ConcurrentExecutions", before, after)
+        limits.check_set_aside("ConcurrentExecutions", before, after)
     }
 
     /// Sets the function's own pools, derived from its reservation and its provisioned concurrency.

@@ -20,6 +20,7 @@
 //! timeout. An attempt that got no response may still have had an effect, so a receiver can get a
 //! message twice.
 
+mod accounts;
 mod arn;
 mod client;
 mod error;

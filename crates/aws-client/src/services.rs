@@ -24,10 +24,12 @@ pub struct Services {
     pub(crate) queue_urls: NameCache<String>,
     /// The credentials of roles by account, role and function.
     pub(crate) role_keys: NameCache<RoleKey>,
+    /// The region and account in the ARNs of each storage server, by the service's id.
+    pub(crate) arn_scopes: NameCache<String>,
     endpoints: Vec<Endpoint>,
-    /// The operator's account id. All resources on the external endpoints are treated as belonging
-    /// to this account.
-    owner: String,
+    /// The operator's account id. It owns all resources on the external endpoints, except for the
+    /// buckets, tables and streams of other accounts.
+    pub(crate) owner: String,
 }
 
 impl Services {
@@ -50,6 +52,7 @@ impl Services {
             client: Client::new(node_env),
             queue_urls: NameCache::default(),
             role_keys: NameCache::default(),
+            arn_scopes: NameCache::default(),
             endpoints: endpoints.collect::<Result<_, _>>()?,
             owner: owner.to_owned(),
         })
@@ -86,8 +89,9 @@ impl Services {
     /// Checks that a function of `account` may use this queue, topic, bucket, event bus or stream.
     /// If all requests to the service are signed with the operator's key, the service cannot tell
     /// accounts apart, and all its resources are the operator's. So both the function and the
-    /// target must then belong to the operator's account. If the service has no endpoint, any
-    /// target is allowed.
+    /// target must then belong to the operator's account. Gateways keep the buckets,
+    /// tables and streams of accounts apart themselves. If the service has no endpoint, any target is
+    /// allowed.
     ///
     /// # Errors
     /// `ForeignFunction` or `Foreign` if the function may not use the target.
@@ -101,7 +105,8 @@ impl Services {
         if !is_shared {
             return Ok(());
         }
-        if account != self.owner {
+        let has_accounts = matches!(service, Service::S3 | Service::DynamoDb | Service::Kinesis);
+        if account != self.owner && !has_accounts {
             let owner = self.owner.clone();
             return Err(ServiceError::ForeignFunction { service, owner });
         }

@@ -11,6 +11,7 @@ use hearth_node::config::HumanDuration;
 use hearth_node::tls::NodeRole;
 
 pub(crate) use self::up::{AuthMode, UpArgs, UpNetwork, UpTls};
+use crate::accounts::AccountsArgs;
 use crate::exec::ExecArgs;
 use crate::kubernetes::SecretsArgs;
 use crate::networks::NetworksCommand;
@@ -98,6 +99,10 @@ pub(crate) enum Command {
     /// It needs the variables that `hearth up` prints, or the root credentials in
     /// HEARTH_ACCESS_KEY_ID and HEARTH_SECRET_ACCESS_KEY.
     Try(TryArgs),
+    /// Create, list, suspend and delete the accounts of teams.
+    ///
+    /// It needs the same variables as `hearth try`.
+    Accounts(AccountsArgs),
     /// Show the usage of a month and what it costs.
     ///
     /// It needs the same variables as `hearth try`.

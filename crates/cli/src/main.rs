@@ -1,6 +1,7 @@
 //! The `hearth` executable: it reads the command line and starts the chosen role. The code of a
 //! role is in its own crate.
 
+mod accounts;
 mod aws_client;
 mod backup;
 mod check;
@@ -103,6 +104,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Drain(args) => nodes::drain(args).await,
         Command::Forget(args) => nodes::forget(args).await,
         Command::Try(args) => trial::run(args).await,
+        Command::Accounts(args) => accounts::run(args).await,
         Command::Usage(args) => usage::run(args).await,
         Command::KubernetesSecrets(args) => kubernetes::run(args).await,
         Command::UpStorage => up::serve_storage().await,

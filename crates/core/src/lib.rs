@@ -2,6 +2,7 @@
 //! clock and no randomness. Time and random numbers are arguments. Other crates execute the
 //! decisions.
 
+pub mod account;
 pub mod architecture;
 pub mod arn;
 pub mod attached;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use hearth_core::Arn;
+use hearth_core::account::ORGANIZATION_ID;
 use hearth_core::error::{Error, ErrorCode};
 use hearth_core::iam::{IamKey, SessionAttributes};
 use hearth_core::policy::{
@@ -55,6 +56,11 @@ pub fn check(
     caller: &Caller,
     access: &AccessRequest<'_>,
 ) -> Result<(), Error> {
+    if is_suspended(directory, access) {
+        let (action, resource) = (access.action, access.resource);
+        let text = format!("{action} is denied: the account of {resource} is suspended.");
+        return Err(Error::new(ErrorCode::AccessDenied, text));
+    }
     if caller.is_root() {
         return Ok(());
     }
@@ -108,6 +114,12 @@ pub fn check(
     })
 }
 
+/// Whether a request is for a resource of another account, and that account is not active.
+fn is_suspended(directory: &Directory, access: &AccessRequest<'_>) -> bool {
+    let owner = || Arn::parts(access.resource).account.parse().ok();
+    !access.is_own && owner().is_some_and(|owner| !directory.is_account_active(&owner))
+}
+
 /// Whether a plaintext request would be allowed if it used TLS.
 fn is_allowed_with_tls(policies: &Policies<'_>, request: &Request<'_>) -> bool {
     let mut context = request.context.to_vec();
@@ -158,7 +170,7 @@ pub fn resource_policy_allows(
 ) -> bool {
     let policy = access
         .policy
-        .filter(|_| caller.identity != Identity::Anonymous);
+        .filter(|_| caller.identity != Identity::Anonymous && !is_suspended(directory, access));
     policy.is_some_and(|policy| {
         evaluate_policies(directory, caller, access, |request| policy.allows(request))
     })
@@ -185,7 +197,11 @@ fn evaluate_policies<T>(
     // Set `aws:ResourceAccount`: "This key is included in the request context for most services'
     // actions." S3 also has the older equivalent `s3:ResourceAccount`.
     let keys = ["aws:resourceaccount", "s3:resourceaccount"];
-    context.extend(keys.map(|key| (key, owner)));
+    // A bucket's ARN has no account, so the request names the owner of another account's bucket.
+    if !context.iter().any(|(key, _)| *key == keys[0]) {
+        context.extend(keys.map(|key| (key, owner)));
+    }
+    context.push(("aws:resourceorgid", ORGANIZATION_ID));
     let (arn, role_arn) = (caller.arn(), caller.role_arn());
     // Some policies name a service by its regional principal, such as
     // `logs.us-east-1.amazonaws.com`, so match that name too.
@@ -333,6 +349,7 @@ impl ConditionContext {
             facts.add("aws:principalservicename", name.as_str());
             facts.add("aws:sourcearn", source_arn.as_str());
             facts.add("aws:sourceaccount", caller.account.as_str());
+            facts.add("aws:sourceorgid", ORGANIZATION_ID);
             // An SNS topic's default policy tests the legacy key `aws:SourceOwner` instead of
             // `aws:SourceAccount`. Set it so that CloudWatch alarms can publish to such a topic.
             if name == "cloudwatch.amazonaws.com" {
@@ -344,6 +361,9 @@ impl ConditionContext {
         facts.add("aws:userid", caller.user_id());
         facts.add("aws:principalarn", principal);
         facts.add("aws:principalaccount", caller.account.as_str());
+        if caller.identity != Identity::Anonymous {
+            facts.add("aws:principalorgid", ORGANIZATION_ID);
+        }
         facts.add("aws:principalisawsservice", "false");
         // "This key is included in the request context only when the principal uses temporary
         // credentials". The value is false, because Hearth has no MFA devices.

@@ -27,7 +27,7 @@ pub enum Identity {
     /// No identity: an unsigned request, or internal work for which a service has not assumed an
     /// identity yet.
     Anonymous,
-    /// The account's root user, authenticated with the operator's credentials.
+    /// The account's root user.
     Root,
     /// An IAM user, authenticated with an access key or a session token.
     User {

@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
+use hearth_core::account::{AccountRecord, AccountState};
 use hearth_core::iam::{IamEntity, IamKey, IamKind, aws_policies, policy_key_from_arn};
 use hearth_core::ids::AccountId;
 use hearth_core::policy::Policy;
@@ -67,6 +68,31 @@ impl WatchedDocument for IamEntity {
     }
 }
 
+impl WatchedDocument for AccountRecord {
+    type View = Self;
+
+    fn view(found: StoredDocument<Self>) -> Self {
+        found.value
+    }
+
+    fn ids(view: &Self) -> Vec<String> {
+        view.root_key.iter().map(|key| key.id.clone()).collect()
+    }
+}
+
+impl Mirror {
+    /// Returns the record of a member account.
+    pub fn account(&self, account: &AccountId) -> Option<Arc<AccountRecord>> {
+        self.get::<AccountRecord>(account, AccountRecord::NAME)
+    }
+
+    /// Whether an account is neither suspended nor deleted.
+    pub fn is_account_active(&self, account: &AccountId) -> bool {
+        let record = self.account(account);
+        record.is_none_or(|record| record.state == AccountState::Active)
+    }
+}
+
 /// Identities and policies of all accounts.
 #[derive(Clone, Debug)]
 pub struct Directory(Arc<Mirror>);
@@ -81,6 +107,18 @@ impl Directory {
     /// directory does not exist. If not, the entity may exist and not have arrived yet.
     pub fn is_complete(&self) -> bool {
         self.0.is_complete()
+    }
+
+    /// Whether an account is neither suspended nor deleted.
+    pub fn is_account_active(&self, account: &AccountId) -> bool {
+        self.0.is_account_active(account)
+    }
+
+    /// Returns the member account whose root user has an access key, and the key's encrypted secret.
+    pub fn root_of(&self, key_id: &str) -> Option<(AccountId, String)> {
+        let (account, record) = self.0.by_id::<AccountRecord>(key_id)?;
+        let key = record.root_key.as_ref()?;
+        Some((account, key.encrypted_secret.clone()))
     }
 
     /// Returns the record of an identity or policy by its exact name.

@@ -7,10 +7,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt as _};
 use hearth_core::error::{Error, ErrorCode, Result};
-use hearth_core::ids::NodeId;
+use hearth_core::ids::{AccountId, NodeId, UnixMs};
+use hearth_core::store::Key;
+use hearth_kit::Mirror;
 use hearth_kit::messages::{
-    LeaseRequest, LeaseSource, MessageChange, MessageOptions, Messages, OutgoingMessage,
-    QueueCounts, QueueLease, SendReceipt, Target,
+    LeaseRequest, LeaseSource, MessageChange, MessageOptions, MessagePhase, MessageStep, Messages,
+    OutgoingMessage, QueueCounts, QueueLease, SendReceipt, Target,
 };
 use hearth_node::grpc::ClusterChannel as Channel;
 use hearth_proto::internal::v1 as pb;
@@ -26,6 +28,8 @@ use crate::controllers::ControllerClient;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause before all controllers are tried again.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
+/// The time after which a message of a suspended account is due again.
+const SUSPENDED_DELAY_MS: u64 = 15_000;
 
 /// A client of the message log that the controllers store. All operations except `lease` retry
 /// until their deadline before they return `Unavailable`, so a caller can retry without a pause of
@@ -36,6 +40,8 @@ pub struct MessageLog {
     holder: NodeId,
     /// The time limit for an operation as a whole.
     timeout: Duration,
+    /// The records of accounts, which tell whose messages must wait.
+    mirror: Arc<Mirror>,
 }
 
 impl MessageLog {
@@ -44,7 +50,55 @@ impl MessageLog {
             controllers,
             holder,
             timeout,
+            mirror: Arc::default(),
         }
+    }
+
+    /// Makes consumers of groups get no messages of the accounts that are suspended in `mirror`.
+    #[must_use]
+    pub fn with_accounts(self, mirror: Arc<Mirror>) -> Self {
+        Self { mirror, ..self }
+    }
+
+    /// Returns the messages of suspended accounts to the log, and keeps the others. The leases of
+    /// `leased` last for `lease`.
+    async fn postpone_suspended(
+        &self,
+        mut leased: Vec<QueueLease>,
+        lease: Duration,
+    ) -> Vec<QueueLease> {
+        let is_suspended =
+            |one: &mut QueueLease| !self.mirror.is_account_active(&one.message.target.account);
+        let (mut group, mut changes) = (0, Vec::new());
+        for one in leased.extract_if(.., is_suspended) {
+            let MessagePhase::Leased { until, .. } = one.message.phase else {
+                continue;
+            };
+            let leased_at = until.0.saturating_sub(millis(lease).into());
+            group = one.group;
+            changes.push(MessageChange {
+                lease: one.message.lease_id(),
+                step: MessageStep::Return {
+                    due: UnixMs(leased_at + SUSPENDED_DELAY_MS),
+                    counts: false,
+                    reason: None,
+                },
+            });
+        }
+        if !changes.is_empty() {
+            // If this fails, the messages are due again when their leases expire.
+            drop(self.change(group, &changes).await);
+        }
+        leased
+    }
+
+    /// Deletes all messages of an account.
+    ///
+    /// # Errors
+    /// The controllers do not respond, or messages are left and the call must be repeated.
+    pub async fn purge_account(&self, account: &AccountId) -> Result<()> {
+        let (account, key) = (account.clone(), Key::new("", ""));
+        self.purge(&Target { account, key }).await
     }
 
     async fn keep(
@@ -160,7 +214,7 @@ impl Messages for MessageLog {
     }
 
     async fn lease(&self, expected: LeaseRequest) -> Result<Vec<QueueLease>> {
-        let wait = expected.wait;
+        let (wait, lease) = (expected.wait, expected.lease);
         let mut request = pb::LeaseMessagesRequest {
             holder: self.holder.0,
             count: expected.count,
@@ -184,7 +238,13 @@ impl Messages for MessageLog {
             let came = collect_within(pending, wait + ATTEMPT_TIMEOUT).await;
             self.controllers.record_attempt(&controller, &came);
             match came {
-                Ok(messages) => return messages.into_iter().map(leased).collect(),
+                Ok(messages) => {
+                    let all = messages.into_iter().map(leased).collect::<Result<_>>()?;
+                    return Ok(match request.only {
+                        Some(_) => all,
+                        None => self.postpone_suspended(all, lease).await,
+                    });
+                }
                 Err(status) => last = rejection_error(&status),
             }
         }

@@ -120,7 +120,8 @@ pub(super) async fn handle(
             return reject(status, "Request Too Long", !is_read);
         }
     };
-    if domains::is_query_call(app, &parts, &sent) {
+    if domains::is_query_call(app, &parts, &sent) || !app.services.mirror.is_account_active(&owner)
+    {
         return reject(StatusCode::FORBIDDEN, "Forbidden", false);
     }
     let request_info = RequestInfo {

@@ -109,7 +109,9 @@ pub(super) async fn handle(
     // Check that the catalog is complete before the lookup, not after it. Otherwise a URL that
     // arrives in between would be reported as nonexistent.
     let is_complete = app.functions.catalog.is_complete();
-    let (response, must_close) = match app.functions.catalog.url(&address.id) {
+    let url = app.functions.catalog.url(&address.id);
+    let url = url.filter(|url| app.services.mirror.is_account_active(&url.function.account));
+    let (response, must_close) = match url {
         None => {
             let is_sent = !parts.headers.contains_key(EXPECT);
             let is_read = is_sent && body::drain(&mut body).await;

@@ -13,8 +13,9 @@ use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response};
 
 use super::document::{self, Json};
+use super::namespace::{self, Namespace};
 use super::{
-    RequiredPermission, dynamodb, encoded, keys, kinesis, lookup, query_pairs, sqs, tokens,
+    RequiredPermission, dynamodb, encoded, keys, kinesis, lists, lookup, query_pairs, sqs, tokens,
 };
 use crate::app::App;
 
@@ -67,7 +68,7 @@ pub(super) enum Encoding {
 pub(super) struct JsonCall {
     pub(super) service: Service,
     /// The part of the `X-Amz-Target` header before the dot.
-    prefix: &'static str,
+    pub(super) prefix: &'static str,
     pub(super) operation: String,
     pub(super) encoding: Encoding,
     pub(super) input: Json,
@@ -89,15 +90,24 @@ pub(crate) async fn send(
     call.reject_unenforced()?;
     let issued_for = tokens::unwrap(app, &mut call);
     let needed = call.required_permissions(app, cx, issued_for).await;
+    let namespace = Namespace::new(app, cx);
+    if needed.is_err() {
+        namespace::check_unparsed(&call)?;
+    }
     let needed = super::unless_owner(app, cx, needed)?;
     let stream = needed.first().map(|one| one.resource.clone());
     let resource = needed.first().and_then(|one| one.tagged.clone());
     super::authorize(app, cx, needed).await?;
     keys::validate(app, cx, &mut call, resource.as_ref()).await?;
+    Box::pin(namespace.map_request(&mut call)).await?;
+    if let Some(response) = Box::pin(lists::respond(&namespace, &call)).await? {
+        return Ok(response);
+    }
     let (operation, encoding) = (call.operation.clone(), call.encoding);
     let request = offload_if_large(size, move || call.request(&headers)).await?;
     let _change = lookup::is_change(&operation).then(|| lookup::CacheInvalidationGuard(app));
     let response = super::forward(app, service, request).await?;
+    let response = Box::pin(namespace.map_response(&operation, encoding, response)).await?;
     match stream {
         Some(stream) => tokens::wrap(app, service, &operation, encoding, &stream, response).await,
         None => Ok(response),
@@ -219,11 +229,11 @@ impl JsonCall {
             Service::Kinesis => kinesis::needed(scope, self, stream.as_deref()),
             Service::Sqs => sqs::needed(scope, self),
             _ => {
-                let has_keys = super::has_conditions(app, cx) && cx.account() == app.auth.root();
+                let has_keys = super::has_conditions(app, cx);
                 let mut all = Vec::new();
                 for access in dynamodb::accesses(scope, self, stream.as_deref())? {
                     let table = match access.table().filter(|_| has_keys) {
-                        Some(table) => Some(lookup::describe(app, table).await?),
+                        Some(table) => Some(lookup::describe(app, cx, table).await?),
                         None => None,
                     };
                     all.push(access.into_permission(table.as_deref()));

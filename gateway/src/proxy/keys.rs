@@ -73,7 +73,7 @@ async fn resolve(cx: &Context, service: Service, name: &str) -> Result<Option<St
 /// the cluster yields `None`, because the DynamoDB engine invents an ARN for the AWS managed key,
 /// and earlier releases accepted any key name.
 async fn key_of(app: &App, cx: &Context, resource: &Resource) -> Result<Option<String>, ApiError> {
-    let description = lookup::describe(app, resource).await?;
+    let description = lookup::describe(app, cx, resource).await?;
     let Some(name) = &description.key else {
         return Ok(None);
     };
@@ -228,12 +228,12 @@ pub(crate) async fn check_upload(
         }
         (None, None) if !headers.contains_key(CUSTOMER_ALGORITHM) => {
             let bucket = Resource::Bucket(address.bucket.clone());
-            lookup::describe(app, &bucket).await?.key.clone()
+            lookup::describe(app, cx, &bucket).await?.key.clone()
         }
         (_, None) => None,
     };
     headers.remove(KEY_ID);
-    let owner = cx.in_account(app.auth.root());
+    let owner = cx.in_account(&super::bucket_owners::find(app, &address.bucket).await?);
     if let Some(name) = name
         && let Some(arn) = resolve(&owner, Service::S3, &name).await?
     {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
+use hearth_kit::Context;
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use serde_json::{Value, json};
@@ -17,6 +18,7 @@ use super::Tags;
 use super::document::Json;
 use super::json::JsonCall;
 use super::keys::is_embedded;
+use super::namespace::Namespace;
 use super::resource::Resource;
 use super::s3::Object;
 use super::xml::Element;
@@ -89,11 +91,13 @@ impl Drop for CacheInvalidationGuard<'_> {
     }
 }
 
-/// Returns the description of a resource.
+/// Returns the description of a bucket, or of another resource in the account of `cx`.
 pub(super) async fn describe(
     app: &App,
+    cx: &Context,
     resource: &Resource,
 ) -> Result<Arc<ResourceDescription>, ApiError> {
+    let resource = &*Namespace::new(app, cx).server_resource(resource);
     let now = app.now().0;
     let generation = {
         let cache = cache(app);
@@ -127,7 +131,7 @@ pub(super) async fn describe(
 }
 
 /// Sends a request. A failure of the server is an error, so that the client retries.
-async fn fetch(
+pub(crate) async fn fetch(
     app: &App,
     service: Service,
     request: Request<Body>,
@@ -143,7 +147,7 @@ async fn fetch(
     }
 }
 
-pub(super) fn s3_request(method: Method, path: &str) -> Result<Request<Body>, ApiError> {
+pub(crate) fn s3_request(method: Method, path: &str) -> Result<Request<Body>, ApiError> {
     let request = Request::builder().method(method).uri(path);
     let request = request.header(CONTENT_SHA256, hex::encode(digest(b"")));
     let request = request.body(Body::from(Bytes::new()));

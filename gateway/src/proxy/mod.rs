@@ -6,6 +6,8 @@
 //! - `json` parses the requests to the other services, with the parser in `document`.
 //! - `dynamodb`, `kinesis` and `sqs` have their permissions, and `resource` the ARNs in them.
 //! - `expression` and `partiql` find the tables, attributes and keys in DynamoDB's languages.
+//! - `bucket_owners` keeps the buckets of accounts apart, `namespace` and `lists` their tables and
+//!   streams.
 //! - `tokens` binds shard iterators to their streams.
 //! - `lookup` reads tags and key schemas for condition keys.
 //! - `public_access` enforces the bucket settings that block public policies.
@@ -13,6 +15,7 @@
 //! - `external` keeps and enforces the bucket settings of an S3 server that is not the embedded one.
 //! - `keys` enforces KMS keys, and `work` limits the cost of policy evaluation.
 
+pub(crate) mod bucket_owners;
 mod document;
 mod dynamodb;
 mod expression;
@@ -21,7 +24,9 @@ pub(crate) mod form;
 pub(crate) mod json;
 pub(crate) mod keys;
 mod kinesis;
+mod lists;
 pub(crate) mod lookup;
+mod namespace;
 mod partiql;
 pub(crate) mod public_access;
 mod resource;
@@ -47,6 +52,7 @@ use http::{Request, Response};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use self::document::{Json, invalid};
+pub(crate) use self::lists::all_names;
 use self::resource::{Resource, ResourceTarget};
 use self::work::PolicyCosts;
 pub(crate) use self::work::PolicyWork;
@@ -250,6 +256,25 @@ impl RequiredPermission {
         Ok(self)
     }
 
+    /// Returns the account that owns the resource.
+    ///
+    /// # Errors
+    /// The resource is out of the caller's reach whatever the policies say.
+    async fn owner(&self, app: &App, cx: &Context) -> Result<AccountId, ApiError> {
+        match &self.tagged {
+            Some(Resource::Bucket(_)) if self.action == "s3:CreateBucket" => {}
+            Some(Resource::Bucket(bucket)) => {
+                return Box::pin(bucket_owners::find_for(app, cx, bucket)).await;
+            }
+            Some(Resource::Table(name) | Resource::Stream(name)) => {
+                namespace::Namespace::new(app, cx).check(name, self.alias.as_deref())?;
+            }
+            _ if self.action.starts_with("sqs:") => return Ok(app.auth.root().clone()),
+            Some(Resource::Queue(_)) | None => {}
+        }
+        Ok(cx.account().clone())
+    }
+
     /// Returns the policy of the bucket that the permission is for.
     async fn policy(
         &self,
@@ -272,13 +297,13 @@ impl RequiredPermission {
     }
 }
 
-/// Whether the caller is a principal of the account that owns the servers' resources.
+/// Whether the caller is a principal of the account that owns a resource.
 fn is_member(cx: &Context, owner: &AccountId) -> bool {
     cx.account() == owner && cx.caller.identity != Identity::Anonymous
 }
 
-/// Whether the caller's access is restricted by policies. It is not for the root of the account
-/// that owns the external servers, which has all permissions.
+/// Whether the caller's access is restricted. It is not for the root of the management account,
+/// which may use every operation of the external servers.
 pub(crate) fn has_conditions(app: &App, cx: &Context) -> bool {
     let is_owner = cx.caller.is_root() && cx.account() == app.auth.root();
     !is_owner || cx.permissions.check("*", "*").is_err()
@@ -316,7 +341,7 @@ pub(crate) async fn authorize_part(
     needed: Vec<RequiredPermission>,
     work: &mut PolicyWork,
 ) -> Result<(), ApiError> {
-    let (owner, services) = (app.auth.root(), &app.lambda.events.services);
+    let services = &app.lambda.events.services;
     let mut with_keys = BTreeMap::new();
     for mut one in needed {
         if one.action.starts_with("s3:")
@@ -328,13 +353,14 @@ pub(crate) async fn authorize_part(
                         or a folder that is empty, '.', '..', '.uploads' or '*.versions'.";
             return Err(ApiError::validation(text));
         }
+        let owner = &one.owner(app, cx).await?;
         let is_reachable = |resource: &&Resource| {
             let is_shared = matches!(resource, Resource::Bucket(_));
             services.is_external(resource.service()) && (is_shared || cx.account() == owner)
         };
         let tagged = one.tagged.as_ref().filter(|_| has_conditions(app, cx));
         if let Some(resource) = tagged.filter(is_reachable)
-            && let Some(tags) = &lookup::describe(app, resource).await?.tags
+            && let Some(tags) = &lookup::describe(app, cx, resource).await?.tags
         {
             one.set_tags("aws:resourcetag/", tags);
             if one.action.starts_with("s3:") {
@@ -376,9 +402,8 @@ pub(crate) async fn authorize_part(
     Ok(())
 }
 
-/// Evaluates the policies for one permission. The external server knows only the operator's access
-/// key, so all its resources belong to the account of the operator's credentials. Other accounts
-/// can reach only buckets whose policies allow it.
+/// Evaluates the policies for one permission. Other accounts than the owner can reach only buckets
+/// whose policies allow it. All queues of an external server belong to the management account.
 fn check(
     owner: &AccountId,
     cx: &Context,
@@ -388,7 +413,11 @@ fn check(
     let is_own = cx.account() == owner;
     let context = needed.context.iter();
     let context = context.map(|(key, value)| (&**key, &**value));
-    let context: Vec<_> = context.chain(CONSTANT_KEYS).collect();
+    let mut context: Vec<_> = context.chain(CONSTANT_KEYS).collect();
+    if !is_own {
+        context
+            .extend(["aws:resourceaccount", "s3:resourceaccount"].map(|key| (key, owner.as_str())));
+    }
     for resource in std::iter::once(&needed.resource).chain(&needed.alias) {
         let question = AccessQuery {
             policy,
@@ -397,8 +426,10 @@ fn check(
             ..AccessQuery::new(&needed.action, resource)
         };
         if !is_own && !cx.permissions.resource_policy_allows(&question) {
-            let text =
-                format!("The server of this service keeps the resources of account {owner} alone.");
+            let (caller, action) = (cx.caller.arn(), &needed.action);
+            let text = format!(
+                "User: {caller} is not authorized to perform: {action} on resource: {resource} because no resource-based policy allows the {action} action"
+            );
             return Err(ApiError::access_denied(text));
         }
         cx.permissions.check_access(&question)?;
@@ -418,7 +449,7 @@ pub(crate) async fn forward(
     pass(app, service, request).await
 }
 
-async fn pass(
+pub(crate) async fn pass(
     app: &App,
     service: Service,
     request: Request<Body>,

@@ -12,8 +12,10 @@ fn list() -> String {
     let mut text = String::new();
     let services = ServiceRegistry::all();
     let services = services.each();
-    // A service without operations has no clients.
-    for service in services.filter(|service| !service.model.operations.is_empty()) {
+    // A service without operations has no clients, and `hearth` is not an AWS service.
+    for service in services
+        .filter(|service| !service.model.operations.is_empty() && service.model.name != "hearth")
+    {
         let (model, done) = (service.model, service.operations());
         let mut done: Vec<&str> = done.collect();
         done.sort_unstable();

@@ -272,6 +272,10 @@ pub async fn prepare(
         let action = "InvokeFunction";
         return Err(denied(&caller.arn(), region, &function, action));
     }
+    if !lambda.events.mirror.is_account_active(&function.account) {
+        let text = format!("The account {} is suspended.", function.account);
+        return Err(ApiError::access_denied(text));
+    }
     let record = record.map_err(api_error)?;
     let entry = record
         .find(function.qualifier.as_ref(), lambda.node_env.random.u64())

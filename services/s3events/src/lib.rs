@@ -9,6 +9,7 @@
 //! - `record` writes the event as functions, queues, topics and EventBridge receive it.
 //! - `deliver` delivers an event to its targets.
 //! - `report` reads the events that other servers report by webhooks.
+//! - `owner` records the account of each bucket.
 //! - `policy` has the policies of buckets, which gateways evaluate.
 //! - `settings` has the other settings that Hearth keeps in place of an external server.
 
@@ -18,6 +19,7 @@ mod configure;
 mod deliver;
 mod error_document;
 mod follow;
+mod owner;
 mod policy;
 mod record;
 mod report;
@@ -33,6 +35,7 @@ pub use configure::{configure, is_configuration};
 pub use follow::TrackedRequest;
 use hearth_aws_protocol::model::Model;
 use hearth_kit::{Context, Error, Service, WatchedDocument};
+pub use owner::BucketOwner;
 pub use policy::policy_of;
 pub use report::report;
 pub use settings::{BucketSettings, forget_bucket};
@@ -60,6 +63,7 @@ pub fn service() -> Service {
         .with_watched::<configuration::BucketNotifications>()
         .with_watched::<policy::BucketPolicy>()
         .with_watched::<BucketSettings>()
+        .with_watched::<BucketOwner>()
         .with_component::<Sequence>()
         .with_delivery_handler(deliver::deliver)
 }

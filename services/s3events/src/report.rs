@@ -132,6 +132,8 @@ pub async fn report(cx: &Context, body: &[u8], own_key: &str) -> Result<(), Erro
         let Some(event) = record.event() else {
             continue;
         };
+        let owner = crate::BucketOwner::find(cx, &name).await?;
+        let cx = &cx.in_account(owner.as_ref().unwrap_or_else(|| cx.account()));
         if let Some(bucket) = BucketNotifications::load(cx, &name).await? {
             deliver_events(cx, &name, &bucket, &[event]).await?;
         }

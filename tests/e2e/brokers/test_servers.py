@@ -11,10 +11,12 @@ import urllib.request
 
 import boto3
 
+from support.accounts import accounts, create_account
 from support.external_servers import JUICEFS, SECRET
 from support.harness import Cluster, create, free_port, until
 from support.object_events import APP as PRINTS_OBJECTS
 from support.object_events import configure
+from support.principals import error_of, is_denied
 from support.sdks import BUILD_SECONDS, SOURCES, needed, run
 from support.streams import APP, read, wait
 
@@ -160,3 +162,45 @@ def test_keys_keep_their_order_when_a_shard_splits_and_merges(tmp_path, name):
         for text in (text for batch in wait(cluster, name, texts, "all records") for text in batch):
             seen[text[0]].append(text)
         assert seen == {key: [text for text in texts if text[0] == key] for key in "abcdefgh"}
+
+
+def test_accounts_keep_their_streams_apart_on_an_external_server(tmp_path):
+    needed("node", "npm")
+    folder, port = tmp_path / "kinesalite", free_port()
+    shutil.copytree(SOURCES / "kinesis", folder)
+    run(["npm", "ci", "--no-audit", "--no-fund"], BUILD_SECONDS, cwd=folder)
+    with (
+        server(["node", "-e", KINESALITE, str(port)], folder),
+        cluster_with(tmp_path, "kinesis", port, "hearth") as (cluster, client_of),
+    ):
+        direct, team = client_of("hearth"), create_account(cluster, "team")
+        until(direct.list_streams, "the server responds")
+        for kinesis in (cluster.client(service="kinesis"), team.root.kinesis):
+            kinesis.create_stream(StreamName="clicks", ShardCount=1)
+            assert kinesis.list_streams()["StreamNames"] == ["clicks"]
+        described = team.root.kinesis.describe_stream(StreamName="clicks")["StreamDescription"]
+        assert described["StreamARN"] == team.arn("kinesis", "stream/clicks")
+        assert direct.list_streams()["StreamNames"] == [f"acct-{team.id}.clicks", "clicks"]
+        accounts(cluster, "delete", "team", "--confirm", "team")
+        until(lambda: direct.list_streams()["StreamNames"] == ["clicks"], "the team's stream is deleted")
+
+
+def test_accounts_keep_their_buckets_apart_on_an_external_server(tmp_path):
+    port, meta = free_port(), f"sqlite3://{tmp_path}/meta.db"
+    run([JUICEFS, "format", "--storage", "file", "--bucket", f"{tmp_path}/objects/", meta, "objects"], 60)
+    command = [JUICEFS, "gateway", "--multi-buckets", "--no-usage-report", "--metrics", "127.0.0.1:0", meta]
+    with (
+        server([*command, f"127.0.0.1:{port}"], tmp_path, MINIO_ROOT_USER="hearth", MINIO_ROOT_PASSWORD=SECRET),
+        cluster_with(tmp_path, "s3", port, "hearth") as (cluster, client_of),
+    ):
+        direct, team = client_of("hearth"), create_account(cluster, "team")
+        until(direct.list_buckets, "the server responds")
+        direct.create_bucket(Bucket="earlier")
+        assert error_of(team.root.s3.create_bucket, Bucket="earlier")[0] == "BucketAlreadyExists"
+        team.root.s3.create_bucket(Bucket="of-team")
+        team.root.s3.put_object(Bucket="of-team", Key="a/b", Body=b"x")
+        assert [one["Name"] for one in team.root.s3.list_buckets()["Buckets"]] == ["of-team"]
+        assert is_denied(team.root.s3.list_objects_v2, Bucket="earlier")
+        assert is_denied(cluster.client(service="s3").get_object, Bucket="of-team", Key="a/b")
+        accounts(cluster, "delete", "team", "--confirm", "team")
+        assert [one["Name"] for one in direct.list_buckets()["Buckets"]] == ["earlier"]

@@ -12,7 +12,9 @@ import re
 import botocore.session
 import pytest
 from botocore import xform_name
+from botocore.exceptions import ClientError
 
+from support.accounts import create_account
 from support.harness import Cluster, create, until
 from support.principals import ACCOUNT, DENIALS, Principal, allow, create_role, create_user, deny, error_of, policy
 
@@ -65,13 +67,17 @@ def reference():
 
 @pytest.fixture(scope="module")
 def members(cluster):
+    return create_resources(cluster, ACCOUNT)
+
+
+def create_resources(cluster, account):
     """Creates a tagged resource in each service. Returns the input members that name it, by service."""
 
     def root(service):
         return cluster.client(service=service)
 
     def arn(service, resource):
-        return f"arn:aws:{service}:{cluster.info['region']}:{ACCOUNT}:{resource}"
+        return f"arn:aws:{service}:{cluster.info['region']}:{account}:{resource}"
 
     role = create_role(
         cluster,
@@ -237,9 +243,8 @@ def example(shape):
     )
 
 
-def sweep(caller, members, is_wanted=lambda service, operation, named: True):
-    """Calls each wanted operation. Returns the code and message of each error, by operation."""
-    errors = {}
+def calls(caller, members, is_wanted=lambda service, operation, named: True):
+    """Yields the name, the method and the arguments of each wanted operation."""
     for service, operation in OPERATIONS:
         client = getattr(caller, service)
         model = client.meta.service_model.operation_model(operation)
@@ -250,8 +255,12 @@ def sweep(caller, members, is_wanted=lambda service, operation, named: True):
         named |= members.get((service, operation), {})
         if is_wanted(service, operation, named):
             arguments = {**(example(shape) if shape else {}), **named}
-            errors[f"{service}:{operation}"] = error_of(getattr(client, xform_name(operation)), **arguments)
-    return errors
+            yield f"{service}:{operation}", getattr(client, xform_name(operation)), arguments
+
+
+def sweep(*selection):
+    """Calls each wanted operation. Returns the code and message of each error, by operation."""
+    return {name: error_of(call, **arguments) for name, call, arguments in calls(*selection)}
 
 
 def not_denied(errors):
@@ -376,10 +385,10 @@ def test_a_deny_by_tag_stops_every_operation_on_a_tagged_resource(cluster, membe
 
 
 def test_an_allow_by_tag_admits_every_read_of_a_tagged_resource(cluster, members, reference):
-    def is_read(service, operation, named):
+    def is_tagged_read(service, operation, named):
         return re.match("Get|List|Describe", operation) and is_about_resource(reference, service, operation, named)
 
-    errors = sweep(create_user(cluster, allow(Condition=HAS_TAG)), members, is_read)
+    errors = sweep(create_user(cluster, allow(Condition=HAS_TAG)), members, is_tagged_read)
     assert len(errors) > 100
     assert_none({operation: error for operation, error in errors.items() if error[0].startswith(DENIALS)})
 
@@ -397,3 +406,92 @@ def test_an_operation_of_storage_needs_the_action_with_its_name(cluster, members
             if not (f":{name.split(':')[1]} on resource".lower() in error[1].lower() or error[1].startswith(REJECTIONS))
         }
     )
+
+
+def responses(*selection):
+    """Returns the response to each wanted operation as text, or the code of its error."""
+    found = {}
+    for name, call, arguments in calls(*selection):
+        try:
+            response = call(**arguments)
+            found[name] = json.dumps({**response, "ResponseMetadata": None}, default=lambda value: type(value).__name__)
+        except ClientError as error:
+            found[name] = error.response["Error"]["Code"]
+    return found
+
+
+def by_arn(members, account, region):
+    """Returns the members with ARNs in the place of names, which reach into another account where AWS allows it."""
+    arns = {
+        "lambda": ("FunctionName", f"function:{NAME}"),
+        "kms": ("KeyId TargetKeyId DestinationKeyId", f"key/{members['kms']['KeyId']}"),
+        "secretsmanager": ("SecretId", f"secret:{NAME}"),
+        "ssm": ("Name", f"parameter/{NAME}"),
+        "events": ("EventBusName Name", f"event-bus/{NAME}"),
+        "logs": ("logGroupIdentifier", f"log-group:{NAME}"),
+        "dynamodb": ("TableName", f"table/{NAME}"),
+    }
+    named = {service: dict(values) for service, values in members.items()}
+    for service, (names, resource) in arns.items():
+        named[service] |= dict.fromkeys(names.split(), f"arn:aws:{service}:{region}:{account}:{resource}")
+    named["events"]["Entries"] = [
+        {"EventBusName": named["events"]["Name"], "Source": "a", "DetailType": "b", "Detail": "{}"}
+    ]
+    named["sqs"]["QueueOwnerAWSAccountId"] = named["ecr"]["registryId"] = account
+    return named
+
+
+def is_read(service, operation, named):
+    return bool(re.match("Get|List|Describe|Head|BatchGet|Scan|Query|Search|Filter|Lookup", operation))
+
+
+# Reads whose response differs each time, or shows the whole cluster to the management account.
+UNSTABLE = re.compile(
+    "sts:|ce:|organizations:|cloudtrail:|.*:(GetShardIterator|GetRecords|GetRandomPassword|GetAuthorizationToken)"
+    "|cloudwatch:(GetMetric|ListMetrics)|lambda:GetFunction$"
+)
+
+
+@pytest.mark.parametrize(
+    "victim, attacker",
+    [
+        ("member", "management"),
+        pytest.param("member", "member", marks=pytest.mark.slow),
+        pytest.param("management", "member", marks=pytest.mark.slow),
+    ],
+)
+def test_no_operation_reads_or_changes_another_account(tmp_path, victim, attacker):
+    cluster = Cluster(tmp_path).start()
+    try:
+        keys = {"AccessKeyId": cluster.info["access_key_id"], "SecretAccessKey": cluster.info["secret_access_key"]}
+        owner = create_account(cluster, "victim") if victim == "member" else cluster
+        account = getattr(owner, "id", ACCOUNT)
+        reader = Principal(cluster, getattr(owner, "keys", keys))
+        caller = create_account(cluster, "attacker").root if attacker == "member" else Principal(cluster, keys)
+        members = create_resources(owner, account)
+        reader.sqs.send_message(QueueUrl=members["sqs"]["QueueUrl"], MessageBody=NAME)
+        reader.s3.put_object(Bucket=NAME, Key="xxx", Body=b"x")
+        reader.dynamodb.put_item(TableName=NAME, Item={"id": {"S": "a"}})
+        attacks = (members, by_arn(members, account, cluster.info["region"]))
+
+        def state():
+            return {
+                name: text for name, text in responses(reader, members, is_read).items() if not UNSTABLE.match(name)
+            }
+
+        def settled():
+            first = state()
+            return first == state() and first
+
+        before = until(settled, "the resources do not change by themselves", timeout=120)
+        assert sum(NAME in text for text in before.values()) > 40
+        # The caller's account is still empty, so a response with the name or a tag comes from the other one.
+        for attack in attacks:
+            seen = responses(caller, attack, is_read)
+            assert {name: text for name, text in seen.items() if NAME in text or '"team"' in text} == {}
+        for attack in attacks:
+            assert len(sweep(caller, attack)) > 900
+        after = state()
+        assert {name: (text, after[name]) for name, text in before.items() if text != after[name]} == {}
+    finally:
+        cluster.stop()

@@ -171,7 +171,7 @@ async fn resources_of_another_account_need_credentials_of_the_role() {
         (QUEUE, false, true),
         (TOPIC, false, false),
         (BUS, false, false),
-        (BUCKET, false, false),
+        (BUCKET, true, true),
         (FUNCTION, true, true),
     ] {
         let may = |services: &Services| services.check_owner(foreign.account, arn).is_ok();

@@ -77,7 +77,7 @@ impl Add for MessageTotals {
 #[derive(Clone, Debug, Default)]
 pub struct MessageFilter {
     /// The target type (`service/kind`) to select. An empty string selects all types except queues,
-    /// because queues may have very many messages.
+    /// because queues may have very many messages. `*` selects all types.
     pub kind: String,
     /// Owner of the targets; `None`: all accounts.
     pub account: Option<AccountId>,
@@ -92,6 +92,7 @@ impl MessageFilter {
         let Target { account, key } = &message.target;
         let is_of_kind = match &*self.kind {
             "" => message.terms.is_none(),
+            "*" => true,
             kind => key.kind == kind,
         };
         let is_named = |expected: &String| {

@@ -281,6 +281,14 @@ impl Documents {
                 let found = found.map(|(name, document)| (Key::new(&prefix.kind, name), document));
                 page(found, *limit)
             }
+            DocumentQuery::Any { limit } => {
+                let kinds = self.all.get(account).into_iter().flatten();
+                let found = kinds.flat_map(|(kind, all)| {
+                    all.iter()
+                        .map(move |(name, one)| (Key::new(kind, name), one))
+                });
+                page(found, *limit)
+            }
         }
     }
 }

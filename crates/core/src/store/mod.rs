@@ -130,6 +130,11 @@ pub enum DocumentQuery {
         /// The maximum number of documents in the response.
         limit: usize,
     },
+    /// The first documents of all kinds, for the deletion of an account.
+    Any {
+        /// The maximum number of documents in the response.
+        limit: usize,
+    },
 }
 
 #[cfg(test)]

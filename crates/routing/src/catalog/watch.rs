@@ -6,9 +6,11 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearth_core::account::AccountRecord;
 use hearth_core::function::Function;
 use hearth_core::ids::{Incarnation, MonotonicMs, NodeId};
 use hearth_core::staleness::ControllerFailover;
+use hearth_core::store::{ChangedDocument, DocumentType as _};
 use hearth_kit::{Mirror, Update};
 use hearth_node::health::Health;
 use hearth_proto::convert::decode_function;
@@ -176,7 +178,7 @@ impl CatalogWatcher {
                 self.drain.request(drain);
             }
             let is_behind = update.behind;
-            take_documents(&self.mirror, &update);
+            take_documents(&self.catalog, &self.mirror, &update);
             take(&self.catalog, &self.invoker, &mut snapshot, update);
             if was_complete {
                 self.health.set_ready("catalog", true, "complete");
@@ -207,18 +209,27 @@ impl CatalogWatcher {
     }
 }
 
-fn take_documents(mirror: &Mirror, update: &pb::CatalogUpdate) {
+fn take_documents(catalog: &Catalog, mirror: &Mirror, update: &pb::CatalogUpdate) {
     let documents = update.documents.iter().filter_map(|bytes| {
         serde_json::from_slice(bytes)
             .inspect_err(|error| warn!(%error, "a document in the catalog cannot be read"))
             .ok()
     });
+    let documents: Vec<ChangedDocument> = documents.collect();
+    let has_accounts = documents
+        .iter()
+        .any(|one| one.key.kind == AccountRecord::KIND);
     mirror.apply(Update {
         index: update.index,
         begins: update.restart,
         completes: update.complete,
-        documents: documents.collect(),
+        documents,
     });
+    if has_accounts || update.complete {
+        let all = mirror.all_accounts_documents::<AccountRecord>().into_iter();
+        let limits = all.filter_map(|(account, record)| Some((account, record.concurrency?)));
+        catalog.quotas.set_account_limits(limits.collect());
+    }
 }
 
 fn take(

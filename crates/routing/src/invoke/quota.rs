@@ -249,8 +249,29 @@ impl Default for Limits {
 #[derive(Debug, Default)]
 struct QuotaState {
     limits: Limits,
+    /// The concurrency limits of the accounts that do not have the default one.
+    accounts: HashMap<AccountId, u32>,
     pools: HashMap<PoolKey, Arc<PoolQuota>>,
     functions: HashMap<(AccountId, FunctionName), Arc<ScaleOutLimiter>>,
+}
+
+impl QuotaState {
+    fn concurrency(&self, account: &AccountId) -> u32 {
+        let own = self.accounts.get(account).copied();
+        own.unwrap_or(self.limits.concurrency)
+    }
+
+    /// Applies the current limits to all pools.
+    fn update_pools(&self) {
+        for (key, quota) in &self.pools {
+            let units = if quota.is_reserved {
+                quota.units.load(Relaxed)
+            } else {
+                self.concurrency(&key.account)
+            };
+            quota.set(units, &self.limits);
+        }
+    }
 }
 
 /// The rate limits of all pools and functions. Only catalog changes and worker reports take this
@@ -276,7 +297,7 @@ impl Quotas {
         let pools = function.pools(version);
         let key = &pools.on_demand;
         let units = function.reserved_concurrency;
-        let units = units.unwrap_or(limits.concurrency);
+        let units = units.unwrap_or_else(|| known.concurrency(&function.account));
         let is_reserved = key.function.is_some();
         let new = || Arc::new(PoolQuota::new(is_reserved, units, &limits));
         let quota = Arc::clone(known.pools.entry(key.clone()).or_insert_with(new));
@@ -295,6 +316,13 @@ impl Quotas {
         }
     }
 
+    /// Sets the concurrency limits of all accounts that have their own.
+    pub(crate) fn set_account_limits(&self, accounts: HashMap<AccountId, u32>) {
+        let mut known = self.known();
+        known.accounts = accounts;
+        known.update_pools();
+    }
+
     /// Applies the operator's limits from a controller.
     pub(crate) fn set_limits(&self, reported: &pb::AccountLimits) {
         let mut known = self.known();
@@ -304,14 +332,7 @@ impl Quotas {
             scale_out: reported.scale_out,
         };
         known.limits = limits;
-        for quota in known.pools.values() {
-            let units = if quota.is_reserved {
-                quota.units.load(Relaxed)
-            } else {
-                limits.concurrency
-            };
-            quota.set(units, &limits);
-        }
+        known.update_pools();
         for scale_out in known.functions.values() {
             let max = u64::from(limits.scale_out);
             scale_out.0.count.store(max, Relaxed);

@@ -17,6 +17,7 @@ use http::request::Parts;
 
 use crate::app::App;
 use crate::platform;
+use crate::proxy::bucket_owners;
 
 /// Whether the head of a request has no part of a signature.
 pub(super) fn is_unsigned(parts: &Parts) -> bool {
@@ -55,7 +56,7 @@ impl AnonymousClient<'_> {
         app: &Arc<App>,
         request: RequestInfo,
     ) -> Result<Context, ApiError> {
-        let mut caller = Caller::anonymous(app.auth.root().clone());
+        let mut caller = Caller::anonymous(bucket_owners::find(app, self.bucket).await?);
         caller.source = Some(self.source);
         let mut cx = platform::context(app, &caller, request);
         hearth_s3events::policy_of(&cx, self.bucket)

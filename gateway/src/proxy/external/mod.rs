@@ -31,12 +31,6 @@ use crate::app::App;
 use crate::buckets::{read_document, read_request_document};
 use crate::platform;
 
-/// The headers with the account that a client expects to own a bucket.
-const EXPECTED_OWNERS: [&str; 2] = [
-    "x-amz-expected-bucket-owner",
-    "x-amz-source-expected-bucket-owner",
-];
-
 /// The header with an object's redirect for websites. Not all servers store it, so it is also
 /// stored as metadata.
 const REDIRECT: &str = "x-amz-website-redirect-location";
@@ -57,7 +51,7 @@ pub(super) fn is_ambiguous_key(key: &str) -> bool {
 /// The bucket that a request is for.
 struct Bucket<'a> {
     app: &'a App,
-    /// A context in the account that owns all buckets.
+    /// A context in the account that owns the bucket.
     cx: Context,
     target: S3Target,
     settings: Arc<BucketSettings>,
@@ -75,7 +69,7 @@ pub(super) async fn send(app: &App, request: Request<Body>) -> Result<Response<B
     let shared = app.me.upgrade();
     let shared =
         shared.ok_or_else(|| ApiError::service_unavailable("The gateway is shutting down."))?;
-    let owner = Caller::anonymous(app.auth.root().clone());
+    let owner = Caller::anonymous(super::bucket_owners::find(app, &target.bucket).await?);
     let cx = platform::context(&shared, &owner, RequestInfo::default());
     let settings = BucketSettings::load(&cx, &target.bucket).await?;
     let bucket = Bucket {
@@ -142,12 +136,6 @@ fn no_such_bucket() -> Response<Body> {
 
 impl Bucket<'_> {
     async fn serve(&self, mut head: Parts, mut body: Body) -> Result<Response<Body>, ApiError> {
-        for name in EXPECTED_OWNERS {
-            let expected = head.headers.remove(name);
-            if expected.is_some_and(|account| account != self.cx.account().as_str()) {
-                return Err(ApiError::access_denied("Access Denied"));
-            }
-        }
         let is_write = !matches!(head.method, Method::GET | Method::HEAD);
         if is_write {
             self.target.validate_operation(&head.method)?;

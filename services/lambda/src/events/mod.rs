@@ -113,7 +113,8 @@ impl EventRunner {
             mirror,
         } = routing.clone();
         let (node, timeout) = (functions.invoker.node_id(), feeding.control_timeout);
-        let log = MessageLog::new(Arc::clone(&controllers), node, timeout);
+        let log = MessageLog::new(Arc::clone(&controllers), node, timeout)
+            .with_accounts(Arc::clone(&routing.mirror));
         Arc::new(Self {
             log,
             services: feeding.services,

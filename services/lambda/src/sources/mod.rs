@@ -241,9 +241,11 @@ impl Readers {
         let me = Some(events.functions.invoker.node_id());
         let mut all = events.mirror.all_accounts_documents::<MirroredMapping>();
         all.extend(events.mirror.all_accounts_documents::<MirroredPipe>());
-        all.retain(|(_, source)| {
+        all.retain(|(account, source)| {
             let mapping = &source.mapping;
-            mapping.enabled && reader(&self.gateways, &mapping.id) == me
+            mapping.enabled
+                && reader(&self.gateways, &mapping.id) == me
+                && events.mirror.is_account_active(account)
         });
         all
     }

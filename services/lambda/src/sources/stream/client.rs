@@ -125,15 +125,22 @@ impl Protocol {
     }
 
     /// Returns the members that name the stream.
-    fn stream(&self, source_arn: &str) -> Value {
-        let arn = stream_arn(source_arn);
-        if self.is_kinesis() {
+    async fn stream(
+        &self,
+        services: &Services,
+        reader: &Sender<'_>,
+        source_arn: &str,
+    ) -> Result<Value, ServiceError> {
+        let arn = services
+            .server_arn(reader.account, stream_arn(source_arn))
+            .await?;
+        Ok(if self.is_kinesis() {
             // Send the stream's name as well as its ARN, because some Kinesis-compatible servers
             // accept only the name.
             json!({"StreamARN": arn, "StreamName": arn.rsplit('/').next()})
         } else {
             json!({ "StreamArn": arn })
-        }
+        })
     }
 
     fn call(&self, target: &'static str, input: &Value) -> UnsignedRequest {
@@ -165,7 +172,7 @@ impl StreamClient<'_> {
                 .await?;
         }
         let mut shards = Vec::new();
-        let mut input = protocol.stream(source_arn);
+        let mut input = protocol.stream(self.0, reader, source_arn).await?;
         for _ in 0..PAGES_MAX {
             let call = protocol.call(protocol.list.0, &input);
             let call = call.with_response_limits(SHARDS_MAX_BYTES, Duration::ZERO);
@@ -225,7 +232,7 @@ impl StreamClient<'_> {
         position: &ShardPosition,
     ) -> Result<Option<String>, ServiceError> {
         let protocol = Protocol::of(origin.source_arn)?;
-        let mut input = protocol.stream(origin.source_arn);
+        let mut input = protocol.stream(self.0, reader, origin.source_arn).await?;
         input["ShardId"] = Value::from(origin.shard);
         let kind = match position {
             ShardPosition::End => return Ok(None),

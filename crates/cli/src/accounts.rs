@@ -1,0 +1,316 @@
+//! `hearth accounts`: creates, lists, suspends and deletes accounts, through a gateway.
+
+use std::fmt::Write as _;
+use std::io::{self, IsTerminal as _};
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::aws_client::AwsClient;
+use crate::{show, trial};
+
+const POLL_EVERY: Duration = Duration::from_millis(500);
+/// The number of polls after which `delete` stops waiting: ten minutes.
+const POLLS_MAX: u32 = 1_200;
+/// The number of polls in a row with a failed attempt after which `delete` stops waiting.
+const FAILED_POLLS_MAX: u32 = 60;
+/// The largest concurrency quota.
+const CONCURRENCY_MAX: i64 = 1_000_000;
+
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct AccountsArgs {
+    #[command(subcommand)]
+    command: AccountsCommand,
+    /// Print JSON.
+    #[arg(long, global = true)]
+    json: bool,
+    /// Address of a gateway or a load balancer. [default: that of AWS_ENDPOINT_URL, else of the
+    /// context, else 127.0.0.1:9100]
+    #[arg(long, global = true, value_name = "HOST:PORT")]
+    gateway: Option<String>,
+}
+
+#[derive(Clone, Debug, clap::Subcommand)]
+enum AccountsCommand {
+    /// Create an account, and print the credentials of its root user. They are shown only once.
+    Create {
+        /// A name that no other account has.
+        name: String,
+        /// Email address of the account's owner. Hearth sends no mail.
+        #[arg(long)]
+        email: Option<String>,
+        /// Maximum number of concurrent executions. [default: accounts.concurrency of the controllers]
+        #[arg(long, value_parser = clap::value_parser!(u32).range(1..=CONCURRENCY_MAX))]
+        concurrency: Option<u32>,
+    },
+    /// List all accounts.
+    List,
+    /// Change the concurrency quota of an account.
+    Update {
+        /// Name or id of the account.
+        account: String,
+        /// Maximum number of concurrent executions. 0 restores the cluster's default.
+        #[arg(long, value_parser = clap::value_parser!(u32).range(0..=CONCURRENCY_MAX))]
+        concurrency: u32,
+    },
+    /// Stop the keys, sessions, triggers and URLs of an account. Its data is kept.
+    Suspend {
+        /// Name or id of the account.
+        account: String,
+    },
+    /// Make a suspended or closed account work again.
+    Resume {
+        /// Name or id of the account.
+        account: String,
+    },
+    /// Print new credentials for the root user of an account. The previous ones stop working.
+    RotateKey {
+        /// Name or id of the account.
+        account: String,
+    },
+    /// Delete an account with all its functions, messages, logs, buckets, tables and streams.
+    ///
+    /// This cannot be undone. The account's past usage stays on the bill.
+    Delete {
+        /// Name or id of the account.
+        account: String,
+        /// The account's name, as confirmation. A terminal asks for it if it is missing.
+        #[arg(long, value_name = "NAME")]
+        confirm: Option<String>,
+    },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Account {
+    id: String,
+    name: String,
+    email: String,
+    state: String,
+    concurrency: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deletion_error: Option<String>,
+}
+
+struct AccountsClient(AwsClient);
+
+impl AccountsClient {
+    async fn call(&self, operation: &str, input: Value) -> anyhow::Result<Value> {
+        let (service, prefix) = match operation {
+            "CreateAccount" => ("organizations", "AWSOrganizationsV20161128"),
+            _ => ("hearth", "Hearth"),
+        };
+        let target = format!("{prefix}.{operation}");
+        let headers = [
+            ("content-type", "application/x-amz-json-1.1"),
+            ("x-amz-target", &target),
+        ];
+        let (status, body) = self.0.post(service, &headers, input.to_string()).await?;
+        let output: Value = serde_json::from_str(&body).unwrap_or_default();
+        let message = output["Message"].as_str().or(output["message"].as_str());
+        ensure!(
+            status.is_success(),
+            "{}",
+            message.unwrap_or(status.as_str())
+        );
+        Ok(output)
+    }
+
+    async fn list(&self) -> anyhow::Result<Vec<Account>> {
+        let mut output = self.call("ListAccounts", json!({})).await?;
+        Ok(serde_json::from_value(output["Accounts"].take())?)
+    }
+
+    async fn find(&self, text: &str) -> anyhow::Result<Account> {
+        let mut all = self.list().await?.into_iter();
+        let found = all.find(|one| one.id == text || one.name == text);
+        found.with_context(|| format!("no account {text}: `hearth accounts list` shows all"))
+    }
+
+    /// Changes an account, and returns it.
+    async fn update(&self, account: &str, mut input: Value) -> anyhow::Result<Account> {
+        let id = self.find(account).await?.id;
+        input["AccountId"] = id.as_str().into();
+        self.call("UpdateAccount", input).await?;
+        self.find(&id).await
+    }
+
+    /// Creates an account, and returns its id.
+    async fn create(&self, name: &str, email: Option<String>) -> anyhow::Result<String> {
+        let taken = self.list().await?.iter().any(|one| one.name == name);
+        ensure!(!taken, "an account with the name {name} exists already");
+        let email =
+            email.unwrap_or_else(|| format!("{}@accounts.invalid", self.0.node_env.random.uuid()));
+        let output = self
+            .call(
+                "CreateAccount",
+                json!({ "AccountName": name, "Email": email }),
+            )
+            .await?;
+        let status = &output["CreateAccountStatus"];
+        match (
+            status["AccountId"].as_str(),
+            status["FailureReason"].as_str(),
+        ) {
+            (Some(id), _) => Ok(id.to_owned()),
+            (None, reason) => bail!(
+                "the account was not created: {}",
+                reason.unwrap_or_default()
+            ),
+        }
+    }
+
+    /// Creates a root key, and returns the text that shows it.
+    async fn root_key(&self, account: &str, as_json: bool) -> anyhow::Result<String> {
+        let Account { id, name, .. } = self.find(account).await?;
+        let mut key = self
+            .call("CreateRootKey", json!({ "AccountId": id }))
+            .await?;
+        if as_json {
+            (key["Id"], key["Name"]) = (id.into(), name.into());
+            return Ok(format!("{key:#}\n"));
+        }
+        let [key_id, secret] = ["AccessKeyId", "SecretAccessKey"]
+            .map(|member| key[member].as_str().unwrap_or_default());
+        Ok(format!(
+            "# The root credentials of the account {name} ({id}). They are shown only once.\n\
+             export AWS_ACCESS_KEY_ID={key_id}\nexport AWS_SECRET_ACCESS_KEY={secret}\n"
+        ))
+    }
+
+    async fn delete(&self, account: &str, confirm: Option<String>) -> anyhow::Result<Account> {
+        let account = self.find(account).await?;
+        let (id, name) = (&account.id, &account.name);
+        let confirm = match confirm {
+            Some(confirm) => confirm,
+            None if io::stdin().is_terminal() => {
+                let prompt =
+                    format!("This deletes all data of {name} ({id}). Type the account's name: ");
+                show(io::stderr(), &prompt)?;
+                io::stdin().lines().next().transpose()?.unwrap_or_default()
+            }
+            None => {
+                bail!("this deletes all data of the account {id}: confirm with --confirm {name}")
+            }
+        };
+        self.call(
+            "DeleteAccount",
+            json!({ "AccountId": id, "AccountName": confirm }),
+        )
+        .await?;
+        show(
+            io::stderr(),
+            &format!("Deleting the data of {name}. This continues if you interrupt the command.\n"),
+        )?;
+        let mut failed_polls = 0;
+        for _ in 0..POLLS_MAX {
+            tokio::time::sleep(POLL_EVERY).await;
+            let Some(left) = self.list().await?.into_iter().find(|one| one.id == *id) else {
+                let state = "DELETED".to_owned();
+                return Ok(Account {
+                    state,
+                    deletion_error: None,
+                    ..account
+                });
+            };
+            failed_polls = if left.deletion_error.is_some() {
+                failed_polls + 1
+            } else {
+                0
+            };
+            if let Some(error) = left
+                .deletion_error
+                .filter(|_| failed_polls > FAILED_POLLS_MAX)
+            {
+                bail!("the cluster keeps trying to delete the account, but fails: {error}");
+            }
+        }
+        bail!(
+            "the deletion continues: `hearth accounts list` shows the account until it is complete"
+        )
+    }
+}
+
+fn table(accounts: &[Account]) -> String {
+    let width = accounts
+        .iter()
+        .map(|one| one.name.len())
+        .fold(4, usize::max);
+    let mut text = format!(
+        "{:12}  {:width$}  {:9}  CONCURRENCY\n",
+        "ID", "NAME", "STATE"
+    );
+    for Account {
+        id,
+        name,
+        state,
+        concurrency,
+        deletion_error,
+        ..
+    } in accounts
+    {
+        let quota = concurrency.map_or_else(|| "default".to_owned(), |quota| quota.to_string());
+        let _ = writeln!(text, "{id}  {name:width$}  {state:9}  {quota}");
+        if let Some(error) = deletion_error {
+            let _ = writeln!(text, "  not deleted yet: {error}");
+        }
+    }
+    text
+}
+
+pub(crate) async fn run(args: AccountsArgs) -> anyhow::Result<()> {
+    let client = AccountsClient(AwsClient::new(&trial::choose_gateway(args.gateway)?)?);
+    let accounts = match args.command {
+        AccountsCommand::Create {
+            name,
+            email,
+            concurrency,
+        } => {
+            let id = client.create(&name, email).await?;
+            if let Some(concurrency) = concurrency {
+                client
+                    .update(&id, json!({ "Concurrency": concurrency }))
+                    .await?;
+            }
+            return Ok(show(io::stdout(), &client.root_key(&id, args.json).await?)?);
+        }
+        AccountsCommand::RotateKey { account } => {
+            return Ok(show(
+                io::stdout(),
+                &client.root_key(&account, args.json).await?,
+            )?);
+        }
+        AccountsCommand::List => client.list().await?,
+        AccountsCommand::Update {
+            account,
+            concurrency,
+        } => {
+            vec![
+                client
+                    .update(&account, json!({ "Concurrency": concurrency }))
+                    .await?,
+            ]
+        }
+        AccountsCommand::Suspend { account } => vec![
+            client
+                .update(&account, json!({ "Suspended": true }))
+                .await?,
+        ],
+        AccountsCommand::Resume { account } => vec![
+            client
+                .update(&account, json!({ "Suspended": false }))
+                .await?,
+        ],
+        AccountsCommand::Delete { account, confirm } => {
+            vec![client.delete(&account, confirm).await?]
+        }
+    };
+    let text = if args.json {
+        serde_json::to_string_pretty(&accounts)? + "\n"
+    } else {
+        table(&accounts)
+    };
+    Ok(show(io::stdout(), &text)?)
+}

@@ -1,0 +1,109 @@
+//! The member accounts of a cluster's organization (docs/internals/adr/0047). The management
+//! account comes from the gateways' options and has no record.
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{AccountId, UnixMs};
+use crate::store::{DocumentType, Documents, Key};
+
+/// The id of the organization that all accounts of a cluster belong to.
+pub const ORGANIZATION_ID: &str = "o-hearth0000";
+
+/// The start of the name that a member account's table or stream has on the storage server. The
+/// account's id and a dot follow it.
+const STORAGE_PREFIX: &str = "acct-";
+
+/// The stage in the life of an account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum AccountState {
+    Active,
+    /// Nothing in the account runs or can be reached, and its data is kept.
+    Suspended,
+    /// The same as `Suspended`, after `CloseAccount`.
+    Closed,
+    /// Gateways are removing the account's data.
+    Deleting,
+    /// Only the record remains, so that the id and its sessions never work again.
+    Deleted,
+}
+
+impl AccountState {
+    /// Whether the account's deletion has started. It cannot be undone.
+    pub fn is_deleted(self) -> bool {
+        matches!(self, Self::Deleting | Self::Deleted)
+    }
+}
+
+/// The access key of a member account's root user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RootKey {
+    pub id: String,
+    /// The secret access key. Gateways encrypt it, so controllers cannot read it.
+    pub encrypted_secret: String,
+}
+
+/// A member account. The record is a document of the account that it describes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccountRecord {
+    pub name: String,
+    pub email: String,
+    pub state: AccountState,
+    pub created: UnixMs,
+    /// The maximum number of concurrent executions. `None`: the cluster's default.
+    pub concurrency: Option<u32>,
+    pub root_key: Option<RootKey>,
+    /// The reason why the last attempt to delete the account's data failed.
+    pub deletion_error: Option<String>,
+}
+
+impl DocumentType for AccountRecord {
+    const KIND: &'static str = "organizations/account";
+}
+
+impl AccountRecord {
+    /// The name of the document.
+    pub const NAME: &'static str = "account";
+
+    /// Returns the record of an account from the replicated store.
+    pub fn read(documents: &Documents, account: &AccountId) -> Option<Self> {
+        let document = documents.get(account, &Key::new(Self::KIND, Self::NAME))?;
+        document.content.body.read().ok()
+    }
+}
+
+/// Returns the prefix that a member account's tables and streams have on the storage server.
+pub fn storage_prefix(account: &str) -> String {
+    format!("{STORAGE_PREFIX}{account}.")
+}
+
+/// Whether a name on the storage server is that of a member account's table or stream.
+pub fn has_storage_prefix(name: &str) -> bool {
+    let rest = name.strip_prefix(STORAGE_PREFIX);
+    let parts = rest.and_then(|rest| rest.split_once('.'));
+    parts.is_some_and(|(id, _)| id.parse::<AccountId>().is_ok())
+}
+
+/// Whether the name of a member account's table or stream occurs anywhere in a text.
+pub fn contains_storage_prefix(text: &str) -> bool {
+    let is_prefix = |(at, _): (usize, &str)| {
+        let end = at + storage_prefix("000000000000").len();
+        text.get(at..end).is_some_and(has_storage_prefix)
+    };
+    text.match_indices(STORAGE_PREFIX).any(is_prefix)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_whole_account_id_is_a_storage_prefix() {
+        let name = storage_prefix("123456789012") + "orders";
+        assert!(has_storage_prefix(&name));
+        assert!(contains_storage_prefix(&format!("acct- FROM \"{name}\"")));
+        for other in ["orders", "acct-1.orders", "acct-123456789012", "acct-é"] {
+            assert!(!has_storage_prefix(other) && !contains_storage_prefix(other));
+        }
+    }
+}

@@ -1,0 +1,296 @@
+//! Keeps the buckets of accounts apart. The S3 server sees only the operator's key, so the gateway
+//! records who created each bucket (docs/internals/adr/0047).
+
+use hearth_aws_client::{Body, Service};
+use hearth_aws_protocol::{ApiError, ErrorCode};
+use hearth_core::ids::AccountId;
+use hearth_kit::{Caller, Context, RequestInfo};
+use hearth_s3events::BucketOwner;
+use http::header::{CONTENT_TYPE, HeaderValue};
+use http::request::Parts;
+use http::{Method, Request, Response, StatusCode};
+
+use super::lookup::{fetch, s3_request};
+use super::s3::{Object, S3Target};
+use super::s3_actions::OF_BUCKETS;
+use super::xml::Element;
+use super::{encoded, is_member};
+use crate::app::App;
+use crate::platform;
+
+/// The maximum number of buckets of a member account. Each has a record in every gateway's memory.
+const BUCKETS_MAX: usize = 1_000;
+/// The page size in which the server's buckets are read.
+const LISTED_AT_ONCE: usize = 500;
+const PAGES_MAX: usize = 1_000;
+
+fn denied() -> ApiError {
+    ApiError::access_denied("Access Denied")
+}
+
+/// Returns the owner of a bucket as this gateway knows it.
+pub(crate) async fn find(app: &App, bucket: &str) -> Result<AccountId, ApiError> {
+    let shared = app.me.upgrade();
+    let shared =
+        shared.ok_or_else(|| ApiError::service_unavailable("The gateway is shutting down."))?;
+    let root = app.auth.root();
+    let cx = platform::context(
+        &shared,
+        &Caller::anonymous(root.clone()),
+        RequestInfo::default(),
+    );
+    let owner = BucketOwner::find(&cx, bucket).await?;
+    Ok(owner.unwrap_or_else(|| root.clone()))
+}
+
+/// Returns the owner of the bucket that a caller wants to use.
+///
+/// # Errors
+/// The owner is suspended. Or the bucket does not exist, which the server tells only to the
+/// management account.
+pub(super) async fn find_for(app: &App, cx: &Context, bucket: &str) -> Result<AccountId, ApiError> {
+    let root = app.auth.root();
+    let owner = match BucketOwner::find(cx, bucket).await? {
+        Some(owner) => owner,
+        None if cx.account() == root => root.clone(),
+        None if !exists(app, bucket).await? => {
+            let code = ErrorCode::new("NoSuchBucket", 404);
+            return Err(ApiError::new(code, "The specified bucket does not exist"));
+        }
+        // The bucket may have been created through another gateway a moment ago.
+        None => match BucketOwner::read(cx, bucket).await? {
+            Some(_) => {
+                let text = "The bucket is not known here yet. Try again.";
+                return Err(ApiError::service_unavailable(text).with_retry_after(1));
+            }
+            None => root.clone(),
+        },
+    };
+    if is_member(cx, &owner) || app.services.mirror.is_account_active(&owner) {
+        Ok(owner)
+    } else {
+        Err(denied())
+    }
+}
+
+async fn exists(app: &App, bucket: &str) -> Result<bool, ApiError> {
+    let request = s3_request(Method::HEAD, &format!("/{bucket}"))?;
+    Ok(fetch(app, Service::S3, request).await?.0 != StatusCode::NOT_FOUND)
+}
+
+/// Checks that a request names only buckets of the caller's account.
+pub(crate) async fn require_own(
+    app: &App,
+    cx: &Context,
+    target: &S3Target,
+    head: &Parts,
+) -> Result<(), ApiError> {
+    let source = Object::from_copy_source(&head.headers)?.map(|source| source.bucket);
+    for bucket in source.iter().chain([&target.bucket]) {
+        if find(app, bucket).await? != *cx.account() {
+            return Err(denied());
+        }
+    }
+    Ok(())
+}
+
+/// Checks and removes the headers with the accounts that a client expects to own the buckets.
+pub(crate) async fn check_expected(
+    app: &App,
+    target: &S3Target,
+    head: &mut Parts,
+) -> Result<(), ApiError> {
+    let source = Object::from_copy_source(&head.headers)?.map(|source| source.bucket);
+    for (name, bucket) in [
+        ("x-amz-expected-bucket-owner", Some(&target.bucket)),
+        ("x-amz-source-expected-bucket-owner", source.as_ref()),
+    ] {
+        let (Some(expected), Some(bucket)) = (head.headers.remove(name), bucket) else {
+            continue;
+        };
+        let text = expected.to_str().unwrap_or_default();
+        let Ok(expected) = text.parse::<AccountId>() else {
+            let code = ErrorCode::new("InvalidBucketOwnerAWSAccountID", 400);
+            let text = format!(
+                "The value of the expected bucket owner parameter must be an AWS Account ID... [{text}]"
+            );
+            return Err(ApiError::new(code, text));
+        };
+        if expected != find(app, bucket).await? {
+            return Err(denied());
+        }
+    }
+    Ok(())
+}
+
+/// The creation or deletion of a bucket, while the server executes it.
+pub(crate) struct BucketChange<'a> {
+    owner: Context,
+    bucket: &'a str,
+    is_creation: bool,
+}
+
+/// Claims the name for a request that creates a bucket. Returns the change if the name may have to
+/// be released afterwards.
+pub(crate) async fn begin_change<'a>(
+    app: &App,
+    cx: &Context,
+    target: &'a S3Target,
+    method: &Method,
+) -> Result<Option<BucketChange<'a>>, ApiError> {
+    let mut subresources = OF_BUCKETS.iter().map(|subresource| subresource.0);
+    if !target.key.is_empty() || subresources.any(|name| target.parameter(name).is_some()) {
+        return Ok(None);
+    }
+    let bucket = target.bucket.as_str();
+    let owner = match *method {
+        Method::DELETE => cx.in_account(&find(app, bucket).await?),
+        Method::PUT if claim(app, cx, bucket).await? => cx.clone(),
+        _ => return Ok(None),
+    };
+    Ok(Some(BucketChange {
+        owner,
+        bucket,
+        is_creation: method == Method::PUT,
+    }))
+}
+
+/// Claims a name for the caller's account. Returns `false` if the account had it already.
+async fn claim(app: &App, cx: &Context, bucket: &str) -> Result<bool, ApiError> {
+    let taken = || {
+        let text = "The requested bucket name is not available. The bucket namespace is shared by all users of the system. Please select a different name and try again.";
+        ApiError::new(ErrorCode::new("BucketAlreadyExists", 409), text)
+    };
+    if cx.account() != app.auth.root() && BucketOwner::read(cx, bucket).await?.is_none() {
+        // A bucket without a record belongs to the management account.
+        if exists(app, bucket).await? {
+            return Err(taken());
+        }
+        let all = BucketOwner::all(cx);
+        if all.values().filter(|owner| *owner == cx.account()).count() >= BUCKETS_MAX {
+            let text = "You have attempted to create more buckets than allowed";
+            return Err(ApiError::new(ErrorCode::new("TooManyBuckets", 400), text));
+        }
+    }
+    match BucketOwner::claim(cx, bucket).await? {
+        None => Ok(true),
+        Some(owner) if owner == *cx.account() => Ok(false),
+        Some(_) => Err(taken()),
+    }
+}
+
+impl BucketChange<'_> {
+    /// Releases the name if the bucket does not exist now. If that is unknown, the owner keeps it.
+    pub(crate) async fn finish(
+        self,
+        response: &Result<Response<Body>, ApiError>,
+    ) -> Result<(), ApiError> {
+        let status = response
+            .as_ref()
+            .map_or_else(ApiError::status, Response::status);
+        let is_free = if self.is_creation {
+            status.is_client_error() || status == StatusCode::NOT_IMPLEMENTED
+        } else {
+            status.is_success() || status == StatusCode::NOT_FOUND
+        };
+        if is_free {
+            BucketOwner::release(&self.owner, self.bucket).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Serves `ListBuckets` with the buckets of the caller's account.
+pub(crate) async fn list(
+    app: &App,
+    cx: &Context,
+    target: &S3Target,
+    request: Request<Body>,
+) -> Result<Response<Body>, ApiError> {
+    crate::services::check_started(app)?;
+    let (owners, root) = (BucketOwner::all(cx), app.auth.root());
+    if cx.account() == root && owners.values().all(|owner| owner == root) {
+        return super::forward(app, Service::S3, request).await;
+    }
+    let limit = match target.parameter("max-buckets").map(str::parse::<usize>) {
+        None => usize::MAX,
+        Some(Ok(limit @ 1..=10_000)) => limit,
+        Some(_) => {
+            return Err(super::s3::invalid_argument(
+                "max-buckets must be between 1 and 10000",
+            ));
+        }
+    };
+    let [prefix, after] =
+        ["prefix", "continuation-token"].map(|name| target.parameter(name).unwrap_or_default());
+    let region = target.parameter("bucket-region");
+    let name = |bucket: &Element| {
+        bucket
+            .member("Name")
+            .ok()
+            .flatten()
+            .unwrap_or_default()
+            .to_owned()
+    };
+    let (mut result, mut buckets) = all_buckets(app).await?;
+    buckets.retain(|bucket| {
+        let (name, own_region) = (name(bucket), bucket.member("BucketRegion").ok().flatten());
+        owners.get(&name).unwrap_or(root) == cx.account()
+            && name.starts_with(prefix)
+            && name.as_str() > after
+            && region.is_none_or(|region| region == own_region.unwrap_or(&cx.region))
+    });
+    buckets.sort_by_key(name);
+    if buckets.len() > limit {
+        buckets.truncate(limit);
+        let token = buckets.last().map(name).unwrap_or_default();
+        result
+            .children
+            .push(Element::leaf("ContinuationToken", &token));
+    }
+    result.children.extend(
+        target
+            .parameter("prefix")
+            .map(|text| Element::leaf("Prefix", text)),
+    );
+    result.children.push(Element {
+        children: buckets,
+        ..Element::leaf("Buckets", "")
+    });
+    let mut response = Response::new(Body::from(result.document()));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
+    Ok(response)
+}
+
+/// Returns the server's response to `ListBuckets` without its pages, and the buckets of all pages.
+async fn all_buckets(app: &App) -> Result<(Element, Vec<Element>), ApiError> {
+    let (mut buckets, mut token) = (Vec::new(), String::new());
+    for _ in 0..PAGES_MAX {
+        let request = s3_request(
+            Method::GET,
+            &format!("/?max-buckets={LISTED_AT_ONCE}{token}"),
+        )?;
+        let (StatusCode::OK, body) = fetch(app, Service::S3, request).await? else {
+            break;
+        };
+        let mut page = Element::parse(&body)?;
+        let next = page
+            .member("ContinuationToken")?
+            .filter(|next| !next.is_empty());
+        let next = next.map(|next| format!("&continuation-token={}", encoded(next)));
+        let listed = page
+            .children
+            .extract_if(.., |child| child.name == "Buckets");
+        buckets.extend(listed.flat_map(|listed| listed.children));
+        page.children.retain(|child| child.name == "Owner");
+        match next {
+            Some(next) => token = next,
+            None => return Ok((page, buckets)),
+        }
+    }
+    Err(ApiError::service_unavailable(
+        "The S3 server does not list its buckets.",
+    ))
+}

@@ -1,0 +1,295 @@
+//! Keeps the tables and streams of accounts apart. A server sees only the operator's key, so the
+//! names of a member account get a prefix in requests and lose it in responses. The management
+//! account's names have no prefix, and it cannot use a name with one (docs/internals/adr/0047).
+
+use std::borrow::Cow;
+
+use hearth_aws_client::{Body, Service};
+use hearth_aws_protocol::{ApiError, cbor};
+use hearth_core::Arn;
+use hearth_core::account::{contains_storage_prefix, has_storage_prefix, storage_prefix};
+use hearth_kit::Context;
+use http::Response;
+use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
+use http_body_util::{BodyExt as _, Limited};
+use serde_json::Value;
+
+use super::document::{Json, invalid};
+use super::json::{Encoding, JsonCall, offload_if_large};
+use super::partiql;
+use super::resource::Resource;
+use crate::app::App;
+
+/// The largest response with names: 16 MB of items, with some headroom.
+const RESPONSE_MAX_BYTES: usize = 32 << 20;
+/// The request members that name a table or a stream, or a part of one. Some servers ignore the
+/// case of member names.
+const NAMING: [&str; 5] = [
+    "ConsumerARN",
+    "ResourceArn",
+    "StreamArn",
+    "StreamName",
+    "TableName",
+];
+/// The request members whose entries have members of [`NAMING`].
+const NESTING: [&str; 3] = ["Statements", "TransactItems", "TransactStatements"];
+/// The response members that hold the client's own data or the server's tokens.
+const OPAQUE: &str = "Attributes CancellationReasons Item Items LastEvaluatedKey NextToken Policy \
+                      ShardIterator Tags";
+/// The response members whose keys are table names.
+const BY_TABLE: &str = "ItemCollectionMetrics Responses UnprocessedItems UnprocessedKeys";
+/// The operations and request members that affect the whole server, or use a second resource with
+/// the operator's key.
+const SERVER_WIDE: &str = "CreateBackup DeleteBackup DescribeAccountSettings DescribeBackup \
+                           GlobalTableSourceArn ListBackups ListContributorInsights \
+                           ListGlobalTables ReplicaUpdates UpdateAccountSettings";
+
+fn is_in(list: &str, name: &str) -> bool {
+    list.split_ascii_whitespace().any(|one| one == name)
+}
+
+fn other_account() -> ApiError {
+    ApiError::access_denied(
+        "The table or stream belongs to another account. Assume a role of that account to use it.",
+    )
+}
+
+/// Rejects a request that was not understood, if it could name a member account's table or stream.
+pub(super) fn check_unparsed(call: &JsonCall) -> Result<(), ApiError> {
+    let text = serde_json::to_string(&call.input).unwrap_or_default();
+    if call.service != Service::Sqs && contains_storage_prefix(&text) {
+        return Err(other_account());
+    }
+    Ok(())
+}
+
+/// The names of one account.
+pub(super) struct Namespace<'a> {
+    pub(super) app: &'a App,
+    cx: &'a Context,
+    /// The prefix of the names on the server. It is empty for the management account.
+    pub(super) prefix: String,
+}
+
+impl<'a> Namespace<'a> {
+    pub(super) fn new(app: &'a App, cx: &'a Context) -> Self {
+        let is_member = cx.account() != app.auth.root();
+        let prefix = is_member.then(|| storage_prefix(cx.account().as_str()));
+        Self {
+            app,
+            cx,
+            prefix: prefix.unwrap_or_default(),
+        }
+    }
+
+    /// Whether a name on the server belongs to this account.
+    pub(super) fn contains(&self, name: &str) -> bool {
+        name.starts_with(&self.prefix) && has_storage_prefix(name) != self.prefix.is_empty()
+    }
+
+    /// Checks that a name is not another account's. `sent_arn` is the ARN by which a request names
+    /// the resource, if that is not the ARN in the caller's account and region.
+    pub(super) fn check(&self, name: &str, sent_arn: Option<&str>) -> Result<(), ApiError> {
+        let named = sent_arn.map(|arn| Arn::parts(arn).account);
+        let named = named.filter(|named| *named != self.cx.account().as_str());
+        // The management account gets ARNs with any account that the server chooses.
+        let is_foreign = named.is_some_and(|named| {
+            let mirror = &self.app.services.mirror;
+            !self.prefix.is_empty() || named.parse().is_ok_and(|id| mirror.account(&id).is_some())
+        });
+        if is_foreign || has_storage_prefix(name) {
+            return Err(other_account());
+        }
+        Ok(())
+    }
+
+    /// Returns a resource as the server knows it.
+    pub(super) fn server_resource<'r>(&self, resource: &'r Resource) -> Cow<'r, Resource> {
+        let prefix = &self.prefix;
+        match resource {
+            _ if prefix.is_empty() => Cow::Borrowed(resource),
+            Resource::Table(name) => Cow::Owned(Resource::Table(format!("{prefix}{name}"))),
+            Resource::Stream(name) => Cow::Owned(Resource::Stream(format!("{prefix}{name}"))),
+            Resource::Bucket(_) | Resource::Queue(_) => Cow::Borrowed(resource),
+        }
+    }
+
+    /// Returns a name or an ARN as the server knows it.
+    async fn server_name(&self, name: &str) -> Result<Box<str>, ApiError> {
+        if !name.starts_with("arn:") {
+            return Ok(format!("{}{name}", self.prefix).into());
+        }
+        let services = &self.app.lambda.events.services;
+        let arn = services.server_arn(self.cx.account().as_str(), name).await;
+        Ok(arn
+            .map_err(|error| ApiError::service_unavailable(error.to_string()))?
+            .into())
+    }
+
+    /// Replaces the names in an authorized request by those on the server.
+    pub(super) async fn map_request(&self, call: &mut JsonCall) -> Result<(), ApiError> {
+        if self.prefix.is_empty() {
+            return Ok(());
+        }
+        let members = call.input.members().iter().map(|(name, _)| &**name);
+        if let Some(name) = members
+            .chain([&*call.operation])
+            .find(|name| is_in(SERVER_WIDE, name))
+        {
+            let text = format!("Only the management account can use {name}.");
+            return Err(ApiError::access_denied(text));
+        }
+        if let Some(Json::Object(tables)) = call.input.get_mut("RequestItems") {
+            for (name, _) in tables {
+                *name = self.server_name(name).await?;
+            }
+        }
+        for member in NESTING {
+            let Some(Json::List(entries)) = call.input.get_mut(member) else {
+                continue;
+            };
+            for entry in entries {
+                if let ("TransactItems", Json::Object(actions)) = (member, &mut *entry) {
+                    for (_, action) in actions {
+                        self.map_members(action).await?;
+                    }
+                }
+                self.map_members(entry).await?;
+            }
+        }
+        self.map_members(&mut call.input).await
+    }
+
+    async fn map_members(&self, request: &mut Json) -> Result<(), ApiError> {
+        if let Some(text) = request.text("Statement") {
+            let parsed = partiql::parse(text, request.get("Parameters").elements());
+            let table = parsed.ok_or_else(|| invalid("Statement"))?.table;
+            let mapped = replace_table(text, table, &self.server_name(table).await?);
+            request.replace("Statement", &mapped.ok_or_else(|| invalid("Statement"))?);
+        }
+        let Json::Object(members) = request else {
+            return Ok(());
+        };
+        for (member, value) in members {
+            if member.eq_ignore_ascii_case("Statement") && &**member != "Statement" {
+                return Err(invalid(member));
+            }
+            if let Json::Text(name) = value
+                && NAMING.iter().any(|one| one.eq_ignore_ascii_case(member))
+            {
+                *name = self.server_name(name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn client_names(&self) -> ClientNames {
+        ClientNames {
+            prefix: self.prefix.clone(),
+            scope: format!("{}:{}", self.cx.region, self.cx.account()),
+        }
+    }
+
+    /// Replaces the names in a response by those of the account.
+    pub(super) async fn map_response(
+        &self,
+        operation: &str,
+        encoding: Encoding,
+        response: Response<Body>,
+    ) -> Result<Response<Body>, ApiError> {
+        let has_records = matches!(operation, "GetRecords" | "SubscribeToShard");
+        if self.prefix.is_empty() || (has_records && response.status().is_success()) {
+            return Ok(response);
+        }
+        let (mut head, body) = response.into_parts();
+        let body = Limited::new(body, RESPONSE_MAX_BYTES).collect().await;
+        let body = body.map_err(|error| ApiError::service_unavailable(error.to_string()))?;
+        let body = body.to_bytes();
+        if !String::from_utf8_lossy(&body).contains(&self.prefix) {
+            return Ok(Response::from_parts(head, Body::from(body)));
+        }
+        let _memory = self.app.admission.body_memory.hold(4 * body.len());
+        let names = self.client_names();
+        let body = offload_if_large(body.len(), move || {
+            let output = match encoding {
+                Encoding::Cbor => cbor::read(&body),
+                Encoding::Json | Encoding::Form => serde_json::from_slice(&body).ok(),
+            };
+            let unreadable = || ApiError::internal_failure("The server's response cannot be read.");
+            let mut output = output.ok_or_else(unreadable)?;
+            names.map(&mut output);
+            Ok(encode(encoding, &output))
+        });
+        let body = body.await?;
+        head.headers.remove("x-amz-crc32");
+        head.headers.remove(TRANSFER_ENCODING);
+        head.headers.insert(CONTENT_LENGTH, body.len().into());
+        Ok(Response::from_parts(head, Body::from(body)))
+    }
+}
+
+pub(super) fn encode(encoding: Encoding, output: &Value) -> Vec<u8> {
+    match encoding {
+        Encoding::Cbor => cbor::write(output, "Data"),
+        Encoding::Json | Encoding::Form => output.to_string().into_bytes(),
+    }
+}
+
+/// Replaces the table of a PartiQL statement. `table` is a slice of `text`.
+fn replace_table(text: &str, table: &str, name: &str) -> Option<String> {
+    let start = table.as_ptr().addr().checked_sub(text.as_ptr().addr())?;
+    let (before, after) = (text.get(..start)?, text.get(start + table.len()..)?);
+    let quote = if before.ends_with('"') { "" } else { "\"" };
+    Some(format!("{before}{quote}{name}{quote}{after}"))
+}
+
+/// The conversion of a server's names to those of a member account.
+pub(super) struct ClientNames {
+    prefix: String,
+    /// `region:account`, as in the account's ARNs.
+    scope: String,
+}
+
+impl ClientNames {
+    /// Converts all names and ARNs in a text, which may be an error message.
+    pub(super) fn text(&self, text: &str) -> String {
+        if self.prefix.is_empty() {
+            return text.to_owned();
+        }
+        let mut mapped = String::new();
+        let mut pieces = text.split(&self.prefix).peekable();
+        while let Some(piece) = pieces.next() {
+            let start = piece.rfind("arn:").filter(|_| pieces.peek().is_some());
+            let (before, arn) = piece.split_at(start.unwrap_or(piece.len()));
+            mapped.push_str(before);
+            match arn.split(':').collect::<Vec<_>>()[..] {
+                [_, _, service, _, _, kind @ ("table/" | "stream/")] => {
+                    mapped.extend(["arn:aws:", service, ":", &self.scope, ":", kind]);
+                }
+                _ => mapped.push_str(arn),
+            }
+        }
+        mapped
+    }
+
+    /// Converts the names in a response, and leaves the client's data as it is.
+    pub(super) fn map(&self, output: &mut Value) {
+        match output {
+            Value::String(text) => *text = self.text(text),
+            Value::Array(all) => all.iter_mut().for_each(|one| self.map(one)),
+            Value::Object(members) => {
+                for (name, value) in members {
+                    match value {
+                        Value::Object(tables) if is_in(BY_TABLE, name) => {
+                            let all = std::mem::take(tables).into_iter();
+                            tables.extend(all.map(|(table, data)| (self.text(&table), data)));
+                        }
+                        _ if is_in(OPAQUE, name) => {}
+                        _ => self.map(value),
+                    }
+                }
+            }
+            Value::Null | Value::Bool(_) | Value::Number(_) => {}
+        }
+    }
+}

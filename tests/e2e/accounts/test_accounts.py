@@ -1,0 +1,319 @@
+"""The life of accounts, their quotas and storage, and access from one account to another."""
+
+import json
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from support.accounts import Account, Flood, accounts, create_account, workload
+from support.harness import Cluster, create, hearth, invoke, until
+from support.principals import ACCOUNT, Principal, allow, create_role, create_user, error_of, is_denied, policy
+from support.urls import ask
+
+ECHO = {"app.py": "import time\ndef handler(event, context):\n    time.sleep(event.get('s', 0))\n    return event\n"}
+PRINT = {"app.py": "import json\ndef handler(event, context):\n    print(json.dumps(event))\n"}
+INVALID_KEY = ("InvalidClientTokenId", "UnrecognizedClientException")
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    cluster = Cluster(tmp_path_factory.mktemp("accounts")).start().with_role()
+    yield cluster
+    cluster.stop()
+
+
+@pytest.fixture(scope="module")
+def red(cluster):
+    return create_account(cluster, "red")
+
+
+@pytest.fixture(scope="module")
+def blue(cluster):
+    return create_account(cluster, "blue")
+
+
+def create_table(owner, name):
+    return owner.client(service="dynamodb").create_table(
+        TableName=name,
+        BillingMode="PAY_PER_REQUEST",
+        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
+        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
+        StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"},
+    )["TableDescription"]
+
+
+def printed(account, function):
+    logs, group = account.client("logs"), f"/aws/lambda/{function}"
+    if error_of(logs.filter_log_events, logGroupName=group)[0]:
+        return ""
+    return "".join(event["message"] for event in logs.filter_log_events(logGroupName=group)["events"])
+
+
+def test_organizations_creates_an_account_with_an_access_role(cluster, red):
+    organizations, sts = cluster.client(service="organizations"), cluster.client(service="sts")
+    request = organizations.create_account(AccountName="api", Email="api@example.com")["CreateAccountStatus"]["Id"]
+    status = organizations.describe_create_account_status(CreateAccountRequestId=request)["CreateAccountStatus"]
+    new = status["AccountId"]
+    assert status["State"] == "SUCCEEDED"
+    again = organizations.create_account(AccountName="other", Email="API@example.com")["CreateAccountStatus"]
+    assert (again["State"], again["FailureReason"]) == ("FAILED", "EMAIL_ALREADY_EXISTS")
+    pages = organizations.get_paginator("list_accounts").paginate(PaginationConfig={"PageSize": 1})
+    assert {ACCOUNT, red.id, new} <= set(pages.search("Accounts[].Id"))
+    organizations.tag_resource(ResourceId=new, Tags=[{"Key": "a", "Value": "b"}])
+    assert organizations.list_tags_for_resource(ResourceId=new)["Tags"] == [{"Key": "a", "Value": "b"}]
+
+    role = {"RoleArn": f"arn:aws:iam::{new}:role/OrganizationAccountAccessRole", "RoleSessionName": "admin"}
+    admin = Principal(cluster, sts.assume_role(**role)["Credentials"])
+    assert f"/{new}/" in admin.sqs.create_queue(QueueName="q")["QueueUrl"]
+    assert admin.organizations.describe_organization()["Organization"]["MasterAccountId"] == ACCOUNT
+    assert is_denied(admin.organizations.list_accounts) and is_denied(red.root.sts.assume_role, **role)
+
+    organizations.close_account(AccountId=new)
+    assert organizations.describe_account(AccountId=new)["Account"]["Status"] == "SUSPENDED"
+    assert error_of(admin.sts.get_caller_identity)[0] in INVALID_KEY and is_denied(sts.assume_role, **role)
+    assert error_of(organizations.close_account, AccountId=ACCOUNT)[0] == "ConstraintViolationException"
+    assert error_of(organizations.describe_account, AccountId="1" * 12)[0] == "AccountNotFoundException"
+
+
+def test_a_new_root_key_replaces_the_old_one(cluster):
+    old = create_account(cluster, "rotated")
+    new = Account(cluster, json.loads(accounts(cluster, "rotate-key", "rotated", "--json").stdout))
+    assert new.root.sts.get_caller_identity()["Arn"] == f"arn:aws:iam::{old.id}:root"
+    assert error_of(old.root.sts.get_caller_identity)[0] in INVALID_KEY
+    assert "exists already" in accounts(cluster, "create", "rotated", check=False).stderr
+
+
+def test_an_account_has_its_own_concurrency_quota(cluster):
+    small = create_account(cluster, "small", "--concurrency", 1)
+    client = small.client()
+    create(client, "slow", ECHO, role=small.role, Timeout=30)
+
+    def codes():
+        with ThreadPoolExecutor(2) as pool:
+            calls = [pool.submit(error_of, client.invoke, FunctionName="slow", Payload='{"s": 2}') for _ in range(2)]
+        return sorted(call.result()[0] for call in calls)
+
+    assert client.get_account_settings()["AccountLimit"]["ConcurrentExecutions"] == 1
+    assert codes() == ["", "TooManyRequestsException"]
+    accounts(cluster, "update", "small", "--concurrency", 5)
+    until(lambda: codes() == ["", ""], "the higher quota applies")
+    accounts(cluster, "update", "small", "--concurrency", 1)
+    until(lambda: codes() == ["", "TooManyRequestsException"], "the lower quota applies")
+
+
+def test_buckets_belong_to_their_creator(cluster, red, blue):
+    root = cluster.client(service="s3")
+    root.create_bucket(Bucket="of-root")
+    assert error_of(red.root.s3.head_bucket, Bucket="of-red")[0] == "404"
+    red.root.s3.create_bucket(Bucket="of-red")
+    red.root.s3.put_object(Bucket="of-red", Key="k", Body=b"red", ExpectedBucketOwner=red.id)
+    assert [one["Name"] for one in red.root.s3.list_buckets()["Buckets"]] == ["of-red"]
+    assert [one["Name"] for one in root.list_buckets()["Buckets"]] == ["of-root"]
+    for bucket in ("of-red", "of-root"):
+        assert error_of(blue.root.s3.create_bucket, Bucket=bucket)[0] == "BucketAlreadyExists"
+    assert is_denied(root.copy_object, Bucket="of-root", Key="k", CopySource="of-red/k")
+    assert is_denied(blue.root.s3.get_object, Bucket="of-red", Key="k")
+    shared = allow("s3:GetObject", "arn:aws:s3:::of-red/*", Principal={"AWS": f"arn:aws:iam::{blue.id}:root"})
+    red.root.s3.put_bucket_policy(Bucket="of-red", Policy=policy(shared))
+    assert blue.root.s3.get_object(Bucket="of-red", Key="k")["Body"].read() == b"red"
+    assert is_denied(root.get_object, Bucket="of-red", Key="k")
+    red.root.s3.delete_object(Bucket="of-red", Key="k")
+    red.root.s3.delete_bucket(Bucket="of-red")
+    blue.root.s3.create_bucket(Bucket="of-red")
+    assert is_denied(red.root.s3.list_objects_v2, Bucket="of-red")
+
+
+def test_accounts_have_tables_with_the_same_name(cluster, red, blue):
+    for owner, account in ((cluster, ACCOUNT), (red, red.id), (blue, blue.id)):
+        tables, key = owner.client(service="dynamodb"), {"id": {"S": "a"}}
+        arn = create_table(owner, "orders")["TableArn"]
+        assert arn.endswith(f":{account}:table/orders")
+        # Data that looks like a name on the server is returned as it is.
+        item = {**key, "TableName": {"S": f"acct-{account}.orders"}}
+        tables.transact_write_items(TransactItems=[{"Put": {"TableName": arn, "Item": item}}])
+        assert tables.batch_get_item(RequestItems={"orders": {"Keys": [key]}})["Responses"] == {"orders": [item]}
+        for name in ("orders", '"orders"'):
+            assert tables.execute_statement(Statement=f"SELECT * FROM {name}")["Items"] == [item]
+        assert tables.list_tables()["TableNames"] == ["orders"]
+        streams = owner.client(service="dynamodbstreams").list_streams()["Streams"]
+        assert [one["StreamArn"].split("/stream/")[0] for one in streams] == [arn]
+    create_table(red, "second")
+    pages = red.root.dynamodb.get_paginator("list_tables").paginate(PaginationConfig={"PageSize": 1})
+    assert list(pages.search("TableNames")) == ["orders", "second"]
+    for caller in (cluster.client(service="dynamodb"), blue.root.dynamodb):
+        for name in (f"acct-{red.id}.orders", red.arn("dynamodb", "table/orders")):
+            assert is_denied(caller.scan, TableName=name)
+
+
+def test_functions_read_the_streams_of_their_account(red, blue):
+    functions = red.client()
+    create(functions, "reader", PRINT, role=red.role)
+    for account in (red, blue):
+        account.root.kinesis.create_stream(StreamName="clicks", ShardCount=1)
+        account.root.kinesis.put_record(StreamName="clicks", Data=b"x", PartitionKey=f"key-of-{account.name}")
+    assert red.root.kinesis.list_streams()["StreamNames"] == ["clicks"]
+    stream = red.root.kinesis.describe_stream(StreamName="clicks")["StreamDescription"]["StreamARN"]
+    assert stream == red.arn("kinesis", "stream/clicks")
+    mapping = {"FunctionName": "reader", "StartingPosition": "TRIM_HORIZON"}
+    for source in (stream, create_table(red, "changes")["LatestStreamArn"]):
+        functions.create_event_source_mapping(EventSourceArn=source, **mapping)
+    assert error_of(
+        functions.create_event_source_mapping, EventSourceArn=blue.arn("kinesis", "stream/clicks"), **mapping
+    )[0]
+    red.root.dynamodb.put_item(TableName="changes", Item={"id": {"S": "new-item"}})
+    until(lambda: all(text in printed(red, "reader") for text in ("key-of-red", "new-item")), "the records", every=0.2)
+    assert "key-of-blue" not in printed(red, "reader") and "acct-" not in printed(red, "reader")
+
+
+def grants(owner, principal):
+    """Creates a resource of each kind. Returns how to share it and how to use it, by service."""
+    root, name = owner.root, "shared"
+
+    def document(action, resource):
+        return policy(allow(action, resource, Principal={"AWS": principal}))
+
+    create(owner.client(), name, ECHO, role=owner.role)
+    queue = root.sqs.create_queue(QueueName=name)["QueueUrl"]
+    topic = root.sns.create_topic(Name=name)["TopicArn"]
+    bus = root.events.create_event_bus(Name=name)["EventBusArn"]
+    key = root.kms.create_key()["KeyMetadata"]["Arn"]
+    secret = root.secretsmanager.create_secret(Name=name, SecretString="x", KmsKeyId=key)["ARN"]
+    role = create_role(owner, "lambda")
+    key_policy = policy(allow("kms:*", Principal={"AWS": [principal, f"arn:aws:iam::{owner.id}:root"]}))
+    trust = policy({"Effect": "Allow", "Principal": {"AWS": principal}, "Action": "sts:AssumeRole"})
+    event = {"EventBusName": bus, "Source": "a", "DetailType": "b", "Detail": "{}"}
+    return {
+        "lambda": (
+            lambda: root.lambda_.add_permission(
+                FunctionName=name, StatementId="s", Action="lambda:InvokeFunction", Principal=principal
+            ),
+            lambda caller: caller.lambda_.invoke(FunctionName=owner.arn("lambda", f"function:{name}")),
+        ),
+        "sqs": (
+            lambda: root.sqs.set_queue_attributes(
+                QueueUrl=queue, Attributes={"Policy": document("sqs:SendMessage", owner.arn("sqs", name))}
+            ),
+            lambda caller: caller.sqs.send_message(QueueUrl=queue, MessageBody="x"),
+        ),
+        "sns": (
+            lambda: root.sns.set_topic_attributes(
+                TopicArn=topic, AttributeName="Policy", AttributeValue=document("sns:Publish", topic)
+            ),
+            lambda caller: caller.sns.publish(TopicArn=topic, Message="x"),
+        ),
+        "events": (
+            lambda: root.events.put_permission(
+                EventBusName=name, Policy=policy(allow("events:PutEvents", bus, Sid="s", Principal={"AWS": principal}))
+            ),
+            lambda caller: caller.events.put_events(Entries=[event]),
+        ),
+        "kms": (
+            lambda: root.kms.put_key_policy(KeyId=key, PolicyName="default", Policy=key_policy),
+            lambda caller: caller.kms.encrypt(KeyId=key, Plaintext=b"x"),
+        ),
+        "secretsmanager": (
+            lambda: root.secretsmanager.put_resource_policy(
+                SecretId=secret, ResourcePolicy=document("secretsmanager:GetSecretValue", "*")
+            ),
+            lambda caller: caller.secretsmanager.get_secret_value(SecretId=secret),
+        ),
+        "sts": (
+            lambda: root.iam.update_assume_role_policy(RoleName=role.rsplit("/")[-1], PolicyDocument=trust),
+            lambda caller: caller.sts.assume_role(RoleArn=role, RoleSessionName="visitor"),
+        ),
+    }
+
+
+def test_both_accounts_must_allow_access_across_accounts(cluster, red, blue):
+    owner = create_account(cluster, "sharing")
+    allowed, without_policy = create_user(blue, allow()), create_user(blue)
+    all_grants = grants(owner, f"arn:aws:iam::{blue.id}:root")
+    callers = (blue.root, allowed, without_policy, red.root)
+
+    def works(use):
+        return [not error_of(use, caller=caller)[0] for caller in callers]
+
+    seen = {}
+    for service, (share, use) in all_grants.items():
+        before = works(use)
+        share()
+        seen[service] = (before, works(use))
+    assert seen == {service: ([False] * 4, [True, True, False, False]) for service in all_grants}
+    accounts(cluster, "suspend", "sharing")
+    assert [service for service, (_, use) in all_grants.items() if any(works(use))] == []
+
+
+def test_suspension_stops_keys_sessions_triggers_and_urls(cluster):
+    team = create_account(cluster, "paused")
+    functions, sqs = team.client(), team.root.sqs
+    create(functions, "f", PRINT, role=team.role)
+    url = functions.create_function_url_config(FunctionName="f", AuthType="NONE")["FunctionUrl"]
+    public = {"FunctionName": "f", "Principal": "*"}
+    functions.add_permission(**public, StatementId="a", Action="lambda:InvokeFunctionUrl", FunctionUrlAuthType="NONE")
+    functions.add_permission(**public, StatementId="b", Action="lambda:InvokeFunction")
+    queue = sqs.create_queue(QueueName="q")["QueueUrl"]
+    functions.create_event_source_mapping(FunctionName="f", EventSourceArn=team.arn("sqs", "q"))
+    callers = [team.root, create_user(team, allow()), Principal(team, team.root.sts.get_session_token()["Credentials"])]
+    assert ask(url).status == 200
+    sqs.send_message(QueueUrl=queue, MessageBody="waited", DelaySeconds=5)
+    due = time.time() + 5
+
+    accounts(cluster, "suspend", "paused")
+    assert all(error_of(caller.sts.get_caller_identity)[0] in INVALID_KEY for caller in callers)
+    assert ask(url).status == 403
+    until(lambda: time.time() > due + 2, "the message is due", every=0.5)
+    resumed_ms = time.time() * 1000
+    accounts(cluster, "resume", "paused")
+    assert not any(error_of(caller.sts.get_caller_identity)[0] for caller in callers)
+    assert ask(url).status == 200
+    until(lambda: "waited" in printed(team, "f"), "the message is delivered", every=0.2)
+    events = team.root.logs.filter_log_events(logGroupName="/aws/lambda/f", filterPattern="waited")["events"]
+    assert min(event["timestamp"] for event in events) >= resumed_ms
+
+
+def test_deletion_needs_the_name_and_removes_the_data(cluster):
+    team = create_account(cluster, "gone")
+    root = team.root
+    create(team.client(), "f", PRINT, role=team.role)
+    invoke(team.client(), "f", {})
+    team.client().put_function_concurrency(FunctionName="f", ReservedConcurrentExecutions=0)
+    team.client().invoke(FunctionName="f", InvocationType="Event")
+    root.sqs.send_message(QueueUrl=root.sqs.create_queue(QueueName="q")["QueueUrl"], MessageBody="x")
+    root.s3.create_bucket(Bucket="of-gone")
+    root.s3.put_bucket_versioning(Bucket="of-gone", VersioningConfiguration={"Status": "Enabled"})
+    for key in ("a", "a", "b c/d"):
+        root.s3.put_object(Bucket="of-gone", Key=key, Body=b"x")
+    root.s3.create_multipart_upload(Bucket="of-gone", Key="unfinished")
+    create_table(team, "things")
+    root.kinesis.create_stream(StreamName="things", ShardCount=1)
+    until(lambda: printed(team, "f"), "the function has logs", every=0.2)
+
+    def messages():
+        selections = ([], ["--queue", "q"])
+        return [team.id in hearth(cluster, "events", "list", "--json", "--account", team.id, *one).stdout for one in selections]
+
+    assert messages() == [True, True]
+    for confirmation in ([], ["--confirm", "other"], ["--confirm", team.id]):
+        assert accounts(cluster, "delete", team.id, *confirmation, check=False).returncode != 0
+    assert root.dynamodb.list_tables()["TableNames"] == ["things"]
+    accounts(cluster, "delete", "gone", "--confirm", "gone")
+
+    assert team.id not in accounts(cluster, "list").stdout
+    assert error_of(root.sts.get_caller_identity)[0] in INVALID_KEY
+    assert messages() == [False, False]
+    again = create_account(cluster, "gone")
+    assert again.id != team.id
+    again.root.s3.create_bucket(Bucket="of-gone")
+    assert "Versions" not in again.root.s3.list_object_versions(Bucket="of-gone")
+
+
+def test_a_flooding_account_causes_another_no_error(cluster):
+    noisy = workload(create_account(cluster, "noisy", "--concurrency", 2), 200_000)
+    quiet = workload(create_account(cluster, "quiet"), 10)
+    with Flood(noisy, 2) as flood:
+        until(lambda: "TooManyRequestsException" in flood.codes["invoke"], "the flood exceeds its quota")
+        for _ in range(20):
+            for call in quiet.values():
+                call()
+    accounts(cluster, "delete", "noisy", "--confirm", "noisy")
