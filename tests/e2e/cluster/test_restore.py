@@ -57,6 +57,7 @@ def handler(event, context):
     return [before, context.step(lambda _: time.time(), name="after")]
 """
 SLEEP_SECONDS = 30
+LOSS_WINDOW_SECONDS = 10
 
 
 def run(*words, env=None):
@@ -207,6 +208,44 @@ def check_messages(api):
     assert s3.get_object(Bucket="data", Key=found["Key"])["Body"].read() == b"buffered"
 
 
+def write_records(api):
+    """Causes logs, metrics and usage, and returns the time at which workers have uploaded them."""
+    create(api("lambda"), "billed", {"app.py": "handler = lambda *_: 1"}, role=ROLE, Tags={"name": "billed"})
+    for _ in range(3):
+        invoke(api("lambda"), "billed")
+    api("cloudwatch").put_metric_data(Namespace="shop", MetricData=[{"MetricName": "orders", "Value": 7}])
+    check_records(api)
+    return time.time() + LOSS_WINDOW_SECONDS
+
+
+def check_records(api):
+    def records():
+        lines = api("logs").filter_log_events(logGroupName="/aws/lambda/billed", filterPattern="REPORT")["events"]
+        points = api("cloudwatch").get_metric_statistics(
+            Namespace="shop",
+            MetricName="orders",
+            StartTime=time.time() - 3600,
+            EndTime=time.time() + 120,
+            Period=60,
+            Statistics=["Sum"],
+        )["Datapoints"]
+        today, day = datetime.datetime.now(datetime.UTC).date(), datetime.timedelta(days=1)
+        days = api("ce").get_cost_and_usage(
+            TimePeriod={"Start": str(today - day), "End": str(today + day)},
+            Granularity="DAILY",
+            Metrics=["UsageQuantity"],
+            Filter={"Tags": {"Key": "name", "Values": ["billed"]}},
+            GroupBy=[{"Type": "DIMENSION", "Key": "USAGE_TYPE"}],
+        )["ResultsByTime"]
+        groups = [group for one in days for group in one["Groups"] if group["Keys"] == ["Request"]]
+        requests = sum(float(group["Metrics"]["UsageQuantity"]["Amount"]) for group in groups)
+        found = len(lines), sum(point["Sum"] for point in points), requests
+        assert found == (3, 7, 3), found
+        return True
+
+    until(records, "logs, metrics and the bill", every=0.5)
+
+
 class Sample:
     """A stack with one resource of a type."""
 
@@ -263,10 +302,12 @@ def cleanup():
 def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup, monkeypatch):
     old, file = cleanup(Cluster(tmp_path / "old")).start(), tmp_path / "backup.tar"
     api, pool = Services(old), concurrent.futures.ThreadPoolExecutor(8)
+    create_role_and_queues(api, "schedule", "rule", "items", "records", "events", "work", "ordered.fifo", "replayed")
+    uploaded = write_records(api)
     create_shared(api)
     samples = list(pool.map(lambda pair: Sample(api, *pair), enumerate(CASES.values())))
-    create_role_and_queues(api, "schedule", "rule", "items", "records", "events", "work", "ordered.fifo", "replayed")
     start_streams(api)
+    until(lambda: time.time() > uploaded, "the workers have uploaded their records")
     start_messages(api)
     execution = start_timers(api)
     hearth(old, "backup", file)
@@ -290,6 +331,7 @@ def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup, mo
     assert write_and_see(api, "after") == [["after"], ["after"]], "mappings continue from their positions"
     checks = {sample.case.kind: pool.submit(sample.check, api) for sample in samples}
     checks["messages"] = pool.submit(check_messages, api)
+    checks["records"] = pool.submit(check_records, api)
     checks["timers"] = pool.submit(check_timers, api, execution, destroyed)
     failures = [f"{name}: {check.exception()!r}" for name, check in checks.items() if check.exception()]
     assert not failures, "\n".join(failures)
