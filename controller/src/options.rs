@@ -235,12 +235,12 @@ pub struct MessageOptions {
     /// Number of Raft groups. It is fixed when the cluster is formed, and must be the same at all
     /// controllers. Default 4 groups.
     pub groups: u32,
-    /// Maximum total size of the stored messages and their payloads, which are held in memory and
-    /// in snapshots. Further messages are rejected. One account may use at most three quarters.
-    /// Default 256MiB, at most 512MiB.
+    /// Maximum total size of the stored messages and their payloads. Further messages are rejected.
+    /// One account may use at most three quarters, and one queue a third. Default 0: the free space
+    /// of the disk, which also limits any other value.
     pub bytes: HumanSize,
     /// Maximum number of waiting and leased messages per target. Further messages are rejected.
-    /// Default 100000 messages.
+    /// Default 1000000000 messages.
     pub per_target: u32,
     /// How long successfully processed messages can still be looked up. Default 10m; less when
     /// space is short.
@@ -255,7 +255,7 @@ impl Default for MessageOptions {
         let limits = Limits::default();
         Self {
             groups: 4,
-            bytes: HumanSize(limits.bytes),
+            bytes: HumanSize(0),
             per_target: limits.per_target,
             keep_done: HumanDuration::from_secs(600),
             keep_failed: HumanDuration::from_secs(86_400),
@@ -417,8 +417,8 @@ impl Options {
             return wrong("raft.election_timeout", problem);
         }
         // The upper bound keeps the message log's snapshots well below 1 GiB.
-        if !(1 << 20..=512 << 20).contains(&self.messages.bytes.0) {
-            return wrong("messages.bytes", "must be 1MiB to 512MiB");
+        if (1..1 << 20).contains(&self.messages.bytes.0) {
+            return wrong("messages.bytes", "must be 0 or at least 1MiB");
         }
         if self.messages.per_target == 0 {
             return wrong("messages.per_target", "must be at least 1");

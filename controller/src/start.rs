@@ -56,6 +56,9 @@ const FORM_PAUSE: Duration = Duration::from_millis(500);
 /// The reason why a controller did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
+    /// The store of the message log cannot be opened.
+    #[error("cannot open the store of the message log")]
+    Messages(#[source] std::io::Error),
     /// A setting is invalid.
     #[error("the controller's options are wrong")]
     Options(#[source] OptionsError),

@@ -73,12 +73,12 @@ groups:
           summary: "An event invocation has waited for more than 15 minutes."
           description: "Run hearth events list."
       - alert: HearthMessageLogFull
-        expr: max(hearth_events_bytes) > 0.7 * 256 * 1024 * 1024
-        for: 5m
+        expr: max(hearth_messages_used_percent) > 70
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The message log is nearly full, and soon refuses events."
-          description: "Run hearth events list. Change this limit with [messages] bytes of the controllers."
+          summary: "A queue or a function has used {{ $value }} % of its share of the message log. At 100 % it rejects messages."
+          description: "Start its consumers or purge it. Or give the controllers more disk space, and raise [messages] bytes if it is set."
       - alert: HearthDestinationFails
         expr: rate(hearth_gateway_destination_failures_total[5m]) > 0
         for: 5m

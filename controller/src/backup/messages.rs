@@ -17,8 +17,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::stream::ChunkStream;
 use super::{BackupError, MessageGroupInfo, PART_CHUNK_BYTES, RestoreError};
 use crate::messages::log::MessageGroup;
+use crate::raft;
 use crate::raft::storage::Storage;
-use crate::raft::{self, Machine as _};
 
 /// A function that writes a frozen group. It blocks.
 type WriteGroupFn = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
@@ -27,7 +27,7 @@ type WriteGroupFn = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 pub(crate) fn freeze(group: &MessageGroup, index: u64) -> (MessageGroupInfo, WriteGroupFn) {
     let term = group.consensus.leadership().term;
     group.consensus.read(|machine| {
-        let (totals, frozen) = (machine.group().totals(), machine.freeze());
+        let (totals, frozen) = (machine.group().totals(), machine.begin_export());
         let info = MessageGroupInfo {
             index,
             term,
@@ -35,23 +35,21 @@ pub(crate) fn freeze(group: &MessageGroup, index: u64) -> (MessageGroupInfo, Wri
             in_flight: totals.leased as u64,
             failed: totals.failed as u64,
         };
-        let write: WriteGroupFn = Box::new(move |out| out.write_all(&frozen()));
+        let write: WriteGroupFn = Box::new(move |out| frozen?.write_to(out));
         (info, write)
     })
 }
 
 /// Creates the Raft directory of a group from its snapshot. Blocks.
 pub(super) fn seed(
-    storage: &dyn Storage,
+    storage: Arc<dyn Storage>,
     dir: &Path,
     seed: raft::Seed,
     snapshot: &mut dyn Read,
 ) -> Result<(), RestoreError> {
-    let mut state = Vec::new();
-    let read = snapshot.read_to_end(&mut state);
-    read.map_err(super::restore::failed(dir))?;
-    let state = state.into();
-    raft::seed(storage, dir, &raft::Seed { state, ..seed }).map_err(RestoreError::Seed)
+    let state = crate::messages::transfer::seed(Arc::clone(&storage), dir, snapshot);
+    let state = state.map_err(super::restore::failed(dir))?.into();
+    raft::seed(&*storage, dir, &raft::Seed { state, ..seed }).map_err(RestoreError::Seed)
 }
 
 /// Encrypts or decrypts the chunks of one group, in their order.

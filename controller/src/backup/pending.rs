@@ -182,7 +182,7 @@ impl PendingRestore {
             let cipher = ChunkCipher::new(vault.clone(), &inventory.id, number);
             let mut snapshot = ChunkReader::open(&path, cipher).map_err(failed(&path))?;
             let storage = MessageStorage(Arc::clone(storage));
-            messages::seed(&storage, &group_dir, seed, &mut snapshot)?;
+            messages::seed(Arc::new(storage), &group_dir, seed, &mut snapshot)?;
             sync(&group_dir)?;
             sync(&log_dir)?;
         }

@@ -9,7 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::cipher::Cipher;
-use crate::raft::storage::{Files, LogChange, LogEngine, LogKey, LogValues, Storage};
+use crate::raft::storage::{
+    Files, LogChange, LogEngine, LogKey, LogValues, StateChange, StateEngine, StateEntries,
+    StateView, Storage,
+};
 
 /// The encryption context for all files. It does not include the file name, because files are
 /// renamed after they are written.
@@ -43,6 +46,15 @@ impl Storage for EncryptionLayer<dyn Storage> {
     fn open_message_log(&self, dir: &Path) -> io::Result<Arc<dyn LogEngine>> {
         let log = self.wrap::<dyn LogEngine>(self.inner.open_message_log(dir)?);
         Ok(log)
+    }
+
+    fn open_state(&self, dir: &Path) -> io::Result<Arc<dyn StateEngine>> {
+        let state = self.wrap::<dyn StateEngine>(self.inner.open_state(dir)?);
+        Ok(state)
+    }
+
+    fn remove_state(&self, dir: &Path) -> io::Result<()> {
+        self.inner.remove_state(dir)
     }
 
     fn files(&self) -> Arc<dyn Files> {
@@ -81,6 +93,44 @@ impl LogEngine for EncryptionLayer<dyn LogEngine> {
 
     fn sync(&self) -> io::Result<()> {
         self.inner.sync()
+    }
+}
+
+/// Keys and empty values stay in plaintext.
+impl StateEngine for EncryptionLayer<dyn StateEngine> {
+    fn view(&self) -> Arc<dyn StateView> {
+        let (inner, cipher) = (self.inner.view(), Arc::clone(&self.cipher));
+        Arc::new(EncryptionLayer::<dyn StateView> { inner, cipher })
+    }
+
+    fn write(&self, mut changes: Vec<StateChange>) -> io::Result<()> {
+        for (key, value) in &mut changes {
+            if let Some(value) = value.as_mut().filter(|value| !value.is_empty()) {
+                *value = self.cipher.encrypt(key, &[value])?;
+            }
+        }
+        self.inner.write(changes)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.inner.sync()
+    }
+}
+
+impl StateView for EncryptionLayer<dyn StateView> {
+    fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        let value = self.inner.get(key)?;
+        value
+            .map(|value| self.cipher.decrypt(key, value))
+            .transpose()
+    }
+
+    fn range(&self, from: &[u8], to: &[u8]) -> StateEntries<'_> {
+        Box::new(self.inner.range(from, to).map(|entry| {
+            let (key, value) = entry?;
+            let value = self.cipher.decrypt(&key, value)?;
+            Ok((key, value))
+        }))
     }
 }
 

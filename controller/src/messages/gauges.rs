@@ -1,9 +1,10 @@
 //! Metrics of this controller's replica of the message log.
 
 use hearth_core::ids::UnixMs;
-use hearth_core::messages::MessageTotals;
 use hearth_node::metrics::Metrics;
 use prometheus_client::metrics::gauge::Gauge;
+
+use super::log::MessageLog;
 
 /// The gauges, registered once per node.
 #[derive(Clone, Debug)]
@@ -14,6 +15,8 @@ pub(crate) struct MessageGauges {
     done: Gauge,
     bytes: Gauge,
     oldest_seconds: Gauge,
+    limit_bytes: Gauge,
+    used_percent: Gauge,
 }
 
 impl MessageGauges {
@@ -31,6 +34,14 @@ impl MessageGauges {
                 "Ended event invocations that can be looked up",
             ),
             bytes: gauge("events_bytes", "Payloads and entries of event invocations"),
+            limit_bytes: gauge(
+                "messages_limit_bytes",
+                "Size up to which the message log may grow",
+            ),
+            used_percent: gauge(
+                "messages_used_percent",
+                "Use of the tightest limit of any queue or function; at 100 it rejects messages",
+            ),
             oldest_seconds: gauge(
                 "events_oldest_seconds",
                 "Age of the oldest event invocation that has not completed",
@@ -38,7 +49,13 @@ impl MessageGauges {
         }
     }
 
-    pub(crate) fn show(&self, totals: &MessageTotals, now: UnixMs) {
+    pub(crate) fn show(&self, log: &MessageLog, now: UnixMs) {
+        let (totals, stats) = (log.totals(), log.stats());
+        self.limit_bytes
+            .set(i64::try_from(log.limits().bytes).unwrap_or(i64::MAX));
+        self.used_percent
+            .set(i64::try_from(log.used_percent(&stats)).unwrap_or(i64::MAX));
+        let oldest = stats.iter().filter_map(|one| one.oldest).min();
         let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
         self.queued.set(count(totals.queued));
         self.leased.set(count(totals.leased));
@@ -46,7 +63,7 @@ impl MessageGauges {
         self.done.set(count(totals.done));
         self.bytes
             .set(i64::try_from(totals.bytes).unwrap_or(i64::MAX));
-        let age = totals.oldest.map_or(0, |at| now.0.saturating_sub(at.0));
+        let age = oldest.map_or(0, |at| now.0.saturating_sub(at.0));
         self.oldest_seconds
             .set(i64::try_from(age / 1_000).unwrap_or(i64::MAX));
     }

@@ -247,8 +247,10 @@ impl Leases {
                     "leases expired without a response from their consumers"
                 );
             }
-            let chosen = chosen.into_iter().map(Message::lease_id).collect();
-            (chosen, group.due_after(now))
+            let chosen: Vec<_> = chosen.iter().map(Message::lease_id).collect();
+            let due = || group.due_after(want, now);
+            let due = chosen.is_empty().then(due).flatten();
+            (chosen, due)
         })
     }
 
@@ -373,7 +375,8 @@ mod tests {
     async fn leases(dir: &Path) -> Leases {
         let members = BTreeMap::from([(1, "127.0.0.1:1".to_owned())]);
         let options = Options::new(1, "c", dir, members.clone());
-        let consensus = Consensus::start(options, MessageMachine::default());
+        let machine = MessageMachine::open(Arc::clone(&options.storage), dir).unwrap();
+        let consensus = Consensus::start(options, machine);
         let consensus = consensus.await.unwrap();
         consensus.initialize(&members).await.unwrap();
         let append = Command::Append {

@@ -1,12 +1,16 @@
 //! The message log as a whole. It is sharded into Raft groups, and each controller has a replica of
 //! every group.
 
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::{join_all, try_join_all};
 use hearth_core::error::Error;
 use hearth_core::messages::{
     AppendRejection, GroupCapacity, Limits, LogUsage, MessageTotals, NewMessage, Target,
+    TargetStats,
 };
 
 use super::lease::Leases;
@@ -25,7 +29,22 @@ pub(crate) struct MessageGroup {
 #[derive(Clone, Debug)]
 pub(crate) struct MessageLog {
     pub(crate) groups: Arc<[MessageGroup]>,
-    pub(crate) limits: Limits,
+    /// The configured limits. If `bytes` is 0, the disk limits the size.
+    pub(crate) configured: Limits,
+    /// The controller's data directory. `None` for a simulated disk.
+    pub(crate) disk: Option<PathBuf>,
+    /// The size that the disk allows, at its last measurement.
+    pub(crate) disk_limit: Arc<AtomicU64>,
+}
+
+/// The most disk space that is kept free for compactions, Raft logs and other data, bytes.
+const RESERVE_MAX: u64 = 4 << 30;
+
+/// Returns the size up to which a log of `held` bytes may grow on a disk of `total` bytes. A
+/// twentieth of the disk stays free, up to [`RESERVE_MAX`].
+fn disk_limit(held: u64, free: u64, total: u64) -> u64 {
+    held.saturating_add(free)
+        .saturating_sub(RESERVE_MAX.min(total / 20))
 }
 
 /// Returns the number of the group that holds a target's messages, out of `groups` groups. The
@@ -40,6 +59,69 @@ fn group_of(target: &Target, groups: usize) -> usize {
 }
 
 impl MessageLog {
+    /// Returns the limits now. A command carries the limits of the controller that proposes it, so
+    /// all replicas decide alike, whatever their disks.
+    pub(super) fn limits(&self) -> Limits {
+        let disk = self.disk_limit.load(Ordering::Relaxed);
+        let bytes = match self.configured.bytes {
+            0 => disk,
+            bytes => bytes.min(disk),
+        };
+        Limits {
+            bytes,
+            ..self.configured
+        }
+    }
+
+    /// Updates the limit from the free space of the disk.
+    pub(crate) fn measure_disk(&self) -> io::Result<()> {
+        if let Some(dir) = &self.disk {
+            let disk = nix::sys::statvfs::statvfs(dir.as_path())?;
+            let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
+            let (free, total) = (bytes(disk.blocks_available()), bytes(disk.blocks()));
+            let limit = disk_limit(self.totals().bytes, free, total);
+            self.disk_limit.store(limit, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Returns the statistics of all targets that have open messages.
+    pub(crate) fn stats(&self) -> Vec<TargetStats> {
+        let groups = self.groups.iter();
+        groups
+            .flat_map(|group| group.consensus.read(|m| m.group().stats()))
+            .collect()
+    }
+
+    /// Returns how full the tightest limit of any target is, in percent.
+    pub(super) fn used_percent(&self, stats: &[TargetStats]) -> u64 {
+        // Check only the largest target of each account and kind, and the deepest of all.
+        let mut largest = std::collections::BTreeMap::new();
+        for one in stats {
+            let known = largest
+                .entry((&one.target.account, &one.target.key.kind))
+                .or_insert(one);
+            if one.bytes > known.bytes {
+                *known = one;
+            }
+        }
+        let deepest = stats
+            .iter()
+            .filter(|one| !one.is_queue)
+            .max_by_key(|one| one.depth);
+        let percents = largest.into_values().chain(deepest).map(|one| {
+            let groups = self.groups.iter();
+            let held = groups.map(|group| group.consensus.read(|m| m.group().held(&one.target)));
+            let held = held.fold(LogUsage::default(), |sum, held| sum + held);
+            self.limits().used_percent(held, one.depth, one.is_queue)
+        });
+        let empty = LogUsage {
+            bytes: self.totals().bytes,
+            ..LogUsage::default()
+        };
+        percents.fold(self.limits().used_percent(empty, 0, false), u64::max)
+    }
+
     /// Returns the number of a target's group.
     pub(super) fn group_of(&self, target: &Target) -> usize {
         group_of(target, self.groups.len())
@@ -78,11 +160,11 @@ impl MessageLog {
             let sum = if n == at { &mut here } else { &mut elsewhere };
             *sum = *sum + held;
         }
-        let bytes = message.bytes();
-        let capacity = self.limits.room(here, elsewhere, bytes);
+        let (bytes, limits) = (message.bytes(), self.limits());
+        let capacity = limits.room(here, elsewhere, bytes);
         let capacity = capacity.and_then(|capacity| match message.terms {
             Some(_) => {
-                let fits = self.limits.check_queue(here + elsewhere, bytes);
+                let fits = limits.check_queue(here + elsewhere, bytes);
                 fits.map(|()| capacity)
             }
             None => Ok(capacity),
@@ -92,9 +174,9 @@ impl MessageLog {
             // Accept a duplicate even if the log is full, because a message that is already stored
             // needs no more space.
             let capacity = match capacity {
-                Err(_) if group.get(&message.id).is_some() => GroupCapacity {
-                    messages: self.limits.per_target,
-                    bytes: self.limits.bytes,
+                Err(_) if group.number_of(&message.id).is_some() => GroupCapacity {
+                    messages: limits.per_target,
+                    bytes: limits.bytes,
                 },
                 capacity => capacity?,
             };
@@ -115,6 +197,13 @@ mod tests {
     use hearth_core::store::Key;
 
     use super::*;
+
+    #[test]
+    fn the_log_is_full_before_the_disk() {
+        assert_eq!(disk_limit(100, 900, 2_000), 900);
+        assert_eq!(disk_limit(500, 100, 2_000), 500, "the reserve is reached");
+        assert_eq!(disk_limit(0, 1 << 40, 1 << 40), (1 << 40) - RESERVE_MAX);
+    }
 
     /// The mapping from targets to groups must never change. Otherwise existing messages would be
     /// in a group where no consumer looks for them.

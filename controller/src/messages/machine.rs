@@ -1,8 +1,12 @@
-//! The Raft state machine of one group of the message log. It holds the messages, which follow the
-//! rules in `hearth_core::messages`, and their payloads. Payloads stay in memory for as long as
-//! they may be needed.
+//! The Raft state machine of one group of the message log. The messages follow the rules in
+//! `hearth_core::messages`, and are in a database on disk (ADR 50).
+//!
+//! A Raft snapshot of the group is only a checkpoint: it syncs the database, and records its applied
+//! index. The database may be ahead of the newest snapshot, and ignores commands that it has.
 
-use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::{fmt, io, mem};
 
 use bytes::Bytes;
 use hearth_core::error::{Error, ErrorCode};
@@ -12,21 +16,95 @@ use prost::Message as _;
 use tokio::sync::watch;
 
 use super::retry_elsewhere_error;
-use crate::raft::{Consensus, Machine, ProposeError, RestoreError, StateInstaller, WriteSnapshot};
+use super::store::{DiskStore, FailureSignal};
+use super::transfer::{Generation, StateDirectory, StateExport, StateImport};
+use crate::raft::storage::Storage;
+use crate::raft::{
+    Consensus, Machine, ProposeError, RestoreError, StateInstaller, StateSink, StateStream,
+    WriteSnapshot,
+};
 
-/// Format of the log and of snapshots. A snapshot of another format is rejected.
-const FORMAT: u32 = 1;
+/// Format of snapshots that hold all messages. Earlier releases wrote them.
+const FULL_FORMAT: u32 = 1;
+/// Format of snapshots that hold only the applied index of the database.
+const FORMAT: u32 = 2;
+/// The command level of `Command::Purge`.
+pub(super) const PURGE_LEVEL: u32 = 1;
 
 /// The Raft state machine of one group of the message log.
-#[derive(Debug, Default)]
 pub(crate) struct MessageMachine {
-    group: MessageGroupState,
-    /// Payloads by the message's number.
-    payloads: BTreeMap<u64, Bytes>,
+    state: DiskState,
+    /// The snapshot that is being restored.
+    restoring: Option<pb::MessageLogSnapshot>,
     /// Total size of the log records applied since this controller started, bytes.
     brought: u64,
-    /// Set to the reason when the state has missed a command and is no longer valid.
-    broken: watch::Sender<Option<String>>,
+    broken: FailureSignal,
+}
+
+/// The messages in one database.
+struct DiskState {
+    group: MessageGroupState<DiskStore>,
+    generation: Arc<Generation>,
+}
+
+impl DiskState {
+    fn open(generation: Generation, broken: &FailureSignal) -> io::Result<Self> {
+        let store = DiskStore::open(Arc::clone(&generation.engine), Arc::clone(broken))?;
+        Ok(Self {
+            group: MessageGroupState::open(store),
+            generation: Arc::new(generation),
+        })
+    }
+
+    fn applied(&self) -> u64 {
+        self.group.store().applied()
+    }
+}
+
+impl fmt::Debug for MessageMachine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MessageMachine").finish_non_exhaustive()
+    }
+}
+
+/// Returns the body of a snapshot, for a database that is durable up to the command `applied`.
+pub(super) fn checkpoint(applied: u64) -> Vec<u8> {
+    let snapshot = pb::MessageLogSnapshot {
+        format_version: FORMAT,
+        group: applied.to_string().into(),
+        payloads: Vec::new(),
+    };
+    snapshot.encode_to_vec()
+}
+
+/// The receiver of another controller's state.
+struct PeerState {
+    directory: Arc<StateDirectory>,
+    import: Option<StateImport>,
+    broken: FailureSignal,
+}
+
+impl StateSink<MessageMachine> for PeerState {
+    fn write(&mut self, frame: &[u8]) -> io::Result<()> {
+        match &mut self.import {
+            Some(import) => import.write(frame),
+            None => self
+                .import
+                .insert(StateImport::new(&self.directory)?)
+                .write(frame),
+        }
+    }
+
+    fn finish(self: Box<Self>) -> io::Result<StateInstaller<MessageMachine>> {
+        let import = self.import.ok_or(io::ErrorKind::UnexpectedEof)?;
+        let mut state = DiskState::open(import.finish()?, &self.broken)?;
+        Ok(Box::new(move |machine: &mut MessageMachine| {
+            if let Err(error) = machine.advance_to(&mut state) {
+                let reason = format!("the messages of a peer cannot be stored: {error}");
+                machine.broken.send_replace(Some(reason));
+            }
+        }))
+    }
 }
 
 /// Encodes a command for the log.
@@ -45,15 +123,38 @@ fn read(record: &[u8]) -> Result<(Command, Bytes), String> {
 }
 
 impl MessageMachine {
-    /// Returns the state of the group's messages, without their payloads.
-    pub(crate) fn group(&self) -> &MessageGroupState {
-        &self.group
+    /// Opens the state of the group whose directory is `dir`. Blocks.
+    pub(crate) fn open(storage: Arc<dyn Storage>, dir: &Path) -> io::Result<Self> {
+        let broken = FailureSignal::default();
+        Ok(Self {
+            state: DiskState::open(StateDirectory::open(storage, dir)?, &broken)?,
+            restoring: None,
+            brought: 0,
+            broken,
+        })
+    }
+
+    /// Returns the state of the group's messages.
+    pub(crate) fn group(&self) -> &MessageGroupState<DiskStore> {
+        &self.state.group
     }
 
     /// Returns a message with its payload.
     pub(super) fn message(&self, number: u64) -> Option<(Message, Bytes)> {
-        let message = self.group.message(number)?.clone();
-        Some((message, self.payloads.get(&number)?.clone()))
+        let group = self.group();
+        Some((group.message(number)?, group.payload(number)?.into()))
+    }
+
+    /// Begins an export of the state as it is now. It copies nothing until its frames are read.
+    pub(crate) fn begin_export(&self) -> io::Result<StateExport> {
+        let flushed = self.group().store().flush();
+        flushed.ok_or_else(|| io::Error::other("the store of messages has failed"))?;
+        Ok(StateExport::new(Arc::clone(&self.state.generation)))
+    }
+
+    /// Whether an export is running.
+    pub(super) fn is_exporting(&self) -> bool {
+        Arc::strong_count(&self.state.generation) > 1
     }
 
     /// Returns by how many bytes the log has grown since this controller started. Records of
@@ -68,30 +169,47 @@ impl MessageMachine {
         self.broken.subscribe()
     }
 
-    fn carry_out(&mut self, index: u64, command: Command, payload: Bytes) -> Reply {
-        let changed: Vec<u64> = match &command {
-            Command::Append { .. } => Vec::new(),
-            Command::Change { changes, .. } => changes.iter().map(|c| c.lease.number).collect(),
-        };
-        let reply = self.group.apply(index, command);
-        if self.group.message(index).is_some() {
-            self.payloads.insert(index, payload);
+    /// Swaps a durable state in, if it is ahead of the current one.
+    fn advance_to(&mut self, state: &mut DiskState) -> io::Result<()> {
+        if state.applied() > self.state.applied() {
+            state.generation.set_current()?;
+            mem::swap(&mut self.state, state);
         }
-        for number in changed {
-            let message = self.group.message(number);
-            if !message.is_some_and(Message::needs_payload) {
-                self.payloads.remove(&number);
-            }
+        Ok(())
+    }
+
+    /// Moves the messages of an earlier release's snapshot, which ends at `index`, to a database.
+    fn convert(&mut self, snapshot: &pb::MessageLogSnapshot, index: u64) -> io::Result<()> {
+        let messages: Vec<Message> = serde_json::from_slice(&snapshot.group)?;
+        let generation = self.state.generation.directory().create()?;
+        let mut state = DiskState::open(generation, &self.broken)?;
+        for message in messages {
+            let at = snapshot
+                .payloads
+                .binary_search_by_key(&message.number, |one| one.number);
+            let payload = at.map(|at| &snapshot.payloads[at].payload[..]);
+            state.group.insert(message, payload.unwrap_or_default());
+            state.group.store().complete(index);
         }
-        reply
+        state.group.store().complete(index);
+        let engine = state.group.store().flush();
+        engine
+            .ok_or_else(|| io::Error::other("the store has failed"))?
+            .sync()?;
+        self.advance_to(&mut state)
     }
 }
 
 impl Machine for MessageMachine {
+    const LEVEL: u32 = PURGE_LEVEL;
+
     fn apply(&mut self, index: u64, record: &[u8]) -> Vec<u8> {
         self.brought = self.brought.saturating_add(record.len() as u64);
+        if index <= self.state.applied() {
+            return Vec::new();
+        }
         let reply = match read(record) {
-            Ok((command, payload)) => self.carry_out(index, command, payload),
+            Ok((command, payload)) => self.state.group.apply(index, command, &payload),
             Err(error) => {
                 let reason = format!(
                     "record {index} of the message log is of a later release, upgrade this controller: {error}"
@@ -101,6 +219,10 @@ impl Machine for MessageMachine {
                 return Vec::new();
             }
         };
+        self.group().store().complete(index);
+        if self.broken.borrow().is_some() {
+            return Vec::new();
+        }
         serde_json::to_vec(&reply).expect("replies have no failing serializers")
     }
 
@@ -109,35 +231,71 @@ impl Machine for MessageMachine {
     }
 
     fn freeze(&self) -> WriteSnapshot {
-        let (group, payloads) = (self.group.clone(), self.payloads.clone());
+        let (engine, applied) = (self.group().store().flush(), self.state.applied());
         Box::new(move || {
-            let group = serde_json::to_vec(&group).expect("the state has no failing serializers");
-            let payload = |(number, payload)| pb::MessagePayload { number, payload };
-            pb::MessageLogSnapshot {
-                format_version: FORMAT,
-                group: group.into(),
-                payloads: payloads.into_iter().map(payload).collect(),
-            }
-            .encode_to_vec()
+            // A panic stops Raft. It must not purge its log up to a state that is not durable.
+            let engine = engine.expect("the store of messages works");
+            engine.sync().expect("the store of messages can be synced");
+            checkpoint(applied)
         })
     }
 
     fn thaw(bytes: &[u8]) -> Result<StateInstaller<Self>, RestoreError> {
         let stored = pb::MessageLogSnapshot::decode(bytes);
         let stored = stored.map_err(|error| RestoreError(error.to_string()))?;
-        if stored.format_version != FORMAT {
+        if ![FULL_FORMAT, FORMAT].contains(&stored.format_version) {
             let found = stored.format_version;
             let text = format!("it has format {found}, this release knows {FORMAT}");
             return Err(RestoreError(text));
         }
-        let group = serde_json::from_slice(&stored.group);
-        let mut group: MessageGroupState =
-            group.map_err(|error| RestoreError(error.to_string()))?;
-        let payloads = stored.payloads.into_iter();
-        let mut payloads = payloads.map(|one| (one.number, one.payload)).collect();
+        let mut stored = Some(stored);
         Ok(Box::new(move |machine: &mut Self| {
-            std::mem::swap(&mut machine.group, &mut group);
-            std::mem::swap(&mut machine.payloads, &mut payloads);
+            machine.restoring = stored.take()
+        }))
+    }
+
+    fn after_restore(&mut self, index: u64) -> Result<(), RestoreError> {
+        let failed = |error: io::Error| RestoreError(error.to_string());
+        let Some(snapshot) = self.restoring.take() else {
+            return Ok(());
+        };
+        let applied = self.state.applied();
+        if snapshot.format_version == FULL_FORMAT {
+            if applied < index {
+                self.convert(&snapshot, index).map_err(failed)?;
+            }
+        } else if !serde_json::from_slice::<u64>(&snapshot.group)
+            .is_ok_and(|needed| needed <= applied)
+        {
+            return Err(RestoreError(format!(
+                "the store of messages has only the commands up to {applied}; move the data directory aside and let this controller rejoin under a new node id"
+            )));
+        }
+        // Sync here too, because the state may have reached the snapshot by applying commands.
+        let engine = self.group().store().flush();
+        let engine = engine.ok_or_else(|| RestoreError("the store has failed".to_owned()))?;
+        engine.sync().map_err(failed)
+    }
+
+    fn export(&self) -> Option<StateStream> {
+        let bytes = self.group().totals().bytes;
+        Some(match self.begin_export() {
+            Ok(export) => StateStream {
+                bytes,
+                frames: Box::new(export),
+            },
+            Err(error) => StateStream {
+                bytes,
+                frames: Box::new(std::iter::once(Err(error))),
+            },
+        })
+    }
+
+    fn import(&self) -> Option<Box<dyn StateSink<Self>>> {
+        Some(Box::new(PeerState {
+            directory: self.state.generation.directory(),
+            import: None,
+            broken: Arc::clone(&self.broken),
         }))
     }
 }
@@ -186,10 +344,25 @@ fn propose_error(error: &ProposeError) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use hearth_core::messages::MessageFilter;
+
     use super::*;
+    use crate::raft::storage::MachineStorage;
+
+    const GOLDEN: &str = include_str!("golden/state.json");
+
+    fn open(dir: &Path) -> MessageMachine {
+        MessageMachine::open(Arc::new(MachineStorage), dir).unwrap()
+    }
+
+    fn assert_golden(machine: &MessageMachine) {
+        let all = machine.group().list(&MessageFilter::default(), 99);
+        assert_eq!(serde_json::to_string_pretty(&all).unwrap(), GOLDEN.trim());
+        assert_eq!(machine.message(1).unwrap().1, "payload of waits");
+    }
 
     /// Applies the commands of the golden log, one per line, to a new machine.
-    fn replayed() -> MessageMachine {
+    fn replayed(dir: &Path) -> MessageMachine {
         #[derive(serde::Deserialize)]
         struct GoldenLine {
             index: u64,
@@ -197,7 +370,7 @@ mod tests {
             payload: Option<String>,
             reply: serde_json::Value,
         }
-        let mut machine = MessageMachine::default();
+        let mut machine = open(dir);
         for line in include_str!("golden/log.jsonl").lines() {
             let line: GoldenLine = serde_json::from_str(line).unwrap();
             let record = pb::MessageLogRecord {
@@ -212,32 +385,71 @@ mod tests {
     }
 
     #[test]
-    fn logs_and_snapshots_stay_readable() {
-        let machine = replayed();
-        let created = serde_json::to_string_pretty(machine.group()).unwrap();
-        let golden = include_str!("golden/state.json");
-        assert_eq!(created.trim(), golden.trim());
-        let mut other = MessageMachine::default();
-        other.restore(&machine.snapshot()).unwrap();
-        assert_eq!(other.group, machine.group);
-        assert_eq!(other.payloads, machine.payloads);
+    fn a_restart_has_the_state_of_the_checkpoint_and_ignores_its_commands() {
+        let dir = tempfile::tempdir().unwrap();
+        let machine = replayed(dir.path());
+        assert_golden(&machine);
+        assert!(machine.message(4).is_none(), "a success has no payload");
+        let snapshot = machine.snapshot();
+        drop(machine);
+        let mut machine = open(dir.path());
+        machine.restore(&snapshot).unwrap();
+        machine.after_restore(99).unwrap();
+        assert!(machine.apply(1, b"not read").is_empty());
+        assert!(machine.broken.borrow().is_none());
+        assert_golden(&machine);
+
+        let mut empty = open(&dir.path().join("lost"));
+        empty.restore(&snapshot).unwrap();
+        assert!(empty.after_restore(99).is_err());
     }
 
     #[test]
-    fn a_payload_stays_for_as_long_as_it_may_be_asked_for() {
-        let machine = replayed();
-        let with_payload = machine.group.messages();
-        let with_payload = with_payload.filter(|one| machine.message(one.number).is_some());
-        let ids: Vec<&str> = with_payload.map(|one| one.id.as_str()).collect();
-        assert_eq!(ids, ["waits", "leased", "failed"], "not of a success");
-        assert_eq!(machine.payloads.len(), ids.len());
-        let (_, payload) = machine.message(1).unwrap();
-        assert_eq!(payload, "payload of waits");
+    fn a_snapshot_of_an_earlier_release_is_moved_to_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let snapshot = pb::MessageLogSnapshot {
+            format_version: FULL_FORMAT,
+            group: GOLDEN.into(),
+            payloads: vec![pb::MessagePayload {
+                number: 1,
+                payload: "payload of waits".into(),
+            }],
+        };
+        let mut machine = open(dir.path());
+        machine.restore(&snapshot.encode_to_vec()).unwrap();
+        machine.after_restore(99).unwrap();
+        drop(machine);
+        assert_golden(&open(dir.path()));
+    }
+
+    #[test]
+    fn only_a_complete_stream_replaces_the_state() {
+        let dir = tempfile::tempdir().unwrap();
+        let source = replayed(&dir.path().join("source"));
+        let frames: Vec<_> = source
+            .export()
+            .unwrap()
+            .frames
+            .map(Result::unwrap)
+            .collect();
+        let mut machine = open(dir.path());
+        let receive = |frames: &[Vec<u8>]| {
+            let mut sink = machine.import().unwrap();
+            frames.iter().try_for_each(|frame| sink.write(frame))?;
+            sink.finish()
+        };
+        assert!(receive(&frames[..1]).is_err());
+        assert!(receive(&frames[1..]).is_err());
+        let mut install = receive(&frames).unwrap();
+        install(&mut machine);
+        drop((install, machine));
+        assert_golden(&open(dir.path()));
     }
 
     #[test]
     fn a_record_or_a_snapshot_of_a_later_release_is_rejected() {
-        let mut machine = MessageMachine::default();
+        let dir = tempfile::tempdir().unwrap();
+        let mut machine = open(dir.path());
         let newer = pb::MessageLogSnapshot {
             format_version: FORMAT + 1,
             ..Default::default()

@@ -3,6 +3,7 @@
 //! controllers agree on messages and store them.
 //!
 //! - `machine`: the state of a group with its payloads, as consensus sees it;
+//! - `store`: that state on disk; `transfer`: that state as a stream;
 //! - `log`: all groups, and the group of a target;
 //! - `service`: the API for gateways and operators;
 //! - `lease`: due messages, given to one consumer after the other;
@@ -19,7 +20,9 @@ pub(crate) mod log;
 pub(crate) mod machine;
 pub(crate) mod members;
 pub(crate) mod service;
+pub(crate) mod store;
 pub(crate) mod sweep;
+pub(crate) mod transfer;
 
 use hearth_core::error::{Error, ErrorCode, NOT_DONE};
 

@@ -27,6 +27,7 @@ use tonic::{Request, Response, Status};
 
 use super::lease::LeaseQuery;
 use super::log::{MessageGroup, MessageLog};
+use super::machine::PURGE_LEVEL;
 use crate::api::control::is_from_controller;
 use crate::api::forward::{ControllerChannels, forwarded, is_forwarded};
 
@@ -50,7 +51,7 @@ pub(crate) struct MessageLogService {
     pub(crate) stop: CancellationToken,
 }
 
-/// Maximum number of batches in one purge. It is enough for all messages that the log can hold.
+/// Maximum number of batches in one purge.
 const PURGE_ROUNDS: usize = 1_000;
 
 type LeasedMessages = Pin<Box<dyn Stream<Item = Result<pb::LeasedMessage, Status>> + Send>>;
@@ -75,7 +76,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         if request_body.payload.len() > ASYNC_REQUEST_MAX_BYTES + FRAME_MAX_BYTES {
             return Err(Status::invalid_argument("the payload is too large"));
         }
-        if request_body.is_optional && !self.log.totals().is_half_empty(self.log.limits) {
+        if request_body.is_optional && !self.log.totals().is_half_empty(self.log.limits()) {
             return Err(to_status(&AppendRejection::LogFull.to_error()));
         }
         let now = self.now();
@@ -106,7 +107,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
                 // which it was first stored.
                 let number = group
                     .consensus
-                    .read(|machine| machine.group().get(&id).map_or(number, |one| one.number));
+                    .read(|machine| machine.group().number_of(&id).unwrap_or(number));
                 Ok(Response::new(pb::AppendMessageReply { id, number }))
             }
             (_, Reply::Duplicate { id, number }) => {
@@ -195,7 +196,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         let id = &request.get_ref().id;
         let groups = self.log.groups.iter();
         let mut found = groups.filter_map(|group| {
-            let found = group.consensus.read(|m| m.group().get(id).cloned());
+            let found = group.consensus.read(|m| m.group().get(id));
             found.map(|message| document(&message))
         });
         let message = found.next().transpose()?;
@@ -260,6 +261,9 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         }
         let target = target(named)?;
         let group = self.group_of(&target).await?;
+        if self.purge_at_once(group, &target).await? {
+            return Ok(Response::new(pb::PurgeMessagesReply {}));
+        }
         let up_to = group.consensus.applied_index();
         // Purge in rounds. If a message is leased between the read and the commit of one round, a
         // later round finds it again.
@@ -294,7 +298,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
                 let found = request_body.iter().filter_map(|id| machine.group().get(id));
                 let failed =
                     found.filter(|m| matches!(m.phase, MessagePhase::Settled { failed: true, .. }));
-                failed.cloned().collect()
+                failed.collect()
             });
             let changes = failed.iter().map(|message| MessageChange {
                 lease: message.lease_id(),
@@ -338,6 +342,20 @@ impl MessageLogService {
             }
         }
         Err(Status::unavailable("the account still has messages"))
+    }
+
+    /// Purges a long queue with one command. Returns false for a short queue, whose space is free
+    /// sooner if its messages are deleted, and while a controller cannot read that command.
+    async fn purge_at_once(&self, group: &MessageGroup, target: &Target) -> Result<bool, Status> {
+        let depth = group
+            .consensus
+            .read(|machine| machine.group().depth(target));
+        if depth <= MESSAGE_CHANGES_MAX as u64 || group.consensus.level() < PURGE_LEVEL {
+            return Ok(false);
+        }
+        let target = target.clone();
+        let purged = group.consensus.change(Command::Purge { target }).await;
+        purged.map(|_| true).map_err(|error| to_status(&error))
     }
 
     fn now(&self) -> UnixMs {

@@ -14,7 +14,7 @@ use tracing::debug;
 use super::gauges::MessageGauges;
 use super::log::{MessageGroup, MessageLog};
 use super::machine::MessageMachine;
-use crate::raft::Consensus;
+use crate::raft::{Consensus, Progress};
 
 const EVERY: Duration = Duration::from_secs(1);
 /// Maximum messages removed by one command. Applying it takes milliseconds.
@@ -22,10 +22,20 @@ const BATCH_MAX: usize = 1_000;
 /// Maximum number of removal commands that one sweep commits in a row.
 const ROUNDS: usize = 20;
 
-/// Minimum growth of the Raft logs between two snapshots, bytes, divided among the groups. If a
-/// group's state is larger than its threshold, the state's size becomes the threshold, so that
-/// snapshots never write more bytes than the log does.
+/// Growth of the Raft logs between two snapshots, bytes, divided among the groups. A snapshot copies
+/// nothing, so this only bounds the commands that a restart reads.
 const SNAPSHOT_BYTES: u64 = 64 * 1024 * 1024;
+/// The most sweeps in a row that keep the log for a controller that catches up: about two hours.
+const KEEP_SWEEPS_MAX: u32 = 7_200;
+
+/// The progress of one group's snapshots.
+#[derive(Clone, Copy, Debug, Default)]
+struct SnapshotProgress {
+    /// The growth of the log at the newest snapshot, bytes.
+    written: u64,
+    /// The number of sweeps in a row that did not purge the log.
+    postponed: u32,
+}
 
 /// Periodically removes old messages and takes snapshots, until `stop` is cancelled.
 pub(crate) async fn run(
@@ -35,16 +45,22 @@ pub(crate) async fn run(
     gauges: MessageGauges,
     stop: CancellationToken,
 ) {
-    let mut written = vec![0; log.groups.len()];
-    let snapshot_bytes = SNAPSHOT_BYTES / log.groups.len().max(1) as u64;
+    let mut written = vec![SnapshotProgress::default(); log.groups.len()];
+    let snapshot_bytes = match log.configured.bytes {
+        0 => SNAPSHOT_BYTES,
+        bytes => SNAPSHOT_BYTES.min(bytes / 4),
+    } / log.groups.len().max(1) as u64;
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(EVERY) => {}
         }
         let (totals, now) = (log.totals(), UnixMs(clock.unix_ms()));
-        gauges.show(&totals, now);
-        let keep = keep.for_usage(&totals, log.limits);
+        if let Err(error) = log.measure_disk() {
+            debug!(%error, "the free space of the disk is not known");
+        }
+        gauges.show(&log, now);
+        let keep = keep.for_usage(&totals, log.limits());
         for (group, written) in log.groups.iter().zip(&mut written) {
             snapshot(&group.consensus, written, snapshot_bytes).await;
             clean(group, keep, now).await;
@@ -55,13 +71,30 @@ pub(crate) async fn run(
 /// Takes a snapshot if the log has grown by enough bytes, and purges the log records that are no
 /// longer needed. Raft's own snapshot policy counts commands, which says little about the log's
 /// size in bytes.
-async fn snapshot(consensus: &Consensus<MessageMachine>, written: &mut u64, least: u64) {
-    let (brought, held) = consensus.read(|m| (m.appended_bytes(), m.group().totals().bytes));
-    if brought.saturating_sub(*written) >= least.max(held) {
-        *written = brought;
+async fn snapshot(
+    consensus: &Consensus<MessageMachine>,
+    progress: &mut SnapshotProgress,
+    least: u64,
+) {
+    let (brought, is_exporting) = consensus.read(|m| (m.appended_bytes(), m.is_exporting()));
+    if brought.saturating_sub(progress.written) >= least {
+        progress.written = brought;
         if let Err(error) = consensus.trigger_snapshot().await {
             debug!(%error, "a group of the message log has no snapshot");
         }
+    }
+    // Keep the log for a controller that receives the state, or it would need the state again.
+    let members = consensus.members();
+    let mut ids = members.voters.keys().chain(members.learners.keys());
+    let is_needed =
+        is_exporting || ids.any(|id| matches!(consensus.progress(*id), Progress::Behind(_)));
+    progress.postponed = if is_needed {
+        progress.postponed.saturating_add(1)
+    } else {
+        0
+    };
+    if (1..KEEP_SWEEPS_MAX).contains(&progress.postponed) {
+        return;
     }
     if let Err(error) = consensus.purge_log().await {
         debug!(%error, "a log of messages was not purged");

@@ -19,7 +19,7 @@ use super::machine::{Machine, MachineCell};
 use super::measurements::Measurements;
 use super::member_status::{MemberStatus, Progress};
 use super::members::Members;
-use super::network::Network;
+use super::network::{Network, StateExporter};
 use super::options::Options;
 use super::peers::{MAX_MESSAGE_BYTES, Peers};
 use super::service::PeerService;
@@ -158,7 +158,9 @@ impl<M: Machine> Consensus<M> {
             options.dialer,
             options.channels,
         ));
+        let state = Arc::clone(&cell);
         let network = Network {
+            exporter: StateExporter(Arc::new(move || state.read(Machine::export))),
             peers: Arc::clone(&peers),
             log: log.clone(),
         };

@@ -2,8 +2,8 @@
 //! opaque bytes here. This module defines the trait, and the cell in which consensus holds the
 //! state machine. The implementations are outside `raft`.
 
-use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
+use std::{fmt, io};
 
 use tokio::sync::watch;
 
@@ -49,10 +49,49 @@ pub trait Machine: Sized + Send + Sync + 'static {
         Ok(())
     }
 
+    /// Runs after a snapshot that ends at `index` was swapped in. An error stops the node.
+    fn after_restore(&mut self, _index: u64) -> Result<(), RestoreError> {
+        Ok(())
+    }
+
+    /// For a state on disk, returns the stream that a peer needs besides the snapshot. The state in
+    /// it may be newer than the snapshot, so such a machine ignores commands that it has applied.
+    fn export(&self) -> Option<StateStream> {
+        None
+    }
+
+    /// Returns the receiver for the result of a peer's [`Machine::export`].
+    fn import(&self) -> Option<Box<dyn StateSink<Self>>> {
+        None
+    }
+
     /// Runs after a batch of commands (or a snapshot) was applied, before readers see the new
     /// applied index. Use it for side effects such as metrics. The replicated state must not depend
     /// on it.
     fn after_apply(&self) {}
+}
+
+/// A state on disk, as frames for a peer.
+pub struct StateStream {
+    /// The approximate size of all frames.
+    pub bytes: u64,
+    /// The frames. Reading them blocks.
+    pub frames: Box<dyn Iterator<Item = io::Result<Vec<u8>>> + Send>,
+}
+
+impl fmt::Debug for StateStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "StateStream({} bytes)", self.bytes)
+    }
+}
+
+/// The receiver of a [`StateStream`]. All methods block.
+pub trait StateSink<M>: Send {
+    /// Stores the next frame.
+    fn write(&mut self, frame: &[u8]) -> io::Result<()>;
+
+    /// Checks that the stream is complete, and returns the function that swaps it in.
+    fn finish(self: Box<Self>) -> io::Result<StateInstaller<M>>;
 }
 
 /// A function that serializes a copy of the state. It is slow, so call it on a blocking thread.

@@ -50,7 +50,7 @@ pub use consensus::{CommittedCommand, Consensus};
 pub use error::{MembershipError, ProposeError, ReadError, StartError};
 pub use group::GroupsService;
 pub(crate) use machine::check_level;
-pub use machine::{Machine, RestoreError, StateInstaller, WriteSnapshot};
+pub use machine::{Machine, RestoreError, StateInstaller, StateSink, StateStream, WriteSnapshot};
 pub use member_status::{MemberStatus, Progress};
 pub use members::Members;
 pub use options::{Dialer, Options, PlainDialer};

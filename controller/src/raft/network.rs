@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::StreamExt as _;
+use hearth_node::blocking;
 use hearth_proto::internal::v1 as pb;
 use hearth_proto::internal::v1::raft_peer_client::RaftPeerClient;
 use openraft::errors::{
@@ -21,6 +23,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::codec::{self, CodecError};
+use super::machine::StateStream;
 use super::peers::{Lane, Peers, request};
 use super::store::LogStore;
 use super::types::{LogId, Member, Snapshot, SnapshotData, TypeConfig, Vote};
@@ -35,11 +38,22 @@ const SNAPSHOT_CHUNK_BYTES: usize = 256 * 1024;
 
 type RpcError = RPCError<TypeConfig>;
 
+/// Calls [`super::Machine::export`] on this node's state.
+#[derive(Clone)]
+pub(super) struct StateExporter(pub(super) Arc<dyn Fn() -> Option<StateStream> + Send + Sync>);
+
+impl std::fmt::Debug for StateExporter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("StateExporter")
+    }
+}
+
 /// Creates the client through which openraft talks to each peer.
 #[derive(Debug, Clone)]
 pub(super) struct Network {
     pub(super) peers: Arc<Peers>,
     pub(super) log: LogStore,
+    pub(super) exporter: StateExporter,
 }
 
 impl Network {
@@ -50,6 +64,7 @@ impl Network {
             recorded: node.addr.clone(),
             lane,
             common: CommonEntry::Unknown,
+            exporter: self.exporter.clone(),
         }
     }
 }
@@ -117,6 +132,7 @@ pub(super) struct Peer {
     recorded: String,
     lane: Lane,
     common: CommonEntry,
+    exporter: StateExporter,
 }
 
 impl Peer {
@@ -266,14 +282,22 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let timeout = config::snapshot_timeout(option.hard_ttl(), snapshot.snapshot.len());
+        let mut header = snapshot_file::header(&snapshot.meta, &snapshot.snapshot);
+        let (state, mut bytes) = ((self.exporter.0)(), snapshot.snapshot.len());
+        if let Some(state) = &state {
+            header.format_version = snapshot_file::STREAM_VERSION;
+            bytes = usize::try_from(state.bytes).unwrap_or(usize::MAX);
+        }
+        let timeout = config::snapshot_timeout(option.hard_ttl(), bytes);
         let start = pb::SnapshotStart {
             header: self.peers.header(self.target),
             vote: Some(codec::vote_to_pb(&vote)),
-            snapshot: Some(snapshot_file::header(&snapshot.meta, &snapshot.snapshot)),
+            snapshot: Some(header),
         };
         let mut client = self.client(Lane::Snapshot)?;
-        let parts = snapshot_parts(start, snapshot.snapshot);
+        let parts = snapshot_parts(start, snapshot.snapshot)
+            .chain(state_parts(state))
+            .boxed();
         let call = async move { client.install_snapshot(request(parts, timeout)).await };
         let reply = tokio::select! {
             closed = cancel => return Err(closed.into()),
@@ -319,6 +343,23 @@ fn snapshot_parts(
     });
     let parts = std::iter::once(Part::Start(start)).chain(chunks);
     tokio_stream::iter(parts.map(|part| pb::InstallSnapshotRequest { part: Some(part) }))
+}
+
+/// Reads the frames of a state on disk, as fast as the peer takes them. After a failure the stream
+/// is incomplete, and the peer rejects it.
+fn state_parts(
+    state: Option<StateStream>,
+) -> futures::stream::BoxStream<'static, pb::InstallSnapshotRequest> {
+    use pb::install_snapshot_request::Part;
+    let parts = futures::stream::unfold(state, |state| async move {
+        let mut state = state?;
+        let read = blocking::run(move || (state.frames.next(), state));
+        let (frame, state) = read.await.ok()?;
+        let frame = frame?.inspect_err(|error| tracing::error!(%error, "a state cannot be read"));
+        let part = Some(Part::Chunk(frame.ok()?.into()));
+        Some((pb::InstallSnapshotRequest { part }, Some(state)))
+    });
+    parts.boxed()
 }
 
 fn append_reply(

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use hearth_core::ErrorCode;
+use hearth_node::blocking;
 use hearth_node::grpc::check_claim;
 use hearth_node::tls::NodeRole;
 use hearth_proto::internal::v1 as pb;
@@ -74,6 +75,44 @@ impl<M: Machine> PeerService<M> {
             };
             rejection(ErrorCode::PreconditionFailed, text)
         })
+    }
+
+    /// Receives a state on disk and swaps it in, then returns the snapshot that came with it. The
+    /// swap is safe even if Raft then ignores the snapshot, because the state has only committed
+    /// commands, and it is used only if it has more of them than the current one.
+    async fn receive_state(
+        &self,
+        header: &pb::RaftSnapshotHeader,
+        mut parts: Streaming<pb::InstallSnapshotRequest>,
+    ) -> Result<BytesMut, Status> {
+        use pb::install_snapshot_request::Part;
+        let failed =
+            |error: std::io::Error| rejection(ErrorCode::Unavailable, format!("snapshot: {error}"));
+        let sink = self.inner.cell.read(Machine::import);
+        let mut sink =
+            sink.ok_or_else(|| bad_snapshot(FormatError::Version(header.format_version)))?;
+        let mut body = BytesMut::new();
+        while let Some(message) = parts.message().await? {
+            let Some(Part::Chunk(chunk)) = message.part else {
+                return Err(bad_snapshot(FormatError::Truncated));
+            };
+            if (body.len() as u64) < header.length {
+                body.extend_from_slice(&chunk);
+                continue;
+            }
+            let written = blocking::run(move || sink.write(&chunk).map(|()| sink)).await;
+            sink = written
+                .unwrap_or_else(|error| Err(error.into()))
+                .map_err(failed)?;
+        }
+        snapshot_file::check_body(header, &body).map_err(bad_snapshot)?;
+        let cell = Arc::clone(&self.inner.cell);
+        let swap = move || sink.finish().map(|mut state| cell.write(&mut state));
+        let swapped = blocking::run(swap).await;
+        swapped
+            .unwrap_or_else(|error| Err(error.into()))
+            .map_err(failed)?;
+        Ok(body)
     }
 
     /// Like [`PeerService::check`], but does not compare disk ids.
@@ -159,7 +198,11 @@ impl<M: Machine> RaftPeer for PeerService<M> {
             )
         })?;
         let meta = snapshot_file::check_announced(&header).map_err(bad_snapshot)?;
-        let body = receive_body(&header, parts).await?;
+        let body = if header.format_version == snapshot_file::STREAM_VERSION {
+            self.receive_state(&header, parts).await?
+        } else {
+            receive_body(&header, parts).await?
+        };
         let snapshot = Snapshot {
             meta,
             snapshot: body.freeze(),

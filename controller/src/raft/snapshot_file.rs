@@ -10,9 +10,12 @@ use super::types::SnapshotMeta;
 
 /// The version of this format. A newer version is rejected.
 const FORMAT_VERSION: u32 = 1;
+/// The version that a peer announces if its first chunk is the snapshot, and the later chunks are
+/// the frames of a state on disk. No file has this version.
+pub(super) const STREAM_VERSION: u32 = 2;
 /// Largest snapshot body that a peer may send, bytes. It bounds the memory that a peer can make
 /// this node allocate. It is several times the largest allowed state (see `crate::api::size_quota`
-/// for metadata, and `messages.bytes` for messages), because a node that rejects the leader's
+/// for metadata), because a node that rejects the leader's
 /// snapshot cannot take part in the cluster.
 const MAX_RECEIVED_BYTES: u64 = 4 * 1024 * 1024 * 1024;
 /// Largest snapshot header, bytes. It is enough for a membership of a few hundred nodes.
@@ -51,7 +54,11 @@ pub(super) fn check_announced(header: &RaftSnapshotHeader) -> Result<SnapshotMet
     if header.length > MAX_RECEIVED_BYTES {
         return Err(FormatError::TooLarge(header.length));
     }
-    check_header(header)
+    let mut header = header.clone();
+    if header.format_version == STREAM_VERSION {
+        header.format_version = FORMAT_VERSION;
+    }
+    check_header(&header)
 }
 
 /// Checks a snapshot header without applying the limit on the body's length. That limit applies

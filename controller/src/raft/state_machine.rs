@@ -40,16 +40,24 @@ impl<M: Machine> StateMachine<M> {
             membership: StoredMembership::default(),
         };
         if let Some((meta, body)) = snapshot {
-            machine.install(&meta, &mut M::thaw(&body)?);
+            machine.install(&meta, &mut M::thaw(&body)?)?;
         }
         Ok(machine)
     }
 
-    fn install(&mut self, meta: &SnapshotMeta, state: &mut StateInstaller<M>) {
-        self.cell.write(state);
+    fn install(
+        &mut self,
+        meta: &SnapshotMeta,
+        state: &mut StateInstaller<M>,
+    ) -> Result<(), RestoreError> {
+        self.cell.write(|machine| {
+            state(machine);
+            machine.after_restore(meta.last_log_id.map_or(0, |last| last.index))
+        })?;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.publish();
+        Ok(())
     }
 
     fn publish(&self) {
@@ -126,7 +134,7 @@ impl<M: Machine> RaftStateMachine<TypeConfig> for StateMachine<M> {
         let bytes = body.clone();
         let read = blocking::run(move || M::thaw(&bytes)).await?;
         let mut state = read.map_err(io::Error::other)?;
-        self.install(meta, &mut state);
+        self.install(meta, &mut state).map_err(io::Error::other)?;
         let (snapshots, meta) = (self.snapshots.clone(), meta.clone());
         let save = move || {
             // After the swap, `state` owns the old state. Drop it on this blocking thread, because

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::store::{FjallEngine, SledEngine};
+use super::store::{FjallEngine, FjallState, SledEngine};
 
 /// The key of a value in the log database: the entry's index, then the part number. Keys therefore
 /// sort in log order.
@@ -21,6 +21,33 @@ pub type LogKey = [u8; 10];
 pub type LogChange = (LogKey, Option<Vec<u8>>);
 /// Values of the log in order, readable from either end.
 pub type LogValues<'a> = Box<dyn DoubleEndedIterator<Item = io::Result<(LogKey, Vec<u8>)>> + 'a>;
+
+/// A key of a state on disk with its new value, or with `None` to delete it.
+pub type StateChange = (Vec<u8>, Option<Vec<u8>>);
+/// Keys of a state on disk with their values, in order.
+pub type StateEntries<'a> = Box<dyn Iterator<Item = io::Result<(Vec<u8>, Vec<u8>)>> + 'a>;
+
+/// The database of a state machine that is too large for memory. If the host crashes, unsynced
+/// writes may be lost, the newest first.
+pub trait StateEngine: Send + Sync + 'static {
+    /// Returns a view of all written data. Later writes do not change it.
+    fn view(&self) -> Arc<dyn StateView>;
+
+    /// Writes and deletes values in one atomic batch.
+    fn write(&self, changes: Vec<StateChange>) -> io::Result<()>;
+
+    /// Makes all written data survive a power cut. Blocks.
+    fn sync(&self) -> io::Result<()>;
+}
+
+/// The content of a [`StateEngine`] at one time.
+pub trait StateView: Send + Sync + 'static {
+    /// Returns the value of a key.
+    fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
+
+    /// Returns the entries of `from..to`. All keys of that range must have the same first byte.
+    fn range(&self, from: &[u8], to: &[u8]) -> StateEntries<'_>;
+}
 
 /// The storage of the data that must outlive a controller's process.
 pub trait Storage: Debug + Send + Sync + 'static {
@@ -33,6 +60,12 @@ pub trait Storage: Debug + Send + Sync + 'static {
     fn open_message_log(&self, dir: &Path) -> io::Result<Arc<dyn LogEngine>> {
         self.open_log(dir)
     }
+
+    /// Opens or creates the database of a state in `dir`. Blocks.
+    fn open_state(&self, dir: &Path) -> io::Result<Arc<dyn StateEngine>>;
+
+    /// Deletes the database of a state, if it exists. Blocks.
+    fn remove_state(&self, dir: &Path) -> io::Result<()>;
 
     /// Returns the file system in which snapshots are stored.
     fn files(&self) -> Arc<dyn Files>;
@@ -104,6 +137,17 @@ impl Storage for MachineStorage {
         Ok(Arc::new(FjallEngine::open(dir)?))
     }
 
+    fn open_state(&self, dir: &Path) -> io::Result<Arc<dyn StateEngine>> {
+        Ok(Arc::new(FjallState::open(dir)?))
+    }
+
+    fn remove_state(&self, dir: &Path) -> io::Result<()> {
+        match fs::remove_dir_all(dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
+
     fn files(&self) -> Arc<dyn Files> {
         Arc::new(MachineFiles)
     }
@@ -117,6 +161,14 @@ pub struct MessageStorage(pub Arc<dyn Storage>);
 impl Storage for MessageStorage {
     fn open_log(&self, dir: &Path) -> io::Result<Arc<dyn LogEngine>> {
         self.0.open_message_log(dir)
+    }
+
+    fn open_state(&self, dir: &Path) -> io::Result<Arc<dyn StateEngine>> {
+        self.0.open_state(dir)
+    }
+
+    fn remove_state(&self, dir: &Path) -> io::Result<()> {
+        self.0.remove_state(dir)
     }
 
     fn files(&self) -> Arc<dyn Files> {

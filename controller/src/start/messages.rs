@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use hearth_node::NodeEnv;
+use hearth_core::limits::MESSAGE_LOG_BYTES_DEFAULT;
 use hearth_node::shutdown::Shutdown;
+use hearth_node::{NodeEnv, blocking};
 use hearth_proto::internal::v1::message_log_server::MessageLogServer;
 
 use super::{Controller, ControllerComponents, StartError, raft_options};
@@ -20,9 +21,7 @@ use crate::raft::storage::{MessageStorage, Storage};
 use crate::raft::{Channels, Consensus, GroupsService, MAX_LARGE_COMMAND_BYTES};
 
 /// Number of commands after which Raft would take a snapshot by itself. It is so high that
-/// snapshots are triggered by the log's size in bytes instead (`messages/sweep.rs`). Frequent
-/// snapshots would be harmful: each contains all payloads, and a lagging node must receive one
-/// before the log entries after it are purged.
+/// snapshots are triggered by the log's size in bytes instead (`messages/sweep.rs`).
 const SNAPSHOT_EVERY: u64 = 1_000_000;
 /// Disables Raft's purging by number of commands. Snapshots may be any number of commands apart, so
 /// the log is purged up to a snapshot's index instead (`messages/sweep.rs`).
@@ -62,7 +61,10 @@ pub(super) async fn start(
         raft.max_command_bytes = MAX_LARGE_COMMAND_BYTES;
         raft.snapshot_every = SNAPSHOT_EVERY;
         raft.keep_applied = KEEP_APPLIED;
-        let consensus = Consensus::start(raft, MessageMachine::default()).await;
+        let (state_storage, dir) = (Arc::clone(&raft.storage), raft.data_dir.clone());
+        let machine = blocking::run(move || MessageMachine::open(state_storage, &dir)).await;
+        let machine = machine.unwrap_or_else(|error| Err(error.into()));
+        let consensus = Consensus::start(raft, machine.map_err(StartError::Messages)?).await;
         let consensus = consensus.map_err(StartError::Consensus)?;
         let clock = node_env.clock.clone();
         groups.push(MessageGroup {
@@ -70,10 +72,17 @@ pub(super) async fn start(
             consensus,
         });
     }
-    Ok(MessageLog {
+    let log = MessageLog {
         groups: groups.into(),
-        limits: options.messages.limits(),
-    })
+        configured: options.messages.limits(),
+        disk: storage
+            .simulated_sync()
+            .is_none()
+            .then(|| options.data_dir.clone()),
+        disk_limit: Arc::new(MESSAGE_LOG_BYTES_DEFAULT.into()),
+    };
+    log.measure_disk().map_err(StartError::Messages)?;
+    Ok(log)
 }
 
 impl ControllerComponents {
@@ -140,19 +149,5 @@ impl Controller {
             })
         });
         futures::future::select_all(groups).await.0
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn snapshots_are_made_by_bytes_where_messages_have_a_kilobyte() {
-        // The upper limit of `messages.bytes`, which also bounds the log's growth between two
-        // snapshots.
-        let max: u64 = 512 << 20;
-        let brought = SNAPSHOT_EVERY.saturating_mul(1_000);
-        assert!(brought > max, "{brought}");
     }
 }

@@ -111,7 +111,7 @@ impl Drop for Node {
 pub(crate) struct Cluster {
     pub(crate) names: NamedNetwork,
     pub(crate) nodes: BTreeMap<u64, Node>,
-    dirs: BTreeMap<u64, tempfile::TempDir>,
+    pub(crate) dirs: BTreeMap<u64, tempfile::TempDir>,
     first: Vec<u64>,
     /// The clocks that are skewed, by controller.
     clocks: BTreeMap<u64, SharedClock>,

@@ -282,6 +282,33 @@ async fn a_controller_that_joins_has_the_messages_too() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_controller_that_joins_after_a_purge_of_the_log_gets_a_stream() {
+    let mut cluster = Cluster::start_with(1, |options| {
+        options.messages.groups = 1;
+        options.messages.bytes.0 = 8 << 20;
+    })
+    .await;
+    // Each round is larger than the distance between two snapshots. Sweeps are a second apart.
+    let payload = "x".repeat(750_000);
+    for round in 0..2 {
+        for n in 0..3 {
+            append(&cluster, 1, &format!("r{round}{n}"), &payload).await;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(2_500)).await;
+    }
+    cluster.start_node(2, false).await;
+    cluster.add(1, 2).await;
+    assert!(find(&cluster, 2, "r00").await.is_some());
+    let state = cluster.dirs[&2]
+        .path()
+        .join("data/messages/0/state/current");
+    assert!(state.exists(), "it has received a database");
+    cluster.stop(2).await;
+    cluster.start_node(2, false).await;
+    assert!(find(&cluster, 2, "r12").await.is_some());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_log_says_so_and_takes_messages_again_when_there_is_room() {
     let cluster = Cluster::start_with(1, |options| {
         options.messages.per_target = 2;

@@ -54,9 +54,9 @@ pub const EVENT_BACKOFF_MIN_MS: u64 = 1_000;
 pub const EVENT_BACKOFF_MAX_MS: u64 = 300_000;
 /// The default maximum number of queued or leased messages per target. The operator can change it.
 /// This limit is Hearth's own, because AWS documents no limit for events.
-pub const MESSAGES_PER_TARGET_DEFAULT: u32 = 100_000;
-/// The default maximum size of the message log in bytes, payloads included. The operator can change
-/// it. This limit is Hearth's own, and protects disk and memory.
+pub const MESSAGES_PER_TARGET_DEFAULT: u32 = 1_000_000_000;
+/// The maximum size of the message log in bytes where the size of the disk is not known, as in a
+/// simulation. This limit is Hearth's own.
 pub const MESSAGE_LOG_BYTES_DEFAULT: u64 = 256 << 20;
 /// The fixed overhead in bytes that each message counts for, in addition to its payload and
 /// details. This value is Hearth's own, and bounds the number of small messages in the log.

@@ -1,10 +1,8 @@
 //! An in-memory message log with the same rules as the controllers' log.
 
-use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::ids::{NodeId, UnixMs};
 use hearth_core::limits::MESSAGE_CHANGES_MAX;
@@ -26,16 +24,15 @@ pub(crate) struct InMemoryMessageLog(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     group: MessageGroupState,
-    payloads: BTreeMap<u64, Bytes>,
     order: RoundRobin,
     /// The number of commands applied to the log so far.
     index: u64,
 }
 
 impl State {
-    fn apply(&mut self, command: Command) -> Reply {
+    fn apply(&mut self, command: Command, payload: &[u8]) -> Reply {
         self.index += 1;
-        self.group.apply(self.index, command)
+        self.group.apply(self.index, command, payload)
     }
 }
 
@@ -72,14 +69,11 @@ impl InMemoryPlatform {
             now,
         };
         let mut state = self.log.state();
-        match state.apply(command) {
+        match state.apply(command, &message.payload) {
             Reply::Refused(rejection) => Err(rejection.to_error()),
             Reply::Duplicate { id, number } => Ok(SendReceipt { id, number }),
             Reply::Kept | Reply::Changed(_) => {
                 let number = state.group.get(&id).map_or(state.index, |one| one.number);
-                if number == state.index {
-                    state.payloads.insert(number, message.payload);
-                }
                 Ok(SendReceipt { id, number })
             }
         }
@@ -87,7 +81,11 @@ impl InMemoryPlatform {
 
     fn changed(&self, changes: Vec<MessageChange>) -> Result<Vec<bool>> {
         let now = UnixMs(self.unix_ms());
-        match self.log.state().apply(Command::Change { changes, now }) {
+        match self
+            .log
+            .state()
+            .apply(Command::Change { changes, now }, &[])
+        {
             Reply::Changed(taken) => Ok(taken),
             other => {
                 let text = format!("the log responded with {other:?}");
@@ -173,10 +171,10 @@ impl Messages for InMemoryPlatform {
         }
         let mut state = self.log.state();
         let changes = state.group.expired(usize::MAX, now);
-        state.apply(Command::Change { changes, now });
+        state.apply(Command::Change { changes, now }, &[]);
         let State { group, order, .. } = &mut *state;
-        let chosen = order.choose(group, &want, now).into_iter();
-        let chosen: Vec<_> = chosen.map(Message::lease_id).collect();
+        let chosen = order.choose(group, &want, now);
+        let chosen: Vec<_> = chosen.iter().map(Message::lease_id).collect();
         let step = MessageStep::Lease {
             holder: NodeId(1),
             until: UnixMs(now.0.saturating_add(millis(requested.lease))),
@@ -186,12 +184,12 @@ impl Messages for InMemoryPlatform {
             step: step.clone(),
         });
         let changes = changes.collect();
-        state.apply(Command::Change { changes, now });
+        state.apply(Command::Change { changes, now }, &[]);
         let leased = chosen.iter().filter_map(|lease| {
             Some(QueueLease {
                 group: 0,
-                message: state.group.message(lease.number)?.clone(),
-                payload: state.payloads.get(&lease.number)?.clone(),
+                message: state.group.message(lease.number)?,
+                payload: state.group.payload(lease.number)?.into(),
             })
         });
         Ok(leased.collect())

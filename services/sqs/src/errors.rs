@@ -105,7 +105,7 @@ pub(crate) fn from_log_error(error: hearth_core::Error) -> Error {
     use hearth_core::error::ErrorCode as Core;
     let code = match error.code {
         Core::Throttled => {
-            let text = "The queue is full: messages in queues take as much of the message log as they may have now. Receive and delete messages, or raise [messages] bytes of the controllers.";
+            let text = "The queue is full: messages in queues take as much of the message log as they may have now. Receive and delete messages, or raise [messages] bytes of the controllers, which their free disk space also limits.";
             return Error::new(crate::model::codes::REQUEST_THROTTLED, text).with_source(error);
         }
         Core::Unavailable => codes::SERVICE_UNAVAILABLE,

@@ -8,6 +8,7 @@ from botocore.exceptions import ClientError
 
 from support.harness import Cluster, create, hearth, invoke, until
 from support.iam import TRUST, document
+from support.metrics import metric
 
 # The SDK hands on the trace of the event, as on AWS.
 APP = """
@@ -215,6 +216,8 @@ def test_full_queues_reject_messages_and_hold_up_nothing_else(cluster, aws, role
             error["Code"] == "RequestThrottled"
             and "Receive and delete messages, or raise [messages] bytes" in error["Message"]
         )
+    [controller, *_] = cluster.nodes("controller")
+    until(lambda: metric(controller, "hearth_messages_used_percent") > 70, "HearthMessageLogFull has its condition")
     name = "goes-on"
     create(aws("lambda"), name, {"app.py": "def handler(event, context):\n    print('RUN')\n"}, role=role)
     cluster.client().invoke(FunctionName=name, InvocationType="Event", Payload=json.dumps(text))

@@ -9,7 +9,7 @@ use crate::raft::types::Entry;
 
 /// Maximum memory for cached entries, bytes. Entries that are not on disk yet cannot be evicted and
 /// may exceed it, but the writer's queue bounds those.
-const CACHE_BYTES: usize = 32 * 1024 * 1024;
+const CACHE_BYTES: usize = 16 * 1024 * 1024;
 /// The approximate size of an entry besides its command, bytes.
 const ENTRY_OVERHEAD: usize = 128;
 

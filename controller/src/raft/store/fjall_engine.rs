@@ -15,14 +15,14 @@ use crate::raft::storage::{LogChange, LogEngine, LogKey, LogValues};
 const CACHE_BYTES: u64 = 8 * 1024 * 1024;
 /// Size of fjall's memtable, bytes. A full memtable is written to disk as a table file, which
 /// entries purged before then never reach.
-const MEMTABLE_BYTES: u64 = 32 * 1024 * 1024;
+const MEMTABLE_BYTES: u64 = 8 * 1024 * 1024;
 /// Maximum total size of fjall's journals, bytes. At this size, fjall flushes memtables so that it
 /// can delete journals.
-const JOURNAL_BYTES: u64 = 128 * 1024 * 1024;
+pub(super) const JOURNAL_BYTES: u64 = 128 * 1024 * 1024;
 /// Number of fjall's worker threads. In fjall 3.1, a worker that rotates a memtable blocks until
 /// there is room in a queue that only workers drain, so a single worker would deadlock. Each of the
 /// two keyspaces may block one worker, and the third keeps draining the queue.
-const WORKERS: usize = 3;
+pub(super) const WORKERS: usize = 3;
 
 /// An open fjall database that stores a Raft log.
 pub(crate) struct FjallEngine {
@@ -101,7 +101,7 @@ impl LogEngine for FjallEngine {
 
 /// Converts a fjall error into an I/O error. Any error that does not come from the file system is
 /// reported as corruption, because even a bug in fjall can only be repaired with a new database.
-fn to_io_error(error: fjall::Error) -> io::Error {
+pub(super) fn to_io_error(error: fjall::Error) -> io::Error {
     match error {
         fjall::Error::Io(error) => error,
         other => io::Error::new(io::ErrorKind::InvalidData, other.to_string()),
@@ -126,8 +126,8 @@ mod tests {
         let (done, is_done) = mpsc::sync_channel(1);
         let writer = thread::spawn(move || {
             for index in (0..4).flat_map(|_| 0..2_000) {
-                // The first 33 values, of 1 MiB each, fill the memtable.
-                let bytes = if index < 33 { 1 << 20 } else { 1 };
+                // The first 9 values, of 1 MiB each, fill the memtable.
+                let bytes = if index < 9 { 1 << 20 } else { 1 };
                 let change = (record::key(index, 0), Some(vec![7; bytes]));
                 engine.write(vec![change]).unwrap();
             }

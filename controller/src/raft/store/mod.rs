@@ -16,6 +16,7 @@
 mod cache;
 mod disk;
 mod fjall_engine;
+mod fjall_state;
 #[cfg(test)]
 mod golden;
 mod record;
@@ -34,6 +35,7 @@ use std::time::Duration;
 pub(super) use disk::LogOwner;
 pub use disk::OpenError;
 pub(super) use fjall_engine::FjallEngine;
+pub(super) use fjall_state::FjallState;
 use hearth_node::blocking;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 pub(super) use sled_engine::SledEngine;

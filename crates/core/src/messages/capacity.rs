@@ -8,7 +8,7 @@ use super::command::AppendRejection;
 use crate::limits::{MESSAGE_LOG_BYTES_DEFAULT, MESSAGES_PER_TARGET_DEFAULT};
 
 /// The divisor that gives the share of the log's bytes that is guaranteed to each target kind of an
-/// account, unless the log is full. With the default log size the share is 2 MiB, which is more
+/// account, unless the log is full. With a log of 256 MiB the share is 2 MiB, which is more
 /// than the largest message.
 const GUARANTEED_DIVISOR: u64 = 128;
 
@@ -99,6 +99,26 @@ impl Limits {
         })
     }
 
+    /// Returns how full the tightest of a target's limits is, in percent. At 100, its messages are
+    /// rejected. `depth` is the number of its open messages.
+    pub fn used_percent(&self, held: LogUsage, depth: u64, is_queue: bool) -> u64 {
+        let free = self.bytes.saturating_sub(held.bytes);
+        let percent =
+            |part: u64, whole: u64| part.saturating_mul(100).checked_div(whole).unwrap_or(100);
+        // Messages that may use `n` times the free bytes can grow to `n / (n + 1)` of the sum of
+        // their own and the free bytes.
+        let share = |taken: u64, above: u64, below: u64| {
+            percent(taken, taken.saturating_add(free) / below * above)
+        };
+        let own = if is_queue {
+            share(held.of_queue, 1, 3).max(share(held.of_queues, 1, 2))
+        } else {
+            percent(depth, self.per_target.into())
+        };
+        own.max(share(held.of_account, 3, 4))
+            .max(percent(held.bytes, self.bytes))
+    }
+
     /// Checks that a queue may accept a message of `bytes` bytes and still leave room in the log
     /// for other messages.
     ///
@@ -156,6 +176,10 @@ mod tests {
                 held.of_queue += 100;
             }
             assert_eq!(held.of_queue, max);
+            assert!(
+                limits.used_percent(held, 0, true) > 90,
+                "the alert fires first"
+            );
         }
         assert!(
             limits.room(held, LogUsage::default(), 1_000).is_ok(),

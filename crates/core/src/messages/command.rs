@@ -30,6 +30,8 @@ pub enum Command {
         /// The current time.
         now: UnixMs,
     },
+    /// Removes all open messages of a queue, in a time that does not depend on their number.
+    Purge { target: Target },
 }
 
 /// A message as its sender submits it to the log.

@@ -5,41 +5,43 @@
 use std::collections::BTreeMap;
 use std::ops::Add;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
 use super::capacity::{GroupCapacity, LogUsage};
 use super::command::{
     AppendRejection, Command, LeaseId, MessageChange, MessageStep, NewMessage, Reply,
 };
-use super::index::{MessageIndex, TimeIndex};
+use super::index::{MessageRecord, TargetQueue};
 use super::message::{AttemptProgress, Message, MessageOutcome, MessagePhase, Target};
-use super::queue::TargetQueue;
 use super::retention::SettledRetention;
+use super::store::{MemoryStore, OrderedStore, Table, end, number};
 use crate::ids::{AccountId, UnixMs};
 use crate::limits::MESSAGE_ID_MAX_BYTES;
 use crate::store::Key;
 
 /// The replicated state of one Raft group of the message log: its messages and their index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MessageGroupState {
-    /// Messages by number.
-    messages: BTreeMap<u64, Message>,
-    pub(super) index: MessageIndex,
+pub struct MessageGroupState<S = MemoryStore> {
+    pub(super) store: S,
+    /// The counters of the targets' queues, by id.
+    pub(super) queues: BTreeMap<u64, TargetQueue>,
+    /// The id of each target's current queue.
+    pub(super) targets: BTreeMap<AccountId, BTreeMap<Key, u64>>,
+    /// The size of all messages.
+    pub(super) bytes: u64,
 }
 
-impl Serialize for MessageGroupState {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.messages.values())
-    }
-}
-
-impl<'de> Deserialize<'de> for MessageGroupState {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let messages = Vec::<Message>::deserialize(deserializer)?;
-        let index = MessageIndex::from_messages(messages.iter());
-        let messages = messages.into_iter().map(|one| (one.number, one)).collect();
-        Ok(Self { messages, index })
-    }
+/// The statistics of one target's open messages.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TargetStats {
+    pub target: Target,
+    /// Whether the target is a queue.
+    pub is_queue: bool,
+    /// Messages that are queued or leased.
+    pub depth: u64,
+    /// Messages with a lease. An expired lease counts until the message is leased again.
+    pub in_flight: u64,
+    pub bytes: u64,
+    /// The start of the age (acceptance or last redrive) of the oldest message.
+    pub oldest: Option<UnixMs>,
 }
 
 /// Message counts of one or more Raft groups.
@@ -54,8 +56,6 @@ pub struct MessageTotals {
     pub done: usize,
     /// Bytes of all messages, as limits count them.
     pub bytes: u64,
-    /// The start of the age (acceptance or last redrive) of the oldest queued or leased message.
-    pub oldest: Option<UnixMs>,
 }
 
 impl Add for MessageTotals {
@@ -68,7 +68,6 @@ impl Add for MessageTotals {
             failed: self.failed + other.failed,
             done: self.done + other.done,
             bytes: self.bytes + other.bytes,
-            oldest: self.oldest.into_iter().chain(other.oldest).min(),
         }
     }
 }
@@ -88,10 +87,10 @@ pub struct MessageFilter {
 }
 
 impl MessageFilter {
-    fn has(&self, message: &Message) -> bool {
-        let Target { account, key } = &message.target;
+    fn has(&self, target: &Target, is_queue: bool) -> bool {
+        let Target { account, key } = target;
         let is_of_kind = match &*self.kind {
-            "" => message.terms.is_none(),
+            "" => !is_queue,
             "*" => true,
             kind => key.kind == kind,
         };
@@ -111,10 +110,10 @@ impl MessageFilter {
     }
 }
 
-impl MessageGroupState {
+impl<S: OrderedStore> MessageGroupState<S> {
     /// Applies the command at Raft log position `index`. It never fails: a command that cannot be
     /// applied gets a reply that says so.
-    pub fn apply(&mut self, index: u64, command: Command) -> Reply {
+    pub fn apply(&mut self, index: u64, command: Command, payload: &[u8]) -> Reply {
         match command {
             Command::Append {
                 message,
@@ -124,13 +123,13 @@ impl MessageGroupState {
                 if let Some(twin) = self.find_duplicate(message.terms.as_ref(), now)
                     && twin.id != message.id
                 {
-                    let (id, number) = (twin.id.clone(), twin.number);
+                    let (id, number) = (twin.id, twin.number);
                     return Reply::Duplicate { id, number };
                 }
                 match self.check(&message, capacity) {
                     Err(rejection) => Reply::Refused(rejection),
                     Ok(()) => {
-                        self.append(index, message, now);
+                        self.append(index, message, payload, now);
                         Reply::Kept
                     }
                 }
@@ -138,6 +137,10 @@ impl MessageGroupState {
             Command::Change { changes, now } => {
                 let taken = changes.iter().map(|change| self.change(change, index, now));
                 Reply::Changed(taken.collect())
+            }
+            Command::Purge { target } => {
+                self.purge(&target);
+                Reply::Changed(Vec::new())
             }
         }
     }
@@ -161,23 +164,24 @@ impl MessageGroupState {
             let taken = || AppendRejection::IdTaken { id: id.clone() };
             return is_same.then_some(()).ok_or_else(taken);
         }
-        let open = self.index.target(&message.target);
-        let open = open.map_or(0, |line: &TargetQueue| line.due.len());
+        let open = self
+            .queue_of(&message.target)
+            .map_or(0, |(_, queue)| queue.open);
         let limit = capacity.messages;
         // Queues are limited only by bytes, not by message count: "There are no message quotas for
         // storing in the queue."
         let is_queue = message.terms.is_some();
-        if !is_queue && u32::try_from(open).is_ok_and(|open| open >= limit) {
+        if !is_queue && open >= u64::from(limit) {
             return Err(AppendRejection::TargetFull { limit });
         }
-        if self.index.bytes.all.saturating_add(message.bytes()) > capacity.bytes {
+        if self.bytes.saturating_add(message.bytes()) > capacity.bytes {
             return Err(AppendRejection::LogFull);
         }
         Ok(())
     }
 
-    fn append(&mut self, number: u64, new: NewMessage, now: UnixMs) {
-        if self.index.numbers.contains_key(&new.id) {
+    fn append(&mut self, number: u64, new: NewMessage, payload: &[u8], now: UnixMs) {
+        if self.number_of(&new.id).is_some() {
             return;
         }
         let message = Message {
@@ -194,16 +198,25 @@ impl MessageGroupState {
             first_leased: None,
             tried: Vec::new(),
         };
-        self.index.add(&message);
-        self.messages.insert(number, message);
+        self.insert(message, payload);
     }
 
     /// Applies a step to a message. Returns whether it was applied.
     fn change(&mut self, change: &MessageChange, index: u64, now: UnixMs) -> bool {
         let LeaseId { number, epoch } = change.lease;
-        let Some(message) = self.messages.get_mut(&number) else {
-            return matches!(change.step, MessageStep::Delete { .. });
+        let is_deletion = matches!(change.step, MessageStep::Delete { .. });
+        let Some(old) = self.record(number) else {
+            return is_deletion;
         };
+        let message = &old.message;
+        if message.is_open()
+            && self
+                .queues
+                .get(&old.queue)
+                .is_some_and(|queue| queue.is_purged)
+        {
+            return is_deletion && self.delete(&old, false, now);
+        }
         // Accept a deletion under an earlier lease, because that consumer has still processed the
         // message. The exception is a message that another consumer holds now.
         let is_free = message.due().is_some_and(|due| due <= now);
@@ -213,117 +226,156 @@ impl MessageGroupState {
             return false;
         }
         if let MessageStep::Delete { in_time } = change.step {
-            return self.delete(number, in_time, now);
+            return self.delete(&old, in_time, now);
         }
         if change.step == MessageStep::Forget {
             let is_over = !message.is_open();
-            if is_over && let Some(message) = self.messages.remove(&number) {
-                self.index.remove(&message);
+            if is_over {
+                self.replace(Some(&old), None);
             }
             return is_over;
         }
-        self.index.unindex_state(message);
-        let is_taken = message.apply_step(&change.step, index, now);
-        self.index.index_state(message);
+        let mut new = old.clone();
+        let is_taken = new.message.apply_step(&change.step, index, now);
+        if is_taken {
+            self.replace(Some(&old), Some(&new));
+        }
         is_taken
     }
 
     /// Deletes a message. Returns whether the message no longer exists.
-    fn delete(&mut self, number: u64, in_time: bool, now: UnixMs) -> bool {
-        let Some(mut message) = self.messages.remove(&number) else {
-            return true;
-        };
-        let is_late = match message.phase {
+    fn delete(&mut self, old: &MessageRecord, in_time: bool, now: UnixMs) -> bool {
+        let is_late = match old.message.phase {
             MessagePhase::Queued { .. } => true,
             MessagePhase::Leased { until, .. } => until <= now,
             MessagePhase::Settled { .. } => false,
         };
         if in_time && is_late {
-            self.messages.insert(number, message);
             return false;
         }
-        self.index.remove(&message);
-        if message.is_dedup_active(now) {
-            message.phase = MessagePhase::Settled {
+        let remembered = old.message.is_dedup_active(now).then(|| {
+            let mut new = old.clone();
+            new.message.phase = MessagePhase::Settled {
                 at: now,
                 end: MessageOutcome::Dropped,
                 failed: false,
             };
-            self.index.add(&message);
-            self.messages.insert(number, message);
-        }
+            new
+        });
+        self.replace(Some(old), remembered.as_ref());
         true
+    }
+
+    /// Returns the store.
+    pub fn store(&self) -> &S {
+        &self.store
+    }
+
+    /// Returns the number of the message with the id that its sender chose.
+    pub fn number_of(&self, id: &str) -> Option<u64> {
+        Some(number(&self.store.get(&Table::Ids.text_key(&[], id))?, 0))
     }
 
     /// Returns the message with the id that its sender chose. Settled messages are found too, until
     /// they are removed.
-    pub fn get(&self, id: &str) -> Option<&Message> {
-        self.message(*self.index.numbers.get(id)?)
+    pub fn get(&self, id: &str) -> Option<Message> {
+        self.message(self.number_of(id)?)
     }
 
     /// Returns the message with a number.
-    pub fn message(&self, number: u64) -> Option<&Message> {
-        self.messages.get(&number)
+    pub fn message(&self, number: u64) -> Option<Message> {
+        Some(self.record(number)?.message)
     }
 
-    /// Returns all messages, the oldest first.
-    pub fn messages(&self) -> impl Iterator<Item = &Message> {
-        self.messages.values()
+    /// Returns the payload of a message, for as long as it may be needed.
+    pub fn payload(&self, number: u64) -> Option<Vec<u8>> {
+        self.store.get(&Table::Payloads.key(&[number]))
     }
 
     /// Returns the oldest messages of a selection, at most `limit`.
     pub fn list(&self, selection: &MessageFilter, limit: usize) -> Vec<Message> {
-        let has = |message: &&Message| selection.has(message);
         if selection.failed {
-            let failed = self.index.failed.iter();
-            let failed = failed.filter_map(|(_, number)| self.message(*number));
-            return failed.filter(has).take(limit).cloned().collect();
+            let failed = self.first_messages(&Table::Failed.key(&[]), u64::MAX, usize::MAX);
+            let has = |one: &Message| selection.has(&one.target, one.terms.is_some());
+            return failed.filter(has).take(limit).collect();
         }
-        self.messages().filter(has).take(limit).cloned().collect()
+        let mut numbers = Vec::new();
+        for (id, queue) in &self.queues {
+            if queue.is_purged || !selection.has(&queue.target, queue.is_queue) {
+                continue;
+            }
+            for prefix in [0, 1].map(|settled| Table::Ages.key(&[*id, settled])) {
+                let keys = self
+                    .store
+                    .first_keys(&prefix, &end(&prefix, u64::MAX), limit);
+                numbers.extend(keys.iter().map(|key| number(key, 0)));
+            }
+            numbers.sort_unstable();
+            numbers.truncate(limit);
+        }
+        numbers.iter().filter_map(|n| self.message(*n)).collect()
     }
 
     /// Returns the message counts.
     pub fn totals(&self) -> MessageTotals {
-        let index = &self.index;
-        MessageTotals {
-            queued: index.due.len().saturating_sub(index.leases.len()),
-            leased: index.leases.len(),
-            failed: index.failed.len(),
-            done: index.done.len(),
-            bytes: index.bytes.all,
-            oldest: index.ages.first().map(|(at, _)| *at),
-        }
+        let size = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
+        let totals = self.queues.values().map(|queue| {
+            let open = if queue.is_purged { 0 } else { queue.open };
+            let leased = if queue.is_queue { 0 } else { queue.leased };
+            MessageTotals {
+                queued: size(open.saturating_sub(leased)),
+                leased: size(leased),
+                failed: size(queue.failed),
+                done: size(queue.done),
+                bytes: queue.bytes,
+            }
+        });
+        totals.fold(MessageTotals::default(), Add::add)
+    }
+
+    /// Returns the statistics of each target that has open messages. It reads one key for each.
+    pub fn stats(&self) -> Vec<TargetStats> {
+        let queues = self.queues.iter();
+        let queues = queues.filter(|(_, queue)| queue.open > 0 && !queue.is_purged);
+        let stats = queues.map(|(id, queue)| {
+            let prefix = Table::Ages.key(&[*id, 0]);
+            let oldest = self.store.first_keys(&prefix, &end(&prefix, u64::MAX), 1);
+            TargetStats {
+                target: queue.target.clone(),
+                is_queue: queue.is_queue,
+                depth: queue.open,
+                in_flight: queue.leased,
+                bytes: queue.open_bytes,
+                oldest: oldest.first().map(|key| UnixMs(number(key, 1))),
+            }
+        });
+        stats.collect()
     }
 
     /// Returns this group's byte usage, as needed to check the limits for a new message to
-    /// `target`.
+    /// `target`. Purged messages count only for the log as a whole.
     pub fn held(&self, target: &Target) -> LogUsage {
-        let Target { account, key } = target;
-        let kinds = self.index.bytes.open.get(account);
-        let of_kind = kinds.and_then(|kinds| kinds.get(&key.kind));
-        let of_queues = |key: Option<Key>| {
-            let sum = self.index.bytes.queues.get(&(account.clone(), key));
-            sum.copied().unwrap_or_default()
+        let mut usage = LogUsage {
+            bytes: self.bytes,
+            ..LogUsage::default()
         };
-        LogUsage {
-            bytes: self.index.bytes.all,
-            of_account: kinds.map_or(0, |kinds| kinds.values().sum()),
-            of_kind: of_kind.copied().unwrap_or_default(),
-            of_queues: of_queues(None),
-            of_queue: of_queues(Some(key.clone())),
+        for (key, id) in self.targets.get(&target.account).into_iter().flatten() {
+            let Some(queue) = self.queues.get(id) else {
+                continue;
+            };
+            let only = |is_counted: bool, bytes: u64| if is_counted { bytes } else { 0 };
+            usage.of_account += queue.open_bytes;
+            usage.of_kind += only(key.kind == target.key.kind, queue.open_bytes);
+            usage.of_queues += only(queue.is_queue, queue.bytes);
+            usage.of_queue += only(queue.is_queue && *key == target.key, queue.bytes);
         }
-    }
-
-    /// Returns the time after `now` at which the next message can be leased.
-    pub fn due_after(&self, now: UnixMs) -> Option<UnixMs> {
-        let later = (UnixMs(now.0.saturating_add(1)), 0)..;
-        self.index.due.range(later).next().map(|(at, _)| *at)
+        usage
     }
 
     /// Returns the leases that expire by a given time unless renewed, earliest first. Queue leases
     /// are excluded, since queue consumers do not renew them.
     pub fn leases_expiring_by(&self, time: UnixMs) -> Vec<LeaseId> {
-        self.until(&self.index.leases, time, usize::MAX)
+        self.until(Table::Leases, time, usize::MAX)
     }
 
     /// Returns the steps that requeue messages whose lease has expired. Each expired lease counts
@@ -331,7 +383,7 @@ impl MessageGroupState {
     /// leader extends all leases to give consumers time to reach it, and must not keep extending
     /// leases that expired under an earlier leader.
     pub fn requeue_expired_leases(&self, max: usize, now: UnixMs) -> Vec<MessageChange> {
-        let leases = self.until(&self.index.leases, now, max).into_iter();
+        let leases = self.until(Table::Leases, now, max).into_iter();
         let changes = leases.filter_map(|lease| {
             let (due, counts) = (self.message(lease.number)?.due()?, true);
             let reason = Some("The consumer was lost.".to_owned());
@@ -345,9 +397,13 @@ impl MessageGroupState {
         changes.collect()
     }
 
-    /// Returns the steps that delete expired queue messages, at most `max`.
+    /// Returns the steps that delete expired and purged queue messages, at most `max`.
     pub fn expired(&self, max: usize, now: UnixMs) -> Vec<MessageChange> {
-        let expired = self.until(&self.index.expiring, now, max).into_iter();
+        let purged = self.queues.iter().filter(|(_, queue)| queue.is_purged);
+        let purged = purged
+            .flat_map(|(id, _)| self.first_messages(&Table::Ages.key(&[*id, 0]), u64::MAX, max));
+        let expired = self.until(Table::Expiring, now, max).into_iter();
+        let expired = expired.chain(purged.map(|one| one.lease_id())).take(max);
         let step = MessageStep::Delete { in_time: false };
         let changes = expired.map(|lease| MessageChange {
             lease,
@@ -360,9 +416,9 @@ impl MessageGroupState {
     pub fn outdated(&self, keep: SettledRetention, max: usize, now: UnixMs) -> Vec<LeaseId> {
         let before = |keep_ms: u64| now.0.checked_sub(keep_ms).map(UnixMs);
         let queues = [
-            (&self.index.done, before(keep.done_ms)),
-            (&self.index.failed, before(keep.failed_ms)),
-            (&self.index.remembered, Some(now)),
+            (Table::Done, before(keep.done_ms)),
+            (Table::Failed, before(keep.failed_ms)),
+            (Table::Remembered, Some(now)),
         ];
         let queues = queues
             .into_iter()
@@ -371,9 +427,8 @@ impl MessageGroupState {
         outdated.take(max).collect()
     }
 
-    fn until(&self, queue: &TimeIndex, time: UnixMs, max: usize) -> Vec<LeaseId> {
-        let numbers = queue.range(..=(time, u64::MAX)).take(max);
-        let messages = numbers.filter_map(|(_, number)| self.message(*number));
-        messages.map(Message::lease_id).collect()
+    fn until(&self, table: Table, time: UnixMs, max: usize) -> Vec<LeaseId> {
+        let messages = self.first_messages(&table.key(&[]), time.0, max);
+        messages.map(|message| message.lease_id()).collect()
     }
 }

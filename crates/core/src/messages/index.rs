@@ -1,202 +1,243 @@
-//! The in-memory index of a Raft group's messages, so that no command has to scan all of them. The
-//! index is never persisted. It is rebuilt when the group is loaded from a snapshot.
+//! The records and indexes of a Raft group's messages in its store, so that no command has to scan
+//! them. Only the counters of each target are in memory too.
 
-use std::collections::{BTreeMap, BTreeSet};
+use serde::{Deserialize, Serialize};
 
+use super::group::MessageGroupState;
 use super::message::{Message, MessagePhase, Target};
-use super::queue::TargetQueue;
-use crate::ids::{AccountId, UnixMs};
-use crate::store::Key;
+use super::store::{OrderedStore, Table, end, extend, number};
 
-/// Message numbers ordered by a time. Ties go to the oldest message.
-pub(super) type TimeIndex = BTreeSet<(UnixMs, u64)>;
-
-/// The lookup tables over the messages of one Raft group.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct MessageIndex {
-    /// Message numbers by the id that the sender chose.
-    pub(super) numbers: BTreeMap<String, u64>,
-    /// The open (queued or leased) messages of each target.
-    pub(super) targets: BTreeMap<AccountId, BTreeMap<Key, TargetQueue>>,
-    /// All open messages by the time from which they can be leased.
-    pub(super) due: TimeIndex,
-    /// Leased messages by lease expiry, except messages of queues. Leased messages are also in
-    /// `due`.
-    pub(super) leases: TimeIndex,
-    /// Open messages by the start of their age: their acceptance or last redrive.
-    pub(super) ages: TimeIndex,
-    /// Failed messages by completion time.
-    pub(super) failed: TimeIndex,
-    /// Settled messages that did not fail, by completion time.
-    pub(super) done: TimeIndex,
-    /// Open messages of queues by the time at which they are deleted.
-    pub(super) expiring: TimeIndex,
-    /// Deleted messages by the expiry of their deduplication id.
-    pub(super) remembered: TimeIndex,
-    /// Message numbers by deduplication id.
-    pub(super) unique: BTreeSet<(String, u64)>,
-    /// The sizes of the messages.
-    pub(super) bytes: ByteTotals,
+/// The counters of a target's messages. A purge replaces the target's queue by a new one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct TargetQueue {
+    pub(super) target: Target,
+    /// Whether the messages have [`super::QueueMessageOptions`].
+    pub(super) is_queue: bool,
+    /// Whether the messages are purged, and only wait for their deletion.
+    pub(super) is_purged: bool,
+    /// Messages that are queued or leased.
+    pub(super) open: u64,
+    /// Open messages with a lease, which may have expired.
+    pub(super) leased: u64,
+    /// Open messages in FIFO groups.
+    pub(super) ordered: u64,
+    pub(super) failed: u64,
+    pub(super) done: u64,
+    pub(super) bytes: u64,
+    pub(super) open_bytes: u64,
 }
 
-/// Total message sizes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct ByteTotals {
-    /// The size of all messages.
-    pub(super) all: u64,
-    /// The size of each account's open messages, by the kind of their targets.
-    pub(super) open: BTreeMap<AccountId, BTreeMap<String, u64>>,
-    /// The bytes of queue messages, including retained deduplication ids. An entry with a queue's
-    /// key counts that queue, and an entry with `None` counts all queues of the account.
-    pub(super) queues: BTreeMap<(AccountId, Option<Key>), u64>,
+/// A stored message.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct MessageRecord {
+    /// The id of the message's [`TargetQueue`]: the number of the first message in it.
+    pub(super) queue: u64,
+    pub(super) message: Message,
 }
 
-impl MessageIndex {
-    /// Builds the index from a group's messages.
-    pub(super) fn from_messages<'a>(messages: impl Iterator<Item = &'a Message>) -> Self {
-        let mut index = Self::default();
-        for message in messages {
-            index.add(message);
-        }
-        index
-    }
+fn json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("records have no failing serializers")
+}
 
-    /// Adds a new message.
-    pub(super) fn add(&mut self, message: &Message) {
-        self.numbers.insert(message.id.clone(), message.number);
-        self.unique.extend(dedup_entry(message));
-        self.index_state(message);
-    }
-
-    /// Removes a deleted message from the index.
-    pub(super) fn remove(&mut self, message: &Message) {
-        self.unindex_state(message);
-        self.numbers.remove(&message.id);
-        if let Some(unique) = dedup_entry(message) {
-            self.unique.remove(&unique);
-        }
-    }
-
-    /// Returns the open messages of a target.
-    pub(super) fn target(&self, target: &Target) -> Option<&TargetQueue> {
-        self.targets.get(&target.account)?.get(&target.key)
-    }
-
-    /// Indexes a message in its current state.
-    pub(super) fn index_state(&mut self, message: &Message) {
-        let number = message.number;
-        self.bytes.all = self.bytes.all.saturating_add(message.bytes());
-        for sum in queue_sums(message) {
-            let bytes = self.bytes.queues.entry(sum).or_default();
-            *bytes = bytes.saturating_add(message.bytes());
-        }
+impl MessageRecord {
+    /// Returns the keys of the message in the indexes whose values are empty.
+    fn index_keys(&self) -> Vec<Vec<u8>> {
+        let Self { queue, message } = self;
+        let (number, terms) = (message.number, message.terms.as_ref());
+        let unique = terms.and_then(|terms| terms.unique.as_ref());
+        let age =
+            |settled| Table::Ages.key(&[*queue, settled, message.progress.counted_from.0, number]);
+        let mut keys = Vec::new();
+        keys.extend(unique.map(|(id, _)| extend(Table::Unique.text_key(&[], id), &[number])));
         if let Some(due) = message.due() {
-            let Target { account, key } = &message.target;
-            let targets = self.targets.entry(account.clone()).or_default();
-            targets.entry(key.clone()).or_default().index_state(message);
-            self.due.insert((due, number));
-            self.ages.insert((message.progress.counted_from, number));
-            let kinds = self.bytes.open.entry(account.clone()).or_default();
-            let open = kinds.entry(key.kind.clone()).or_default();
-            *open = open.saturating_add(message.bytes());
-            if let Some(terms) = &message.terms {
-                self.expiring.insert((terms.expires, number));
-            }
+            keys.extend([age(0), Table::Due.key(&[*queue, due.0, number])]);
+            keys.extend(terms.map(|terms| Table::Expiring.key(&[terms.expires.0, number])));
         }
-        match message.phase {
-            MessagePhase::Queued { .. } => false,
+        match (&message.phase, unique) {
             // Leases of queue messages are not indexed, so that they are never ended automatically.
             // A queue's consumer may still delete the message after its lease has expired.
-            MessagePhase::Leased { until, .. } => {
-                message.terms.is_none() && self.leases.insert((until, number))
+            (MessagePhase::Leased { until, .. }, _) if terms.is_none() => {
+                keys.push(Table::Leases.key(&[until.0, number]));
             }
-            MessagePhase::Settled { at, failed, .. } => match dedup_expiry(message) {
-                Some(until) => self.remembered.insert((until, number)),
-                None => self.settled(failed).insert((at, number)),
-            },
-        };
+            (MessagePhase::Settled { .. }, Some((_, until))) => {
+                keys.push(Table::Remembered.key(&[until.0, number]));
+            }
+            (MessagePhase::Settled { at, failed, .. }, None) => {
+                let table = if *failed { Table::Failed } else { Table::Done };
+                keys.extend([age(1), table.key(&[at.0, number])]);
+            }
+            _ => {}
+        }
+        keys
     }
+}
 
-    /// Removes the index entries for a message's previous state.
-    pub(super) fn unindex_state(&mut self, message: &Message) {
-        let number = message.number;
-        self.bytes.all = self.bytes.all.saturating_sub(message.bytes());
-        for sum in queue_sums(message) {
-            let bytes = self.bytes.queues.remove(&sum).unwrap_or_default();
-            let bytes = bytes.saturating_sub(message.bytes());
-            if bytes > 0 {
-                self.bytes.queues.insert(sum, bytes);
-            }
+impl TargetQueue {
+    /// Adds a message to the counters if `sign` is 1, and subtracts it if `sign` is -1.
+    fn count(&mut self, message: &Message, sign: i64) {
+        let add = |sum: &mut u64, amount: u64| {
+            *sum = sum.saturating_add_signed(sign.saturating_mul(amount.cast_signed()));
+        };
+        add(&mut self.bytes, message.bytes());
+        if message.is_open() {
+            add(&mut self.open, 1);
+            add(&mut self.open_bytes, message.bytes());
+            add(&mut self.ordered, message.fifo_group().is_some().into());
         }
-        if let Some(due) = message.due() {
-            self.due.remove(&(due, number));
-            self.ages.remove(&(message.progress.counted_from, number));
-            self.displace_from_target(message);
-            if let Some(terms) = &message.terms {
-                self.expiring.remove(&(terms.expires, number));
-            }
-        }
+        let terms = message.terms.as_ref();
         match message.phase {
-            MessagePhase::Queued { .. } => false,
-            MessagePhase::Leased { until, .. } => self.leases.remove(&(until, number)),
-            MessagePhase::Settled { at, failed, .. } => match dedup_expiry(message) {
-                Some(until) => self.remembered.remove(&(until, number)),
-                None => self.settled(failed).remove(&(at, number)),
-            },
+            MessagePhase::Queued { .. } => {}
+            MessagePhase::Leased { .. } => add(&mut self.leased, 1),
+            MessagePhase::Settled { .. } if terms.is_some_and(|terms| terms.unique.is_some()) => {}
+            MessagePhase::Settled { failed: true, .. } => add(&mut self.failed, 1),
+            MessagePhase::Settled { .. } => add(&mut self.done, 1),
+        }
+    }
+}
+
+impl<S: OrderedStore> MessageGroupState<S> {
+    /// Opens the state that a store holds. It reads one record for each target, and no message.
+    pub fn open(store: S) -> Self {
+        let prefix = Table::Queues.key(&[]);
+        let keys = store.keys(&prefix, &end(&prefix, u64::MAX), usize::MAX);
+        let mut state = Self {
+            store,
+            queues: Default::default(),
+            targets: Default::default(),
+            bytes: 0,
         };
+        for key in keys {
+            let value = state.store.get(&key).unwrap_or_default();
+            if let Ok(queue) = serde_json::from_slice(&value) {
+                state.add_queue(number(&key, 0), queue);
+            }
+        }
+        state
     }
 
-    fn displace_from_target(&mut self, message: &Message) {
-        let Target { account, key } = &message.target;
-        let Some(targets) = self.targets.get_mut(account) else {
+    fn add_queue(&mut self, id: u64, queue: TargetQueue) {
+        if !queue.is_purged {
+            let Target { account, key } = queue.target.clone();
+            self.targets.entry(account).or_default().insert(key, id);
+        }
+        self.bytes = self.bytes.saturating_add(queue.bytes);
+        self.queues.insert(id, queue);
+    }
+
+    /// Returns the current queue of a target, with its id.
+    pub(super) fn queue_of(&self, target: &Target) -> Option<(u64, &TargetQueue)> {
+        let id = *self.targets.get(&target.account)?.get(&target.key)?;
+        Some((id, self.queues.get(&id)?))
+    }
+
+    fn detach(&mut self, target: &Target) {
+        if let Some(keys) = self.targets.get_mut(&target.account) {
+            keys.remove(&target.key);
+            if keys.is_empty() {
+                self.targets.remove(&target.account);
+            }
+        }
+    }
+
+    /// Hides all messages of a queue at once. [`MessageGroupState::expired`] deletes them later.
+    pub(super) fn purge(&mut self, target: &Target) {
+        let id = self.queue_of(target).map(|(id, _)| id);
+        if let Some(id) = id
+            && let Some(queue) = self.queues.get_mut(&id)
+        {
+            queue.is_purged = true;
+            self.store.set(Table::Queues.key(&[id]), Some(json(queue)));
+            self.detach(target);
+        }
+    }
+
+    /// Stores a message in any phase, whose number and id are new.
+    pub fn insert(&mut self, message: Message, payload: &[u8]) {
+        let number = message.number;
+        let known = self.queue_of(&message.target).map(|(id, _)| id);
+        if known.is_none() {
+            let queue = TargetQueue {
+                target: message.target.clone(),
+                is_queue: message.terms.is_some(),
+                is_purged: false,
+                open: 0,
+                leased: 0,
+                ordered: 0,
+                failed: 0,
+                done: 0,
+                bytes: 0,
+                open_bytes: 0,
+            };
+            self.add_queue(number, queue);
+        }
+        let id = Table::Ids.text_key(&[], &message.id);
+        self.store.set(id, Some(extend(Vec::new(), &[number])));
+        if message.needs_payload() {
+            let key = Table::Payloads.key(&[number]);
+            self.store.set(key, Some(payload.to_vec()));
+        }
+        let queue = known.unwrap_or(number);
+        self.replace(None, Some(&MessageRecord { queue, message }));
+    }
+
+    /// Replaces the record of one message, and updates all indexes and counters.
+    pub(super) fn replace(&mut self, old: Option<&MessageRecord>, new: Option<&MessageRecord>) {
+        let Some(MessageRecord { queue: id, message }) = new.or(old) else {
             return;
         };
-        if let Some(queue) = targets.get_mut(key) {
-            queue.unindex_state(message);
-            if queue.due.is_empty() {
-                targets.remove(key);
+        let keys = |record: Option<&MessageRecord>| {
+            record.map(MessageRecord::index_keys).unwrap_or_default()
+        };
+        let (before, after) = (keys(old), keys(new));
+        for key in before.iter().filter(|key| !after.contains(key)) {
+            self.store.set(key.clone(), None);
+        }
+        for key in after.into_iter().filter(|key| !before.contains(key)) {
+            self.store.set(key, Some(Vec::new()));
+        }
+        let number = message.number;
+        self.store
+            .set(Table::Messages.key(&[number]), new.map(json));
+        if new.is_none() {
+            self.store.set(Table::Ids.text_key(&[], &message.id), None);
+        }
+        if !new.is_some_and(|new| new.message.needs_payload()) {
+            self.store.set(Table::Payloads.key(&[number]), None);
+        }
+        self.update_fifo_group(old, new);
+        let Some(mut queue) = self.queues.remove(id) else {
+            return;
+        };
+        self.bytes = self.bytes.saturating_sub(queue.bytes);
+        for (record, sign) in [(old, -1), (new, 1)] {
+            if let Some(record) = record {
+                queue.count(&record.message, sign);
+                self.count_hidden(record, sign);
             }
         }
-        if let Some(kinds) = self.bytes.open.get_mut(account)
-            && let Some(open) = kinds.get_mut(&key.kind)
-        {
-            *open = open.saturating_sub(message.bytes());
-            if *open == 0 {
-                kinds.remove(&key.kind);
-            }
-        }
-        if targets.is_empty() {
-            self.targets.remove(account);
-            self.bytes.open.remove(account);
+        self.bytes = self.bytes.saturating_add(queue.bytes);
+        let value = (queue.bytes > 0).then(|| json(&queue));
+        self.store.set(Table::Queues.key(&[*id]), value);
+        if queue.bytes > 0 {
+            self.queues.insert(*id, queue);
+        } else if !queue.is_purged {
+            self.detach(&queue.target);
         }
     }
 
-    fn settled(&mut self, failed: bool) -> &mut TimeIndex {
-        if failed {
-            &mut self.failed
-        } else {
-            &mut self.done
-        }
+    pub(super) fn record(&self, number: u64) -> Option<MessageRecord> {
+        serde_json::from_slice(&self.store.get(&Table::Messages.key(&[number]))?).ok()
     }
-}
 
-/// Returns the keys of the sums in [`ByteTotals::queues`] that include a message. There are none if
-/// the target is not a queue.
-fn queue_sums(message: &Message) -> impl Iterator<Item = (AccountId, Option<Key>)> {
-    let target = message.terms.is_some().then(|| message.target.clone());
-    let sums =
-        target.map(|Target { account, key }| [(account.clone(), None), (account, Some(key))]);
-    sums.into_iter().flatten()
-}
-
-/// Returns the deduplication id with the message's number.
-fn dedup_entry(message: &Message) -> Option<(String, u64)> {
-    let (id, _) = message.terms.as_ref()?.unique.as_ref()?;
-    Some((id.clone(), message.number))
-}
-
-/// Returns when the deduplication id expires.
-fn dedup_expiry(message: &Message) -> Option<UnixMs> {
-    let (_, until) = message.terms.as_ref()?.unique.as_ref()?;
-    Some(*until)
+    /// Returns the first messages of an index, up to the time `last`.
+    pub(super) fn first_messages(
+        &self,
+        prefix: &[u8],
+        last: u64,
+        max: usize,
+    ) -> impl Iterator<Item = Message> + use<'_, S> {
+        let keys = self.store.first_keys(prefix, &end(prefix, last), max);
+        keys.into_iter()
+            .filter_map(|key| self.message(number(&key, 0)))
+    }
 }

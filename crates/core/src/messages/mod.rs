@@ -31,16 +31,18 @@ mod message;
 mod queue;
 mod retention;
 mod round_robin;
+mod store;
 
 pub use capacity::{GroupCapacity, Limits, LogUsage};
 pub use command::{
     AppendRejection, Command, LeaseId, MessageChange, MessageStep, NewMessage, Reply,
 };
-pub use group::{MessageFilter, MessageGroupState, MessageTotals};
+pub use group::{MessageFilter, MessageGroupState, MessageTotals, TargetStats};
 pub use message::{AttemptProgress, AttemptRecord, Message, MessageOutcome, MessagePhase, Target};
 pub use queue::{QueueCounts, QueueMessageOptions};
 pub use retention::SettledRetention;
 pub use round_robin::{LeaseFilter, RoundRobin};
+pub use store::{MemoryStore, OrderedStore, PAYLOAD_TABLE};
 
 #[cfg(test)]
 mod tests {
@@ -70,7 +72,7 @@ mod tests {
     impl Log {
         pub(super) fn apply(&mut self, command: Command) -> Reply {
             self.index += 1;
-            self.group.apply(self.index, command)
+            self.group.apply(self.index, command, b"payload")
         }
 
         /// Applies steps to messages under their newest leases. Returns whether each was applied.
@@ -108,7 +110,7 @@ mod tests {
             let taken = self.change(changes, now);
             assert!(taken.iter().all(|taken| *taken));
             let messages = numbers.into_iter().filter_map(|n| self.group.message(n));
-            messages.cloned().collect()
+            messages.collect()
         }
     }
 
@@ -136,6 +138,13 @@ mod tests {
             message,
             room: capacity,
             now,
+        }
+    }
+
+    fn any_message() -> LeaseFilter {
+        LeaseFilter {
+            kind: KIND.to_owned(),
+            ..LeaseFilter::default()
         }
     }
 
@@ -182,10 +191,16 @@ mod tests {
         let (mut log, mut order) = (Log::default(), RoundRobin::default());
         log.apply(append("a", "1/f", 5, 9));
         assert!(log.lease(&mut order, 9, 4).is_empty(), "it is not due");
-        assert_eq!(log.group.due_after(UnixMs(4)), Some(UnixMs(5)));
+        assert_eq!(
+            log.group.due_after(&any_message(), UnixMs(4)),
+            Some(UnixMs(5))
+        );
         assert_eq!(ids(&log.lease(&mut order, 9, 5)), ["a"]);
         assert!(log.lease(&mut order, 9, 34).is_empty(), "a consumer has it");
-        assert_eq!(log.group.due_after(UnixMs(34)), Some(UnixMs(35)));
+        assert_eq!(
+            log.group.due_after(&any_message(), UnixMs(34)),
+            Some(UnixMs(35))
+        );
         let attempts = |log: &Log| {
             let progress = log.group.get("a").expect("kept").progress;
             (progress.attempts, progress.retryable_failures)
@@ -201,7 +216,7 @@ mod tests {
 
         assert_eq!(ids(&log.lease(&mut order, 9, 90)), ["a"]);
         assert!(log.step("a", end(false), 95));
-        assert_eq!(log.group.due_after(UnixMs(0)), None);
+        assert_eq!(log.group.due_after(&any_message(), UnixMs(0)), None);
         let message = log.group.get("a").expect("known still");
         assert!(!message.needs_payload());
         assert_eq!(log.apply(append("a", "1/f", 96, 9)), Reply::Kept);
@@ -360,7 +375,6 @@ mod property_tests {
 
     use proptest::prelude::*;
 
-    use super::index::MessageIndex;
     use super::tests::{Log, append, end};
     use super::*;
     use crate::ids::UnixMs;
@@ -413,7 +427,7 @@ mod property_tests {
     #[derive(Default)]
     struct SimulatedLog {
         log: Log,
-        /// A second group that gets the same commands, but is serialized and deserialized between
+        /// A second group that gets the same commands, but is opened again from its store between
         /// them.
         twin: Log,
         order: RoundRobin,
@@ -549,7 +563,7 @@ mod property_tests {
             let outdated = self.log.group.outdated(KEEP, 9, UnixMs(self.now));
             for lease in outdated {
                 // Invariant: no message is removed before it is settled and past its retention.
-                let message = self.log.group.message(lease.number).expect("kept").clone();
+                let message = self.log.group.message(lease.number).expect("kept");
                 let MessagePhase::Settled { at, failed, .. } = message.phase else {
                     panic!("lost: {message:?}")
                 };
@@ -564,16 +578,20 @@ mod property_tests {
         fn check(&self) {
             // Invariant: no message is lost.
             let group = &self.log.group;
-            let known: BTreeSet<String> = group.messages().map(|one| one.id.clone()).collect();
+            let all = group.list(&MessageFilter::default(), usize::MAX);
+            let known: BTreeSet<String> = all.iter().map(|one| one.id.clone()).collect();
             assert_eq!(known, self.promised);
-            assert_eq!(group.index, MessageIndex::from_messages(group.messages()));
+            // Invariant: the indexes and counters are those that the messages alone give.
+            let mut rebuilt = MessageGroupState::<MemoryStore>::default();
+            all.into_iter().for_each(|one| rebuilt.insert(one, b""));
+            assert_eq!(rebuilt.totals(), group.totals());
+            assert_eq!(rebuilt.store().0.len(), group.store().0.len());
         }
 
-        /// The same commands produce the same state, even if it is serialized and deserialized in
+        /// The same commands produce the same state, even if it is opened again from its store in
         /// between.
         fn check_twin(&mut self) {
-            let json = serde_json::to_string(&self.twin.group).expect("JSON");
-            self.twin.group = serde_json::from_str(&json).expect("JSON");
+            self.twin.group = MessageGroupState::open(self.twin.group.store().clone());
             assert_eq!(self.twin, self.log);
         }
     }

@@ -4,14 +4,13 @@
 //! The messages of a FIFO group are delivered in order. While a consumer holds some of them, no
 //! later ones are delivered. The FIFO group that has waited longest goes first.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use serde::{Deserialize, Serialize};
 
 use super::group::MessageGroupState;
-use super::index::TimeIndex;
+use super::index::MessageRecord;
 use super::message::{Message, MessagePhase, Target};
 use super::round_robin::LeaseFilter;
+use super::store::{OrderedStore, Table, end, extend, number};
 use crate::ids::UnixMs;
 use crate::planted::{self, PlantedBug};
 
@@ -56,141 +55,206 @@ pub struct QueueCounts {
     pub delayed: usize,
 }
 
-/// The open messages of one target.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct TargetQueue {
-    /// All messages by the time from which they can be leased.
-    pub(super) due: TimeIndex,
-    /// Leased messages by lease expiry.
-    leases: TimeIndex,
-    /// For each FIFO message group, its message numbers and their ranks. A rank is the log index of
-    /// the message's newest lease or else of its append.
-    groups: BTreeMap<String, BTreeMap<u64, u64>>,
-    /// The FIFO message groups, ordered by the rank of their first message. The lowest rank is
-    /// served first.
-    heads: BTreeSet<(u64, String)>,
-}
+/// The number of FIFO groups that are read from the store at once.
+const HEADS_PAGE: usize = 16;
 
-impl TargetQueue {
-    /// Indexes an open message in its current state.
-    pub(super) fn index_state(&mut self, message: &Message) {
-        let number = message.number;
-        if let Some(due) = message.due() {
-            self.due.insert((due, number));
-        }
-        if let MessagePhase::Leased { until, .. } = message.phase {
-            self.leases.insert((until, number));
-        }
-        // A lease raises the message's rank, so that a FIFO group that was just served goes behind
-        // the other groups.
-        let rank = number.max(message.epoch);
-        self.change_group(message, |group| group.insert(number, rank));
-    }
-
-    /// Removes the index entries for an open message's previous state.
-    pub(super) fn unindex_state(&mut self, message: &Message) {
-        let number = message.number;
-        if let Some(due) = message.due() {
-            self.due.remove(&(due, number));
-        }
-        if let MessagePhase::Leased { until, .. } = message.phase {
-            self.leases.remove(&(until, number));
-        }
-        self.change_group(message, |group| group.remove(&number));
-    }
-
-    fn change_group(
+impl<S: OrderedStore> MessageGroupState<S> {
+    /// Updates a message's entry in its FIFO group, and the group's place among the others. Groups
+    /// are served by the rank of their first message, which is the log index of its newest lease or
+    /// else of its append. So a group that was just served goes behind the others.
+    pub(super) fn update_fifo_group(
         &mut self,
-        message: &Message,
-        change: impl FnOnce(&mut BTreeMap<u64, u64>) -> Option<u64>,
+        old: Option<&MessageRecord>,
+        new: Option<&MessageRecord>,
     ) {
-        let Some(name) = message
-            .terms
-            .as_ref()
-            .and_then(|terms| terms.group.as_ref())
-        else {
+        let Some(MessageRecord { queue, message }) = new.or(old) else {
             return;
         };
-        let group = self.groups.entry(name.clone()).or_default();
-        let rank = |group: &BTreeMap<u64, u64>| group.values().next().copied();
-        if let Some(rank) = rank(group) {
-            self.heads.remove(&(rank, name.clone()));
+        let Some(name) = message.fifo_group() else {
+            return;
+        };
+        let prefix = Table::Members.text_key(&[*queue], name);
+        let head = |store: &S| {
+            let first = store
+                .first_keys(&prefix, &end(&prefix, u64::MAX), 1)
+                .pop()?;
+            Some(Table::Heads.key(&[*queue, number(&first, 0), number(&first, 1)]))
+        };
+        let before = head(&self.store);
+        for (record, value) in [(old, None), (new, Some(Vec::new()))] {
+            if let Some(one) = record
+                .map(|record| &record.message)
+                .filter(|one| one.is_open())
+            {
+                let key = extend(prefix.clone(), &[one.number, one.number.max(one.epoch)]);
+                self.store.set(key, value);
+            }
         }
-        change(group);
-        match rank(group) {
-            Some(rank) => _ = self.heads.insert((rank, name.clone())),
-            None => _ = self.groups.remove(name),
+        let after = head(&self.store);
+        if before != after {
+            for (key, value) in [(before, None), (after, Some(Vec::new()))] {
+                if let Some(key) = key {
+                    self.store.set(key, value);
+                }
+            }
         }
     }
 
-    fn counts(&self, now: UnixMs) -> QueueCounts {
-        let later = (UnixMs(now.0.saturating_add(1)), 0);
-        let leased = self.leases.range(later..).count();
-        let hidden = self.due.range(later..).count();
-        QueueCounts {
-            visible: self.due.len() - hidden,
-            leased,
-            delayed: hidden.saturating_sub(leased),
-        }
+    /// Counts a leased or delayed message in the second in which it becomes due. `sign` is 1 or -1.
+    pub(super) fn count_hidden(&mut self, record: &MessageRecord, sign: i64) {
+        let message = &record.message;
+        let (due, column) = match message.phase {
+            MessagePhase::Leased { until, .. } => (until, 0),
+            MessagePhase::Queued { due } if due > message.accepted => (due, 1),
+            _ => return,
+        };
+        let key = Table::Hidden.key(&[record.queue, due.0 / 1_000]);
+        let value = self.store.get(&key).unwrap_or_default();
+        let mut counts = [number(&value, 1), number(&value, 0)];
+        counts[column] = counts[column].saturating_add_signed(sign);
+        let value = (counts != [0, 0]).then(|| extend(Vec::new(), &counts));
+        self.store.set(key, value);
     }
-}
 
-impl MessageGroupState {
+    /// Returns the numbers of a queue's first due messages, at most `max`.
+    pub(super) fn due_numbers(&self, queue: u64, now: UnixMs, max: usize) -> Vec<u64> {
+        let prefix = Table::Due.key(&[queue]);
+        let keys = self.store.first_keys(&prefix, &end(&prefix, now.0), max);
+        keys.iter().map(|key| number(key, 0)).collect()
+    }
+
+    /// Returns the keys of a queue's messages that become due after `now`, up to the time `last`.
+    fn due_later(&self, queue: u64, now: UnixMs, last: u64, max: usize) -> Vec<Vec<u8>> {
+        let prefix = Table::Due.key(&[queue]);
+        self.store
+            .keys(&end(&prefix, now.0), &end(&prefix, last), max)
+    }
+
+    /// Returns when a consumer should look for due messages again: when the next one becomes due,
+    /// but at most a second after `now`. Returns `None` if there is no open message for it.
+    pub fn due_after(&self, want: &LeaseFilter, now: UnixMs) -> Option<UnixMs> {
+        let last = now.0.saturating_add(1_000);
+        let queues = self.queues.iter().filter(|(_, queue)| match &want.only {
+            _ if queue.open == 0 || queue.is_purged => false,
+            Some(target) => queue.target == *target,
+            None => queue.target.key.kind == want.kind,
+        });
+        let first = |id: u64| self.due_later(id, now, last, 1).pop();
+        let times = queues.map(|(id, _)| first(*id).map_or(last, |key| number(&key, 1)));
+        times.min().map(UnixMs)
+    }
+
     /// Returns due messages of a target, in delivery order.
     pub(super) fn due_messages(
         &self,
         target: &Target,
         want: &LeaseFilter,
         now: UnixMs,
-    ) -> Vec<&Message> {
-        let Some(line) = self.index.target(target) else {
+    ) -> Vec<Message> {
+        let Some((id, queue)) = self.queue_of(target) else {
             return Vec::new();
         };
+        if queue.ordered == 0 {
+            let due = self.due_numbers(id, now, want.count.saturating_add(want.except.len()));
+            let free = due
+                .into_iter()
+                .filter(|number| !want.except.contains(number));
+            return free
+                .filter_map(|number| self.message(number))
+                .take(want.count)
+                .collect();
+        }
         // Return early if no message is due. Otherwise a queue whose messages are all invisible
         // would be searched one FIFO group at a time.
-        if line.due.first().is_none_or(|(due, _)| *due > now) {
+        if self.due_numbers(id, now, 1).is_empty() {
             return Vec::new();
         }
-        let is_free = |number: &u64| !want.except.contains(number);
-        if line.heads.is_empty() {
-            let due = line.due.range(..=(now, u64::MAX));
-            let free = due.filter(|(_, number)| is_free(number));
-            let free = free.filter_map(|(_, number)| self.message(*number));
-            return free.take(want.count).collect();
+        let prefix = Table::Heads.key(&[id]);
+        let to = end(&prefix, u64::MAX);
+        let first = self.store.first_keys(&prefix, &to, HEADS_PAGE);
+        let (mut page, mut chosen) = (first, Vec::new());
+        while let Some(last) = page.last() {
+            let from = extend(last.clone(), &[0]);
+            for head in &page {
+                chosen.extend(self.due_in_group(id, number(head, 0), want, now));
+                if chosen.len() >= want.count {
+                    chosen.truncate(want.count);
+                    return chosen;
+                }
+            }
+            page = self.store.keys(&from, &to, HEADS_PAGE);
         }
-        let groups = line.heads.iter();
-        let groups = groups.filter_map(|(_, name)| line.groups.get(name));
-        let next = groups.flat_map(|group| {
-            let free = group.keys().take_while(|number| is_free(number));
-            let messages = free.filter_map(|number| self.message(*number));
-            let is_held = |message: &&Message| message.due().is_some_and(|due| due > now);
-            let messages = messages.skip_while(move |one| {
-                planted::is_planted(PlantedBug::GroupOrderIgnored) && is_held(one)
-            });
-            messages.take_while(|message| message.due().is_some_and(|due| due <= now))
-        });
-        next.take(want.count).collect()
+        chosen
     }
 
-    /// Returns the counts of a target's open messages.
+    /// Returns the due messages at the start of the FIFO group whose first message is `head`.
+    fn due_in_group(&self, queue: u64, head: u64, want: &LeaseFilter, now: UnixMs) -> Vec<Message> {
+        let head = self.message(head);
+        let Some(name) = head.as_ref().and_then(Message::fifo_group) else {
+            return Vec::new();
+        };
+        let prefix = Table::Members.text_key(&[queue], name);
+        let keys = self
+            .store
+            .first_keys(&prefix, &end(&prefix, u64::MAX), want.count);
+        let numbers = keys.iter().map(|key| number(key, 1));
+        let free = numbers.take_while(|number| !want.except.contains(number));
+        let is_due = |message: &Message| message.due().is_some_and(|due| due <= now);
+        free.filter_map(|number| self.message(number))
+            .skip_while(|one| planted::is_planted(PlantedBug::GroupOrderIgnored) && !is_due(one))
+            .take_while(is_due)
+            .collect()
+    }
+
+    /// Returns the counts of a target's open messages. It reads one counter for each later second,
+    /// and the messages that become due in this second.
     pub fn counts(&self, target: &Target, now: UnixMs) -> QueueCounts {
-        let line = self.index.target(target);
-        line.map(|line| line.counts(now)).unwrap_or_default()
+        let Some((id, queue)) = self.queue_of(target) else {
+            return QueueCounts::default();
+        };
+        let (second, prefix) = (now.0 / 1_000, Table::Hidden.key(&[id]));
+        let (mut leased, mut delayed) = (0, 0);
+        for key in self
+            .store
+            .keys(&end(&prefix, second), &end(&prefix, u64::MAX), usize::MAX)
+        {
+            let value = self.store.get(&key).unwrap_or_default();
+            leased += number(&value, 1);
+            delayed += number(&value, 0);
+        }
+        let last = (second * 1_000).saturating_add(999);
+        for key in self.due_later(id, now, last, usize::MAX) {
+            match self.message(number(&key, 0)).map(|message| message.phase) {
+                Some(MessagePhase::Leased { .. }) => leased += 1,
+                _ => delayed += 1,
+            }
+        }
+        let size = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
+        QueueCounts {
+            visible: size(queue.open.saturating_sub(leased + delayed)),
+            leased: size(leased),
+            delayed: size(delayed),
+        }
+    }
+
+    /// Returns the number of a target's open messages.
+    pub fn depth(&self, target: &Target) -> u64 {
+        self.queue_of(target).map_or(0, |(_, queue)| queue.open)
     }
 
     /// Whether at least `count` messages of a target are leased.
     pub fn has_leased(&self, target: &Target, count: usize, now: UnixMs) -> bool {
-        let line = self.index.target(target);
-        line.is_some_and(|line| line.leases.len() >= count && line.counts(now).leased >= count)
+        let leased = self.queue_of(target).map_or(0, |(_, queue)| queue.leased);
+        leased >= count as u64 && self.counts(target, now).leased >= count
     }
 
-    /// Returns at most `max` of a target's oldest open messages, among those with numbers up to
-    /// `up_to`.
-    pub fn open_messages_for(&self, target: &Target, up_to: u64, max: usize) -> Vec<&Message> {
-        let line = self.index.target(target).into_iter();
-        let numbers = line.flat_map(|line| &line.due).map(|(_, number)| *number);
-        let numbers = numbers.filter(|number| *number <= up_to).take(max);
-        numbers.filter_map(|number| self.message(number)).collect()
+    /// Returns a target's oldest `max` open messages, without those whose numbers are above `up_to`.
+    pub fn open_messages_for(&self, target: &Target, up_to: u64, max: usize) -> Vec<Message> {
+        let Some((id, _)) = self.queue_of(target) else {
+            return Vec::new();
+        };
+        let oldest = self.first_messages(&Table::Ages.key(&[id, 0]), u64::MAX, max);
+        oldest.filter(|message| message.number <= up_to).collect()
     }
 
     /// Returns the message with the same deduplication id, if that id has not expired.
@@ -198,16 +262,24 @@ impl MessageGroupState {
         &self,
         terms: Option<&QueueMessageOptions>,
         now: UnixMs,
-    ) -> Option<&Message> {
+    ) -> Option<Message> {
         let (id, _) = terms?.unique.as_ref()?;
-        let range = (id.clone(), 0)..=(id.clone(), u64::MAX);
-        let (_, number) = self.index.unique.range(range).next_back()?;
-        self.message(*number)
+        let prefix = Table::Unique.text_key(&[], id);
+        let newest = self
+            .store
+            .keys(&prefix, &end(&prefix, u64::MAX), usize::MAX)
+            .pop()?;
+        self.message(number(&newest, 0))
             .filter(|message| message.is_dedup_active(now))
     }
 }
 
 impl Message {
+    /// Returns the FIFO message group.
+    pub(super) fn fifo_group(&self) -> Option<&str> {
+        self.terms.as_ref()?.group.as_deref()
+    }
+
     /// Whether the deduplication id is still retained at a given time.
     pub(super) fn is_dedup_active(&self, now: UnixMs) -> bool {
         let unique = self.terms.as_ref().and_then(|terms| terms.unique.as_ref());
@@ -254,10 +326,10 @@ mod tests {
             ..LeaseFilter::default()
         };
         let chosen = RoundRobin::default().choose(&log.group, &want, UnixMs(now));
-        let leases: Vec<_> = chosen.into_iter().map(Message::lease_id).collect();
+        let leases: Vec<_> = chosen.iter().map(Message::lease_id).collect();
         log.change(leases.iter().map(|id| lease(*id, now)).collect(), now);
         let messages = leases.iter().filter_map(|id| log.group.message(id.number));
-        messages.cloned().collect()
+        messages.collect()
     }
 
     fn ids(messages: &[Message]) -> Vec<&str> {
@@ -321,6 +393,36 @@ mod tests {
         );
         assert_eq!(forget, [], "the id is known still");
         assert_eq!(send(&mut log, "g/3", Some("x"), UNIQUE_MS), Reply::Kept);
+    }
+
+    #[test]
+    fn a_purge_hides_all_messages_at_once_and_they_are_deleted_later() {
+        let mut log = Log::default();
+        for name in ["a/1", "a/2", "b/1"] {
+            send(&mut log, name, None, 0);
+        }
+        let held = receive(&mut log, 1, 990).remove(0);
+        let target = target("1/q");
+        assert_eq!(log.group.counts(&target, UnixMs(990)).leased, 1);
+        log.apply(Command::Purge {
+            target: target.clone(),
+        });
+        assert_eq!(
+            log.group.counts(&target, UnixMs(990)),
+            QueueCounts::default()
+        );
+        assert_eq!(log.group.held(&target).of_queue, 0);
+        assert_eq!(
+            log.change(vec![lease(held.lease_id(), 2_000)], 2_000),
+            [false]
+        );
+        send(&mut log, "a/3", None, 2_000);
+        let expired = log.group.expired(9, UnixMs(2_000));
+        assert_eq!(log.change(expired, 2_000), [true; 3]);
+        let later = receive(&mut log, 9, 2_000);
+        assert_eq!(ids(&later), ["a/3"]);
+        assert!(delete(&mut log, &later[0], true, 2_001));
+        assert_eq!(log.group, MessageGroupState::default());
     }
 
     #[test]

@@ -3,8 +3,8 @@
 use super::capacity::Limits;
 use super::group::MessageTotals;
 
-/// The maximum number of settled messages that are retained. The limit exists because every Raft
-/// snapshot contains all of them.
+/// The maximum number of settled messages that are retained. The limit exists because a listing of
+/// failed messages reads all of them.
 const SETTLED_MAX: usize = 20_000;
 
 /// How long settled messages are retained.

@@ -3,14 +3,12 @@
 //! delays others by more than one round. Within a target, the message that has been due longest
 //! goes first.
 
-use std::collections::btree_set::Range;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::iter::Peekable;
 use std::ops::Bound::{Excluded, Unbounded};
 
 use super::group::MessageGroupState;
-use super::index::TimeIndex;
 use super::message::{Message, Target};
+use super::store::OrderedStore;
 use crate::ids::{AccountId, UnixMs};
 use crate::store::Key;
 
@@ -39,9 +37,6 @@ pub struct RoundRobin {
     keys: BTreeMap<AccountId, Key>,
 }
 
-/// Due messages of one target.
-type DueMessages<'a> = Peekable<Range<'a, (UnixMs, u64)>>;
-
 /// Iterates over the whole map, starting after `key` and wrapping around.
 fn after<'a, K: Ord, V>(
     map: &'a BTreeMap<K, V>,
@@ -59,25 +54,22 @@ fn after<'a, K: Ord, V>(
 
 impl RoundRobin {
     /// Chooses due messages, in the order in which they are to be tried.
-    pub fn choose<'a>(
+    pub fn choose<S: OrderedStore>(
         &mut self,
-        group: &'a MessageGroupState,
+        group: &MessageGroupState<S>,
         want: &LeaseFilter,
         now: UnixMs,
-    ) -> Vec<&'a Message> {
-        let index = &group.index;
-        if index.due.first().is_none_or(|(due, _)| *due > now) {
-            return Vec::new();
-        }
+    ) -> Vec<Message> {
         if let Some(target) = &want.only {
             return group.due_messages(target, want, now);
         }
         self.keys
-            .retain(|account, _| index.targets.contains_key(account));
+            .retain(|account, _| group.targets.contains_key(account));
         let accounts =
-            after(&index.targets, self.account.as_ref()).filter_map(|(account, keys)| {
+            after(&group.targets, self.account.as_ref()).filter_map(|(account, keys)| {
                 let keys = after(keys, self.keys.get(account));
-                let due = keys.filter_map(|(key, queue)| due(want, account, key, &queue.due, now));
+                let due =
+                    keys.filter_map(|(key, queue)| Some((key, due(group, want, *queue, now)?)));
                 // Stop after `want.count` targets, because each one yields at least one message.
                 let due: VecDeque<_> = due.take(want.count).collect();
                 (!due.is_empty()).then_some((account, due))
@@ -88,10 +80,10 @@ impl RoundRobin {
             && let Some((account, mut keys)) = round.pop_front()
             && let Some((key, mut due)) = keys.pop_front()
         {
-            chosen.extend(due.next().and_then(|(_, number)| group.message(*number)));
+            chosen.extend(due.pop_front().and_then(|number| group.message(number)));
             self.account = Some(account.clone());
             self.keys.insert(account.clone(), key.clone());
-            if due.peek().is_some() {
+            if !due.is_empty() {
                 keys.push_back((key, due));
             }
             if !keys.is_empty() {
@@ -103,18 +95,16 @@ impl RoundRobin {
 }
 
 /// Returns the due messages of a target, if there are any and they match the request.
-fn due<'a>(
+fn due<S: OrderedStore>(
+    group: &MessageGroupState<S>,
     want: &LeaseFilter,
-    account: &AccountId,
-    key: &'a Key,
-    queue: &'a TimeIndex,
+    id: u64,
     now: UnixMs,
-) -> Option<(&'a Key, DueMessages<'a>)> {
-    let mut due = queue.range(..=(now, u64::MAX)).peekable();
-    due.peek()?;
-    let is_skipped = || {
-        let (account, key) = (account.clone(), key.clone());
-        !want.skip.is_empty() && want.skip.contains(&Target { account, key })
-    };
-    (key.kind == want.kind && !is_skipped()).then_some((key, due))
+) -> Option<VecDeque<u64>> {
+    let queue = group.queues.get(&id)?;
+    if queue.open == 0 || queue.target.key.kind != want.kind || want.skip.contains(&queue.target) {
+        return None;
+    }
+    let due = group.due_numbers(id, now, want.count);
+    (!due.is_empty()).then(|| due.into())
 }

@@ -11,7 +11,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, io};
 
-use hearth_controller::raft::storage::{Files, LogChange, LogEngine, LogKey, LogValues, Storage};
+use hearth_controller::raft::storage::{
+    Files, LogChange, LogEngine, LogKey, LogValues, StateChange, StateEngine, StateEntries,
+    StateView, Storage,
+};
 
 use crate::rng::SimRng;
 
@@ -20,12 +23,29 @@ use crate::rng::SimRng;
 enum Write {
     Marks(Vec<(Vec<u8>, Option<Vec<u8>>)>),
     Log(Vec<LogChange>),
+    State(Vec<StateChange>),
 }
 
 #[derive(Clone, Default)]
 struct DatabaseContent {
     marks: BTreeMap<Vec<u8>, Vec<u8>>,
     log: BTreeMap<LogKey, Vec<u8>>,
+    state: Arc<SimState>,
+}
+
+/// The content of a state's database.
+#[derive(Clone, Default)]
+struct SimState(BTreeMap<Vec<u8>, Vec<u8>>);
+
+impl StateView for SimState {
+    fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        Ok(self.0.get(key).cloned())
+    }
+
+    fn range(&self, from: &[u8], to: &[u8]) -> StateEntries<'_> {
+        let entries = self.0.range(from.to_vec()..to.to_vec());
+        Box::new(entries.map(|(key, value)| Ok((key.clone(), value.clone()))))
+    }
 }
 
 impl DatabaseContent {
@@ -36,6 +56,15 @@ impl DatabaseContent {
                     match value {
                         Some(value) => drop(self.marks.insert(key, value)),
                         None => drop(self.marks.remove(&key)),
+                    }
+                }
+            }
+            Write::State(changes) => {
+                let state = &mut Arc::make_mut(&mut self.state).0;
+                for (key, value) in changes {
+                    match value {
+                        Some(value) => drop(state.insert(key, value)),
+                        None => drop(state.remove(&key)),
                     }
                 }
             }
@@ -180,6 +209,18 @@ impl Storage for SimDisk {
         }))
     }
 
+    fn open_state(&self, dir: &Path) -> io::Result<Arc<dyn StateEngine>> {
+        Ok(Arc::new(SimLog {
+            disk: self.clone(),
+            dir: dir.to_owned(),
+        }))
+    }
+
+    fn remove_state(&self, dir: &Path) -> io::Result<()> {
+        self.state().databases.remove(dir);
+        Ok(())
+    }
+
     fn files(&self) -> Arc<dyn Files> {
         Arc::new(self.clone())
     }
@@ -226,6 +267,21 @@ impl LogEngine for SimLog {
             }
         });
         Ok(())
+    }
+}
+
+impl StateEngine for SimLog {
+    fn view(&self) -> Arc<dyn StateView> {
+        self.with::<Arc<SimState>>(|database| Arc::clone(&database.seen.state))
+    }
+
+    fn write(&self, changes: Vec<StateChange>) -> io::Result<()> {
+        self.carry_out(Write::State(changes));
+        Ok(())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        LogEngine::sync(self)
     }
 }
 

@@ -146,6 +146,8 @@ pub(crate) async fn controller(
     options.workers.margin = ms(plan.timing.margin_ms);
     options.workers.silent_after = ms(1_000);
     options.messages.groups = if plan.load.has_events { 3 } else { 1 };
+    // The default depends on the real disk, which a seed does not determine.
+    options.messages.bytes.0 = 4 << 20;
     options.raft.snapshot_every = plan.log.snapshot_every;
     options.raft.keep_applied = plan.log.keep_applied;
     let started = hearth_controller::start_on(options, host.node_env(), Arc::new(disk)).await;

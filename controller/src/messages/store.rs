@@ -1,0 +1,226 @@
+//! The store of one group on disk: a database with a write buffer (ADR 50). Each write to the
+//! database has whole commands, and the index of the last one. So after a crash the database holds
+//! the state at that index.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fmt, io, mem};
+
+use hearth_core::messages::OrderedStore;
+use tokio::sync::watch;
+
+use crate::raft::storage::{StateEngine, StateView};
+
+/// The key of the index of the last applied command. No table of messages has its first byte.
+pub(super) const APPLIED_KEY: &[u8] = b"#applied";
+/// The number of written bytes at which the buffer goes to the database.
+const BUFFER_BYTES: usize = 256 * 1024;
+/// Maximum number of indexes whose start is remembered.
+const STARTS_MAX: usize = 16_384;
+
+/// Set to the reason when the state has missed a command or a read, and is no longer valid.
+pub(super) type FailureSignal = Arc<watch::Sender<Option<String>>>;
+
+/// An [`OrderedStore`] on a database.
+pub(crate) struct DiskStore {
+    engine: Arc<dyn StateEngine>,
+    buffer: Mutex<WriteBuffer>,
+    failure: FailureSignal,
+}
+
+struct WriteBuffer {
+    /// The database, as of the last flush.
+    view: Arc<dyn StateView>,
+    changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    bytes: usize,
+    applied: u64,
+    /// For the prefix of an index, a key below which the index is empty. Without it, each receive
+    /// would step over the tombstones of all messages that were deleted since the last compaction.
+    starts: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+impl fmt::Debug for DiskStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DiskStore").finish_non_exhaustive()
+    }
+}
+
+/// Returns the index of the last command that a database holds.
+pub(super) fn applied_index(view: &dyn StateView) -> io::Result<u64> {
+    let value = view
+        .get(APPLIED_KEY)?
+        .and_then(|value| value.try_into().ok());
+    Ok(value.map_or(0, u64::from_be_bytes))
+}
+
+impl WriteBuffer {
+    fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> io::Result<Vec<Vec<u8>>> {
+        if from >= to {
+            return Ok(Vec::new());
+        }
+        let buffered = self
+            .changes
+            .range::<[u8], _>((Included(from), Excluded(to)));
+        let buffered = buffered.filter(|(_, value)| value.is_some());
+        let mut buffered = buffered.map(|(key, _)| key).peekable();
+        let (mut keys, mut stored) = (Vec::new(), self.view.range(from, to));
+        while keys.len() < limit
+            && let Some((key, _)) = stored.next().transpose()?
+        {
+            while let Some(earlier) = buffered.next_if(|buffered| **buffered <= key) {
+                keys.push(earlier.clone());
+            }
+            if !self.changes.contains_key(&key) {
+                keys.push(key);
+            }
+        }
+        keys.extend(buffered.take(limit.saturating_sub(keys.len())).cloned());
+        keys.truncate(limit);
+        Ok(keys)
+    }
+}
+
+impl DiskStore {
+    pub(super) fn open(engine: Arc<dyn StateEngine>, failure: FailureSignal) -> io::Result<Self> {
+        let view = engine.view();
+        let buffer = Mutex::new(WriteBuffer {
+            applied: applied_index(&*view)?,
+            view,
+            changes: BTreeMap::new(),
+            bytes: 0,
+            starts: BTreeMap::new(),
+        });
+        Ok(Self {
+            engine,
+            buffer,
+            failure,
+        })
+    }
+
+    fn buffer(&self) -> MutexGuard<'_, WriteBuffer> {
+        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn or_fail<T: Default>(&self, result: io::Result<T>) -> T {
+        result.unwrap_or_else(|error| {
+            let reason = format!("the store of the message log has failed: {error}");
+            self.failure.send_replace(Some(reason));
+            T::default()
+        })
+    }
+
+    /// Returns the index of the last applied command.
+    pub(super) fn applied(&self) -> u64 {
+        self.buffer().applied
+    }
+
+    /// Records that all writes up to the command `index` are complete.
+    pub(super) fn complete(&self, index: u64) {
+        let mut buffer = self.buffer();
+        buffer.applied = index;
+        if buffer.bytes >= BUFFER_BYTES {
+            drop(buffer);
+            self.flush();
+        }
+    }
+
+    /// Writes the buffer to the database, and returns the database. Returns `None` after a failure,
+    /// because the buffer may then be wrong.
+    pub(super) fn flush(&self) -> Option<Arc<dyn StateEngine>> {
+        let mut buffer = self.buffer();
+        if self.failure.borrow().is_some() {
+            return None;
+        }
+        let mut changes: Vec<_> = mem::take(&mut buffer.changes).into_iter().collect();
+        changes.push((
+            APPLIED_KEY.to_vec(),
+            Some(buffer.applied.to_be_bytes().to_vec()),
+        ));
+        let written = self.engine.write(changes);
+        (buffer.view, buffer.bytes) = (self.engine.view(), 0);
+        self.or_fail(written.map(|()| Some(Arc::clone(&self.engine))))
+    }
+}
+
+impl OrderedStore for DiskStore {
+    fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
+        let buffer = self.buffer();
+        match buffer.changes.get(key) {
+            Some(value) => value.clone(),
+            None => self.or_fail(buffer.view.get(key)),
+        }
+    }
+
+    fn set(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
+        let buffer = self
+            .buffer
+            .get_mut()
+            .unwrap_or_else(PoisonError::into_inner);
+        if value.is_some()
+            && let Some((prefix, start)) =
+                buffer.starts.range_mut::<Vec<u8>, _>(..=&key).next_back()
+            && key.starts_with(prefix)
+            && key < *start
+        {
+            start.clone_from(&key);
+        }
+        buffer.bytes += key.len() + value.as_ref().map_or(0, Vec::len);
+        buffer.changes.insert(key, value);
+    }
+
+    fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<Vec<u8>> {
+        self.or_fail(self.buffer().keys(from, to, limit))
+    }
+
+    fn first_keys(&self, prefix: &[u8], to: &[u8], limit: usize) -> Vec<Vec<u8>> {
+        let mut buffer = self.buffer();
+        let from = buffer.starts.get(prefix).map_or(prefix, Vec::as_slice);
+        if from >= to || limit == 0 {
+            return Vec::new();
+        }
+        let keys = self.or_fail(buffer.keys(from, to, limit));
+        if buffer.starts.len() >= STARTS_MAX {
+            // The indexes of FIFO groups sort last. They are the many short ones.
+            buffer.starts.pop_last();
+        }
+        let start = keys.first().map_or(to, Vec::as_slice).to_vec();
+        buffer.starts.insert(prefix.to_vec(), start);
+        keys
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hearth_core::messages::MemoryStore;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::raft::storage::{MachineStorage, Storage as _};
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(4))]
+        #[test]
+        fn it_behaves_like_a_map(steps in prop::collection::vec((0..9_u8, b'a'..b'd', 0..30_u8, 0..6_usize), 2_000)) {
+            let dir = tempfile::tempdir().unwrap();
+            let engine = MachineStorage.open_state(dir.path()).unwrap();
+            let mut disk = DiskStore::open(engine, Arc::default()).unwrap();
+            let mut memory = MemoryStore::default();
+            for (step, table, n, limit) in steps {
+                let key = vec![table, n];
+                match step {
+                    0..6 => {
+                        let value = (step < 2).then(|| vec![step]);
+                        disk.set(key.clone(), value.clone());
+                        memory.set(key, value);
+                    }
+                    6 => prop_assert!(disk.flush().is_some()),
+                    _ => {
+                        prop_assert_eq!(disk.get(&key), memory.get(&key));
+                        prop_assert_eq!(disk.first_keys(&[table], &key, limit), memory.keys(&[table], &key, limit));
+                    }
+                }
+            }
+        }
+    }
+}
