@@ -1,8 +1,8 @@
-//! The authentication of callers. HTTP requests carry AWS signatures. gRPC calls use Basic
-//! authorization, and only the operator's credentials are accepted there. On a development machine,
-//! the gateway can be set to accept every caller. This module does not decide a caller's
-//! permissions.
+//! The authentication of callers. HTTP requests carry AWS signatures. gRPC calls carry the secret
+//! itself (`basic`), and use the same lookup of keys. On a development machine, the gateway can be
+//! set to accept every caller. This module does not decide a caller's permissions.
 
+pub(crate) mod basic;
 mod form;
 pub(crate) mod legacy;
 mod unsigned;
@@ -11,8 +11,6 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::sigv4::{
     self, PendingVerification, Scope, SecretKey, StreamedBody, Verifier,
@@ -29,6 +27,7 @@ use http::request::Parts;
 use subtle::ConstantTimeEq as _;
 use time::OffsetDateTime;
 
+use self::basic::BasicCredentials;
 use crate::iam::Iam;
 use crate::options::{Auth, Options};
 use crate::{proxy, session};
@@ -40,21 +39,11 @@ pub(crate) struct Authenticator {
     root: AccountId,
     access_key_id: String,
     secret: Secret,
-    /// `access_key_id:secret`, as gRPC clients send it.
-    basic: BasicCredentials,
     iam: Arc<Iam>,
     /// The names of the cluster's own services in credential scopes.
     services: Vec<&'static str>,
     /// One verifier for each service by its name, also for external services.
     verifiers: HashMap<&'static str, Verifier>,
-}
-
-struct BasicCredentials(Vec<u8>);
-
-impl std::fmt::Debug for BasicCredentials {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("***")
-    }
 }
 
 /// The result of looking up an access key.
@@ -117,7 +106,6 @@ impl Authenticator {
         iam: Arc<Iam>,
         services: impl Iterator<Item = &'static str>,
     ) -> Self {
-        let secret = &options.secret_access_key.0;
         let mut services: Vec<_> = services.collect();
         services.sort_unstable();
         services.dedup();
@@ -143,7 +131,6 @@ impl Authenticator {
             access_key_id: options.access_key_id.clone(),
             secret: options.secret_access_key.clone(),
             iam,
-            basic: BasicCredentials(format!("{}:{secret}", options.access_key_id).into_bytes()),
             verifiers: verifiers.collect(),
             services,
         }
@@ -209,16 +196,23 @@ impl Authenticator {
         let now =
             OffsetDateTime::from_unix_timestamp_nanos(nanos).unwrap_or(OffsetDateTime::UNIX_EPOCH);
         let (mut found, mut access_key_id) = (AccessKeyLookup::Nobody, String::new());
-        let lookup = |key: &str, token: Option<&str>| {
+        let mut lookup = |key: &str, token: Option<&str>| {
             key.clone_into(&mut access_key_id);
             let secret;
             (found, secret) = self.find(key, token, unix_ms);
-            secret.map(SecretKey::new)
+            secret
         };
         let verifier = self.verifiers.get(service).ok_or_else(|| {
             ApiError::access_denied(format!("Hearth does not have the service {service}."))
         })?;
-        let pending = verifier.begin(parts, lookup, now);
+        let pending = match parts.extensions.get::<BasicCredentials>() {
+            Some(sent) => sent.verify(lookup).map(|()| None),
+            None => {
+                let lookup =
+                    |key: &str, token: Option<&str>| lookup(key, token).map(SecretKey::new);
+                verifier.begin(parts, lookup, now).map(Some)
+            }
+        };
         let pending = pending.map_err(|error| match found {
             AccessKeyLookup::Expired => ApiError::new(
                 codes::EXPIRED_TOKEN,
@@ -239,7 +233,7 @@ impl Authenticator {
             AccessKeyLookup::Caller(caller) => Ok(UnverifiedCaller {
                 caller,
                 access_key_id,
-                pending: Some(pending),
+                pending,
             }),
             AccessKeyLookup::Nobody | AccessKeyLookup::Unknown | AccessKeyLookup::Expired => {
                 Err(ApiError::new(
@@ -355,23 +349,6 @@ impl Authenticator {
         let account = key.parse().ok().or_else(member);
         Caller::root(account.unwrap_or_else(|| self.root.clone()))
     }
-
-    /// Returns the caller of a gRPC method, by the value of `authorization`.
-    pub(crate) fn basic(&self, authorization: Option<&str>) -> Option<Caller> {
-        let encoded = authorization.and_then(|text| text.strip_prefix("Basic "));
-        let provided = encoded.and_then(|text| STANDARD.decode(text.trim()).ok());
-        match self.mode {
-            Auth::Any => {
-                let text = String::from_utf8(provided.unwrap_or_default()).unwrap_or_default();
-                let caller = self.account_of(text.split(':').next().unwrap_or_default());
-                (!caller.account.is_platform()).then_some(caller)
-            }
-            Auth::Sigv4 => {
-                let is_root = provided?.ct_eq(&self.basic.0);
-                bool::from(is_root).then(|| Caller::root(self.root.clone()))
-            }
-        }
-    }
 }
 
 /// Whether a page with this origin was served from this machine: from `localhost`, a subdomain of
@@ -387,6 +364,9 @@ fn is_local_origin(origin: &HeaderValue) -> bool {
 
 /// Extracts the access key id from a request, without verifying its signature.
 fn named_key(parts: &Parts) -> &str {
+    if let Some(sent) = parts.extensions.get::<BasicCredentials>() {
+        return sent.access_key_id();
+    }
     let header = parts
         .headers
         .get(AUTHORIZATION)
@@ -560,27 +540,5 @@ mod tests {
             ..Update::default()
         });
         assert_eq!(status(), 403);
-    }
-
-    #[test]
-    fn basic_wants_the_very_credentials() {
-        let auth = authenticator(Auth::Sigv4);
-        let basic = |text: &str| {
-            auth.basic(Some(&format!("Basic {}", STANDARD.encode(text))))
-                .is_some()
-        };
-        assert!(basic("AKID:hush"));
-        assert!(!basic("AKID:hus"));
-        assert!(!basic(":"));
-        assert!(auth.basic(None).is_none());
-        let any = authenticator(Auth::Any);
-        let caller = any
-            .basic(Some(&format!(
-                "Basic {}",
-                STANDARD.encode("123456789012:x")
-            )))
-            .unwrap();
-        assert_eq!(caller.account.as_str(), "123456789012");
-        assert!(any.basic(None).is_some());
     }
 }

@@ -26,7 +26,7 @@ use crate::web::Network;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Auth {
-    /// AWS's signatures. gRPC clients send the same credentials as `authorization: Basic`.
+    /// AWS's signatures. gRPC clients send the same credentials over TLS, as `authorization: Basic`.
     #[default]
     Sigv4,
     /// Any credentials, without a check. This is for development on loopback.

@@ -1,7 +1,7 @@
 //! `hearth try`: creates a function, invokes it and deletes it. This shows whether a cluster works.
 //!
-//! The command calls a gateway over gRPC, as any client may. `helm test` runs it in a pod, and
-//! `make test SUITE=kubernetes` uses it to generate load.
+//! The command sends signed requests, so it needs no CA and the secret stays on its machine. `helm
+//! test` runs it in a pod, and `make test SUITE=kubernetes` uses it to generate load.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -13,12 +13,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_node::NodeEnv;
 use hearth_node::config::HumanDuration;
-use hearth_node::grpc::{ChannelOptions, ClusterChannel, ClusterIdentity, channel};
-use hearth_proto::v1 as pb;
-use pb::functions_client::FunctionsClient;
-use pb::invocation_client::InvocationClient;
-use tonic::metadata::{Ascii, MetadataValue};
-use tonic::{Request, Status};
+use http::Method;
+use serde_json::{Value, json};
 use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
 
@@ -28,8 +24,6 @@ use crate::role;
 
 /// The number of clients that invoke at the same time.
 const CLIENTS: usize = 4;
-/// The longest wait for a sandbox and a response.
-const DEADLINE: Duration = Duration::from_secs(60);
 /// The longest time until a new function is active. A worker may have to prepare its code.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(120);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -42,7 +36,7 @@ const TRUST_POLICY: &str = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Al
 /// The maximum number of attempts to create the function. Retries are needed because a newly
 /// created role may not have reached every gateway yet.
 const CREATE_ATTEMPTS: usize = 50;
-const EVENT: &[u8] = br#"{"hearth":"try"}"#;
+const EVENT: &str = r#"{"hearth":"try"}"#;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct TryArgs {
@@ -59,11 +53,8 @@ pub(crate) struct TryArgs {
 }
 
 /// A gateway, and the credentials for it.
-#[derive(Clone, Debug)]
 struct GatewayTarget {
-    addr: String,
-    authorization: MetadataValue<Ascii>,
-    node_env: NodeEnv,
+    client: AwsClient,
 }
 
 /// The results of the invocations.
@@ -76,16 +67,12 @@ struct TrialResults {
 
 pub(crate) async fn run(args: TryArgs) -> anyhow::Result<()> {
     let node_env = NodeEnv::system();
-    let gateway = choose_gateway(args.gateway)?;
-    let root = root_credentials(&gateway)?;
-    let pair = format!("{}:{}", root.access_key_id, root.secret_access_key);
-    let gateway = GatewayTarget {
-        addr: gateway,
-        authorization: format!("Basic {}", STANDARD.encode(pair))
-            .parse()
-            .context("the credentials are no text for a header")?,
-        node_env: node_env.clone(),
-    };
+    let client = AwsClient::new(&choose_gateway(args.gateway)?)?;
+    let client = client
+        .in_cluster_region()
+        .await
+        .context("the gateway does not create a function")?;
+    let gateway = GatewayTarget { client };
     let name = format!("hearth-try-{:016x}", node_env.random.u64());
     let mut has_role = false;
     let tried = Box::pin(async {
@@ -188,36 +175,25 @@ impl GatewayTarget {
             .fold(TrialResults::default(), TrialResults::and)
     }
 
-    fn channel(&self) -> anyhow::Result<ClusterChannel> {
-        let options = ChannelOptions {
-            connect_timeout: HumanDuration::from_secs(10),
-            ..ChannelOptions::default()
-        };
-        let identity = ClusterIdentity::unknown();
-        Ok(channel(
-            &self.node_env.net,
-            &self.addr,
-            &options,
-            &identity,
-        )?)
-    }
-
-    fn signed<T>(&self, message: T, deadline: Duration) -> Request<T> {
-        let mut request = Request::new(message);
-        request.set_timeout(deadline);
-        request
-            .metadata_mut()
-            .insert("authorization", self.authorization.clone());
-        request
+    /// Calls an operation of Lambda at `/2015-03-31/functions{path}`, and returns its output.
+    async fn call_lambda(&self, method: Method, path: &str, body: String) -> anyhow::Result<Value> {
+        let path = format!("/2015-03-31/functions{path}");
+        let (status, body) = self.client.lambda(method, &path, body).await?;
+        let output: Value = serde_json::from_str(&body).unwrap_or_default();
+        if !status.is_success() {
+            let message = output["message"]
+                .as_str()
+                .or_else(|| output["Message"].as_str());
+            bail!("{}: {status}", message.unwrap_or(&body));
+        }
+        Ok(output)
     }
 
     /// Calls an action of IAM. `action` includes its parameters.
     async fn call_iam(&self, action: &str) -> anyhow::Result<String> {
         let headers = [("content-type", "application/x-www-form-urlencoded")];
         let form = format!("Version=2010-05-08&Action={action}");
-        let (status, body) = AwsClient::new(&self.addr)?
-            .post("iam", &headers, form)
-            .await?;
+        let (status, body) = self.client.post("iam", &headers, form).await?;
         anyhow::ensure!(status.is_success(), "IAM returns {status}: {body}");
         Ok(body)
     }
@@ -233,7 +209,7 @@ impl GatewayTarget {
         let mut role = UNCHECKED_ROLE.to_owned();
         for _ in 1..CREATE_ATTEMPTS {
             match self.create(name, runtime, &role).await {
-                Err(error) if error.to_string().contains("cannot be assumed by Lambda") => {}
+                Err(error) if format!("{error:#}").contains("cannot be assumed by Lambda") => {}
                 created => return created,
             }
             if !*has_role {
@@ -253,42 +229,32 @@ impl GatewayTarget {
     /// Creates the function and waits until it can be invoked.
     async fn create(&self, name: &str, runtime: &str, role: &str) -> anyhow::Result<()> {
         let (handler, zip_file) = program(runtime)?;
-        let request = pb::CreateFunctionRequest {
-            name: name.to_owned(),
-            runtime: runtime.to_owned(),
-            handler: handler.to_owned(),
-            role: role.to_owned(),
-            zip_file: zip_file.into(),
-            description: "Made by `hearth try`".to_owned(),
-            ..pb::CreateFunctionRequest::default()
-        };
-        let mut functions = FunctionsClient::new(self.channel()?);
-        let created = functions
-            .create_function(self.signed(request, DEADLINE))
-            .await;
-        let mut function = created
-            .map_err(|status| rejection_error("create a function", &status))?
-            .into_inner();
+        let input = json!({
+            "FunctionName": name,
+            "Runtime": runtime,
+            "Handler": handler,
+            "Role": role,
+            "Code": { "ZipFile": STANDARD.encode(zip_file) },
+            "Description": "Made by `hearth try`",
+        });
+        let created = self.call_lambda(Method::POST, "", input.to_string()).await;
+        let mut function = created.context("the gateway does not create a function")?;
+        let path = format!("/{name}/configuration");
         let waiting = async {
-            while function.state == "Pending" {
+            while function["State"] == "Pending" {
                 tokio::time::sleep(CHECK_INTERVAL).await;
-                let request = pb::GetFunctionRequest {
-                    name: name.to_owned(),
-                };
-                let requested = functions.get_function(self.signed(request, DEADLINE)).await;
-                function = requested
-                    .map_err(|status| rejection_error("show it", &status))?
-                    .into_inner();
+                let found = self.call_lambda(Method::GET, &path, String::new()).await;
+                function = found.context("the gateway does not show the function")?;
             }
             anyhow::Ok(())
         };
         let waited = tokio::time::timeout(ACTIVE_WITHIN, waiting).await;
         waited.context("the function does not become active: is a worker ready?")??;
-        if function.state != "Active" {
+        if function["State"] != "Active" {
             bail!(
                 "the function is {}: {}",
-                function.state,
-                function.state_reason
+                function["State"],
+                function["StateReason"]
             );
         }
         Ok(())
@@ -296,50 +262,30 @@ impl GatewayTarget {
 
     /// Invokes the function once over a new connection, as a newly started client would.
     async fn invoke(&self, name: &str) -> anyhow::Result<()> {
-        let request = pb::InvokeRequest {
-            function_name: name.to_owned(),
-            payload: hyper::body::Bytes::from_static(EVENT),
-            ..pb::InvokeRequest::default()
-        };
-        let mut client = InvocationClient::new(self.channel()?);
-        let call = client.invoke(self.signed(request, DEADLINE));
-        let response = tokio::time::timeout(DEADLINE, call)
-            .await
-            .context("no response in time")?
-            .map_err(|status| rejection_error("invoke the function", &status))?
-            .into_inner();
-        let payload = String::from_utf8_lossy(&response.payload);
-        let is_echo = serde_json::from_slice::<serde_json::Value>(&response.payload).ok()
-            == serde_json::from_slice(EVENT).ok();
-        if !response.function_error.is_empty() || !is_echo {
+        let path = format!("/{name}/invocations");
+        let invoked = self
+            .call_lambda(Method::POST, &path, EVENT.to_owned())
+            .await;
+        let payload = invoked.context("the gateway does not invoke the function")?;
+        if payload != serde_json::from_str::<Value>(EVENT)? {
             bail!("the function returned {payload}");
         }
         Ok(())
     }
 
     async fn delete(&self, name: &str) -> anyhow::Result<()> {
-        let request = pb::DeleteFunctionRequest {
-            name: name.to_owned(),
-        };
-        let mut functions = FunctionsClient::new(self.channel()?);
-        match functions
-            .delete_function(self.signed(request, DEADLINE))
-            .await
-        {
-            Err(status) if status.code() != tonic::Code::NotFound => {
-                Err(rejection_error("delete the function", &status))
-            }
-            _ => Ok(()),
-        }
+        let path = format!("/2015-03-31/functions/{name}");
+        let (status, body) = self
+            .client
+            .lambda(Method::DELETE, &path, String::new())
+            .await?;
+        let is_gone = status.is_success() || status == http::StatusCode::NOT_FOUND;
+        anyhow::ensure!(
+            is_gone,
+            "the gateway does not delete the function: {body}: {status}"
+        );
+        Ok(())
     }
-}
-
-fn rejection_error(what: &str, status: &Status) -> anyhow::Error {
-    let code = status.code();
-    anyhow::anyhow!(
-        "the gateway does not {what}: {}: {code:?}",
-        status.message()
-    )
 }
 
 impl TrialResults {

@@ -1,27 +1,21 @@
 //! The service `hearth.v1.Cluster`.
 
-use std::sync::Arc;
-
+use hearth_aws_protocol::ApiError;
 use hearth_core::control::{ControlReply, ControlRequest, NodeSummary};
+use hearth_lambda::errors::too_busy;
 use hearth_proto::status::to_status;
 use hearth_proto::v1 as pb;
 use pb::cluster_server::Cluster as Service;
 use tonic::{Request, Response, Status};
 
-use super::{caller, counted, reserve_request_slot};
-use crate::app::App;
+use super::Call;
+use super::status::status;
+use crate::http::audit::AuditLine;
+use crate::http::tracking::TrackedRequest;
 
 /// The implementation of the gRPC service `hearth.v1.Cluster`.
 #[derive(Debug)]
-pub(crate) struct ClusterService {
-    app: Arc<App>,
-}
-
-impl ClusterService {
-    pub(super) fn new(app: Arc<App>) -> Self {
-        Self { app }
-    }
-}
+pub(crate) struct ClusterService;
 
 #[tonic::async_trait]
 impl Service for ClusterService {
@@ -29,15 +23,27 @@ impl Service for ClusterService {
         &self,
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
-        let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
-        let request_id = self.app.node_env.random.uuid();
-        let mut counted = counted(&self.app, &caller, request_id, "cluster", "Status");
-        let reply = self
-            .app
+        let (call, _) = Call::split(request)?;
+        let (app, caller) = (call.app(), call.caller().map_err(|error| status(&error))?);
+        let slot = app.admission.requests.take(1);
+        let _slot = slot.ok_or_else(|| status(&too_busy()))?;
+        let source = caller.source.map(|source| source.ip);
+        let mut tracked =
+            TrackedRequest::begin(app, AuditLine::new(app.node_env.random.uuid(), source));
+        tracked.line.record.service = "cluster";
+        tracked.line.record.operation = Some("Status");
+        tracked.line.record.set_caller(&caller);
+        if !caller.is_root() || caller.account != *app.auth.root() {
+            tracked.line.status = 403;
+            let text =
+                "Only the root user of the operator's account may read the cluster's status.";
+            return Err(status(&ApiError::access_denied(text)));
+        }
+        let reply = app
             .controllers
             .execute(&ControlRequest::ClusterStatus)
             .await;
-        counted.line.status = if reply.is_ok() { 200 } else { 503 };
+        tracked.line.status = if reply.is_ok() { 200 } else { 503 };
         match reply.map_err(|error| to_status(&error))? {
             ControlReply::Cluster(cluster) => Ok(Response::new(pb::StatusResponse {
                 cluster_id: cluster.cluster_id,

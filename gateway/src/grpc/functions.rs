@@ -1,299 +1,425 @@
 //! The service `hearth.v1.Functions`.
 
-use std::sync::Arc;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use hearth_kit::Caller;
 use hearth_proto::v1 as pb;
 use pb::functions_server::Functions as Service;
 use serde_json::{Map, Value, json};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
-use super::aws::call;
-use super::{caller, reserve_request_slot};
-use crate::app::App;
+use super::call::{Call, Reply};
+use super::json::{list, map, number, text, time};
+use super::request::AwsRequest;
 
 /// The implementation of the gRPC service `hearth.v1.Functions`.
 #[derive(Debug)]
-pub(crate) struct FunctionsService {
-    app: Arc<App>,
-}
-
-impl FunctionsService {
-    pub(super) fn new(app: Arc<App>) -> Self {
-        Self { app }
-    }
-
-    async fn configuration(
-        &self,
-        caller: Caller,
-        operation: &'static str,
-        members: InputBuilder,
-    ) -> Result<Response<pb::Function>, Status> {
-        let document = call(&self.app, caller, operation, members.0).await?;
-        Ok(Response::new(function(&document)))
-    }
-
-    async fn get(&self, caller: Caller, name: &str) -> Result<Response<pb::Function>, Status> {
-        let document = call(&self.app, caller, "GetFunction", function_input(name)).await?;
-        let mut found = function(&document["Configuration"]);
-        let reserved = document["Concurrency"]["ReservedConcurrentExecutions"].as_u64();
-        found.reserved_concurrency = reserved.and_then(|n| u32::try_from(n).ok());
-        found.tags = strings(&document["Tags"]);
-        found.image_uri = text(&document["Code"], "ImageUri");
-        found.resolved_image_uri = text(&document["Code"], "ResolvedImageUri");
-        Ok(Response::new(found))
-    }
-}
-
-/// A builder for the JSON input of a Lambda operation from a gRPC request. Empty strings and zeros
-/// count as unset, and are left out.
-#[derive(Default)]
-struct InputBuilder(Map<String, Value>);
-
-impl InputBuilder {
-    fn put(&mut self, name: &str, value: Option<Value>) {
-        if let Some(value) = value {
-            self.0.insert(name.to_owned(), value);
-        }
-    }
-    fn text(&mut self, name: &str, text: String) {
-        self.put(
-            name,
-            Some(text).filter(|t| !t.is_empty()).map(Value::String),
-        );
-    }
-    fn number(&mut self, name: &str, number: u32) {
-        self.put(name, Some(number).filter(|n| *n > 0).map(Value::from));
-    }
-    fn environment(&mut self, environment: Option<pb::Environment>) {
-        self.put(
-            "Environment",
-            environment.map(|e| json!({ "Variables": e.variables })),
-        );
-    }
-    fn image_config(&mut self, config: Option<pb::ImageConfig>) {
-        let document = |config: pb::ImageConfig| {
-            json!({
-                "EntryPoint": config.entry_point,
-                "Command": config.command,
-                "WorkingDirectory": config.working_directory,
-            })
-        };
-        self.put("ImageConfig", config.map(document));
-    }
-    /// Adds the function's code: a zip archive, an image URI, or both. If both are given, the
-    /// operation's handler rejects the request, as it does over REST.
-    fn code(&mut self, zip_file: Bytes, image_uri: String) {
-        if image_uri.is_empty() || !zip_file.is_empty() {
-            self.put("ZipFile", Some(STANDARD.encode(&zip_file).into()));
-        }
-        // Free the raw archive early, because it is large and has already been encoded.
-        drop(zip_file);
-        self.text("ImageUri", image_uri);
-    }
-}
+pub(crate) struct FunctionsService;
 
 #[tonic::async_trait]
 impl Service for FunctionsService {
     async fn create_function(
         &self,
         request: Request<pb::CreateFunctionRequest>,
-    ) -> Result<Response<pb::Function>, Status> {
-        let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
-        let input = request.into_inner();
-        let (mut members, mut code) = (InputBuilder::default(), InputBuilder::default());
-        if !input.image_uri.is_empty() {
-            members.put("PackageType", Some("Image".into()));
-        }
-        code.code(input.zip_file, input.image_uri);
-        members.put("Code", Some(Value::Object(code.0)));
-        members.image_config(input.image_config);
-        members.text("FunctionName", input.name);
-        members.text("Runtime", input.runtime);
-        members.text("Handler", input.handler);
-        members.text("Role", input.role);
-        members.text("Description", input.description);
-        members.number("Timeout", input.timeout_s);
-        members.number("MemorySize", input.memory_mib);
-        members.environment(input.environment);
-        members.put("Tags", Some(json!(input.tags)));
-        self.configuration(caller, "CreateFunction", members).await
+    ) -> Reply<pb::Function> {
+        let (call, input) = Call::split(request)?;
+        let package_type = (!input.image_uri.is_empty()).then_some("Image");
+        let request = AwsRequest::lambda("CreateFunction")
+            .text("FunctionName", input.name)
+            .optional("PackageType", package_type)
+            .member("Code", code(input.zip_file, input.image_uri))
+            .text("Runtime", input.runtime)
+            .text("Handler", input.handler)
+            .text("Role", input.role)
+            .text("Description", input.description)
+            .number("Timeout", input.timeout_s)
+            .number("MemorySize", input.memory_mib)
+            .optional("Tags", (!input.tags.is_empty()).then(|| json!(input.tags)))
+            .optional("Environment", input.environment.map(environment))
+            .optional("ImageConfig", input.image_config.map(image_config));
+        let output = call.json(request).await?;
+        Ok(Response::new(function(&output)))
     }
 
-    async fn get_function(
-        &self,
-        request: Request<pb::GetFunctionRequest>,
-    ) -> Result<Response<pb::Function>, Status> {
-        let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
-        self.get(caller, &request.get_ref().name).await
+    async fn get_function(&self, request: Request<pb::GetFunctionRequest>) -> Reply<pb::Function> {
+        let (call, input) = Call::split(request)?;
+        let request = AwsRequest::lambda("GetFunction").text("FunctionName", input.name);
+        let output = call.json(request).await?;
+        Ok(Response::new(pb::Function {
+            reserved_concurrency: reserved(&output["Concurrency"]),
+            tags: map(&output["Tags"], text),
+            image_uri: text(&output["Code"]["ImageUri"]),
+            resolved_image_uri: text(&output["Code"]["ResolvedImageUri"]),
+            ..function(&output["Configuration"])
+        }))
     }
 
     async fn list_functions(
         &self,
         request: Request<pb::ListFunctionsRequest>,
-    ) -> Result<Response<pb::ListFunctionsResponse>, Status> {
-        let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
-        let input = request.into_inner();
-        let mut members = InputBuilder::default();
-        members.number("MaxItems", input.page_size);
-        members.text("Marker", input.page_token);
-        let page = call(&self.app, caller, "ListFunctions", members.0).await?;
-        let functions = page["Functions"]
-            .as_array()
-            .map(Vec::as_slice)
-            .unwrap_or_default();
+    ) -> Reply<pb::ListFunctionsResponse> {
+        let (call, input) = Call::split(request)?;
+        let request = AwsRequest::lambda("ListFunctions").page(input.page_size, input.page_token);
+        let output = call.json(request).await?;
         Ok(Response::new(pb::ListFunctionsResponse {
-            functions: functions.iter().map(function).collect(),
-            next_page_token: text(&page, "NextMarker"),
+            functions: list(&output["Functions"], function),
+            next_page_token: text(&output["NextMarker"]),
         }))
     }
 
     async fn update_function_code(
         &self,
         request: Request<pb::UpdateFunctionCodeRequest>,
-    ) -> Result<Response<pb::Function>, Status> {
-        let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
-        let input = request.into_inner();
-        let mut members = InputBuilder::default();
-        members.code(input.zip_file, input.image_uri);
-        members.text("RevisionId", input.revision_id);
-        members.text("FunctionName", input.name);
-        self.configuration(caller, "UpdateFunctionCode", members)
-            .await
+    ) -> Reply<pb::Function> {
+        let (call, input) = Call::split(request)?;
+        let request = AwsRequest::lambda("UpdateFunctionCode")
+            .text("FunctionName", input.name)
+            .text("RevisionId", input.revision_id)
+            .members(code(input.zip_file, input.image_uri));
+        let output = call.json(request).await?;
+        Ok(Response::new(function(&output)))
     }
 
     async fn update_function_configuration(
         &self,
         request: Request<pb::UpdateFunctionConfigurationRequest>,
-    ) -> Result<Response<pb::Function>, Status> {
-        let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
-        let input = request.into_inner();
-        let mut members = InputBuilder::default();
-        members.put("Runtime", input.runtime.map(Value::String));
-        members.put("Handler", input.handler.map(Value::String));
-        members.put("Role", input.role.map(Value::String));
-        members.put("Description", input.description.map(Value::String));
-        members.put("Timeout", input.timeout_s.map(Value::from));
-        members.put("MemorySize", input.memory_mib.map(Value::from));
-        members.environment(input.environment);
-        members.image_config(input.image_config);
-        members.text("RevisionId", input.revision_id);
-        members.text("FunctionName", input.name);
-        self.configuration(caller, "UpdateFunctionConfiguration", members)
-            .await
+    ) -> Reply<pb::Function> {
+        let (call, input) = Call::split(request)?;
+        let request = AwsRequest::lambda("UpdateFunctionConfiguration")
+            .text("FunctionName", input.name)
+            .text("RevisionId", input.revision_id)
+            .optional("Runtime", input.runtime)
+            .optional("Handler", input.handler)
+            .optional("Role", input.role)
+            .optional("Description", input.description)
+            .optional("Timeout", input.timeout_s)
+            .optional("MemorySize", input.memory_mib)
+            .optional("Environment", input.environment.map(environment))
+            .optional("ImageConfig", input.image_config.map(image_config));
+        let output = call.json(request).await?;
+        Ok(Response::new(function(&output)))
     }
 
     async fn delete_function(
         &self,
         request: Request<pb::DeleteFunctionRequest>,
-    ) -> Result<Response<pb::DeleteFunctionResponse>, Status> {
-        let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
-        let members = function_input(&request.get_ref().name);
-        call(&self.app, caller, "DeleteFunction", members).await?;
+    ) -> Reply<pb::DeleteFunctionResponse> {
+        let (call, input) = Call::split(request)?;
+        let request = AwsRequest::lambda("DeleteFunction").text("FunctionName", input.name);
+        call.json(request).await?;
         Ok(Response::new(pb::DeleteFunctionResponse {}))
+    }
+
+    async fn publish_version(
+        &self,
+        request: Request<pb::PublishVersionRequest>,
+    ) -> Reply<pb::PublishVersionResponse> {
+        let (call, input) = Call::split(request)?;
+        let request = AwsRequest::lambda("PublishVersion")
+            .text("FunctionName", input.function_name)
+            .text("Description", input.description)
+            .text("CodeSha256", input.code_sha256)
+            .text("RevisionId", input.revision_id);
+        let output = call.json(request).await?;
+        Ok(Response::new(pb::PublishVersionResponse {
+            function: Some(function(&output)),
+        }))
+    }
+
+    async fn list_versions_by_function(
+        &self,
+        request: Request<pb::ListVersionsByFunctionRequest>,
+    ) -> Reply<pb::ListVersionsByFunctionResponse> {
+        let (call, input) = Call::split(request)?;
+        let request = AwsRequest::lambda("ListVersionsByFunction")
+            .text("FunctionName", input.function_name)
+            .page(input.page_size, input.page_token);
+        let output = call.json(request).await?;
+        Ok(Response::new(pb::ListVersionsByFunctionResponse {
+            versions: list(&output["Versions"], function),
+            next_page_token: text(&output["NextMarker"]),
+        }))
+    }
+
+    async fn create_alias(
+        &self,
+        request: Request<pb::CreateAliasRequest>,
+    ) -> Reply<pb::CreateAliasResponse> {
+        let (call, input) = Call::split(request)?;
+        let request = AwsRequest::lambda("CreateAlias")
+            .text("FunctionName", input.function_name)
+            .text("Name", input.name)
+            .text("FunctionVersion", input.function_version)
+            .text("Description", input.description)
+            .optional("RoutingConfig", input.routing_config.map(routing_config));
+        let output = call.json(request).await?;
+        Ok(Response::new(pb::CreateAliasResponse {
+            alias: Some(alias(&output)),
+        }))
+    }
+
+    async fn get_alias(
+        &self,
+        request: Request<pb::GetAliasRequest>,
+    ) -> Reply<pb::GetAliasResponse> {
+        let (call, input) = Call::split(request)?;
+        let request = AwsRequest::lambda("GetAlias")
+            .text("FunctionName", input.function_name)
+            .text("Name", input.name);
+        let output = call.json(request).await?;
+        Ok(Response::new(pb::GetAliasResponse {
+            alias: Some(alias(&output)),
+        }))
+    }
+
+    async fn list_aliases(
+        &self,
+        request: Request<pb::ListAliasesRequest>,
+    ) -> Reply<pb::ListAliasesResponse> {
+        let (call, input) = Call::split(request)?;
+        let request = AwsRequest::lambda("ListAliases")
+            .text("FunctionName", input.function_name)
+            .text("FunctionVersion", input.function_version)
+            .page(input.page_size, input.page_token);
+        let output = call.json(request).await?;
+        Ok(Response::new(pb::ListAliasesResponse {
+            aliases: list(&output["Aliases"], alias),
+            next_page_token: text(&output["NextMarker"]),
+        }))
+    }
+
+    async fn update_alias(
+        &self,
+        request: Request<pb::UpdateAliasRequest>,
+    ) -> Reply<pb::UpdateAliasResponse> {
+        let (call, input) = Call::split(request)?;
+        let request = AwsRequest::lambda("UpdateAlias")
+            .text("FunctionName", input.function_name)
+            .text("Name", input.name)
+            .optional("FunctionVersion", input.function_version)
+            .optional("Description", input.description)
+            .optional("RoutingConfig", input.routing_config.map(routing_config))
+            .text("RevisionId", input.revision_id);
+        let output = call.json(request).await?;
+        Ok(Response::new(pb::UpdateAliasResponse {
+            alias: Some(alias(&output)),
+        }))
+    }
+
+    async fn delete_alias(
+        &self,
+        request: Request<pb::DeleteAliasRequest>,
+    ) -> Reply<pb::DeleteAliasResponse> {
+        let (call, input) = Call::split(request)?;
+        let request = AwsRequest::lambda("DeleteAlias")
+            .text("FunctionName", input.function_name)
+            .text("Name", input.name);
+        call.json(request).await?;
+        Ok(Response::new(pb::DeleteAliasResponse {}))
     }
 
     async fn put_function_concurrency(
         &self,
         request: Request<pb::PutFunctionConcurrencyRequest>,
-    ) -> Result<Response<pb::Function>, Status> {
-        let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
-        let input = request.into_inner();
-        let mut members = function_input(&input.name);
+    ) -> Reply<pb::Function> {
+        let (call, input) = Call::split(request)?;
         let operation = match input.reserved_concurrency {
-            Some(reserved) => {
-                members.insert("ReservedConcurrentExecutions".to_owned(), reserved.into());
-                "PutFunctionConcurrency"
-            }
+            Some(_) => "PutFunctionConcurrency",
             None => "DeleteFunctionConcurrency",
         };
-        call(&self.app, caller.clone(), operation, members).await?;
-        self.get(caller, &input.name).await
+        let request = AwsRequest::lambda(operation)
+            .text("FunctionName", input.name.clone())
+            .optional("ReservedConcurrentExecutions", input.reserved_concurrency);
+        let output = call.json(request).await?;
+        Ok(Response::new(pb::Function {
+            name: input.name,
+            reserved_concurrency: reserved(&output),
+            ..pb::Function::default()
+        }))
+    }
+
+    async fn get_function_concurrency(
+        &self,
+        request: Request<pb::GetFunctionConcurrencyRequest>,
+    ) -> Reply<pb::GetFunctionConcurrencyResponse> {
+        let (call, input) = Call::split(request)?;
+        let request =
+            AwsRequest::lambda("GetFunctionConcurrency").text("FunctionName", input.function_name);
+        let output = call.json(request).await?;
+        Ok(Response::new(pb::GetFunctionConcurrencyResponse {
+            reserved_concurrency: reserved(&output),
+        }))
+    }
+
+    async fn delete_function_concurrency(
+        &self,
+        request: Request<pb::DeleteFunctionConcurrencyRequest>,
+    ) -> Reply<pb::DeleteFunctionConcurrencyResponse> {
+        let (call, input) = Call::split(request)?;
+        let request = AwsRequest::lambda("DeleteFunctionConcurrency")
+            .text("FunctionName", input.function_name);
+        call.json(request).await?;
+        Ok(Response::new(pb::DeleteFunctionConcurrencyResponse {}))
+    }
+
+    async fn put_provisioned_concurrency_config(
+        &self,
+        request: Request<pb::PutProvisionedConcurrencyConfigRequest>,
+    ) -> Reply<pb::PutProvisionedConcurrencyConfigResponse> {
+        let (call, input) = Call::split(request)?;
+        let request = AwsRequest::lambda("PutProvisionedConcurrencyConfig")
+            .text("FunctionName", input.function_name)
+            .text("Qualifier", input.qualifier)
+            .member(
+                "ProvisionedConcurrentExecutions",
+                input.provisioned_concurrency,
+            );
+        let output = call.json(request).await?;
+        Ok(Response::new(pb::PutProvisionedConcurrencyConfigResponse {
+            config: Some(provisioned(&output)),
+        }))
+    }
+
+    async fn get_provisioned_concurrency_config(
+        &self,
+        request: Request<pb::GetProvisionedConcurrencyConfigRequest>,
+    ) -> Reply<pb::GetProvisionedConcurrencyConfigResponse> {
+        let (call, input) = Call::split(request)?;
+        let request = AwsRequest::lambda("GetProvisionedConcurrencyConfig")
+            .text("FunctionName", input.function_name)
+            .text("Qualifier", input.qualifier);
+        let output = call.json(request).await?;
+        Ok(Response::new(pb::GetProvisionedConcurrencyConfigResponse {
+            config: Some(provisioned(&output)),
+        }))
+    }
+
+    async fn list_provisioned_concurrency_configs(
+        &self,
+        request: Request<pb::ListProvisionedConcurrencyConfigsRequest>,
+    ) -> Reply<pb::ListProvisionedConcurrencyConfigsResponse> {
+        let (call, input) = Call::split(request)?;
+        let request = AwsRequest::lambda("ListProvisionedConcurrencyConfigs")
+            .text("FunctionName", input.function_name)
+            .page(input.page_size, input.page_token);
+        let output = call.json(request).await?;
+        Ok(Response::new(
+            pb::ListProvisionedConcurrencyConfigsResponse {
+                configs: list(&output["ProvisionedConcurrencyConfigs"], provisioned),
+                next_page_token: text(&output["NextMarker"]),
+            },
+        ))
+    }
+
+    async fn delete_provisioned_concurrency_config(
+        &self,
+        request: Request<pb::DeleteProvisionedConcurrencyConfigRequest>,
+    ) -> Reply<pb::DeleteProvisionedConcurrencyConfigResponse> {
+        let (call, input) = Call::split(request)?;
+        let request = AwsRequest::lambda("DeleteProvisionedConcurrencyConfig")
+            .text("FunctionName", input.function_name)
+            .text("Qualifier", input.qualifier);
+        call.json(request).await?;
+        Ok(Response::new(
+            pb::DeleteProvisionedConcurrencyConfigResponse {},
+        ))
     }
 }
 
-/// Returns the input of an operation on one function.
-fn function_input(name: &str) -> Map<String, Value> {
-    [("FunctionName".to_owned(), name.into())]
-        .into_iter()
-        .collect()
+/// Returns the members for a function's code. If an archive and an image are both given, the
+/// operation rejects the request.
+fn code(zip_file: Bytes, image_uri: String) -> Map<String, Value> {
+    let mut code = Map::new();
+    if image_uri.is_empty() || !zip_file.is_empty() {
+        code.insert("ZipFile".to_owned(), STANDARD.encode(zip_file).into());
+    }
+    if !image_uri.is_empty() {
+        code.insert("ImageUri".to_owned(), image_uri.into());
+    }
+    code
 }
 
-fn text(document: &Value, name: &str) -> String {
-    document[name].as_str().unwrap_or_default().to_owned()
+fn environment(environment: pb::Environment) -> Value {
+    json!({ "Variables": environment.variables })
 }
 
-fn strings(map: &Value) -> std::collections::HashMap<String, String> {
-    let entries = map.as_object().into_iter().flatten();
-    entries
-        .filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())))
-        .collect()
+fn image_config(config: pb::ImageConfig) -> Value {
+    json!({
+        "EntryPoint": config.entry_point,
+        "Command": config.command,
+        "WorkingDirectory": config.working_directory,
+    })
 }
 
-fn words(list: &Value) -> Vec<String> {
-    let list = list.as_array().into_iter().flatten();
-    list.filter_map(|word| Some(word.as_str()?.to_owned()))
-        .collect()
+fn routing_config(config: pb::RoutingConfig) -> Value {
+    // JSON has no NaN or infinity. They become a weight that the operation rejects.
+    let weights = config.additional_version_weights.into_iter();
+    let finite = |weight: f64| if weight.is_finite() { weight } else { -1.0 };
+    let weights = weights.map(|(version, weight)| (version, json!(finite(weight))));
+    json!({ "AdditionalVersionWeights": weights.collect::<Map<_, _>>() })
 }
 
-/// Converts a function's configuration from AWS's JSON form to the protobuf message.
-fn function(document: &Value) -> pb::Function {
-    let number = |value: &Value| {
-        value
-            .as_u64()
-            .and_then(|n| u32::try_from(n).ok())
-            .unwrap_or_default()
-    };
-    let environment = document["Environment"]["Variables"].is_object();
-    let image = &document["ImageConfigResponse"]["ImageConfig"];
+fn function(output: &Value) -> pb::Function {
+    let variables = &output["Environment"]["Variables"];
+    let image = &output["ImageConfigResponse"]["ImageConfig"];
     pb::Function {
-        name: text(document, "FunctionName"),
-        arn: text(document, "FunctionArn"),
-        runtime: text(document, "Runtime"),
-        handler: text(document, "Handler"),
-        role: text(document, "Role"),
-        description: text(document, "Description"),
-        timeout_s: number(&document["Timeout"]),
-        memory_mib: number(&document["MemorySize"]),
-        ephemeral_storage_mib: number(&document["EphemeralStorage"]["Size"]),
-        environment: environment.then(|| pb::Environment {
-            variables: strings(&document["Environment"]["Variables"]),
+        name: text(&output["FunctionName"]),
+        arn: text(&output["FunctionArn"]),
+        runtime: text(&output["Runtime"]),
+        handler: text(&output["Handler"]),
+        role: text(&output["Role"]),
+        description: text(&output["Description"]),
+        timeout_s: number(&output["Timeout"]),
+        memory_mib: number(&output["MemorySize"]),
+        ephemeral_storage_mib: number(&output["EphemeralStorage"]["Size"]),
+        environment: variables.is_object().then(|| pb::Environment {
+            variables: map(variables, text),
         }),
-        code_sha256: text(document, "CodeSha256"),
-        code_size_bytes: document["CodeSize"].as_u64().unwrap_or_default(),
-        version: text(document, "Version"),
-        revision_id: text(document, "RevisionId"),
-        state: text(document, "State"),
-        state_reason: text(document, "StateReason"),
-        last_update_status: text(document, "LastUpdateStatus"),
-        // Replace AWS's offset `+0000`, which is not valid RFC 3339, with `Z`.
-        last_modified: text(document, "LastModified").replace("+0000", "Z"),
-        reserved_concurrency: None,
-        tags: std::collections::HashMap::new(),
-        package_type: text(document, "PackageType"),
-        image_uri: String::new(),
-        resolved_image_uri: String::new(),
+        code_sha256: text(&output["CodeSha256"]),
+        code_size_bytes: number(&output["CodeSize"]),
+        version: text(&output["Version"]),
+        revision_id: text(&output["RevisionId"]),
+        state: text(&output["State"]),
+        state_reason: text(&output["StateReason"]),
+        last_update_status: text(&output["LastUpdateStatus"]),
+        last_modified: time(&output["LastModified"]),
+        package_type: text(&output["PackageType"]),
         image_config: image.is_object().then(|| pb::ImageConfig {
-            entry_point: words(&image["EntryPoint"]),
-            command: words(&image["Command"]),
-            working_directory: text(image, "WorkingDirectory"),
+            entry_point: list(&image["EntryPoint"], text),
+            command: list(&image["Command"], text),
+            working_directory: text(&image["WorkingDirectory"]),
         }),
+        log_group: text(&output["LoggingConfig"]["LogGroup"]),
+        ..pb::Function::default()
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+fn alias(output: &Value) -> pb::Alias {
+    let weights = &output["RoutingConfig"]["AdditionalVersionWeights"];
+    pb::Alias {
+        name: text(&output["Name"]),
+        arn: text(&output["AliasArn"]),
+        function_version: text(&output["FunctionVersion"]),
+        description: text(&output["Description"]),
+        routing_config: weights.is_object().then(|| pb::RoutingConfig {
+            additional_version_weights: map(weights, |weight| weight.as_f64().unwrap_or_default()),
+        }),
+        revision_id: text(&output["RevisionId"]),
+    }
+}
 
-    #[test]
-    fn an_archive_is_let_go_once_it_is_in_the_request() {
-        let archive = Bytes::from(b"PK".repeat(100));
-        let mut members = InputBuilder::default();
-        members.code(archive.clone(), String::new());
-        assert!(archive.is_unique());
-        assert_eq!(members.0["ZipFile"], STANDARD.encode(&archive));
+fn reserved(output: &Value) -> Option<u32> {
+    output.get("ReservedConcurrentExecutions").map(number)
+}
+
+fn provisioned(output: &Value) -> pb::ProvisionedConcurrencyConfig {
+    pb::ProvisionedConcurrencyConfig {
+        function_arn: text(&output["FunctionArn"]),
+        requested: number(&output["RequestedProvisionedConcurrentExecutions"]),
+        allocated: number(&output["AllocatedProvisionedConcurrentExecutions"]),
+        available: number(&output["AvailableProvisionedConcurrentExecutions"]),
+        status: text(&output["Status"]),
+        status_reason: text(&output["StatusReason"]),
+        last_modified: time(&output["LastModified"]),
     }
 }

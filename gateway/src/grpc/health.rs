@@ -7,19 +7,21 @@ use hearth_routing::DrainHandle;
 use pb::cluster_server::ClusterServer;
 use pb::functions_server::FunctionsServer;
 use pb::invocation_server::InvocationServer;
+use pb::log_service_server::LogServiceServer;
 use tokio_util::sync::CancellationToken;
 use tonic::server::NamedService as _;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
-use super::{cluster, functions, invocation};
+use super::{cluster, functions, invocation, logs};
 
 /// The names of the services. The empty name means the whole server.
-const SERVICES: [&str; 4] = [
+const SERVICES: [&str; 5] = [
     "",
     ClusterServer::<cluster::ClusterService>::NAME,
     FunctionsServer::<functions::FunctionsService>::NAME,
     InvocationServer::<invocation::InvocationService>::NAME,
+    LogServiceServer::<logs::LogsService>::NAME,
 ];
 
 /// Sets the same state for all services.

@@ -1,142 +1,132 @@
-//! The service `hearth.v1.Invocation`, with the same invoke path as AWS's Invoke.
+//! The service `hearth.v1.Invocation`.
 
-use std::pin::Pin;
-use std::sync::Arc;
-
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use futures::{Stream, stream};
-use hearth_aws_protocol::ApiError;
 use hearth_core::limits::FRAME_BYTES;
-use hearth_lambda::LambdaComponents;
-use hearth_lambda::invoke::{Invocation as LambdaInvocation, accept, prepare, run};
-use hearth_node::telemetry::set_parent;
 use hearth_proto::v1 as pb;
-use hearth_routing::InvokeOutcome;
-use http::StatusCode;
+use http::HeaderMap;
 use pb::invocation_server::Invocation as Service;
 use pb::invoke_stream_part::Part;
 use tonic::{Request, Response, Status};
-use tracing::{Instrument as _, debug_span};
 
-use super::aws::status;
-use super::{caller, counted, reserve_request_slot};
-use crate::app::App;
-use crate::http::invoke::trace;
-use crate::http::trace::ensure_trace_id;
-use crate::platform::InvocationCaller;
+use super::call::{Call, Reply};
+use super::json::text;
+use super::request::AwsRequest;
+use super::stream::{Event, ResponseStream};
+
+const EXECUTED_VERSION: &str = "x-amz-executed-version";
+const EXECUTION_ARN: &str = "x-amz-durable-execution-arn";
 
 /// The implementation of the gRPC service `hearth.v1.Invocation`.
 #[derive(Debug)]
-pub(crate) struct InvocationService {
-    app: Arc<App>,
-}
-
-impl InvocationService {
-    pub(super) fn new(app: Arc<App>) -> Self {
-        Self { app }
-    }
-
-    /// Runs `work` on a request. Returns its result with the request id.
-    async fn with<T>(
-        &self,
-        request: Request<pb::InvokeRequest>,
-        work: impl AsyncFnOnce(&LambdaComponents, LambdaInvocation<'_>) -> Result<T, ApiError>,
-    ) -> Result<(T, String), Status> {
-        let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
-        let request_id = self.app.node_env.random.uuid();
-        let mut counted = counted(&self.app, &caller, request_id.clone(), "lambda", "Invoke");
-        let mut headers = request.metadata().clone().into_headers();
-        ensure_trace_id(&mut headers, &self.app.node_env);
-        let span = debug_span!("request", request_id, operation = "Invoke");
-        if let Some(parent) = headers.get("traceparent").and_then(|v| v.to_str().ok()) {
-            set_parent(&span, parent);
-        }
-        let input = request.into_inner();
-        let invocation = LambdaInvocation {
-            caller: &InvocationCaller {
-                app: &self.app,
-                caller: &caller,
-            },
-            request_id: &request_id,
-            function_name: &input.function_name,
-            qualifier: Some(input.qualifier.as_str()).filter(|q| !q.is_empty()),
-            payload: input.payload,
-            client_context: input.client_context,
-            log_tail: input.log_tail,
-            tenant_id: Some(input.tenant_id.as_str()).filter(|id| !id.is_empty()),
-            trace: trace(&headers),
-        };
-        let response = work(&self.app.lambda, invocation).instrument(span).await;
-        let response_result = response
-            .as_ref()
-            .map_or_else(ApiError::status, |_| StatusCode::OK);
-        counted.line.status = response_result.as_u16();
-        Ok((response.map_err(|error| status(&error))?, request_id))
-    }
-
-    async fn outcome(
-        &self,
-        request: Request<pb::InvokeRequest>,
-    ) -> Result<(InvokeOutcome, String), Status> {
-        let work = async |lambda: &LambdaComponents, invocation: LambdaInvocation<'_>| {
-            let ready = prepare(lambda, invocation).await?;
-            run(lambda, ready).await
-        };
-        self.with(request, work).await
-    }
-}
-
-fn tail(outcome: &InvokeOutcome) -> String {
-    String::from_utf8_lossy(&outcome.log_tail).into_owned()
-}
+pub(crate) struct InvocationService;
 
 #[tonic::async_trait]
 impl Service for InvocationService {
-    type InvokeStreamStream =
-        Pin<Box<dyn Stream<Item = Result<pb::InvokeStreamPart, Status>> + Send>>;
+    type InvokeStreamStream = ResponseStream<pb::InvokeStreamPart>;
 
-    async fn invoke(
-        &self,
-        request: Request<pb::InvokeRequest>,
-    ) -> Result<Response<pb::InvokeResponse>, Status> {
-        let (outcome, request_id) = self.outcome(request).await?;
+    async fn invoke(&self, request: Request<pb::InvokeRequest>) -> Reply<pb::InvokeResponse> {
+        let (call, input) = Call::split(request)?;
+        let request_id = call.request_id();
+        let (head, payload) = call.send(invocation("Invoke", input)).await?.into_parts();
         Ok(Response::new(pb::InvokeResponse {
-            log_tail: tail(&outcome),
-            payload: outcome.payload,
-            function_error: outcome.function_error,
-            executed_version: outcome.executed_version.to_string(),
+            payload,
+            function_error: header(&head.headers, "x-amz-function-error"),
+            executed_version: header(&head.headers, EXECUTED_VERSION),
             request_id,
+            log_tail: log_tail(&header(&head.headers, "x-amz-log-result")),
+            durable_execution_arn: header(&head.headers, EXECUTION_ARN),
         }))
     }
 
     async fn invoke_event(
         &self,
         request: Request<pb::InvokeRequest>,
-    ) -> Result<Response<pb::InvokeEventResponse>, Status> {
-        let work = async |lambda: &LambdaComponents, invocation: LambdaInvocation<'_>| {
-            accept(lambda, invocation, None).await
-        };
-        let (_, request_id) = self.with(request, work).await?;
-        Ok(Response::new(pb::InvokeEventResponse { request_id }))
+    ) -> Reply<pb::InvokeEventResponse> {
+        let (call, input) = Call::split(request)?;
+        let request_id = call.request_id();
+        let request = invocation("Invoke", input).member("InvocationType", "Event");
+        let response = call.send(request).await?;
+        Ok(Response::new(pb::InvokeEventResponse {
+            request_id,
+            durable_execution_arn: header(response.headers(), EXECUTION_ARN),
+        }))
     }
 
     async fn invoke_stream(
         &self,
         request: Request<pb::InvokeRequest>,
-    ) -> Result<Response<Self::InvokeStreamStream>, Status> {
-        let (outcome, request_id) = self.outcome(request).await?;
-        let end = pb::InvokeStreamEnd {
-            log_tail: tail(&outcome),
-            function_error: outcome.function_error,
-            executed_version: outcome.executed_version.to_string(),
+    ) -> Reply<Self::InvokeStreamStream> {
+        let (call, input) = Call::split(request)?;
+        if !input.durable_execution_name.is_empty() {
+            let text = "A streamed invocation has no durable_execution_name. Use Invoke.";
+            return Err(Status::invalid_argument(text));
+        }
+        let request_id = call.request_id();
+        let response = call.stream(invocation("InvokeWithResponseStream", input));
+        let (head, events) = response.await?.into_parts();
+        let mut converter = PartConverter {
             request_id,
+            executed_version: header(&head.headers, EXECUTED_VERSION),
+            has_payload: false,
         };
-        let mut parts = split_payload(outcome.payload);
-        parts.push(Part::End(end));
-        let parts = parts
-            .into_iter()
-            .map(|part| Ok(pb::InvokeStreamPart { part: Some(part) }));
-        Ok(Response::new(Box::pin(stream::iter(parts))))
+        Ok(Response::new(
+            events.convert(move |event| Ok(converter.parts(event))),
+        ))
+    }
+}
+
+fn invocation(operation: &'static str, input: pb::InvokeRequest) -> AwsRequest {
+    AwsRequest::lambda(operation)
+        .text("FunctionName", input.function_name)
+        .text("Qualifier", input.qualifier)
+        .text("ClientContext", input.client_context)
+        .text("TenantId", input.tenant_id)
+        .text("DurableExecutionName", input.durable_execution_name)
+        .optional("LogType", input.log_tail.then_some("Tail"))
+        .payload(input.payload)
+}
+
+fn header(headers: &HeaderMap, name: &str) -> String {
+    let value = headers.get(name).and_then(|value| value.to_str().ok());
+    value.unwrap_or_default().to_owned()
+}
+
+fn log_tail(base64: &str) -> String {
+    String::from_utf8_lossy(&STANDARD.decode(base64).unwrap_or_default()).into_owned()
+}
+
+/// The converter of a streamed response's events.
+struct PartConverter {
+    request_id: String,
+    executed_version: String,
+    has_payload: bool,
+}
+
+impl PartConverter {
+    fn parts(&mut self, event: Event) -> Vec<pb::InvokeStreamPart> {
+        let parts = if event.name == "PayloadChunk" {
+            self.has_payload = true;
+            split_payload(event.payload)
+        } else {
+            let complete = event.json();
+            let error_details = text(&complete["ErrorDetails"]);
+            let mut parts = Vec::new();
+            if !self.has_payload {
+                parts = split_payload(error_details.clone().into());
+            }
+            parts.push(Part::End(pb::InvokeStreamEnd {
+                function_error: text(&complete["ErrorCode"]),
+                executed_version: self.executed_version.clone(),
+                request_id: self.request_id.clone(),
+                log_tail: log_tail(&text(&complete["LogResult"])),
+                error_details,
+            }));
+            parts
+        };
+        let message = |part| pb::InvokeStreamPart { part: Some(part) };
+        parts.into_iter().map(message).collect()
     }
 }
 

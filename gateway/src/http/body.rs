@@ -17,7 +17,7 @@ use http::HeaderMap;
 use http::header::CONTENT_ENCODING;
 use http::request::Parts;
 use http_body_util::BodyExt;
-use hyper::body::{Body, Incoming};
+use hyper::body::Body;
 
 /// The maximum number of bytes that are read and discarded from the body of a rejected request.
 /// Without this draining, a client that sends its whole body before it reads would get a connection
@@ -31,6 +31,11 @@ const DRAIN_IDLE: Duration = Duration::from_millis(200);
 /// The maximum number of bytes that decompression may add to a body. It is sized for PutMetricData,
 /// the operation that SDKs compress, whose largest input has about 3 MB.
 const INFLATION_MAX_BYTES: usize = 3 << 20;
+
+/// The body of a request, from a connection or from `in_process`.
+pub(super) trait RequestBody: Body<Data = Bytes> + Unpin {}
+
+impl<B: Body<Data = Bytes> + Unpin> RequestBody for B {}
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BodyLimits {
@@ -113,7 +118,7 @@ impl BodyError {
 
 /// Reads the whole body. Its memory counts against the budget as long as any slice of it exists.
 pub(super) async fn read(
-    body: &mut Incoming,
+    body: &mut impl RequestBody,
     limits: BodyLimits,
     memory: &Arc<Budget>,
 ) -> Result<Bytes, BodyError> {
@@ -126,7 +131,7 @@ pub(super) async fn read(
 }
 
 async fn read_frames(
-    body: &mut Incoming,
+    body: &mut impl RequestBody,
     limits: BodyLimits,
     memory: &Arc<Budget>,
 ) -> Result<Bytes, BodyError> {
@@ -218,7 +223,7 @@ pub(super) fn reserve_parsed(
 }
 
 /// Reads and discards the rest, within limits. Returns whether the whole body was read.
-pub(super) async fn drain(body: &mut Incoming) -> bool {
+pub(super) async fn drain(body: &mut impl RequestBody) -> bool {
     let draining = async {
         let mut left = DRAIN_MAX_BYTES;
         loop {

@@ -15,8 +15,10 @@ use tokio::time::Sleep;
 use tonic::Status;
 use tower::Service as _;
 
+use super::in_process::InProcessClient;
 use super::outgoing_body::OutgoingBody;
 use super::stack::{ClientRequest, Connection, REQUEST_BYTES};
+use crate::grpc::Call;
 use crate::options::Options;
 
 /// Handles one call.
@@ -27,8 +29,11 @@ pub(super) async fn serve(request: ClientRequest) -> Response<OutgoingBody> {
         http: mut request,
         mut exchange,
     } = request;
-    let Connection { app, grpc, .. } = &*connection;
-    let memory = if is_public(request.uri()) {
+    let Connection {
+        app, grpc, peer, ..
+    } = &*connection;
+    let is_public = is_public(request.uri());
+    let memory = if is_public {
         // Health and reflection calls are not counted as in flight. A health watch never ends, so a
         // draining gateway would otherwise never finish.
         exchange.unauthenticated()
@@ -44,12 +49,22 @@ pub(super) async fn serve(request: ClientRequest) -> Response<OutgoingBody> {
         return rejected.map(|body| OutgoingBody::new(body, exchange, None, &memory));
     };
     let taken = Arc::new(memory.empty_share());
-    request.extensions_mut().insert(source);
-    let request = request.map(|body| LimitedBody::new(body, &app.options, Arc::clone(&taken)));
+    if !is_public {
+        let client = InProcessClient {
+            app: Arc::clone(app),
+            source,
+            memory: Arc::clone(&memory),
+        };
+        let call = Call::new(client, *peer, request.headers(), Arc::clone(&taken));
+        // As for HTTP, anonymous clients cannot make the gateway read a message.
+        if let Err(rejected) = call.authenticate(request.uri().path().to_owned()).await {
+            let rejected = rejected.into_http::<tonic::body::Body>().map(Either::Right);
+            return rejected.map(|body| OutgoingBody::new(body, exchange, None, &memory));
+        }
+        request.extensions_mut().insert(call);
+    }
+    let request = request.map(|body| LimitedBody::new(body, &app.options, taken));
     let Ok(response) = grpc.clone().call(request).await;
-    // Release the memory reservation only now, because the parsed request message lives until the
-    // call has its response.
-    drop(taken);
     response.map(|body| OutgoingBody::new(Either::Right(body), exchange, Some(available), &memory))
 }
 

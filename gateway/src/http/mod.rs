@@ -4,6 +4,7 @@
 //! - The handlers of the destinations share the types in `handler`. They are `services` (AWS's API),
 //!   `url` (function URLs), `frontends` (the services' own endpoints), `proxy` (external servers),
 //!   `code` (downloads), `s3_events` (an S3 server's notifications) and `grpc`.
+//! - `in_process` sends the requests that gRPC calls become to `services`.
 //! - `public` has the unsigned requests to S3: public objects, upload forms and websites.
 //! - `domains` decides which requests a custom domain receives.
 //! - `sockets` has the WebSockets at these endpoints.
@@ -27,6 +28,7 @@ mod frontends;
 mod grpc;
 mod handler;
 mod header_timeout;
+pub(crate) mod in_process;
 pub(crate) mod invoke;
 mod invoke_stream;
 pub(crate) mod metrics;

@@ -23,7 +23,7 @@ use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::{Method, Request, Response};
 use http_body_util::{Either, StreamBody};
-use hyper::body::{Frame, Incoming};
+use hyper::body::Frame;
 use tokio::sync::oneshot;
 use tracing::{Span, debug, debug_span, error};
 
@@ -44,7 +44,7 @@ pub(super) async fn handle(
     service: &Arc<Service>,
     source: ServiceNameSource,
     client: Client<'_>,
-    request: Request<Incoming>,
+    request: Request<impl body::RequestBody>,
     request_id: &str,
     audit: &mut AuditRecord,
 ) -> HandledResponse {
@@ -117,7 +117,7 @@ pub(super) async fn handle(
         .await
     };
     let result = handled.await;
-    let response = result.unwrap_or_else(|error| reject(service.model, &parts, &error, request_id));
+    let response = result.unwrap_or_else(|error| reject(service.model, &parts, error, request_id));
     HandledResponse {
         response,
         must_close,
@@ -129,15 +129,18 @@ pub(super) async fn handle(
 fn reject(
     model: &Model,
     parts: &Parts,
-    error: &ApiError,
+    error: ApiError,
     request_id: &str,
 ) -> Response<ResponseBody> {
     if model.name == "lambda" {
-        log_rejection(error);
+        log_rejection(&error);
     } else {
         debug!(code = error.code().name, "a request was rejected");
     }
-    model.rejection(parts, error, request_id).map(full)
+    let mut response = model.rejection(parts, &error, request_id).map(full);
+    // `in_process` returns the error itself.
+    response.extensions_mut().insert(Arc::new(error));
+    response
 }
 
 /// Decompresses a request body, and reserves memory for its parsed form in the client's budget.

@@ -9,7 +9,6 @@ use hearth_aws_protocol::ApiError;
 use hearth_kit::{BodyLimit, Caller};
 use http::header::EXPECT;
 use http::request::Parts;
-use hyper::body::Incoming;
 use tracing::{debug, debug_span};
 
 use super::body::{self, BodyLimits};
@@ -29,7 +28,7 @@ pub(super) async fn read(
     service: &str,
     client: Client<'_>,
     parts: &Parts,
-    body: &mut Incoming,
+    body: &mut impl body::RequestBody,
     accept_head: impl FnOnce() -> Result<BodyLimit, ApiError>,
 ) -> Result<(Caller, Bytes), SignedRequestRejection> {
     // A client that sent `Expect` gets no 100 Continue if its request is already rejected.

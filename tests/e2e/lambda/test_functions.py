@@ -5,7 +5,6 @@ import hashlib
 import json
 import re
 import subprocess
-import sys
 import uuid
 
 import botocore.exceptions
@@ -320,15 +319,3 @@ def test_code_can_be_downloaded_from_its_location(client, name):
     location = client.get_function(FunctionName=name)["Code"]["Location"]
     with urllib.request.urlopen(location, timeout=10) as response:
         assert response.read() == package
-
-
-def test_grpc_example_client_creates_and_invokes(cluster, name):
-    done = subprocess.run(
-        [sys.executable, str(ROOT / "examples/grpc_client.py"), name],
-        env=cluster.env(),
-        capture_output=True,
-        text=True,
-        timeout=120,
-    )
-    assert done.returncode == 0, done.stderr
-    assert "Hello, gRPC!" in done.stdout

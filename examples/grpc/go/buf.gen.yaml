@@ -1,0 +1,11 @@
+version: v2
+managed:
+  enabled: true
+  override:
+    - file_option: go_package
+      value: example/gen/hearth/v1;hearthv1
+inputs:
+  - directory: ../../../proto
+plugins:
+  - { local: [go, tool, protoc-gen-go], out: gen, opt: paths=source_relative }
+  - { local: [go, tool, protoc-gen-go-grpc], out: gen, opt: paths=source_relative }
