@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use hearth_aws_protocol::model::Operation;
 use hearth_aws_protocol::{ApiError, codes};
+use hearth_cloudtrail::{ApiCall, is_data_event, is_read_only};
 use hearth_core::Arn;
 use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_core::error::{Error, ErrorCode, Result};
@@ -18,7 +19,7 @@ use hearth_kit::authority::{self, AccessRequest};
 use hearth_kit::cloudformation::ResourceTypes;
 use hearth_kit::messages::Messages;
 use hearth_kit::{
-    AccessQuery, CallError, Caller, Context, InputMembers, Invocation as Invoking,
+    AccessQuery, CallError, Caller, Context, Identity, InputMembers, Invocation as Invoking,
     InvocationOutput, Mirror, NodeComponents, PermissionEvaluator, Permissions, Platform,
     RequestInfo, ServiceCall, Signer, StreamedInvocation, Tags,
 };
@@ -143,6 +144,20 @@ impl PermissionEvaluator for CallerPolicies {
         let access = access(&self.app, question);
         authority::resource_policy_allows(&self.app.iam.directory, &self.caller, &access)
     }
+}
+
+/// Starts the CloudTrail event of a change that a service makes with a user's or a role's
+/// permissions, as CloudFormation does.
+fn audited_call(cx: &Context, service: &'static str, operation: &str) -> Option<Box<ApiCall>> {
+    let is_service = matches!(cx.caller.identity, Identity::Service { .. });
+    if is_service || is_read_only(operation) || is_data_event(service, operation) {
+        return None;
+    }
+    let caller = Caller {
+        source: None,
+        ..cx.caller.clone()
+    };
+    Some(Box::new(ApiCall::new(caller, service, operation)))
 }
 
 fn unexpected(reply: &ControlReply) -> Error {
@@ -340,9 +355,22 @@ impl Platform for App {
         };
         check_started(self)?;
         let members = InputMembers::from_internal_call(operation, call.input);
-        service.authorize(cx, operation, &members).await?;
-        let response = service.call(cx, operation.name, members).await?;
-        Ok(response.of_call(operation))
+        let mut audited = audited_call(cx, service.model.name, operation.name);
+        if let Some(call) = &mut audited {
+            call.set_input(operation, &members);
+        }
+        let response = match service.authorize(cx, operation, &members).await {
+            Ok(()) => service.call(cx, operation.name, members).await,
+            Err(error) => Err(error),
+        };
+        if let Some(mut call) = audited {
+            match &response {
+                Ok(output) => call.set_output(operation, output),
+                Err(error) => call.set_error(error),
+            }
+            self.record_call(&call, &cx.request.id, 200);
+        }
+        Ok(response?.of_call(operation))
     }
 
     fn operation(&self, service: &str, operation: &str) -> Option<&'static Operation> {
@@ -424,6 +452,7 @@ impl Platform for App {
         let claimed = self.auth.begin(service, head, self.unix_ms())?;
         let access_key_id = claimed.access_key_id().to_owned();
         let caller = claimed.finish(body)?;
+        self.record_use(&caller, &access_key_id, service);
         let app = self.me.upgrade();
         let app =
             app.ok_or_else(|| ApiError::service_unavailable("The gateway is shutting down."))?;

@@ -15,6 +15,7 @@ use hearth_kit::{
     BackgroundTaskFn, Caller, Mirror, NodeComponents, RequestInfo, Service, deliveries, timers,
 };
 use hearth_node::shutdown::Shutdown;
+use hearth_sts::UNSIGNED_OPERATION;
 use http::Method;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
@@ -28,6 +29,8 @@ const KEEP_UP_EVERY: Duration = Duration::from_mins(5);
 /// The time limit for one service's scheduled work for one account. This is Hearth's own limit,
 /// chosen because a secret rotation has four steps of at most 15 minutes.
 const KEEP_UP_MAX: Duration = Duration::from_hours(1);
+/// The time that a gateway takes at most to store its audit events before it exits.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of accounts whose scheduled work runs concurrently.
 const ACCOUNTS_AT_A_TIME: usize = 8;
 
@@ -62,6 +65,7 @@ impl ServiceRegistry {
             hearth_ce::service(),
             hearth_cloudcontrol::service(),
             hearth_cloudformation::service(),
+            hearth_cloudtrail::service(),
             hearth_cloudwatch::service(),
             hearth_apigatewayv2::service(),
             hearth_cognito_idp::service(),
@@ -176,11 +180,16 @@ impl ServiceRegistry {
             value.as_bytes().starts_with(form)
         });
         match (&parts.method, scope) {
-            (&Method::GET, Some(scope)) if scope == "sts" && asks_for_caller(parts) => {
+            (&Method::GET, Some(scope))
+                if scope == "sts" && has_action(parts, "GetCallerIdentity") =>
+            {
                 Some((self.by_name(&scope)?, ServiceNameSource::InAddress))
             }
             (&Method::POST, Some(scope)) => {
                 Some((self.query_service(&scope)?, ServiceNameSource::Whole))
+            }
+            (&Method::GET | &Method::POST, None) if has_action(parts, UNSIGNED_OPERATION) => {
+                Some((self.by_name("sts")?, ServiceNameSource::InForm))
             }
             // A form without credentials identifies its service only in the body. Assume IAM until
             // the body is read.
@@ -252,10 +261,11 @@ pub(crate) enum ServiceNameSource {
     InAddress,
 }
 
-fn asks_for_caller(parts: &Parts) -> bool {
+/// Whether the query of a request names this operation.
+fn has_action(parts: &Parts, operation: &str) -> bool {
     let form = parts.uri.query().map(|query| Form::parse(query.as_bytes()));
     let form = form.and_then(Result::ok);
-    form.is_some_and(|form| form.action() == Some("GetCallerIdentity"))
+    form.is_some_and(|form| form.action() == Some(operation))
 }
 
 /// Starts the services' background work. It starts once the mirror is complete, and stops with the
@@ -300,11 +310,18 @@ pub(crate) fn check_started(app: &App) -> Result<(), ApiError> {
     }
 }
 
-/// Sends the billing usage that is still buffered at this gateway to a worker.
+/// Stores the billing usage, audit events and uses of keys that are still buffered at this gateway.
 pub(crate) async fn flush_usage(app: Arc<App>) {
     let owner = Caller::anonymous(app.auth.root().clone());
     let cx = platform::context(&app, &owner, RequestInfo::default());
-    hearth_ce::write(&cx).await;
+    let records = futures::future::join(
+        hearth_cloudtrail::flush(&cx),
+        hearth_iam::flush_last_use(&cx),
+    );
+    let _ = tokio::join!(
+        hearth_ce::write(&cx),
+        tokio::time::timeout(FLUSH_TIMEOUT, records)
+    );
 }
 
 /// Performs the services' pending deliveries.

@@ -48,6 +48,7 @@ mod architecture {
         ("services/apigatewayv2", "apigateway-shared"),
         ("services/ce", "cloudwatch proto"),
         ("services/cloudcontrol", "cloudformation"),
+        ("services/cloudtrail", "logs"),
         ("services/cloudwatch", "logs node proto"),
         ("services/cognito-idp", "node"),
         ("services/ecr", "oci-registry"),

@@ -71,6 +71,14 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: crate::context::ContextCommand,
     },
+    /// Sign in with your organization's OpenID Connect provider, and use AWS's tools without keys.
+    ///
+    /// It adds a profile to ~/.aws/config, whose temporary credentials renew themselves for as long
+    /// as the provider allows. The flags are remembered for the next sign-in.
+    #[command(after_help = crate::login::EXAMPLES)]
+    Login(Box<crate::login::LoginArgs>),
+    /// Delete the tokens and credentials of `hearth login`, and revoke its refresh token.
+    Logout(crate::login::ProfileArg),
     /// Run a tool or a test suite against a cluster, as if the cluster were AWS.
     ///
     /// The command gets credentials and an endpoint. For it and its children, AWS's host names lead

@@ -81,8 +81,8 @@ pub(crate) enum ClusterContext {
     Local(Machine, ClusterSettings),
 }
 
-/// Returns the directory of the imported context.
-fn user_dir() -> Option<PathBuf> {
+/// Returns the directory of the imported context and of sign-ins.
+pub(crate) fn user_dir() -> Option<PathBuf> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     let config = variable("XDG_CONFIG_HOME").map(PathBuf::from);
     let config = config.or_else(|| Some(Path::new(&variable("HOME")?).join(".config")));

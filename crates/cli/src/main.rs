@@ -16,6 +16,7 @@ mod events;
 mod exec;
 mod kubernetes;
 mod layers;
+mod login;
 mod machine;
 mod members;
 mod networks;
@@ -87,6 +88,8 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Upgrade => machine::upgrade::run().await,
         Command::Doctor(args) => Box::pin(doctor::run(args)).await,
         Command::Context { command } => context::run(command).await,
+        Command::Login(args) => Box::pin(login::login(*args)).await,
+        Command::Logout(args) => Box::pin(login::logout(args)).await,
         Command::Controller(args) => role::controller(args).await,
         Command::Worker(args) => role::worker(args).await,
         Command::Gateway(args) => role::gateway(args).await,

@@ -15,7 +15,7 @@ use crate::up::{Role, addresses, read_cluster};
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The cluster that a client command is for.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct TargetArgs {
     /// URL of a gateway, or of a TCP load balancer before the gateways. [default: the cluster in
     /// --data-dir, else AWS_ENDPOINT_URL, else that of `hearth context show`]

@@ -1,12 +1,23 @@
 //! The audit log, with a line for each request except invocations. A line has the caller, the
-//! operation, the source and the result, but never the content.
+//! operation, the source and the result, but never the content. An authenticated management call
+//! also gets a CloudTrail event, which is durable.
 
 use std::net::IpAddr;
 
-use hearth_kit::Caller;
+use hearth_aws_protocol::model::Operation;
+use hearth_aws_protocol::{ApiError, codes};
+use hearth_cloudtrail::{ApiCall, AuditBuffer, CallOutcome, WebIdentityUser, is_data_event};
+use hearth_core::iam::role_key_from_arn;
+use hearth_iam::{LastUseTracker, OidcProvider};
+use hearth_kit::{Caller, Identity, InputMembers, SerializedOutput};
+use hearth_sts::{IdentityToken, UNSIGNED_OPERATION};
+use http::header::USER_AGENT;
+use http::request::Parts;
 use tracing::info;
 
+use super::signed::Signer;
 use super::url;
+use crate::app::App;
 
 /// The status that is logged if the client disconnected before the response. HTTP proxies use the
 /// same non-standard code.
@@ -21,6 +32,10 @@ pub(crate) struct AuditRecord {
     pub(crate) operation: Option<&'static str>,
     /// The caller's ARN, once the signature is verified. It is not recorded for invocations.
     pub(crate) caller: Option<String>,
+    /// The call for CloudTrail, once it is known to be an authenticated management call.
+    pub(crate) call: Option<Box<ApiCall>>,
+    /// A call with a web identity that is not verified yet.
+    web_call: Option<Box<ApiCall>>,
 }
 
 impl AuditRecord {
@@ -31,8 +46,96 @@ impl AuditRecord {
         }
     }
 
+    /// Starts the CloudTrail event of an authenticated call, unless the operation moves data.
+    pub(super) fn begin_call(&mut self, signer: &Signer, operation: &str, parts: &Parts) {
+        if is_data_event(self.service, operation) {
+            return;
+        }
+        let mut call = ApiCall::new(signer.caller.clone(), self.service, operation);
+        call.access_key_id = Some(signer.access_key_id.clone()).filter(|id| !id.is_empty());
+        let agent = parts.headers.get(USER_AGENT);
+        call.user_agent = agent.and_then(|agent| Some(agent.to_str().ok()?.to_owned()));
+        self.call = Some(Box::new(call));
+    }
+
+    /// Records the input of the call.
+    pub(super) fn set_input(&mut self, operation: &Operation, input: &InputMembers) {
+        let Some(call) = &mut self.call else { return };
+        call.set_input(operation, input);
+        if operation.name == UNSIGNED_OPERATION {
+            // The event belongs to the role's account. It is kept only if the token is verified.
+            self.web_call = self
+                .call
+                .take()
+                .and_then(|call| with_web_identity(call, input));
+        }
+    }
+
+    /// Records the output of the call.
+    pub(super) fn set_output(&mut self, operation: &Operation, output: &SerializedOutput) {
+        self.call = self.call.take().or_else(|| self.web_call.take());
+        if let Some(call) = &mut self.call {
+            call.set_output(operation, output);
+        }
+    }
+
+    /// Records the error of the call.
+    pub(super) fn set_error(&mut self, error: &ApiError) {
+        // STS denies a web identity only after it has verified the token.
+        let denied = self
+            .web_call
+            .take()
+            .filter(|_| error.code() == codes::ACCESS_DENIED);
+        self.call = self.call.take().or(denied);
+        if let Some(call) = &mut self.call {
+            call.set_error(error);
+        }
+    }
+
     fn is_written(&self) -> bool {
         !self.operation.is_some_and(is_unaudited)
+    }
+}
+
+/// Attributes a call to the holder of its identity token, in the account of its role.
+fn with_web_identity(mut call: Box<ApiCall>, input: &InputMembers) -> Option<Box<ApiCall>> {
+    let text = |name: &str| input.named.get(name)?.as_str();
+    let (account, _) = role_key_from_arn(text("RoleArn")?)?;
+    let token = IdentityToken::parse(text("WebIdentityToken")?)?;
+    call.web_identity = Some(WebIdentityUser {
+        provider: OidcProvider::arn(&account, OidcProvider::name(token.claim("iss"))),
+        subject: token.claim("sub").to_owned(),
+    });
+    (call.caller.account, call.access_key_id) = (account, None);
+    Some(call)
+}
+
+impl App {
+    /// Adds the event of a completed call to the audit log.
+    pub(crate) fn record_call(&self, call: &ApiCall, request_id: &str, status: u16) {
+        let outcome = CallOutcome {
+            event_id: &self.node_env.random.uuid(),
+            request_id,
+            region: &self.options.region,
+            unix_ms: self.unix_ms(),
+            status,
+        };
+        let buffer = self.parts.get::<AuditBuffer>();
+        if buffer.is_some_and(|buffer| !buffer.record(call, outcome)) {
+            self.admission.metrics.audit_dropped.inc();
+        }
+    }
+
+    /// Notes the use of a user's access key or of a role, after the signature was verified.
+    pub(crate) fn record_use(&self, caller: &Caller, access_key_id: &str, service: &str) {
+        let id = match &caller.identity {
+            Identity::User { .. } if caller.issued_ms.is_none() => access_key_id,
+            Identity::Role { id, .. } => id,
+            _ => return,
+        };
+        if let Some(uses) = self.parts.get::<LastUseTracker>() {
+            uses.record(&caller.account, id, service, self.unix_ms());
+        }
     }
 }
 

@@ -22,6 +22,7 @@ pub(crate) struct Metrics {
     pub(crate) requests: Family<RequestLabels, Counter>,
     pub(crate) request_seconds: Histogram,
     pub(crate) shed: Counter,
+    pub(crate) audit_dropped: Counter,
     /// The requests in flight. See `http::exchanges`.
     pub(crate) in_flight: Gauge,
 }
@@ -36,6 +37,10 @@ impl Metrics {
             shed: metrics.register_counter(
                 "gateway_shed",
                 "Requests rejected because too many were in flight or took too much memory",
+            ),
+            audit_dropped: metrics.register_counter(
+                "gateway_audit_dropped",
+                "Audit events that were not stored because the gateway's buffer was full",
             ),
             in_flight: metrics.register_gauge(
                 "gateway_in_flight",

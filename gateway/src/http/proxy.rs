@@ -26,6 +26,7 @@ use super::handler::{Client, HandledResponse, full};
 use super::invoke::trace;
 use super::public::form::{self, FormRequest};
 use super::public::{self, AnonymousClient, website};
+use super::signed::Signer;
 use super::signed::{self, SignedRequestRejection};
 use super::{body, origin};
 use crate::app::App;
@@ -164,16 +165,17 @@ pub(super) async fn handle(
     } else {
         let limit = || Ok(BodyLimit::new(JSON_MAX_BYTES));
         match signed::read(app, name, client, &parts, &mut body, limit).await {
-            Ok((caller, sent)) => {
-                audit.set_caller(&caller);
-                let cx = platform::context(app, &caller, RequestInfo::default());
+            Ok((signer, sent)) => {
+                audit.set_caller(&signer.caller);
+                begin_json_call(audit, &signer, &parts, &sent);
+                let cx = platform::context(app, &signer.caller, RequestInfo::default());
                 let reply = json::send(app, &cx, service, parts, sent).await;
                 reply.map_err(|error| reject(error, false))
             }
             Err(reject) => Err(reject),
         }
     };
-    match passed {
+    match passed.inspect_err(|rejection| audit.set_error(&rejection.error)) {
         Ok(response) => HandledResponse {
             response: response.map(|body| Either::Right(tonic::body::Body::new(body))),
             must_close: false,
@@ -182,6 +184,20 @@ pub(super) async fn handle(
             response: protocol.error_response(&error, request_id).map(full),
             must_close,
         },
+    }
+}
+
+/// Starts the CloudTrail event of a request to DynamoDB, Kinesis or SQS.
+fn begin_json_call(audit: &mut AuditRecord, signer: &Signer, parts: &Parts, body: &[u8]) {
+    let target = parts
+        .headers
+        .get("x-amz-target")
+        .and_then(|target| target.to_str().ok());
+    if let Some((_, operation)) = target.and_then(|target| target.rsplit_once('.')) {
+        audit.begin_call(signer, operation, parts);
+    }
+    if let Some(call) = &mut audit.call {
+        call.set_resource_names(body);
     }
 }
 
@@ -290,10 +306,25 @@ async fn prepare(
         .auth
         .verify_presigned(parts, &address.sent_path, app.unix_ms());
     let claimed = old.unwrap_or_else(|| app.auth.begin("s3", parts, app.unix_ms()))?;
+    let access_key_id = claimed.access_key_id().to_owned();
     let (mut caller, streamed) = claimed.streamed(parts)?;
     caller.source = Some(client.source);
     audit.set_caller(&caller);
+    app.record_use(&caller, &access_key_id, "s3");
     let cx = platform::context(app, &caller, request);
+    if let Some(operation) = address.management_operation(&parts.method) {
+        audit.begin_call(
+            &Signer {
+                caller,
+                access_key_id,
+            },
+            &operation,
+            parts,
+        );
+        if let Some(call) = audit.call.as_mut().filter(|_| !address.bucket.is_empty()) {
+            call.parameters = serde_json::json!({ "bucketName": address.bucket });
+        }
+    }
     let address = buckets::authorize(app, &cx, address, parts).await?;
     Ok((streamed, Some((cx, address))))
 }

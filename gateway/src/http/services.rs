@@ -14,11 +14,12 @@ use hearth_aws_protocol::model::{Model, Operation, Protocol};
 use hearth_aws_protocol::protocol::query;
 use hearth_aws_protocol::wire::Route;
 use hearth_kit::{
-    BodyLimit, Caller, Context, EventStreamBody, InputMembers, RequestInfo, SerializedOutput,
+    BodyLimit, Context, EventStreamBody, Identity, InputMembers, RequestInfo, SerializedOutput,
     Service,
 };
 use hearth_lambda::errors::too_busy;
 use hearth_routing::BudgetShare;
+use hearth_sts::UNSIGNED_OPERATION;
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::{Method, Request, Response};
@@ -68,23 +69,31 @@ pub(super) async fn handle(
                 _ => Ok(limit),
             }
         };
-        let read = signed::read(
-            app,
-            service.model.name,
-            client,
-            &parts,
-            &mut body,
-            accept_head,
-        );
-        let (caller, body) = read.await.map_err(|rejection| {
+        let read = match authentication_error(app, source, &parts) {
+            Some(error) => {
+                Box::pin(signed::read_unsigned(app, error, client, &parts, &mut body)).await
+            }
+            None => {
+                signed::read(
+                    app,
+                    service.model.name,
+                    client,
+                    &parts,
+                    &mut body,
+                    accept_head,
+                )
+                .await
+            }
+        };
+        let (signer, body) = read.map_err(|rejection| {
             must_close = rejection.must_close;
             rejection.error
         })?;
-        audit.set_caller(&caller);
+        audit.set_caller(&signer.caller);
         let route = match route {
             Some(Ok(route)) if invoke::is_direct(service.model, route.operation) => {
                 let call = VerifiedInvocation {
-                    caller,
+                    caller: signer.caller,
                     request_id,
                     route,
                     parts: &parts,
@@ -99,28 +108,49 @@ pub(super) async fn handle(
             ServiceNameSource::Whole => {}
             ServiceNameSource::InAddress => body = Bytes::from_static(b"Action=GetCallerIdentity"),
             ServiceNameSource::InForm => {
-                service = app.services.by_form_version(&body).unwrap_or(service)
+                let sts = app
+                    .services
+                    .by_name("sts")
+                    .filter(|_| signer.caller.identity == Identity::Anonymous);
+                service = sts
+                    .or_else(|| app.services.by_form_version(&body))
+                    .unwrap_or(service);
             }
         }
         let route = route.unwrap_or_else(|| service.model.route(&parts, &body));
         (audit.service, audit.operation) = (service.model.name, name(Some(&route)));
-        let request = RequestInfo {
-            id: request_id.to_owned(),
-            origin: origin::request_origin(&parts),
-            // Pass on the trace id, so that messages sent to queues and topics continue the
-            // request's trace.
-            trace_id: invoke::trace(&parts.headers).id.to_owned(),
-        };
-        Box::pin(respond(
-            app, service, route?, caller, request, &parts, &body,
-        ))
-        .await
+        let route = route?;
+        // The body may have been decompressed since its operation was checked.
+        if signer.caller.identity == Identity::Anonymous
+            && route.operation.name != UNSIGNED_OPERATION
+        {
+            return Err(ApiError::access_denied("The request has no signature."));
+        }
+        audit.begin_call(&signer, route.operation.name, &parts);
+        let cx = platform::context(app, &signer.caller, request_info(request_id, &parts));
+        Box::pin(respond(app, service, route, cx, &parts, &body, audit)).await
     };
-    let result = handled.await;
+    let result = handled.await.inspect_err(|error| audit.set_error(error));
     let response = result.unwrap_or_else(|error| reject(service.model, &parts, error, request_id));
     HandledResponse {
         response,
         must_close,
+    }
+}
+
+/// Returns the error that rejects a form without credentials, unless it needs none.
+fn authentication_error(app: &App, source: ServiceNameSource, parts: &Parts) -> Option<ApiError> {
+    let is_unsigned = source == ServiceNameSource::InForm;
+    is_unsigned.then(|| app.auth.begin("sts", parts, app.unix_ms()).err())?
+}
+
+fn request_info(request_id: &str, parts: &Parts) -> RequestInfo {
+    RequestInfo {
+        id: request_id.to_owned(),
+        origin: origin::request_origin(parts),
+        // Pass on the trace id, so that messages sent to queues and topics continue the request's
+        // trace.
+        trace_id: invoke::trace(&parts.headers).id.to_owned(),
     }
 }
 
@@ -167,16 +197,16 @@ async fn respond(
     app: &Arc<App>,
     service: &Arc<Service>,
     route: Route,
-    caller: Caller,
-    request: RequestInfo,
+    cx: Context,
     parts: &Parts,
     body: &Bytes,
+    audit: &mut AuditRecord,
 ) -> Result<Response<ResponseBody>, ApiError> {
     let operation = route.operation;
     let members = service.model.members(&route, parts, body)?;
+    audit.set_input(operation, &members);
     check_started(app)?;
-    let request_id = request.id.clone();
-    let cx = platform::context(app, &caller, request);
+    let request_id = cx.request.id.clone();
     service.authorize(&cx, operation, &members).await?;
     if let Some(events) = service.stream(&cx, operation, &members).await {
         let place = app.admission.requests.take(1).ok_or_else(too_busy)?;
@@ -209,6 +239,7 @@ async fn respond(
         Err(ApiError::internal_failure(text))
     });
     let (reply, accepted) = (reply?, parts.headers.get(ACCEPT));
+    audit.set_output(operation, &reply);
     let wants_json = accepted.is_some_and(|types| types.as_bytes().starts_with(JSON));
     let model = service.model.for_request(parts);
     let is_form = matches!(model.protocol, Protocol::Query { .. });

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_aws_protocol::ApiError;
+use hearth_aws_protocol::protocol::query::Form;
 use hearth_kit::{BodyLimit, Caller};
+use hearth_sts::UNSIGNED_OPERATION;
 use http::header::EXPECT;
 use http::request::Parts;
 use tracing::{debug, debug_span};
@@ -15,10 +17,19 @@ use super::body::{self, BodyLimits};
 use super::handler::Client;
 use crate::app::App;
 
+/// The size limit of an unsigned form. It has room for the largest token and session policy.
+const UNSIGNED_MAX_BYTES: usize = 64 << 10;
+
 /// The reason why a request is not handled, and whether bytes of its body may still arrive.
 pub(super) struct SignedRequestRejection {
     pub(super) error: ApiError,
     pub(super) must_close: bool,
+}
+
+/// The caller of a request, and the access key that signed it.
+pub(super) struct Signer {
+    pub(super) caller: Caller,
+    pub(super) access_key_id: String,
 }
 
 /// Reads a signed request, and returns its caller and its body. `accept_head` runs once the head is
@@ -30,7 +41,7 @@ pub(super) async fn read(
     parts: &Parts,
     body: &mut impl body::RequestBody,
     accept_head: impl FnOnce() -> Result<BodyLimit, ApiError>,
-) -> Result<(Caller, Bytes), SignedRequestRejection> {
+) -> Result<(Signer, Bytes), SignedRequestRejection> {
     // A client that sent `Expect` gets no 100 Continue if its request is already rejected.
     let expects_continue = parts.headers.contains_key(EXPECT);
     let claimed = debug_span!("auth").in_scope(|| app.auth.begin(service, parts, app.unix_ms()));
@@ -60,14 +71,69 @@ pub(super) async fn read(
             });
         }
     };
+    let access_key_id = claimed.access_key_id().to_owned();
     match claimed.finish(&sent) {
         Ok(mut caller) => {
             caller.source = Some(client.source);
-            Ok((caller, sent))
+            app.record_use(&caller, &access_key_id, service);
+            Ok((
+                Signer {
+                    caller,
+                    access_key_id,
+                },
+                sent,
+            ))
         }
         Err(error) => Err(SignedRequestRejection {
             error,
             must_close: false,
         }),
     }
+}
+
+/// Reads a form that could not be authenticated. It is rejected with `error`, unless it asks for the
+/// one operation that needs no signature.
+pub(super) async fn read_unsigned(
+    app: &App,
+    error: ApiError,
+    client: Client<'_>,
+    parts: &Parts,
+    body: &mut Incoming,
+) -> Result<(Signer, Bytes), SignedRequestRejection> {
+    let limits = BodyLimits {
+        max_bytes: UNSIGNED_MAX_BYTES,
+        idle: app.options.body_idle_timeout.0,
+        total: app.options.body_timeout.0,
+    };
+    let sent = match body::read(body, limits, client.memory).await {
+        Ok(sent) => sent,
+        Err(unread) => {
+            let is_read = unread.has_unread_body(parts.headers.contains_key(EXPECT))
+                && body::drain(body).await;
+            return Err(SignedRequestRejection {
+                error,
+                must_close: !is_read,
+            });
+        }
+    };
+    let query = parts.uri.query().unwrap_or_default().as_bytes();
+    let form = Form::parse(if sent.is_empty() { query } else { &sent });
+    if !form.is_ok_and(|form| form.action() == Some(UNSIGNED_OPERATION)) {
+        return Err(SignedRequestRejection {
+            error,
+            must_close: false,
+        });
+    }
+    let caller = Caller {
+        source: Some(client.source),
+        ..Caller::anonymous(app.auth.root().clone())
+    };
+    let access_key_id = String::new();
+    Ok((
+        Signer {
+            caller,
+            access_key_id,
+        },
+        sent,
+    ))
 }

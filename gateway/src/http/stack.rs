@@ -29,6 +29,7 @@ use super::router::{self, Destination};
 use super::tracking::TrackedRequest;
 use super::{body, code, cors, frontends, grpc, proxy, s3_events, services, trace, url};
 use crate::app::App;
+use crate::services::ServiceNameSource;
 
 /// The approximate memory that a request uses in addition to its bytes, until its response is
 /// written.
@@ -121,7 +122,9 @@ fn route(request: ClientRequest) -> PendingRequest {
         }
         // Frontends use the unauthenticated budget too, because they authenticate a client only
         // after the body is read.
-        Destination::Frontend(..) => exchange.unauthenticated(),
+        Destination::Frontend(..) | Destination::Service(_, ServiceNameSource::InForm) => {
+            exchange.unauthenticated()
+        }
         Destination::CodeDownload => &app.admission.code_memory,
         _ => exchange.memory(),
     });

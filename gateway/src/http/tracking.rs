@@ -30,6 +30,10 @@ impl<'a> TrackedRequest<'a> {
 
 impl Drop for TrackedRequest<'_> {
     fn drop(&mut self) {
+        if let Some(call) = &self.line.record.call {
+            self.app
+                .record_call(call, &self.line.request_id, self.line.status);
+        }
         let metrics = &self.app.admission.metrics;
         let labels = RequestLabels {
             operation: self.line.record.operation.unwrap_or("unknown"),

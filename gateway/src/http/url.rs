@@ -201,6 +201,7 @@ impl UrlRequest<'_> {
                 let access_key_id = claimed.access_key_id().to_owned();
                 let mut caller = claimed.finish(&sent)?;
                 caller.source = Some(self.client.source);
+                self.app.record_use(&caller, &access_key_id, "lambda");
                 self.check_may_call(Some(&caller))?;
                 Some(Signer {
                     caller,

@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 
 use hearth_aws_protocol::{ApiError, ErrorCode};
+use http::Method;
 use http::header::{Entry, HeaderName};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue};
@@ -135,6 +136,30 @@ pub(crate) struct S3Target {
 }
 
 impl S3Target {
+    /// Returns the name of the operation, unless it reads, lists or changes objects.
+    pub(crate) fn management_operation(&self, method: &Method) -> Option<String> {
+        if !self.key.is_empty() || ![Method::GET, Method::PUT, Method::DELETE].contains(method) {
+            return None;
+        }
+        if self.bucket.is_empty() {
+            return Some("ListBuckets".to_owned());
+        }
+        let has = |name: &str| self.parameters.iter().any(|(known, _)| known == name);
+        let usual = ("", "ListBucket", "CreateBucket", "DeleteBucket");
+        let actions =
+            super::s3_actions::actions(&super::s3_actions::OF_BUCKETS, method, has, usual);
+        let action = actions.first()?.strip_prefix("s3:")?;
+        // Most settings are deleted with the permission to write them.
+        let name = match action
+            .strip_prefix("Put")
+            .filter(|_| method == Method::DELETE)
+        {
+            Some(setting) => format!("Delete{setting}"),
+            None => action.to_owned(),
+        };
+        (!name.starts_with("ListBucket")).then_some(name)
+    }
+
     /// Parses the URL of a request. `domains` are the host names of this cluster: in a host such as
     /// `BUCKET.DOMAIN`, the first part is the bucket.
     ///

@@ -4,6 +4,7 @@
 
 mod filter;
 mod internal;
+mod thumbprints;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
@@ -13,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hearth_aws_protocol::proxy::request::{FORWARDED_FOR, FORWARDED_PROTO};
 use hearth_core::names::{API_PATH, ClusterNames, FUNCTION_URL_PATH};
+use hearth_iam::TrustedThumbprints;
 use hearth_kit::CallError;
 use hearth_node::admin;
 use hearth_routing::Budget;
@@ -161,6 +163,22 @@ impl OutboundClient {
         Ok(clients.entry(port).or_insert(client).clone())
     }
 
+    /// Sends a request to a server that is trusted by a thumbprint. The connection is not pooled,
+    /// because other accounts do not trust the server.
+    async fn send_trusting(
+        &self,
+        trusted: TrustedThumbprints,
+        port: u16,
+        request: reqwest::Request,
+    ) -> Result<Response<Bytes>, CallError> {
+        let tls = thumbprints::client_config(trusted.0)
+            .map_err(|error| CallError::new("BadGateway", error.to_string(), 502))?;
+        let filter = Arc::clone(&self.filter);
+        let client = builder().dns_resolver(FilteringResolver { filter, port });
+        let client = client.tls_backend_preconfigured(tls).build();
+        send(&client.map_err(unreachable)?, request).await
+    }
+
     /// Sends a request and reads the response. A response with an error status is returned as it is.
     pub(crate) async fn fetch(
         &self,
@@ -168,6 +186,8 @@ impl OutboundClient {
         names: &ClusterNames,
     ) -> Result<Response<Bytes>, CallError> {
         let denied = || CallError::new("AccessDenied", DENIED, 403);
+        let trusted = request.extensions().get::<TrustedThumbprints>();
+        let trusted = trusted.filter(|trusted| !trusted.0.is_empty()).cloned();
         let request = reqwest::Request::try_from(request).map_err(unreachable)?;
         let port = request.url().port_or_known_default().ok_or_else(denied)?;
         let host = request.url().host_str().unwrap_or_default();
@@ -183,7 +203,15 @@ impl OutboundClient {
         {
             return Err(denied());
         }
-        let response = send(&self.client(port)?, request).await?;
+        // As on AWS, the system's CAs are trusted as well as the thumbprints.
+        let response = match trusted.zip(request.try_clone()) {
+            Some((trusted, copy)) => self.send_trusting(trusted, port, copy).await.ok(),
+            None => None,
+        };
+        let response = match response {
+            Some(response) => response,
+            None => send(&self.client(port)?, request).await?,
+        };
         // Withhold responses from Hearth's admin server, recognized by the `Server` header. The
         // filter cannot block another node's admin port if it has a non-default number.
         match response.headers().get(SERVER) {

@@ -1,5 +1,6 @@
-//! Access keys: CreateAccessKey, ListAccessKeys, UpdateAccessKey, DeleteAccessKey. The gateway that
-//! creates a secret returns it once. The cluster stores the secret encrypted.
+//! Access keys: CreateAccessKey, ListAccessKeys, UpdateAccessKey, DeleteAccessKey and
+//! GetAccessKeyLastUsed. The gateway that creates a secret returns it once.
+//! The cluster stores the secret encrypted.
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::{IamEntity, IamKey, IamKind};
@@ -9,12 +10,13 @@ use hearth_node::credentials::{new_key_id, new_secret};
 use super::entities::{change, read};
 use super::errors::unexpected;
 use super::page::page;
-use super::{access_key_purpose, show, vaults};
+use super::{access_key_purpose, last_use, show, vaults};
 use crate::change::IamChange;
 use crate::{
-    AccessKey, AccessKeyMetadata, CreateAccessKeyRequest, CreateAccessKeyResponse,
-    DeleteAccessKeyRequest, ListAccessKeysRequest, ListAccessKeysResponse, UpdateAccessKeyRequest,
-    codes,
+    AccessKey, AccessKeyLastUsed, AccessKeyMetadata, CreateAccessKeyRequest,
+    CreateAccessKeyResponse, DeleteAccessKeyRequest, GetAccessKeyLastUsedRequest,
+    GetAccessKeyLastUsedResponse, ListAccessKeysRequest, ListAccessKeysResponse,
+    UpdateAccessKeyRequest, codes,
 };
 
 const ACTIVE: &str = "Active";
@@ -127,4 +129,32 @@ pub(super) async fn delete(cx: &Context, input: DeleteAccessKeyRequest) -> Resul
     };
     change(cx, delete).await?;
     Ok(())
+}
+
+/// Returns the name of the account's user who has an access key, whether or not it is active.
+pub(super) fn owner(cx: &Context, key_id: &str) -> Option<String> {
+    let (account, record) = cx.platform.mirror().by_id::<IamEntity>(key_id)?;
+    (account == *cx.account()).then(|| record.entity.name.clone())
+}
+
+pub(super) async fn last_used(
+    cx: &Context,
+    input: GetAccessKeyLastUsedRequest,
+) -> Result<GetAccessKeyLastUsedResponse, ApiError> {
+    let id = input.access_key_id;
+    let user = owner(cx, &id).ok_or_else(|| {
+        super::no_such_entity(format!("The Access Key with id {id} cannot be found."))
+    })?;
+    let last = last_use::read(cx, &id).await?;
+    let (service, region) = last
+        .as_ref()
+        .map_or(("N/A", "N/A"), |last| (last.service.as_str(), &*cx.region));
+    Ok(GetAccessKeyLastUsedResponse {
+        user_name: Some(user),
+        access_key_last_used: Some(AccessKeyLastUsed {
+            last_used_date: last.as_ref().and_then(|last| show::time(last.at)),
+            service_name: Some(service.to_owned()),
+            region: Some(region.to_owned()),
+        }),
+    })
 }

@@ -3,6 +3,7 @@
 //! - `entities`: the documents, and the rules that involve several of them. `change` has the
 //!   changes of one entity.
 //! - `roles`, `users`, `groups`, `policies`, `keys`, `permissions`, `tags`: the handlers, by topic.
+//! - `oidc`: OpenID Connect providers. `last_use`: the last use of keys and roles.
 //! - `simulate`: the policy simulator.
 //! - `resource`: the permission for an operation. `hearth_kit::authority` evaluates policies.
 
@@ -12,8 +13,10 @@ mod entities;
 mod errors;
 mod groups;
 mod keys;
+mod last_use;
 mod linked_roles;
 pub mod model;
+mod oidc;
 mod page;
 mod permissions;
 mod policies;
@@ -35,7 +38,9 @@ use hearth_core::ids::AccountId;
 use hearth_kit::{Context, Directory, HandlerFuture, SerializedOutput, Service};
 use hearth_node::NodeEnv;
 use hearth_node::credentials::Vault;
+pub use last_use::{LastUseTracker, flush_last_use};
 pub use model::*;
+pub use oidc::{OidcProvider, TrustedThumbprints};
 use serde_json::{Map, Value};
 
 /// The service's API model from AWS, which defines its operations and their inputs and outputs.
@@ -124,12 +129,40 @@ pub fn service() -> Service {
             &["DeleteLoginProfile", "GetLoginProfile"],
             |cx, _, members| respond_with(stubs::login_profile(cx, Members(members.named))),
         );
-    let service = of_several_kinds(service);
+    let service = with_last_use(with_oidc_providers(of_several_kinds(service)));
     ABSENT.iter().fold(service, |service, (operation, member)| {
         service.on_each(&[operation], |cx, _, members| {
             respond_with(stubs::list(cx, Members(members.named), member))
         })
     })
+}
+
+fn with_oidc_providers(service: Service) -> Service {
+    let tagging = [
+        "TagOpenIDConnectProvider",
+        "UntagOpenIDConnectProvider",
+        "ListOpenIDConnectProviderTags",
+    ];
+    service
+        .with_watched::<OidcProvider>()
+        .on(oidc::create)
+        .on(oidc::get)
+        .on(oidc::list)
+        .on(oidc::delete)
+        .on(oidc::add_client_id)
+        .on(oidc::remove_client_id)
+        .on(oidc::update_thumbprints)
+        .on_tags(&tagging, oidc::TAGS, |cx, request| {
+            Box::pin(oidc::tags(cx, request))
+        })
+}
+
+fn with_last_use(service: Service) -> Service {
+    service
+        .with_component::<LastUseTracker>()
+        .with_background_task(last_use::work)
+        .with_periodic_task(last_use::remove_orphans)
+        .on(keys::last_used)
 }
 
 /// Adds the operations that exist in variants for roles, users, groups or policies. The variants of

@@ -44,6 +44,17 @@ impl fmt::Debug for AccessKey {
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
+pub struct AccessKeyLastUsed {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_used_date: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service_name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
 pub struct AccessKeyMetadata {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user_name: Option<String>,
@@ -53,6 +64,15 @@ pub struct AccessKeyMetadata {
     pub status: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub create_date: Option<Timestamp>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct AddClientIDToOpenIDConnectProviderRequest {
+    #[serde(rename = "OpenIDConnectProviderArn")]
+    pub open_id_connect_provider_arn: String,
+    #[serde(rename = "ClientID")]
+    pub client_id: String,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -109,6 +129,28 @@ pub struct ContextEntry {
     pub context_key_type: Option<String>,
 }
 
+#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ContextProvider {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_definition_list: Option<Vec<ContextProviderKeyDefinition>>,
+    #[serde(default)]
+    pub subject_source_key: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject_type_value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject_type_source_key: Option<String>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ContextProviderKeyDefinition {
+    #[serde(default)]
+    pub source_key: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target_key: Option<String>,
+}
+
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct CreateAccessKeyRequest {
@@ -134,6 +176,30 @@ pub struct CreateGroupRequest {
 pub struct CreateGroupResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<Group>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct CreateOpenIDConnectProviderRequest {
+    pub url: String,
+    #[serde(rename = "ClientIDList")]
+    pub client_id_list: Option<Vec<String>>,
+    pub thumbprint_list: Option<Vec<String>>,
+    pub tags: Option<Vec<Tag>>,
+    pub context_provider: Option<ContextProvider>,
+    pub identity_center_instance_arn: Option<String>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct CreateOpenIDConnectProviderResponse {
+    #[serde(
+        rename = "OpenIDConnectProviderArn",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub open_id_connect_provider_arn: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tags: Option<Vec<Tag>>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -263,6 +329,13 @@ pub struct DeleteLoginProfileRequest {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
+pub struct DeleteOpenIDConnectProviderRequest {
+    #[serde(rename = "OpenIDConnectProviderArn")]
+    pub open_id_connect_provider_arn: String,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub struct DeletePolicyRequest {
     pub policy_arn: String,
 }
@@ -387,6 +460,21 @@ pub struct EvaluationResult {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
+pub struct GetAccessKeyLastUsedRequest {
+    pub access_key_id: String,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct GetAccessKeyLastUsedResponse {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user_name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub access_key_last_used: Option<AccessKeyLastUsed>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub struct GetGroupPolicyRequest {
     pub group_name: String,
     pub policy_name: String,
@@ -435,6 +523,34 @@ pub struct GetLoginProfileRequest {
 pub struct GetLoginProfileResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub login_profile: Option<LoginProfile>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct GetOpenIDConnectProviderRequest {
+    #[serde(rename = "OpenIDConnectProviderArn")]
+    pub open_id_connect_provider_arn: String,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct GetOpenIDConnectProviderResponse {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
+    #[serde(rename = "ClientIDList", skip_serializing_if = "Option::is_none")]
+    pub client_id_list: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub thumbprint_list: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub create_date: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tags: Option<Vec<Tag>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub context_provider: Option<ContextProvider>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub identity_center_instance_arn: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub identity_store_arn: Option<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -785,6 +901,40 @@ pub struct ListMFADevicesResponse {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
+pub struct ListOpenIDConnectProviderTagsRequest {
+    #[serde(rename = "OpenIDConnectProviderArn")]
+    pub open_id_connect_provider_arn: String,
+    pub marker: Option<String>,
+    pub max_items: Option<i32>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ListOpenIDConnectProviderTagsResponse {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tags: Option<Vec<Tag>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_truncated: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub marker: Option<String>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ListOpenIDConnectProvidersRequest {}
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ListOpenIDConnectProvidersResponse {
+    #[serde(
+        rename = "OpenIDConnectProviderList",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub open_id_connect_provider_list: Option<Vec<OpenIDConnectProviderListEntry>>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub struct ListPoliciesRequest {
     pub scope: Option<String>,
     pub only_attached: Option<bool>,
@@ -1059,6 +1209,15 @@ pub struct MFADevice {
     pub enable_date: Option<Timestamp>,
 }
 
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct OpenIDConnectProviderListEntry {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub arn: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_trusted_identity_propagation_enabled: Option<bool>,
+}
+
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct OrderedOrganizationPolicyType {
@@ -1201,6 +1360,15 @@ pub struct PutUserPolicyRequest {
     pub user_name: String,
     pub policy_name: String,
     pub policy_document: String,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct RemoveClientIDFromOpenIDConnectProviderRequest {
+    #[serde(rename = "OpenIDConnectProviderArn")]
+    pub open_id_connect_provider_arn: String,
+    #[serde(rename = "ClientID")]
+    pub client_id: String,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -1483,6 +1651,14 @@ impl From<Tag> for (String, String) {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
+pub struct TagOpenIDConnectProviderRequest {
+    #[serde(rename = "OpenIDConnectProviderArn")]
+    pub open_id_connect_provider_arn: String,
+    pub tags: Vec<Tag>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub struct TagPolicyRequest {
     pub policy_arn: String,
     pub tags: Vec<Tag>,
@@ -1500,6 +1676,14 @@ pub struct TagRoleRequest {
 pub struct TagUserRequest {
     pub user_name: String,
     pub tags: Vec<Tag>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct UntagOpenIDConnectProviderRequest {
+    #[serde(rename = "OpenIDConnectProviderArn")]
+    pub open_id_connect_provider_arn: String,
+    pub tag_keys: Vec<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -1536,6 +1720,14 @@ pub struct UpdateAccessKeyRequest {
 pub struct UpdateAssumeRolePolicyRequest {
     pub role_name: String,
     pub policy_document: String,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct UpdateOpenIDConnectProviderThumbprintRequest {
+    #[serde(rename = "OpenIDConnectProviderArn")]
+    pub open_id_connect_provider_arn: String,
+    pub thumbprint_list: Vec<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -1629,6 +1821,9 @@ impl fmt::Debug for VirtualMFADevice {
     }
 }
 
+impl Input for AddClientIDToOpenIDConnectProviderRequest {
+    const SHAPE: &'static str = "AddClientIDToOpenIDConnectProviderRequest";
+}
 impl Input for AddUserToGroupRequest {
     const SHAPE: &'static str = "AddUserToGroupRequest";
 }
@@ -1646,6 +1841,9 @@ impl Input for CreateAccessKeyRequest {
 }
 impl Input for CreateGroupRequest {
     const SHAPE: &'static str = "CreateGroupRequest";
+}
+impl Input for CreateOpenIDConnectProviderRequest {
+    const SHAPE: &'static str = "CreateOpenIDConnectProviderRequest";
 }
 impl Input for CreatePolicyRequest {
     const SHAPE: &'static str = "CreatePolicyRequest";
@@ -1676,6 +1874,9 @@ impl Input for DeleteGroupRequest {
 }
 impl Input for DeleteLoginProfileRequest {
     const SHAPE: &'static str = "DeleteLoginProfileRequest";
+}
+impl Input for DeleteOpenIDConnectProviderRequest {
+    const SHAPE: &'static str = "DeleteOpenIDConnectProviderRequest";
 }
 impl Input for DeletePolicyRequest {
     const SHAPE: &'static str = "DeletePolicyRequest";
@@ -1716,6 +1917,9 @@ impl Input for DetachRolePolicyRequest {
 impl Input for DetachUserPolicyRequest {
     const SHAPE: &'static str = "DetachUserPolicyRequest";
 }
+impl Input for GetAccessKeyLastUsedRequest {
+    const SHAPE: &'static str = "GetAccessKeyLastUsedRequest";
+}
 impl Input for GetGroupPolicyRequest {
     const SHAPE: &'static str = "GetGroupPolicyRequest";
 }
@@ -1724,6 +1928,9 @@ impl Input for GetGroupRequest {
 }
 impl Input for GetLoginProfileRequest {
     const SHAPE: &'static str = "GetLoginProfileRequest";
+}
+impl Input for GetOpenIDConnectProviderRequest {
+    const SHAPE: &'static str = "GetOpenIDConnectProviderRequest";
 }
 impl Input for GetPolicyRequest {
     const SHAPE: &'static str = "GetPolicyRequest";
@@ -1775,6 +1982,12 @@ impl Input for ListInstanceProfilesForRoleRequest {
 }
 impl Input for ListMFADevicesRequest {
     const SHAPE: &'static str = "ListMFADevicesRequest";
+}
+impl Input for ListOpenIDConnectProviderTagsRequest {
+    const SHAPE: &'static str = "ListOpenIDConnectProviderTagsRequest";
+}
+impl Input for ListOpenIDConnectProvidersRequest {
+    const SHAPE: &'static str = "ListOpenIDConnectProvidersRequest";
 }
 impl Input for ListPoliciesRequest {
     const SHAPE: &'static str = "ListPoliciesRequest";
@@ -1830,6 +2043,9 @@ impl Input for PutUserPermissionsBoundaryRequest {
 impl Input for PutUserPolicyRequest {
     const SHAPE: &'static str = "PutUserPolicyRequest";
 }
+impl Input for RemoveClientIDFromOpenIDConnectProviderRequest {
+    const SHAPE: &'static str = "RemoveClientIDFromOpenIDConnectProviderRequest";
+}
 impl Input for RemoveUserFromGroupRequest {
     const SHAPE: &'static str = "RemoveUserFromGroupRequest";
 }
@@ -1845,6 +2061,9 @@ impl Input for SimulateCustomPolicyRequest {
 impl Input for SimulatePrincipalPolicyRequest {
     const SHAPE: &'static str = "SimulatePrincipalPolicyRequest";
 }
+impl Input for TagOpenIDConnectProviderRequest {
+    const SHAPE: &'static str = "TagOpenIDConnectProviderRequest";
+}
 impl Input for TagPolicyRequest {
     const SHAPE: &'static str = "TagPolicyRequest";
 }
@@ -1853,6 +2072,9 @@ impl Input for TagRoleRequest {
 }
 impl Input for TagUserRequest {
     const SHAPE: &'static str = "TagUserRequest";
+}
+impl Input for UntagOpenIDConnectProviderRequest {
+    const SHAPE: &'static str = "UntagOpenIDConnectProviderRequest";
 }
 impl Input for UntagPolicyRequest {
     const SHAPE: &'static str = "UntagPolicyRequest";
@@ -1869,6 +2091,9 @@ impl Input for UpdateAccessKeyRequest {
 impl Input for UpdateAssumeRolePolicyRequest {
     const SHAPE: &'static str = "UpdateAssumeRolePolicyRequest";
 }
+impl Input for UpdateOpenIDConnectProviderThumbprintRequest {
+    const SHAPE: &'static str = "UpdateOpenIDConnectProviderThumbprintRequest";
+}
 impl Input for UpdateRoleDescriptionRequest {
     const SHAPE: &'static str = "UpdateRoleDescriptionRequest";
 }
@@ -1883,6 +2108,9 @@ impl Output for CreateAccessKeyResponse {
 }
 impl Output for CreateGroupResponse {
     const SHAPE: &'static str = "CreateGroupResponse";
+}
+impl Output for CreateOpenIDConnectProviderResponse {
+    const SHAPE: &'static str = "CreateOpenIDConnectProviderResponse";
 }
 impl Output for CreatePolicyResponse {
     const SHAPE: &'static str = "CreatePolicyResponse";
@@ -1905,6 +2133,9 @@ impl Output for CreateUserResponse {
 impl Output for DeleteServiceLinkedRoleResponse {
     const SHAPE: &'static str = "DeleteServiceLinkedRoleResponse";
 }
+impl Output for GetAccessKeyLastUsedResponse {
+    const SHAPE: &'static str = "GetAccessKeyLastUsedResponse";
+}
 impl Output for GetGroupPolicyResponse {
     const SHAPE: &'static str = "GetGroupPolicyResponse";
 }
@@ -1913,6 +2144,9 @@ impl Output for GetGroupResponse {
 }
 impl Output for GetLoginProfileResponse {
     const SHAPE: &'static str = "GetLoginProfileResponse";
+}
+impl Output for GetOpenIDConnectProviderResponse {
+    const SHAPE: &'static str = "GetOpenIDConnectProviderResponse";
 }
 impl Output for GetPolicyResponse {
     const SHAPE: &'static str = "GetPolicyResponse";
@@ -1964,6 +2198,12 @@ impl Output for ListInstanceProfilesForRoleResponse {
 }
 impl Output for ListMFADevicesResponse {
     const SHAPE: &'static str = "ListMFADevicesResponse";
+}
+impl Output for ListOpenIDConnectProviderTagsResponse {
+    const SHAPE: &'static str = "ListOpenIDConnectProviderTagsResponse";
+}
+impl Output for ListOpenIDConnectProvidersResponse {
+    const SHAPE: &'static str = "ListOpenIDConnectProvidersResponse";
 }
 impl Output for ListPoliciesResponse {
     const SHAPE: &'static str = "ListPoliciesResponse";
@@ -2032,6 +2272,8 @@ pub mod codes {
     pub const MALFORMED_POLICY_DOCUMENT: ErrorCode = ErrorCode::new("MalformedPolicyDocument", 400);
     pub const NO_SUCH_ENTITY: ErrorCode = ErrorCode::new("NoSuchEntity", 404);
     pub const NOT_SUPPORTED_SERVICE: ErrorCode = ErrorCode::new("NotSupportedService", 404);
+    pub const OPEN_ID_IDP_COMMUNICATION_ERROR: ErrorCode =
+        ErrorCode::new("OpenIdIdpCommunicationError", 400);
     pub const POLICY_EVALUATION: ErrorCode = ErrorCode::new("PolicyEvaluation", 500);
     pub const POLICY_NOT_ATTACHABLE: ErrorCode = ErrorCode::new("PolicyNotAttachable", 400);
     pub const SERVICE_FAILURE: ErrorCode = ErrorCode::new("ServiceFailure", 500);

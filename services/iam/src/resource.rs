@@ -14,7 +14,7 @@ use hearth_kit::{
 };
 
 use super::errors::not_known_yet;
-use super::{Members, codes, directory, linked_roles};
+use super::{Members, codes, directory, keys, linked_roles, oidc};
 
 /// The IAM condition keys whose values [`condition_values`] computes.
 pub(super) const KEYS: ConditionKeys = &[
@@ -40,6 +40,7 @@ pub(super) fn find(cx: &Context, arn: Arn<'_>) -> Option<Arc<DirectoryEntry>> {
 /// Returns the tags of a resource.
 pub(super) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
     let tags = find(cx, arn).map(|record| record.entity.tags.clone());
+    let tags = tags.or_else(|| oidc::known_tags(cx, &arn.to_string()));
     Box::pin(async { Ok(Some(tags.unwrap_or_default())) })
 }
 
@@ -58,7 +59,14 @@ pub(super) fn authorize<'a>(
             let text = "The security token included in the request is invalid";
             return Err(ApiError::new(codes::UNRECOGNIZED_CLIENT, text));
         }
-        check(cx, operation, &Members(input.named.clone()))
+        let mut members = Members(input.named.clone());
+        // The resource of this operation is the user who has the key.
+        if operation.name == "GetAccessKeyLastUsed"
+            && let Some(user) = keys::owner(cx, &members.text("AccessKeyId"))
+        {
+            members.0.insert("UserName".to_owned(), user.into());
+        }
+        check(cx, operation, &members)
     })
 }
 
@@ -103,6 +111,7 @@ fn record(
 /// tags. Otherwise a caller who may not tag could choose tags that give others more permissions.
 fn tagging(operation: &str, members: &Members) -> Option<&'static str> {
     let action = match operation {
+        "CreateOpenIDConnectProvider" => "iam:TagOpenIDConnectProvider",
         "CreatePolicy" => "iam:TagPolicy",
         "CreateRole" => "iam:TagRole",
         "CreateUser" => "iam:TagUser",
@@ -171,6 +180,7 @@ fn resource(cx: &Context, operation: &Operation, members: &Members) -> String {
     if let Some(arn) = members
         .optional("PolicyArn")
         .or_else(|| members.optional("PolicySourceArn"))
+        .or_else(|| oidc::requested_arn(cx, members))
         .or_else(|| linked_roles::arn(cx, members))
     {
         return arn;

@@ -12,7 +12,7 @@ use super::entities::{change, delete as delete_entity, list as list_entities, re
 use super::errors::query_error;
 use super::page::page;
 use super::tags::from_model;
-use super::{linked_roles, show, unsigned};
+use super::{last_use, linked_roles, show, unsigned};
 use crate::change::IamChange;
 use crate::{
     CreateRoleRequest, CreateRoleResponse, DeleteRoleRequest, GetRoleRequest, GetRoleResponse,
@@ -55,11 +55,13 @@ pub(super) async fn create(
 pub(super) async fn get(cx: &Context, input: GetRoleRequest) -> Result<GetRoleResponse, ApiError> {
     let key = IamKey::Role(input.role_name);
     let role = read(cx, key).await?;
+    let last = last_use::read(cx, &role.id).await?;
     Ok(GetRoleResponse {
         role: Some(Role {
-            // The response always has this member. It is empty because Hearth does not know when a
-            // role was last used.
-            role_last_used: Some(RoleLastUsed::default()),
+            role_last_used: Some(RoleLastUsed {
+                last_used_date: last.as_ref().and_then(|last| show::time(last.at)),
+                region: last.map(|_| cx.region.to_string()),
+            }),
             ..show::role(cx.account(), &role)
         }),
     })

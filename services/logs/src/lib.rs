@@ -24,6 +24,7 @@ mod follow;
 mod groups;
 mod insights;
 mod live_tail;
+mod managed;
 mod measure;
 mod merge;
 mod metric_filters;
@@ -52,6 +53,7 @@ use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::{Model, Operation};
 use hearth_core::logs::GroupName;
 use hearth_kit::{BackgroundTaskFuture, Context, InputMembers, PeriodicTaskFuture, Service};
+pub use managed::ManagedLogGroup;
 pub use model::*;
 pub use workers::{LogReaders, SegmentClient};
 

@@ -1,14 +1,19 @@
 //! AWS Security Token Service: the caller's identity, and temporary credentials.
 
 mod federation;
+mod identity_token;
 pub mod model;
 mod sessions;
+mod signing_keys;
+mod web_identity;
 
 use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::Model;
 use hearth_kit::Service;
+pub use identity_token::IdentityToken;
 pub use model::*;
+pub use web_identity::UNSIGNED_OPERATION;
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));
@@ -23,4 +28,6 @@ pub fn service() -> Service {
         .on(sessions::caller_identity)
         .on(sessions::session_token)
         .on(federation::token)
+        .with_component::<signing_keys::SigningKeyCache>()
+        .on(web_identity::assume_role)
 }

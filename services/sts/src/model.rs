@@ -4,6 +4,7 @@
 //! Only required members of inputs are not optional. Enums are strings: the constraints are in
 //! `model.json`. `Debug` hides sensitive members.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use hearth_aws_protocol::model::{Input, Output};
@@ -43,6 +44,87 @@ pub struct AssumeRoleResponse {
     pub session_token_utilization: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_token_size: Option<i32>,
+}
+
+#[derive(Clone, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct AssumeRoleWithWebIdentityRequest {
+    pub role_arn: String,
+    pub role_session_name: Option<String>,
+    pub web_identity_token: String,
+    pub provider_id: Option<String>,
+    pub policy_arns: Option<Vec<PolicyDescriptorType>>,
+    pub policy: Option<String>,
+    pub duration_seconds: Option<i32>,
+    pub minimum_session_token_size: Option<i32>,
+}
+
+impl fmt::Debug for AssumeRoleWithWebIdentityRequest {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("AssumeRoleWithWebIdentityRequest")
+            .field("role_arn", &self.role_arn)
+            .field("role_session_name", &self.role_session_name)
+            .field("web_identity_token", &RedactedMember(true))
+            .field("provider_id", &self.provider_id)
+            .field("policy_arns", &self.policy_arns)
+            .field("policy", &self.policy)
+            .field("duration_seconds", &self.duration_seconds)
+            .field(
+                "minimum_session_token_size",
+                &self.minimum_session_token_size,
+            )
+            .finish()
+    }
+}
+
+#[derive(Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct AssumeRoleWithWebIdentityResponse {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub credentials: Option<Credentials>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject_from_web_identity_token: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub assumed_role_user: Option<AssumedRoleUser>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub packed_policy_size: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub provider: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub audience: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_identity: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub session_token_utilization: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub session_token_size: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trusted_identity_propagation_context: Option<TrustedIdentityPropagationContext>,
+}
+
+impl fmt::Debug for AssumeRoleWithWebIdentityResponse {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("AssumeRoleWithWebIdentityResponse")
+            .field("credentials", &self.credentials)
+            .field(
+                "subject_from_web_identity_token",
+                &self.subject_from_web_identity_token,
+            )
+            .field("assumed_role_user", &self.assumed_role_user)
+            .field("packed_policy_size", &self.packed_policy_size)
+            .field("provider", &self.provider)
+            .field("audience", &self.audience)
+            .field("source_identity", &self.source_identity)
+            .field("session_token_utilization", &self.session_token_utilization)
+            .field("session_token_size", &self.session_token_size)
+            .field(
+                "trusted_identity_propagation_context",
+                &RedactedMember(self.trusted_identity_propagation_context.is_some()),
+            )
+            .finish()
+    }
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -152,6 +234,31 @@ pub struct GetSessionTokenResponse {
     pub session_token_size: Option<i32>,
 }
 
+#[derive(Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct OriginIdentity {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject_type: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub issuer: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub federated_provider_arn: Option<String>,
+}
+
+impl fmt::Debug for OriginIdentity {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("OriginIdentity")
+            .field("subject", &RedactedMember(self.subject.is_some()))
+            .field("subject_type", &RedactedMember(self.subject_type.is_some()))
+            .field("issuer", &RedactedMember(self.issuer.is_some()))
+            .field("federated_provider_arn", &self.federated_provider_arn)
+            .finish()
+    }
+}
+
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct PolicyDescriptorType {
@@ -179,8 +286,27 @@ impl From<Tag> for (String, String) {
     }
 }
 
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct TransactionContext {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub identity_provider: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct TrustedIdentityPropagationContext {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin_identity: Option<OriginIdentity>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transaction_context: Option<TransactionContext>,
+}
+
 impl Input for AssumeRoleRequest {
     const SHAPE: &'static str = "AssumeRoleRequest";
+}
+impl Input for AssumeRoleWithWebIdentityRequest {
+    const SHAPE: &'static str = "AssumeRoleWithWebIdentityRequest";
 }
 impl Input for GetCallerIdentityRequest {
     const SHAPE: &'static str = "GetCallerIdentityRequest";
@@ -193,6 +319,9 @@ impl Input for GetSessionTokenRequest {
 }
 impl Output for AssumeRoleResponse {
     const SHAPE: &'static str = "AssumeRoleResponse";
+}
+impl Output for AssumeRoleWithWebIdentityResponse {
+    const SHAPE: &'static str = "AssumeRoleWithWebIdentityResponse";
 }
 impl Output for GetCallerIdentityResponse {
     const SHAPE: &'static str = "GetCallerIdentityResponse";
@@ -209,7 +338,10 @@ pub mod codes {
     use hearth_aws_protocol::ErrorCode;
     pub use hearth_aws_protocol::codes::*;
 
+    pub const IDP_COMMUNICATION_ERROR: ErrorCode = ErrorCode::new("IDPCommunicationError", 400);
+    pub const IDP_REJECTED_CLAIM: ErrorCode = ErrorCode::new("IDPRejectedClaim", 403);
     pub const INVALID_CONTEXT_ASSERTION: ErrorCode = ErrorCode::new("InvalidContextAssertion", 400);
+    pub const INVALID_IDENTITY_TOKEN: ErrorCode = ErrorCode::new("InvalidIdentityToken", 400);
     pub const MALFORMED_POLICY_DOCUMENT: ErrorCode = ErrorCode::new("MalformedPolicyDocument", 400);
     pub const PACKED_POLICY_TOO_LARGE: ErrorCode = ErrorCode::new("PackedPolicyTooLarge", 400);
     pub const REGION_DISABLED: ErrorCode = ErrorCode::new("RegionDisabledException", 403);

@@ -7,7 +7,7 @@ use hearth_core::iam::{IamEntity, IamKind, SessionAttributes, role_key_from_arn}
 use hearth_core::ids::AccountId;
 use hearth_core::limits::{SESSION_DEFAULT_S, SESSION_MAX_S, SESSION_POLICY_MAX_CHARS};
 use hearth_core::policy::Policy;
-use hearth_iam::{Vaults, codes, query_error};
+use hearth_iam::{LastUseTracker, Vaults, codes, query_error};
 use hearth_kit::authority::ConditionContext;
 use hearth_kit::{AccessQuery, Caller, Context, Directory, DirectoryEntry, Identity};
 use hearth_node::credentials::{Session, SessionOwner, TemporaryCredentials};
@@ -51,7 +51,7 @@ pub(super) fn unsigned(value: i32) -> u32 {
     u32::try_from(value).unwrap_or_default()
 }
 
-fn validation(text: impl Into<String>) -> ApiError {
+pub(super) fn validation(text: impl Into<String>) -> ApiError {
     ApiError::new(codes::VALIDATION, text)
 }
 
@@ -78,6 +78,8 @@ pub(super) async fn assume_role(
         attributes: serde_json::to_value(&attributes).map_err(|_| unexpected())?,
     };
     let issued = issue(cx, account.to_string(), owner, lifetime_s)?;
+    let uses: &LastUseTracker = cx.part();
+    uses.record(&account, &role.entity.id, "sts", cx.platform.unix_ms());
     let name = &role.entity.name;
     Ok(AssumeRoleResponse {
         credentials: Some(shown(issued)),
@@ -168,7 +170,7 @@ fn assumable_role(
     let role = role.ok_or_else(|| denied(ASSUME))?;
     let trust = role.trust.as_ref().ok_or_else(|| denied(ASSUME))?;
     let facts = condition_values(input, attributes, &role.entity);
-    for action in actions(attributes) {
+    for action in actions(ASSUME, attributes) {
         let question = AccessQuery {
             policy: Some(trust),
             is_own: account == *cx.account(),
@@ -189,11 +191,14 @@ fn assumable_role(
 
 /// Returns the IAM actions that the caller must be allowed in order to create a session with these
 /// attributes. Attributes that are inherited from the caller's own session count as well.
-fn actions(attributes: &SessionAttributes) -> impl Iterator<Item = &'static str> + use<> {
+pub(super) fn actions(
+    assume: &'static str,
+    attributes: &SessionAttributes,
+) -> impl Iterator<Item = &'static str> + use<> {
     let has_tags = !attributes.tags.is_empty();
     let has_source = attributes.source_identity.is_some();
     [
-        Some(ASSUME),
+        Some(assume),
         has_tags.then_some("sts:TagSession"),
         has_source.then_some("sts:SetSourceIdentity"),
     ]
@@ -230,7 +235,11 @@ fn condition_values(
     facts
 }
 
-fn check_lifetime(caller: &Caller, lifetime_s: u32, role_s: u32) -> Result<(), ApiError> {
+pub(super) fn check_lifetime(
+    caller: &Caller,
+    lifetime_s: u32,
+    role_s: u32,
+) -> Result<(), ApiError> {
     let is_chained = matches!(caller.identity, Identity::Role { .. });
     if is_chained && lifetime_s > CHAINED_MAX_S {
         return Err(validation(

@@ -2,6 +2,7 @@
 
 mod grants;
 mod identities;
+mod oidc;
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use hearth_kit::{CallError, Context};
 use serde_json::{Map, Value, json};
 
 pub(crate) static PROVIDER: Provider = Provider::new(
-    &[grants::TYPES, identities::TYPES],
+    &[grants::TYPES, identities::TYPES, oidc::TYPES],
     include_str!("../../resource-schemas.json"),
     include_str!("../../resource-rules.json"),
 )
@@ -52,6 +53,7 @@ const READERS: &[(&str, ReadPropertiesFn)] = &[
     ("AWS::IAM::ManagedPolicy", |job| {
         Box::pin(read_attachments(job))
     }),
+    ("AWS::IAM::OIDCProvider", |job| Box::pin(oidc::read(job))),
     ("AWS::IAM::Role", |job| Box::pin(read_identity(job, "Role"))),
     ("AWS::IAM::RolePolicy", |job| {
         Box::pin(read_inline(job, "Role"))
@@ -64,6 +66,15 @@ const READERS: &[(&str, ReadPropertiesFn)] = &[
 
 fn tags(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
     let operations = match job.kind {
+        "AWS::IAM::OIDCProvider" => TagOperations::named(
+            "iam",
+            [
+                "ListOpenIDConnectProviderTags",
+                "TagOpenIDConnectProvider",
+                "UntagOpenIDConnectProvider",
+            ],
+            "OpenIDConnectProviderArn",
+        ),
         "AWS::IAM::Role" => {
             TagOperations::named("iam", ["ListRoleTags", "TagRole", "UntagRole"], "RoleName")
         }

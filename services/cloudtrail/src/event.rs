@@ -1,0 +1,434 @@
+//! The record of an API call, in CloudTrail's format. Source:
+//! <https://docs.aws.amazon.com/awscloudtrail/latest/userguide/cloudtrail-event-reference-record-contents.html>
+
+use hearth_aws_protocol::model::Operation;
+use hearth_aws_protocol::{ApiError, codes};
+use hearth_core::ids::AccountId;
+use hearth_kit::{Caller, Identity, InputMembers, SerializedOutput, timestamp};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+use time::format_description::well_known::Rfc3339;
+
+use crate::parameters;
+
+/// The operations that move data. AWS's event history does not have them either.
+const DATA_EVENTS: [(&str, &[&str]); 10] = [
+    (
+        "dynamodb",
+        &[
+            "Batch",
+            "DeleteItem",
+            "Execute",
+            "GetItem",
+            "GetRecords",
+            "GetShardIterator",
+            "PutItem",
+            "Query",
+            "Scan",
+            "Transact",
+            "UpdateItem",
+        ],
+    ),
+    ("events", &["PutEvents"]),
+    ("firehose", &["PutRecord"]),
+    (
+        "kinesis",
+        &[
+            "GetRecords",
+            "GetShardIterator",
+            "PutRecord",
+            "SubscribeToShard",
+        ],
+    ),
+    (
+        "lambda",
+        &[
+            "CheckpointDurableExecution",
+            "GetDurableExecutionState",
+            "Invoke",
+            "SendDurableExecutionCallback",
+        ],
+    ),
+    ("logs", &["FilterLogEvents", "GetLogEvents", "PutLogEvents"]),
+    ("monitoring", &["GetMetricData", "PutMetricData"]),
+    ("s3", &["PostObject"]),
+    ("sns", &["Publish"]),
+    (
+        "sqs",
+        &[
+            "ChangeMessageVisibility",
+            "DeleteMessage",
+            "ReceiveMessage",
+            "SendMessage",
+        ],
+    ),
+];
+
+/// The first words of the operations that change nothing.
+const READ_ONLY: [&str; 15] = [
+    "AssumeRole",
+    "BatchGet",
+    "Decrypt",
+    "Describe",
+    "Encrypt",
+    "Filter",
+    "Generate",
+    "Get",
+    "Head",
+    "List",
+    "Lookup",
+    "Simulate",
+    "Test",
+    "Validate",
+    "Verify",
+];
+
+/// The resource types of each service, by the members that name a resource.
+const RESOURCE_TYPES: [(&str, &[&str], &str); 25] = [
+    ("apigateway", &["restApiId"], "AWS::ApiGateway::RestApi"),
+    ("apigateway", &["apiId"], "AWS::ApiGatewayV2::Api"),
+    (
+        "cloudformation",
+        &["stackName", "stackId"],
+        "AWS::CloudFormation::Stack",
+    ),
+    ("cognito-idp", &["userPoolId"], "AWS::Cognito::UserPool"),
+    ("dynamodb", &["tableName"], "AWS::DynamoDB::Table"),
+    ("ecr", &["repositoryName"], "AWS::ECR::Repository"),
+    (
+        "events",
+        &["eventBusName", "eventBusArn"],
+        "AWS::Events::EventBus",
+    ),
+    ("events", &["rule", "ruleArn"], "AWS::Events::Rule"),
+    ("iam", &["accessKeyId"], "AWS::IAM::AccessKey"),
+    ("iam", &["groupName"], "AWS::IAM::Group"),
+    (
+        "iam",
+        &["openIDConnectProviderArn"],
+        "AWS::IAM::OIDCProvider",
+    ),
+    ("iam", &["policyName", "policyArn"], "AWS::IAM::Policy"),
+    ("iam", &["roleName"], "AWS::IAM::Role"),
+    ("iam", &["userName"], "AWS::IAM::User"),
+    ("kinesis", &["streamName"], "AWS::Kinesis::Stream"),
+    ("kms", &["keyId"], "AWS::KMS::Key"),
+    (
+        "lambda",
+        &["functionName", "functionArn"],
+        "AWS::Lambda::Function",
+    ),
+    ("logs", &["logGroupName"], "AWS::Logs::LogGroup"),
+    ("s3", &["bucketName"], "AWS::S3::Bucket"),
+    (
+        "secretsmanager",
+        &["secretId", "name", "aRN"],
+        "AWS::SecretsManager::Secret",
+    ),
+    ("sns", &["topicArn", "name"], "AWS::SNS::Topic"),
+    ("sqs", &["queueName", "queueUrl"], "AWS::SQS::Queue"),
+    ("ssm", &["name"], "AWS::SSM::Parameter"),
+    ("sts", &["accessKeyId"], "AWS::IAM::AccessKey"),
+    ("sts", &["roleArn"], "AWS::IAM::Role"),
+];
+
+/// The size of the largest output that is parsed for an event.
+const OUTPUT_MAX_BYTES: usize = 64 << 10;
+const TEXT_MAX_CHARS: usize = 1_024;
+const INTERNAL: &str = "AWS Internal";
+
+/// Whether an operation moves data, and so has no event.
+pub fn is_data_event(service: &str, operation: &str) -> bool {
+    let mut all = DATA_EVENTS.iter().filter(|(name, _)| *name == service);
+    all.any(|(_, prefixes)| prefixes.iter().any(|prefix| operation.starts_with(prefix)))
+}
+
+/// Whether an operation changes nothing.
+pub fn is_read_only(operation: &str) -> bool {
+    operation == "Sign" || READ_ONLY.iter().any(|verb| operation.starts_with(verb))
+}
+
+/// The holder of a verified OpenID Connect token.
+#[derive(Clone, Debug)]
+pub struct WebIdentityUser {
+    /// The provider's ARN.
+    pub provider: String,
+    pub subject: String,
+}
+
+/// An authenticated API call.
+#[derive(Clone, Debug)]
+pub struct ApiCall {
+    /// The caller. It has no source if a service made the call on its behalf.
+    pub caller: Caller,
+    pub web_identity: Option<WebIdentityUser>,
+    pub access_key_id: Option<String>,
+    pub user_agent: Option<String>,
+    /// The service's name in credential scopes.
+    pub service: &'static str,
+    /// The operation's name. A call has no event while it is empty.
+    pub operation: String,
+    /// The members of the input that contain no secrets.
+    pub parameters: Value,
+    response: Value,
+    error_code: Option<String>,
+    error_message: Option<String>,
+}
+
+/// The facts of a call that are known when it completes.
+#[derive(Clone, Copy, Debug)]
+pub struct CallOutcome<'a> {
+    pub event_id: &'a str,
+    pub request_id: &'a str,
+    pub region: &'a str,
+    pub unix_ms: u64,
+    /// The HTTP status of the response.
+    pub status: u16,
+}
+
+/// An event as it is stored.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StoredEvent {
+    /// The [`search_term`] of each lookup attribute.
+    pub(crate) terms: Vec<String>,
+    pub(crate) username: Option<String>,
+    /// The type and the name of each resource.
+    pub(crate) resources: Vec<[String; 2]>,
+    pub(crate) record: Value,
+}
+
+/// Returns the word by which the log store's filter finds the events with an attribute. It is a
+/// digest, so that no value needs escaping.
+pub(crate) fn search_term(key: &str, value: &str) -> String {
+    hex::encode(&Sha256::digest(format!("{key}={value}"))[..8])
+}
+
+fn shortened(text: &str) -> String {
+    text.chars().take(TEXT_MAX_CHARS).collect()
+}
+
+fn date(unix_ms: u64) -> String {
+    let time = timestamp(unix_ms / 1_000 * 1_000).0;
+    time.format(&Rfc3339).unwrap_or_default()
+}
+
+/// Removes the null members of an object.
+fn without_nulls(mut object: Value) -> Value {
+    if let Some(members) = object.as_object_mut() {
+        members.retain(|_, value| !value.is_null());
+    }
+    object
+}
+
+impl ApiCall {
+    /// Starts the record of a call.
+    pub fn new(caller: Caller, service: &'static str, operation: &str) -> Self {
+        Self {
+            caller,
+            web_identity: None,
+            access_key_id: None,
+            user_agent: None,
+            service,
+            operation: shortened(operation),
+            parameters: Value::Null,
+            response: Value::Null,
+            error_code: None,
+            error_message: None,
+        }
+    }
+
+    /// Records the members of the input that contain no secrets.
+    pub fn set_input(&mut self, operation: &Operation, input: &InputMembers) {
+        self.parameters = parameters::shown(operation.input, &input.named);
+    }
+
+    /// Records the resource that a JSON request names, for a service without a model.
+    pub fn set_resource_names(&mut self, body: &[u8]) {
+        let input: Value = hearth_core::json::from_slice(body).unwrap_or_default();
+        let name = |member: &str| input[member].as_str().map(shortened);
+        self.parameters = without_nulls(json!({
+            "tableName": name("TableName"),
+            "streamName": name("StreamName"),
+            "streamARN": name("StreamARN"),
+            "queueName": name("QueueName"),
+            "queueUrl": name("QueueUrl"),
+            "resourceArn": name("ResourceArn"),
+        }));
+    }
+
+    /// Records the members of the output that contain no secrets. As on AWS, reads have none.
+    pub fn set_output(&mut self, operation: &Operation, output: &SerializedOutput) {
+        let issues_credentials = self.service == "sts" && operation.name != "GetCallerIdentity";
+        if (issues_credentials || !is_read_only(operation.name))
+            && output.json.len() <= OUTPUT_MAX_BYTES
+        {
+            self.response = parameters::shown(operation.output, &output.members());
+        }
+    }
+
+    /// Records an error. Only a denial has its message, because others may quote the input.
+    pub fn set_error(&mut self, error: &ApiError) {
+        let name = error.code().query_name();
+        let is_denial = error.code() == codes::ACCESS_DENIED || name.starts_with("AccessDenied");
+        self.error_code = Some(if is_denial { "AccessDenied" } else { name }.to_owned());
+        self.error_message = is_denial.then(|| shortened(error.message()));
+    }
+
+    /// Returns the accounts that get the event: the caller's, and that of a role that it assumed.
+    pub(crate) fn recipients(&self) -> impl Iterator<Item = AccountId> {
+        let role = self.parameters["roleArn"].as_str();
+        let role = role.filter(|_| self.service == "sts" && !self.response.is_null());
+        let owner = role.and_then(hearth_core::iam::role_key_from_arn);
+        let other = owner
+            .map(|(owner, _)| owner)
+            .filter(|owner| *owner != self.caller.account);
+        std::iter::once(self.caller.account.clone()).chain(other)
+    }
+
+    /// Returns the caller's type, and its name in lookups.
+    fn user(&self) -> (&'static str, Option<&str>) {
+        match (&self.web_identity, &self.caller.identity) {
+            (Some(user), _) => ("WebIdentityUser", Some(&user.subject)),
+            (None, Identity::Root) => ("Root", Some("root")),
+            (None, Identity::User { name, .. }) => ("IAMUser", Some(name)),
+            (None, Identity::Role { session, .. }) => ("AssumedRole", Some(session)),
+            (None, Identity::Federated { name, .. }) => ("FederatedUser", Some(name)),
+            (None, Identity::Service { .. }) => ("AWSService", None),
+            (None, Identity::Anonymous) => ("Unknown", None),
+        }
+    }
+
+    fn user_identity(&self) -> Value {
+        let (caller, (kind, name)) = (&self.caller, self.user());
+        if let Some(WebIdentityUser { provider, subject }) = &self.web_identity {
+            let id = format!("{provider}:{subject}");
+            return json!({"type": kind, "principalId": id, "userName": subject, "identityProvider": provider});
+        }
+        let mut identity = json!({
+            "type": kind,
+            "principalId": caller.user_id(),
+            "arn": caller.arn(),
+            "accountId": caller.account.as_str(),
+            "accessKeyId": self.access_key_id,
+            "userName": name.filter(|_| kind == "IAMUser"),
+            "invokedBy": caller.source.is_none().then_some(INTERNAL),
+        });
+        if let Identity::Role {
+            name,
+            id,
+            attributes,
+            ..
+        } = &caller.identity
+        {
+            identity["sessionContext"] = without_nulls(json!({
+                "sessionIssuer": {
+                    "type": "Role",
+                    "principalId": id,
+                    "arn": caller.role_arn(),
+                    "accountId": caller.account.as_str(),
+                    "userName": name,
+                },
+                "sourceIdentity": attributes.source_identity,
+            }));
+        }
+        if let Some(issued_ms) = caller.issued_ms.filter(|at_ms| *at_ms > 0) {
+            identity["sessionContext"]["attributes"] =
+                json!({"creationDate": date(issued_ms), "mfaAuthenticated": "false"});
+        }
+        without_nulls(identity)
+    }
+
+    fn resources(&self) -> Vec<[String; 2]> {
+        let nested = self
+            .response
+            .as_object()
+            .into_iter()
+            .flat_map(|all| all.values());
+        let objects: Vec<&Value> = [&self.parameters, &self.response]
+            .into_iter()
+            .chain(nested)
+            .collect();
+        let mut all = Vec::new();
+        for (_, members, kind) in RESOURCE_TYPES.iter().filter(|row| row.0 == self.service) {
+            for object in &objects {
+                let names = members.iter().filter_map(|member| object[*member].as_str());
+                let mut names: Vec<&str> = names.collect();
+                // A new IAM entity is a structure with its name and its ARN.
+                let is_entity = self.service == "iam" && !names.is_empty();
+                names.extend(object["arn"].as_str().filter(|_| is_entity));
+                all.extend(
+                    names
+                        .into_iter()
+                        .map(|name| [(*kind).to_owned(), name.to_owned()]),
+                );
+            }
+        }
+        all.sort();
+        all.dedup();
+        all
+    }
+
+    /// Returns the event for one of the call's recipients.
+    pub(crate) fn to_event(&self, outcome: CallOutcome<'_>, recipient: &AccountId) -> StoredEvent {
+        let source = self.caller.source;
+        let (event_source, is_read) = (
+            format!("{}.amazonaws.com", self.service),
+            is_read_only(&self.operation),
+        );
+        // The errors of external servers are known only by their status.
+        let by_status = match outcome.status {
+            499 => Some("ClientClosedRequest".to_owned()),
+            status @ 400.. => Some(format!("Http{status}")),
+            _ => None,
+        };
+        let tls = source.and_then(|source| source.tls_version);
+        let mut record = without_nulls(json!({
+            "eventVersion": "1.09",
+            "userIdentity": self.user_identity(),
+            "eventTime": date(outcome.unix_ms),
+            "eventSource": event_source,
+            "eventName": self.operation,
+            "awsRegion": outcome.region,
+            "sourceIPAddress": source.map_or_else(|| INTERNAL.to_owned(), |at| at.ip.to_canonical().to_string()),
+            "userAgent": self.user_agent.as_deref().map(shortened),
+            "errorCode": self.error_code.clone().or(by_status),
+            "errorMessage": self.error_message,
+            "requestID": outcome.request_id,
+            "eventID": outcome.event_id,
+            "readOnly": is_read,
+            "eventType": "AwsApiCall",
+            "managementEvent": true,
+            "recipientAccountId": recipient.as_str(),
+            "eventCategory": "Management",
+            "tlsDetails": tls.map(|version| json!({"tlsVersion": format!("TLSv{version}")})),
+        }));
+        record["requestParameters"] = self.parameters.clone();
+        record["responseElements"] = self.response.clone();
+        let (username, resources) = (self.user().1, self.resources());
+        let mut terms = vec![
+            search_term("EventId", outcome.event_id),
+            search_term("EventName", &self.operation),
+            search_term("EventSource", &event_source),
+            search_term("ReadOnly", &is_read.to_string()),
+        ];
+        terms.extend(username.map(|name| search_term("Username", name)));
+        terms.extend(
+            self.access_key_id
+                .iter()
+                .map(|id| search_term("AccessKeyId", id)),
+        );
+        for [kind, name] in &resources {
+            terms.extend([
+                search_term("ResourceType", kind),
+                search_term("ResourceName", name),
+            ]);
+        }
+        StoredEvent {
+            terms,
+            username: username.map(str::to_owned),
+            resources,
+            record,
+        }
+    }
+}

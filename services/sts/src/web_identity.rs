@@ -1,0 +1,213 @@
+//! AssumeRoleWithWebIdentity: temporary credentials for the holder of an OpenID Connect token. The
+//! request needs no signature, so its caller plays no part.
+
+use hearth_aws_protocol::ApiError;
+use hearth_core::iam::{IamEntity, IamKind, SessionAttributes, role_key_from_arn};
+use hearth_core::limits::SESSION_DEFAULT_S;
+use hearth_core::policy::{Effect, Policy, Principal, Request, Statement};
+use hearth_iam::{LastUseTracker, OidcProvider, codes};
+use hearth_kit::authority::ConditionContext;
+use hearth_kit::{Context, Directory};
+use hearth_node::credentials::SessionOwner;
+
+use crate::identity_token::{IdentityToken, invalid, is_name_character};
+use crate::sessions::{
+    actions, check_lifetime, checked_policy, issue, shown, unexpected, unsigned, validation,
+};
+use crate::signing_keys::SigningKeyCache;
+use crate::{AssumeRoleWithWebIdentityRequest, AssumeRoleWithWebIdentityResponse, AssumedRoleUser};
+
+/// The one operation that needs no signature.
+pub const UNSIGNED_OPERATION: &str = "AssumeRoleWithWebIdentity";
+const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
+
+/// A token that one of the account's providers has signed, and that is valid now.
+struct WebIdentity<'a> {
+    token: &'a IdentityToken<'a>,
+    /// The provider's name.
+    provider: String,
+    audience: &'a str,
+}
+
+fn denied(action: &str) -> ApiError {
+    let text = format!("Not authorized to perform {action}");
+    ApiError::new(codes::ACCESS_DENIED, text)
+}
+
+pub(super) async fn assume_role(
+    request: &Context,
+    input: AssumeRoleWithWebIdentityRequest,
+) -> Result<AssumeRoleWithWebIdentityResponse, ApiError> {
+    let arn = input.role_arn.as_str();
+    let (account, key) =
+        role_key_from_arn(arn).ok_or_else(|| validation(format!("{arn} is invalid")))?;
+    if input.provider_id.is_some() {
+        return Err(validation(
+            "Hearth accepts only OpenID Connect tokens; leave ProviderId out.",
+        ));
+    }
+    let cx = &request.in_account(&account);
+    let token = IdentityToken::parse(&input.web_identity_token);
+    let token = token.ok_or_else(|| invalid("The ID Token provided is not a valid JWT."))?;
+    let identity = authenticate(cx, &token).await?;
+    let attributes = token.session_attributes()?;
+    let subject = token.claim("sub");
+    let from_subject = || {
+        subject
+            .chars()
+            .filter(|c| is_name_character(*c))
+            .take(64)
+            .collect()
+    };
+    let session: String = input.role_session_name.unwrap_or_else(from_subject);
+
+    let role = cx.part::<Directory>().find(&account, &key);
+    let role = role.filter(|role| role.entity.arn(&account) == arn);
+    let role = role.ok_or_else(|| denied(ACTION))?;
+    let (trust, role) = (
+        role.trust.as_ref().ok_or_else(|| denied(ACTION))?,
+        &role.entity,
+    );
+    let mut facts = condition_values(request, &identity, &attributes, role);
+    facts.add("sts:rolesessionname", session.as_str());
+    match token.permits_role(arn) {
+        Some(false) => return Err(invalid("The token's roles claim does not have this role.")),
+        named => facts.add("sts:roleauthorizedbyidp", named.is_some().to_string()),
+    }
+    let provider_arn = OidcProvider::arn(&account, &identity.provider);
+    let trust = statements_for(trust, &[&provider_arn, &identity.provider]);
+    for action in actions(ACTION, &attributes) {
+        let request = Request {
+            callers: &[],
+            action,
+            resource: arn,
+            context: &facts.context(),
+        };
+        trust
+            .allows(&request)
+            .then_some(())
+            .ok_or_else(|| denied(action))?;
+    }
+
+    let IamKind::Role { max_session_s, .. } = role.kind else {
+        return Err(unexpected());
+    };
+    let lifetime_s = input.duration_seconds.map_or(SESSION_DEFAULT_S, unsigned);
+    check_lifetime(&cx.caller, lifetime_s, max_session_s)?;
+    let arns = input.policy_arns.into_iter().flatten();
+    let owner = SessionOwner::Role {
+        name: role.name.clone(),
+        id: role.id.clone(),
+        session: session.clone(),
+        policy: checked_policy(input.policy)?,
+        arns: arns.filter_map(|policy| policy.arn).collect(),
+        attributes: serde_json::to_value(&attributes).map_err(|_| unexpected())?,
+    };
+    let issued = issue(cx, account.to_string(), owner, lifetime_s)?;
+    let uses: &LastUseTracker = cx.part();
+    uses.record(&account, &role.id, "sts", cx.platform.unix_ms());
+    let name = &role.name;
+    Ok(AssumeRoleWithWebIdentityResponse {
+        credentials: Some(shown(issued)),
+        subject_from_web_identity_token: Some(subject.to_owned()),
+        assumed_role_user: Some(AssumedRoleUser {
+            assumed_role_id: Some(format!("{}:{session}", role.id)),
+            arn: Some(format!(
+                "arn:aws:sts::{account}:assumed-role/{name}/{session}"
+            )),
+        }),
+        provider: Some(provider_arn),
+        audience: Some(identity.audience.to_owned()),
+        source_identity: attributes.source_identity,
+        ..AssumeRoleWithWebIdentityResponse::default()
+    })
+}
+
+async fn authenticate<'a>(
+    cx: &Context,
+    token: &'a IdentityToken<'a>,
+) -> Result<WebIdentity<'a>, ApiError> {
+    token.algorithm()?;
+    // Issuers such as Auth0 end with a slash, which people often omit when they add the provider.
+    let issuer = token.claim("iss");
+    let plain = issuer.strip_suffix('/').unwrap_or(issuer);
+    let found = [issuer, plain, &format!("{plain}/")]
+        .into_iter()
+        .find_map(|url| {
+            let found = cx.watched::<OidcProvider>(OidcProvider::name(url));
+            found.filter(|found| found.value.url == url)
+        });
+    let found = found.ok_or_else(|| {
+        let issuer: String = issuer
+            .chars()
+            .filter(char::is_ascii_graphic)
+            .take(255)
+            .collect();
+        invalid(format!(
+            "No OpenIDConnect provider found in your account for {issuer}"
+        ))
+    })?;
+    let cache: &SigningKeyCache = cx.part();
+    token.verify_signature(&cache.keys(cx, &found.value, token.key_id()).await?)?;
+    Ok(WebIdentity {
+        token,
+        provider: found.name.clone(),
+        audience: token.check_claims(&found.value.client_ids, cx.platform.unix_ms())?,
+    })
+}
+
+fn condition_values(
+    request: &Context,
+    identity: &WebIdentity<'_>,
+    attributes: &SessionAttributes,
+    role: &IamEntity,
+) -> ConditionContext {
+    let now_ms = request.platform.unix_ms();
+    let mut facts =
+        ConditionContext::for_any_request(request.caller.source, &request.region, now_ms);
+    let token = identity.token;
+    token.add_condition_keys(&mut facts, &identity.provider, identity.audience);
+    if let Some(source) = &attributes.source_identity {
+        facts.add("sts:sourceidentity", source.as_str());
+    }
+    for (key, tag) in &attributes.tags {
+        facts.add_request_tag(key, &tag.value);
+        if tag.is_transitive {
+            facts.add("sts:transitivetagkeys", key.as_str());
+        }
+    }
+    facts.add_resource_tags("iam", &role.tags);
+    for key in ["sts:", "aws:requesttag/", "aws:tagkeys"] {
+        facts.declare(key);
+    }
+    facts
+}
+
+/// Returns the statements of a trust policy that apply to the provider with these names, without
+/// their principals. Only `Federated` with the provider's name allows. A wildcard also denies.
+fn statements_for(trust: &Policy, names: &[&str]) -> Policy {
+    let applies = |statement: &&Statement| {
+        let is_deny = statement.effect == Effect::Deny;
+        match &statement.principal {
+            Some(Principal::Named(kinds)) => kinds.iter().any(|(kind, all)| {
+                all.iter()
+                    .any(|one| kind == "Federated" && names.contains(&one) || is_deny && one == "*")
+            }),
+            Some(Principal::Everybody(_)) | None => is_deny,
+        }
+    };
+    let for_anyone = |statement: &Statement| Statement {
+        principal: None,
+        ..statement.clone()
+    };
+    Policy {
+        version: trust.version.clone(),
+        id: None,
+        statement: trust
+            .statement
+            .iter()
+            .filter(applies)
+            .map(for_anyone)
+            .collect(),
+    }
+}
