@@ -708,6 +708,17 @@ ACCESS = [
             **OF_IDENTITIES,
         },
     ),
+    Case(
+        "IAM::OIDCProvider",
+        {"Url": {"Fn::Sub": "https://id.example.com/${AWS::StackName}-@"}},
+        lambda api, id, _: api("iam").get_open_id_connect_provider(OpenIDConnectProviderArn=id),
+        {
+            "Url": ({"Fn::Sub": "https://other.example.com/${AWS::StackName}-@"},),
+            "ClientIdList": (["a"], ["b", "c"]),
+            "ThumbprintList": (["a" * 40], ["b" * 40]),
+            "Tags": TAGS,
+        },
+    ),
     Case("IAM::Group", {}, read_identity("Group"), {"GroupName": NAMES, **OF_IDENTITIES}),
     Case(
         "IAM::Policy",

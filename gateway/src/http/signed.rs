@@ -98,7 +98,7 @@ pub(super) async fn read_unsigned(
     error: ApiError,
     client: Client<'_>,
     parts: &Parts,
-    body: &mut Incoming,
+    body: &mut impl body::RequestBody,
 ) -> Result<(Signer, Bytes), SignedRequestRejection> {
     let limits = BodyLimits {
         max_bytes: UNSIGNED_MAX_BYTES,

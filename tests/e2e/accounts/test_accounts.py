@@ -291,7 +291,10 @@ def test_deletion_needs_the_name_and_removes_the_data(cluster):
 
     def messages():
         selections = ([], ["--queue", "q"])
-        return [team.id in hearth(cluster, "events", "list", "--json", "--account", team.id, *one).stdout for one in selections]
+        return [
+            team.id in hearth(cluster, "events", "list", "--json", "--account", team.id, *one).stdout
+            for one in selections
+        ]
 
     assert messages() == [True, True]
     for confirmation in ([], ["--confirm", "other"], ["--confirm", team.id]):
