@@ -3,9 +3,9 @@
 //! The command queries a gateway through the Cost Explorer API, so it shows what other clients see.
 
 mod focus;
+mod table;
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
 use anyhow::{Context as _, bail};
 use hearth_core::Arn;
@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use time::macros::format_description;
 use time::{Date, OffsetDateTime};
 
+use self::table::{Dimension, SortKey};
 use crate::aws_client::AwsClient;
 use crate::{show, trial};
 
@@ -28,6 +29,12 @@ pub(crate) struct UsageArgs {
     /// Show this account only.
     #[arg(long)]
     account: Option<String>,
+    /// Sum the usage by these columns, such as `account` or `account,resource`.
+    #[arg(long, value_enum, value_delimiter = ',', default_values = ["account", "resource", "usage-type"], conflicts_with = "csv")]
+    group_by: Vec<Dimension>,
+    /// The order of the lines.
+    #[arg(long, value_enum, default_value = "list-cost", conflicts_with = "csv")]
+    sort: SortKey,
     /// Print CSV with the columns of FOCUS 1.2, and a line for each day.
     #[arg(long)]
     csv: bool,
@@ -155,35 +162,20 @@ impl Bill {
         }
     }
 
-    /// Returns a human-readable table.
-    fn table(&self) -> String {
-        let mut text = format!(
-            "{:<12}  {:<40}  {:<34}  {:>18}  {:<10}  {:>14}\n",
-            "ACCOUNT", "RESOURCE", "USAGE TYPE", "QUANTITY", "UNIT", "COST"
-        );
-        let money = |cost| decimal::rounded(cost, decimal::SHOWN, 6);
-        let mut total = 0;
-        for row in &self.rows {
-            let (account, resource) = split_arn(&row.arn);
-            total += row.cost;
-            // Writing to a string does not fail.
-            let _ = writeln!(
-                text,
-                "{account:<12}  {resource:<40}  {:<34}  {:>18}  {:<10}  {:>14}",
-                row.usage_type,
-                decimal::rounded(row.quantity, decimal::QUANTITY, 3),
-                row.unit,
-                money(row.cost)
-            );
-        }
-        let currency = self.rows.first().map_or("", |row| row.currency.as_str());
-        let _ = writeln!(text, "total {} {currency}", money(total));
-        if self.is_estimated {
-            text.push_str(
-                "The sum may still rise: the month is not over, or a worker does not respond.\n",
-            );
-        }
-        text
+    /// Returns the price of one unit of a row's usage, as a decimal number.
+    fn price(&self, row: &UsageRow) -> Option<&String> {
+        let key = type_key(&row.service, &row.usage_type);
+        self.attributes.get(&key)?.get("price")
+    }
+
+    /// Returns the cost of a row before the free tier, with [`decimal::SHOWN`] decimals.
+    fn list_cost(&self, row: &UsageRow) -> u128 {
+        let price = self.price(row);
+        let price = price.and_then(|price| decimal::read(price, decimal::PRICE));
+        price.map_or(row.cost, |price| {
+            let unit = 10_u128.pow(decimal::COST - decimal::SHOWN);
+            price.saturating_mul(row.quantity).saturating_add(unit / 2) / unit
+        })
     }
 }
 
@@ -271,7 +263,7 @@ pub(crate) async fn run(args: UsageArgs) -> anyhow::Result<()> {
     let text = if args.csv {
         focus::csv(&bill, &month)
     } else {
-        bill.table()
+        table::render(&bill, &args.group_by, args.sort)
     };
     Ok(show(std::io::stdout(), &text)?)
 }
@@ -299,24 +291,6 @@ mod tests {
         let mut bill = Bill::default();
         bill.add("AWS Lambda", &response);
         bill
-    }
-
-    #[test]
-    fn a_table_has_resources_and_the_total() {
-        let table = bill().table();
-        let lines: Vec<&str> = table.lines().collect();
-        let words: Vec<&str> = lines[1].split_whitespace().collect();
-        let expected = [
-            "123456789012",
-            "lambda:function:f",
-            "Request",
-            "1500000.000",
-            "Requests",
-            "0.100000",
-        ];
-        assert_eq!(words, expected);
-        assert_eq!(lines[2], "total 0.100000 USD");
-        assert_eq!(lines.len(), 4);
     }
 
     #[test]

@@ -39,19 +39,9 @@ fn columns(bill: &Bill, row: &UsageRow, month: &Month) -> Vec<(&'static str, Str
         _ => ("", resource.as_str()),
     };
     let sku = type_key(&row.service, &row.usage_type);
-    let price = bill
-        .attributes
-        .get(&sku)
-        .and_then(|facts| facts.get("price"));
-    let price = price.cloned().unwrap_or_default();
+    let price = bill.price(row).cloned().unwrap_or_default();
     let cost = decimal::text(row.cost, decimal::SHOWN, decimal::SHOWN);
-    let list_cost = decimal::read(&price, decimal::PRICE).map_or_else(
-        || cost.clone(),
-        |price| {
-            let cost = price.saturating_mul(row.quantity);
-            decimal::text(cost, decimal::COST, decimal::SHOWN)
-        },
-    );
+    let list_cost = decimal::text(bill.list_cost(row), decimal::SHOWN, decimal::SHOWN);
     let tags = bill.attributes.get(&row.arn).cloned().unwrap_or_default();
     let tags = serde_json::json!(tags).to_string();
     let time = |date: &str| format!("{date}T00:00:00Z");
