@@ -295,9 +295,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             snapshot: Some(header),
         };
         let mut client = self.client(Lane::Snapshot)?;
-        let parts = snapshot_parts(start, snapshot.snapshot)
-            .chain(state_parts(state))
-            .boxed();
+        let parts = transfer_parts(start, snapshot.snapshot, state);
         let call = async move { client.install_snapshot(request(parts, timeout)).await };
         let reply = tokio::select! {
             closed = cancel => return Err(closed.into()),
@@ -328,6 +326,15 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     fn backoff(&self) -> Option<Backoff> {
         None
     }
+}
+
+/// Returns all messages of a transfer. The opaque type lets the compiler prove that the call is `Send`.
+fn transfer_parts(
+    start: pb::SnapshotStart,
+    body: Bytes,
+    state: Option<StateStream>,
+) -> impl futures::Stream<Item = pb::InstallSnapshotRequest> + Send + 'static {
+    snapshot_parts(start, body).chain(state_parts(state))
 }
 
 /// Splits a snapshot into the messages that transfer it: a start message, then the body in chunks.
