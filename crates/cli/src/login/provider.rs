@@ -20,7 +20,7 @@ use super::{callback, form, http_client};
 pub(super) const FORM: &str = "application/x-www-form-urlencoded";
 /// The time that a person has to sign in.
 const SIGN_IN_TIMEOUT: Duration = Duration::from_mins(10);
-const TOO_LATE: &str = "nobody signed in within 10 minutes";
+const TOO_LATE: &str = "the sign-in timed out after 10 minutes";
 
 pub(super) struct IdentityProvider<'a> {
     settings: &'a LoginSettings,
