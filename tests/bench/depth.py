@@ -1,12 +1,15 @@
 """A deep queue: `depth.py [MESSAGES]` fills one queue with messages of 1 kB on three controllers.
 
-It prints the rates on the empty and on the full queue, the controllers' memory, and the time of a restart."""
+It prints the rates on that queue and on an empty one in a second cluster (in turns), the controllers' memory, the time
+of a restart, and the time that a new controller needs to catch up while the cluster serves."""
 
 import concurrent.futures
 import http.client
 import json
 import pathlib
 import re
+import statistics
+import subprocess
 import sys
 import threading
 import time
@@ -19,21 +22,23 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 import report
-from support.harness import running, until
+from support.harness import HEARTH, running, until
+from support.members import Joining
 from support.metrics import metric
 
 BATCH = 10
 CONNECTIONS = 32
 # The most messages of one measurement of rates.
 SAMPLE = 50_000
+ROUNDS = 3
 
 
 class Queue:
     """One queue. boto3 would be slower than the cluster, so requests are built here."""
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, name):
         self.info, self.local = cluster.info, threading.local()
-        self.url = cluster.client(service="sqs", retries=5).create_queue(QueueName="deep")["QueueUrl"]
+        self.url = cluster.client(service="sqs", retries=5).create_queue(QueueName=name)["QueueUrl"]
 
     def sign(self, operation, **members):
         headers = {"X-Amz-Target": f"AmazonSQS.{operation}", "Content-Type": "application/x-amz-json-1.0"}
@@ -78,9 +83,13 @@ class Queue:
         return self.rate(work, count)
 
 
-def peak_mb(cluster):
-    texts = [pathlib.Path(f"/proc/{node['pid']}/status").read_text() for node in cluster.nodes("controller")]
+def peak_mb(pids):
+    texts = [pathlib.Path(f"/proc/{pid}/status").read_text() for pid in pids]
     return max(int(re.search(r"VmHWM:\s*(\d+)", text)[1]) for text in texts) * 1_024 / 1e6
+
+
+def controller_pids(cluster):
+    return [node["pid"] for node in cluster.nodes("controller")]
 
 
 def restart_seconds(cluster):
@@ -95,26 +104,59 @@ def restart_seconds(cluster):
     return time.monotonic() - begun
 
 
-def main(depth):
-    sample = min(SAMPLE, depth // 10)
-    with running(3, 1, 1) as cluster:
-        queue = Queue(cluster)
-        empty = queue.send(sample), queue.receive(sample)
-        for sent in range(0, depth, sample):
-            rate = queue.send(sample)
-            print(f"{sent + sample:,} messages, {rate:,.0f} a second, {peak_mb(cluster):.0f} MB", file=sys.stderr)
-        deep = queue.send(sample), queue.receive(sample)
-        rows = [
-            [
-                f"{name} a second: empty, deep, ratio",
-                f"{before:,.0f}, {after:,.0f}, {after / before:.2f}",
-                "0.8 or more",
-            ]
-            for name, before, after in zip(("sent", "received and deleted"), empty, deep, strict=True)
+def compare_rates(deep, sample):
+    """Returns the table's rows for the median rates of an empty queue and of `deep`."""
+    with running(3, 1, 1) as other:
+        queues = Queue(other, "empty"), deep
+        rounds = [[(queue.send(sample), queue.receive(sample)) for queue in queues] for _ in range(ROUNDS)]
+    rows = []
+    for kind, name in enumerate(("sent", "received and deleted")):
+        empty, full = (statistics.median(one[queue][kind] for one in rounds) for queue in (0, 1))
+        rows.append([f"{name} a second: empty, deep, ratio", f"{empty:,.0f}, {full:,.0f}, {full / empty:.2f}", "0.8"])
+    return rows
+
+
+def catch_up(cluster):
+    """Adds a controller while another queue is in use, which must not fail. Returns the table's rows."""
+    data, queue, slowest = cluster.data_dir / "data", Queue(cluster, "in-use"), 0
+    new = Joining(cluster.data_dir, 4, json.loads((data / "cluster.json").read_text())["cluster_id"], data)
+    try:
+        begun = time.monotonic()
+        adding = subprocess.Popen([HEARTH, "controllers", "add", "4", new.addr, "--data-dir", data], stdout=sys.stderr)
+        while adding.poll() is None:
+            sent = time.monotonic()
+            queue.send(BATCH)
+            queue.receive(BATCH)
+            slowest = max(slowest, time.monotonic() - sent)
+            time.sleep(0.1)
+        assert adding.returncode == 0, "the controller was not added"
+        seconds = time.monotonic() - begun
+        queued = metric(cluster.nodes("controller")[0], "hearth_events_queued")
+        node = {"admin_addr": new.admin, "role": "controller", "id": 4}
+        until(lambda: metric(node, "hearth_events_queued") >= queued * 0.99, "the new controller has the messages")
+        return [
+            ["a new controller votes after, s", f"{seconds:.0f}", ""],
+            ["meanwhile, the slowest send, receive and delete, s", f"{slowest:.2f}", "no error"],
+            ["peak memory meanwhile, MB", f"{peak_mb([new.process.pid, *controller_pids(cluster)]):.0f}", "512"],
         ]
-        rows.append(["peak memory of a controller, MB", f"{peak_mb(cluster):.0f}", "512 or less"])
-        rows.append(["restart of a controller, s", f"{restart_seconds(cluster):.1f}", "15 or less"])
-        print(report.table([f"{depth:,} messages", "measured", "required"], rows))
+    finally:
+        new.stop()
+
+
+def main(depth):
+    sample, rows = min(SAMPLE, depth // 10), []
+    with running(3, 1, 1) as cluster:
+        queue = Queue(cluster, "deep")
+        for sent in range(0, depth, sample):
+            rate, peak = queue.send(sample), peak_mb(controller_pids(cluster))
+            print(f"{sent + sample:,} messages, {rate:,.0f} a second, {peak:.0f} MB", file=sys.stderr)
+        try:
+            rows += compare_rates(queue, sample)
+            rows.append(["peak memory of a controller, MB", f"{peak_mb(controller_pids(cluster)):.0f}", "512"])
+            rows.append(["restart of a controller, s", f"{restart_seconds(cluster):.1f}", "15"])
+            rows += catch_up(cluster)
+        finally:
+            print(report.table([f"{depth:,} messages", "measured", "required"], rows))
 
 
 if __name__ == "__main__":
