@@ -15,7 +15,6 @@ use hearth_kit::{
     BackgroundTaskFn, Caller, Mirror, NodeComponents, RequestInfo, Service, deliveries, timers,
 };
 use hearth_node::shutdown::Shutdown;
-use hearth_sts::UNSIGNED_OPERATION;
 use http::Method;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
@@ -188,13 +187,13 @@ impl ServiceRegistry {
             (&Method::POST, Some(scope)) => {
                 Some((self.query_service(&scope)?, ServiceNameSource::Whole))
             }
-            (&Method::GET | &Method::POST, None) if has_action(parts, UNSIGNED_OPERATION) => {
-                Some((self.by_name("sts")?, ServiceNameSource::InForm))
-            }
-            // A form without credentials identifies its service only in the body. Assume IAM until
-            // the body is read.
-            (&Method::POST, None) if is_form => {
-                Some((self.by_name("iam")?, ServiceNameSource::InForm))
+            (&Method::GET | &Method::POST, None) => {
+                // A form without credentials may identify its service only in the body. Assume IAM
+                // until the body is read.
+                let is_posted = is_form && parts.method == Method::POST;
+                let assumed = || self.by_name("iam").filter(|_| is_posted);
+                let service = self.by_unsigned_action(parts, &[]).or_else(assumed)?;
+                Some((service, ServiceNameSource::InForm))
             }
             _ => None,
         }
@@ -237,6 +236,15 @@ impl ServiceRegistry {
     /// Returns a service by the name of its client in the SDKs.
     pub(crate) fn by_client_name(&self, name: &str) -> Option<&Arc<Service>> {
         self.all.iter().find(|service| service.model.client == name)
+    }
+
+    /// Returns the service that accepts a form's `Action` without a signature. The form is the body,
+    /// or the query if the body is empty.
+    pub(crate) fn by_unsigned_action(&self, parts: &Parts, body: &[u8]) -> Option<&Arc<Service>> {
+        let query = parts.uri.query().unwrap_or_default().as_bytes();
+        let form = Form::parse(if body.is_empty() { query } else { body }).ok()?;
+        let action = form.action()?;
+        self.all.iter().find(|one| one.allows_unsigned(action))
     }
 
     /// Returns the service of a form without credentials, by the form's `Version`.
@@ -577,6 +585,15 @@ mod tests {
         assert_eq!(of_form(b"Action=X&Version=2011-06-15"), Some("sts"));
         assert_eq!(of_form(b"Action=X&Version=2010-05-08"), Some("iam"));
         assert_eq!(of_form(b"Action=X"), None);
+    }
+
+    #[test]
+    fn only_an_unsigned_operation_selects_a_service_without_credentials() {
+        assert_eq!(
+            found("GET", "/?Action=AssumeRoleWithWebIdentity", &[]),
+            Some(("sts", ServiceNameSource::InForm))
+        );
+        assert_eq!(found("GET", "/?Action=AssumeRole", &[]), None);
     }
 
     #[test]

@@ -118,6 +118,8 @@ struct ServiceHooks {
     provider: Option<&'static Provider>,
     /// The operations that are cancelled when their client disconnects.
     abandoned: &'static [&'static str],
+    /// The operations that need no signature.
+    unsigned: &'static [&'static str],
 }
 
 /// A service's operation table and hooks.
@@ -358,6 +360,19 @@ impl Service {
     /// Whether an operation is cancelled when its client disconnects.
     pub fn cancels_on_disconnect(&self, operation: &str) -> bool {
         self.hooks.abandoned.contains(&operation)
+    }
+
+    /// Sets the operations that need no signature, because their handlers authenticate the caller
+    /// from the input. Only services with the query protocol can have them.
+    #[must_use]
+    pub fn with_unsigned(mut self, operations: &'static [&'static str]) -> Self {
+        self.hooks.unsigned = operations;
+        self
+    }
+
+    /// Whether an operation needs no signature.
+    pub fn allows_unsigned(&self, operation: &str) -> bool {
+        self.hooks.unsigned.contains(&operation)
     }
 
     /// Sets the frontend for the URLs that the service serves itself.

@@ -9,8 +9,8 @@ use hearth_aws_protocol::{ApiError, codes};
 use hearth_cloudtrail::{ApiCall, AuditBuffer, CallOutcome, WebIdentityUser, is_data_event};
 use hearth_core::iam::role_key_from_arn;
 use hearth_iam::{LastUseTracker, OidcProvider};
-use hearth_kit::{Caller, Identity, InputMembers, SerializedOutput};
-use hearth_sts::{IdentityToken, UNSIGNED_OPERATION};
+use hearth_kit::{Caller, Identity, InputMembers, SerializedOutput, Service};
+use hearth_sts::IdentityToken;
 use http::header::USER_AGENT;
 use http::request::Parts;
 use tracing::info;
@@ -59,10 +59,15 @@ impl AuditRecord {
     }
 
     /// Records the input of the call.
-    pub(super) fn set_input(&mut self, operation: &Operation, input: &InputMembers) {
+    pub(super) fn set_input(
+        &mut self,
+        service: &Service,
+        operation: &Operation,
+        input: &InputMembers,
+    ) {
         let Some(call) = &mut self.call else { return };
         call.set_input(operation, input);
-        if operation.name == UNSIGNED_OPERATION {
+        if service.allows_unsigned(operation.name) {
             // The event belongs to the role's account. It is kept only if the token is verified.
             self.web_call = self
                 .call

@@ -19,7 +19,6 @@ use hearth_kit::{
 };
 use hearth_lambda::errors::too_busy;
 use hearth_routing::BudgetShare;
-use hearth_sts::UNSIGNED_OPERATION;
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::{Method, Request, Response};
@@ -69,21 +68,12 @@ pub(super) async fn handle(
                 _ => Ok(limit),
             }
         };
-        let read = match authentication_error(app, source, &parts) {
+        let scope = service.model.name;
+        let read = match authentication_error(app, scope, source, &parts) {
             Some(error) => {
                 Box::pin(signed::read_unsigned(app, error, client, &parts, &mut body)).await
             }
-            None => {
-                signed::read(
-                    app,
-                    service.model.name,
-                    client,
-                    &parts,
-                    &mut body,
-                    accept_head,
-                )
-                .await
-            }
+            None => signed::read(app, scope, client, &parts, &mut body, accept_head).await,
         };
         let (signer, body) = read.map_err(|rejection| {
             must_close = rejection.must_close;
@@ -104,26 +94,19 @@ pub(super) async fn handle(
             route => route,
         };
         let mut body = content(service.model, &parts, body, limit, client)?;
+        let is_anonymous = signer.caller.identity == Identity::Anonymous;
         match source {
             ServiceNameSource::Whole => {}
             ServiceNameSource::InAddress => body = Bytes::from_static(b"Action=GetCallerIdentity"),
             ServiceNameSource::InForm => {
-                let sts = app
-                    .services
-                    .by_name("sts")
-                    .filter(|_| signer.caller.identity == Identity::Anonymous);
-                service = sts
-                    .or_else(|| app.services.by_form_version(&body))
-                    .unwrap_or(service);
+                service = service_of_form(app, &parts, &body, is_anonymous).unwrap_or(service);
             }
         }
         let route = route.unwrap_or_else(|| service.model.route(&parts, &body));
         (audit.service, audit.operation) = (service.model.name, name(Some(&route)));
         let route = route?;
         // The body may have been decompressed since its operation was checked.
-        if signer.caller.identity == Identity::Anonymous
-            && route.operation.name != UNSIGNED_OPERATION
-        {
+        if is_anonymous && !service.allows_unsigned(route.operation.name) {
             return Err(ApiError::access_denied("The request has no signature."));
         }
         audit.begin_call(&signer, route.operation.name, &parts);
@@ -139,9 +122,28 @@ pub(super) async fn handle(
 }
 
 /// Returns the error that rejects a form without credentials, unless it needs none.
-fn authentication_error(app: &App, source: ServiceNameSource, parts: &Parts) -> Option<ApiError> {
+fn authentication_error(
+    app: &App,
+    scope: &str,
+    source: ServiceNameSource,
+    parts: &Parts,
+) -> Option<ApiError> {
     let is_unsigned = source == ServiceNameSource::InForm;
-    is_unsigned.then(|| app.auth.begin("sts", parts, app.unix_ms()).err())?
+    is_unsigned.then(|| app.auth.begin(scope, parts, app.unix_ms()).err())?
+}
+
+/// Returns the service that the body of a form without credentials names.
+fn service_of_form<'a>(
+    app: &'a App,
+    parts: &Parts,
+    body: &[u8],
+    is_anonymous: bool,
+) -> Option<&'a Arc<Service>> {
+    if is_anonymous {
+        app.services.by_unsigned_action(parts, body)
+    } else {
+        app.services.by_form_version(body)
+    }
 }
 
 fn request_info(request_id: &str, parts: &Parts) -> RequestInfo {
@@ -204,7 +206,7 @@ async fn respond(
 ) -> Result<Response<ResponseBody>, ApiError> {
     let operation = route.operation;
     let members = service.model.members(&route, parts, body)?;
-    audit.set_input(operation, &members);
+    audit.set_input(service, operation, &members);
     check_started(app)?;
     let request_id = cx.request.id.clone();
     service.authorize(&cx, operation, &members).await?;

@@ -6,9 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_aws_protocol::ApiError;
-use hearth_aws_protocol::protocol::query::Form;
 use hearth_kit::{BodyLimit, Caller};
-use hearth_sts::UNSIGNED_OPERATION;
 use http::header::EXPECT;
 use http::request::Parts;
 use tracing::{debug, debug_span};
@@ -42,35 +40,19 @@ pub(super) async fn read(
     body: &mut impl body::RequestBody,
     accept_head: impl FnOnce() -> Result<BodyLimit, ApiError>,
 ) -> Result<(Signer, Bytes), SignedRequestRejection> {
-    // A client that sent `Expect` gets no 100 Continue if its request is already rejected.
-    let expects_continue = parts.headers.contains_key(EXPECT);
     let claimed = debug_span!("auth").in_scope(|| app.auth.begin(service, parts, app.unix_ms()));
     let (claimed, limit) = match claimed.and_then(|claimed| Ok((claimed, accept_head()?))) {
         Ok(accepted) => accepted,
         Err(error) => {
             debug!(message = error.message(), "a request was rejected");
-            let is_read = !expects_continue && body::drain(body).await;
+            let is_read = !expects_continue(parts) && body::drain(body).await;
             return Err(SignedRequestRejection {
                 error,
                 must_close: !is_read,
             });
         }
     };
-    let limits = BodyLimits {
-        max_bytes: limit.max_bytes,
-        idle: app.options.body_idle_timeout.0,
-        total: app.options.body_timeout.0,
-    };
-    let sent = match body::read(body, limits, client.memory).await {
-        Ok(sent) => sent,
-        Err(error) => {
-            let is_read = error.has_unread_body(expects_continue) && body::drain(body).await;
-            return Err(SignedRequestRejection {
-                error: error.into_api_error(limit.message()),
-                must_close: !is_read,
-            });
-        }
-    };
+    let sent = read_body(app, client, parts, body, limit).await?;
     let access_key_id = claimed.access_key_id().to_owned();
     match claimed.finish(&sent) {
         Ok(mut caller) => {
@@ -91,8 +73,8 @@ pub(super) async fn read(
     }
 }
 
-/// Reads a form that could not be authenticated. It is rejected with `error`, unless it asks for the
-/// one operation that needs no signature.
+/// Reads a form that could not be authenticated. It is rejected with `error`, unless it asks for an
+/// operation that needs no signature.
 pub(super) async fn read_unsigned(
     app: &App,
     error: ApiError,
@@ -100,25 +82,12 @@ pub(super) async fn read_unsigned(
     parts: &Parts,
     body: &mut impl body::RequestBody,
 ) -> Result<(Signer, Bytes), SignedRequestRejection> {
-    let limits = BodyLimits {
-        max_bytes: UNSIGNED_MAX_BYTES,
-        idle: app.options.body_idle_timeout.0,
-        total: app.options.body_timeout.0,
-    };
-    let sent = match body::read(body, limits, client.memory).await {
+    let limit = BodyLimit::new(UNSIGNED_MAX_BYTES);
+    let sent = match read_body(app, client, parts, body, limit).await {
         Ok(sent) => sent,
-        Err(unread) => {
-            let is_read = unread.has_unread_body(parts.headers.contains_key(EXPECT))
-                && body::drain(body).await;
-            return Err(SignedRequestRejection {
-                error,
-                must_close: !is_read,
-            });
-        }
+        Err(rejection) => return Err(SignedRequestRejection { error, ..rejection }),
     };
-    let query = parts.uri.query().unwrap_or_default().as_bytes();
-    let form = Form::parse(if sent.is_empty() { query } else { &sent });
-    if !form.is_ok_and(|form| form.action() == Some(UNSIGNED_OPERATION)) {
+    if app.services.by_unsigned_action(parts, &sent).is_none() {
         return Err(SignedRequestRejection {
             error,
             must_close: false,
@@ -136,4 +105,34 @@ pub(super) async fn read_unsigned(
         },
         sent,
     ))
+}
+
+/// Whether the client waits for 100 Continue, which a rejected request does not get.
+fn expects_continue(parts: &Parts) -> bool {
+    parts.headers.contains_key(EXPECT)
+}
+
+/// Reads a body within its size limit and the gateway's time limits.
+async fn read_body(
+    app: &App,
+    client: Client<'_>,
+    parts: &Parts,
+    body: &mut impl body::RequestBody,
+    limit: BodyLimit,
+) -> Result<Bytes, SignedRequestRejection> {
+    let limits = BodyLimits {
+        max_bytes: limit.max_bytes,
+        idle: app.options.body_idle_timeout.0,
+        total: app.options.body_timeout.0,
+    };
+    match body::read(body, limits, client.memory).await {
+        Ok(sent) => Ok(sent),
+        Err(error) => {
+            let is_read = error.has_unread_body(expects_continue(parts)) && body::drain(body).await;
+            Err(SignedRequestRejection {
+                error: error.into_api_error(limit.message()),
+                must_close: !is_read,
+            })
+        }
+    }
 }

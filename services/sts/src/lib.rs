@@ -13,7 +13,6 @@ use hearth_aws_protocol::model::Model;
 use hearth_kit::Service;
 pub use identity_token::IdentityToken;
 pub use model::*;
-pub use web_identity::UNSIGNED_OPERATION;
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));
@@ -29,5 +28,6 @@ pub fn service() -> Service {
         .on(sessions::session_token)
         .on(federation::token)
         .with_component::<signing_keys::SigningKeyCache>()
+        .with_unsigned(&["AssumeRoleWithWebIdentity"])
         .on(web_identity::assume_role)
 }

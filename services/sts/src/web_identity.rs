@@ -17,8 +17,6 @@ use crate::sessions::{
 use crate::signing_keys::SigningKeyCache;
 use crate::{AssumeRoleWithWebIdentityRequest, AssumeRoleWithWebIdentityResponse, AssumedRoleUser};
 
-/// The one operation that needs no signature.
-pub const UNSIGNED_OPERATION: &str = "AssumeRoleWithWebIdentity";
 const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
 
 /// A token that one of the account's providers has signed, and that is valid now.
@@ -52,14 +50,8 @@ pub(super) async fn assume_role(
     let identity = authenticate(cx, &token).await?;
     let attributes = token.session_attributes()?;
     let subject = token.claim("sub");
-    let from_subject = || {
-        subject
-            .chars()
-            .filter(|c| is_name_character(*c))
-            .take(64)
-            .collect()
-    };
-    let session: String = input.role_session_name.unwrap_or_else(from_subject);
+    let session = input.role_session_name;
+    let session = session.unwrap_or_else(|| session_name(subject));
 
     let role = cx.part::<Directory>().find(&account, &key);
     let role = role.filter(|role| role.entity.arn(&account) == arn);
@@ -76,18 +68,7 @@ pub(super) async fn assume_role(
     }
     let provider_arn = OidcProvider::arn(&account, &identity.provider);
     let trust = statements_for(trust, &[&provider_arn, &identity.provider]);
-    for action in actions(ACTION, &attributes) {
-        let request = Request {
-            callers: &[],
-            action,
-            resource: arn,
-            context: &facts.context(),
-        };
-        trust
-            .allows(&request)
-            .then_some(())
-            .ok_or_else(|| denied(action))?;
-    }
+    check_trust(&trust, arn, &attributes, &facts)?;
 
     let IamKind::Role { max_session_s, .. } = role.kind else {
         return Err(unexpected());
@@ -121,6 +102,34 @@ pub(super) async fn assume_role(
         source_identity: attributes.source_identity,
         ..AssumeRoleWithWebIdentityResponse::default()
     })
+}
+
+/// Returns the name of a session whose request has none.
+fn session_name(subject: &str) -> String {
+    let allowed = subject.chars().filter(|c| is_name_character(*c));
+    allowed.take(64).collect()
+}
+
+/// Checks that a provider's statements allow all actions that a session with these attributes needs.
+fn check_trust(
+    trust: &Policy,
+    role_arn: &str,
+    attributes: &SessionAttributes,
+    facts: &ConditionContext,
+) -> Result<(), ApiError> {
+    let context = facts.context();
+    for action in actions(ACTION, attributes) {
+        let request = Request {
+            callers: &[],
+            action,
+            resource: role_arn,
+            context: &context,
+        };
+        if !trust.allows(&request) {
+            return Err(denied(action));
+        }
+    }
+    Ok(())
 }
 
 async fn authenticate<'a>(
