@@ -8,9 +8,10 @@ use std::sync::{Arc, LazyLock};
 use hearth_core::Arn;
 use hearth_core::account::ORGANIZATION_ID;
 use hearth_core::error::{Error, ErrorCode};
-use hearth_core::iam::{IamKey, SessionAttributes};
+use hearth_core::iam::{IamKey, SessionAttributes, WebIdentityClaims};
 use hearth_core::policy::{
-    AccessDecision, Effect, KNOWN, Policies, Policy, PolicySource, RESOURCE_TAGS, Request,
+    AccessDecision, Effect, FEDERATED_PROVIDER, KNOWN, Policies, Policy, PolicySource,
+    RESOURCE_TAGS, Request,
 };
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -394,7 +395,23 @@ impl ConditionContext {
         if let Some(source) = &session.source_identity {
             facts.add("aws:sourceidentity", source.as_str());
         }
+        if let Some(claims) = &session.web_identity {
+            facts.add_web_identity(caller.account.as_str(), claims);
+        }
         facts
+    }
+
+    /// Adds the keys of a session that was created with an OpenID Connect token.
+    fn add_web_identity(&mut self, account: &str, claims: &WebIdentityClaims) {
+        let arn = format!("arn:aws:iam::{account}:oidc-provider/{}", claims.provider);
+        self.add(FEDERATED_PROVIDER, arn);
+        let provider = claims.provider.to_ascii_lowercase();
+        self.add(format!("{provider}:sub"), claims.subject.as_str());
+        self.add(format!("{provider}:aud"), claims.audience.as_str());
+        self.declare(format!("{provider}:amr"));
+        for method in &claims.methods {
+            self.add(format!("{provider}:amr"), method.as_str());
+        }
     }
 
     /// Adds one value of a key. A key with several values is added several times.

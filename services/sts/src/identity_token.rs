@@ -5,7 +5,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hearth_aws_protocol::{ApiError, ErrorCode};
-use hearth_core::iam::SessionAttributes;
+use hearth_core::iam::{SessionAttributes, WebIdentityClaims};
 use hearth_kit::authority::ConditionContext;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, DecodingKey, crypto};
@@ -152,8 +152,12 @@ impl<'a> IdentityToken<'a> {
         Some(roles.any(|role| role.trim() == arn))
     }
 
-    /// Returns the session tags and the source identity that the provider has put into the token.
-    pub(crate) fn session_attributes(&self) -> Result<SessionAttributes, ApiError> {
+    /// Returns the session tags, the source identity and the claims that the session keeps.
+    pub(crate) fn session_attributes(
+        &self,
+        provider: &str,
+        audience: &str,
+    ) -> Result<SessionAttributes, ApiError> {
         let nested = &self.claims[TAGS_CLAIM];
         let prefix = format!("{TAGS_CLAIM}/principal_tags/");
         let flat = self.claims.as_object().into_iter().flatten();
@@ -179,11 +183,17 @@ impl<'a> IdentityToken<'a> {
         if !source.is_none_or(is_name) {
             return Err(invalid("The token has an invalid source identity."));
         }
-        validated_attributes(SessionAttributes::asked(
-            tags,
-            &transitive,
-            source.map(str::to_owned),
-        ))
+        let claims = WebIdentityClaims {
+            provider: provider.to_owned(),
+            subject: self.claim("sub").to_owned(),
+            audience: self.authorized_party(audience).to_owned(),
+            methods: strings(&self.claims["amr"]).map(str::to_owned).collect(),
+        };
+        let requested = SessionAttributes::asked(tags, &transitive, source.map(str::to_owned));
+        validated_attributes(requested.map(|attributes| SessionAttributes {
+            web_identity: Some(claims),
+            ..attributes
+        }))
     }
 
     /// Returns the value of the condition key `PROVIDER:aud`. As on AWS, `azp` takes precedence.

@@ -48,7 +48,7 @@ pub(super) async fn assume_role(
     let token = IdentityToken::parse(&input.web_identity_token);
     let token = token.ok_or_else(|| invalid("The ID Token provided is not a valid JWT."))?;
     let identity = authenticate(cx, &token).await?;
-    let attributes = token.session_attributes()?;
+    let attributes = token.session_attributes(&identity.provider, identity.audience)?;
     let subject = token.claim("sub");
     let session = input.role_session_name;
     let session = session.unwrap_or_else(|| session_name(subject));

@@ -137,6 +137,25 @@ def test_a_token_gives_the_permissions_of_the_role_also_while_the_provider_is_do
         assert refused(as_somebody(cluster, "iam", keys).list_users)[0] == "AccessDenied"
 
 
+def test_policies_of_the_role_see_the_claims_of_the_session(cluster, provider):
+    iam, prefix = cluster.client(service="iam"), provider.issuer.removeprefix("http://")
+    session = as_somebody(cluster, "lambda", assume(cluster, provider, id_token(provider, "alice"))["Credentials"])
+    for key, value, is_denied in [
+        (f"{prefix}:sub", "alice", True),
+        (f"{prefix}:sub", "bob", False),
+        (f"{prefix}:aud", "hearth", True),
+        (f"{prefix}:amr", "mfa", False),
+        ("aws:FederatedProvider", provider.arn, True),
+        (f"{prefix}:groups", "a claim that the session did not keep", True),
+    ]:
+        deny = {"Effect": "Deny", "Action": "*", "Resource": "*", "Condition": {"StringEquals": {key: value}}}
+        iam.put_role_policy(RoleName=provider.role_name, PolicyName="deny", PolicyDocument=document(deny))
+        if is_denied:
+            assert "explicit deny" in refused(session.list_functions)[-1], key
+        else:
+            session.list_functions()
+
+
 def test_other_tokens_are_rejected(cluster, provider):
     valid, of_bob = id_token(provider, "alice"), id_token(provider, "bob")
     header, claims, _ = valid.split(".")

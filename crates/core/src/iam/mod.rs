@@ -14,7 +14,7 @@ pub use identity::{Claims, DEFAULT_AUDIENCE, TokenParameters, issuer_error};
 pub use managed::{aws_managed, aws_policies, aws_policy};
 pub use names::{check_policy_arn, id_prefix, policy_key_from_arn, role_key_from_arn, unique_id};
 use serde::{Deserialize, Serialize};
-pub use session::{SessionAttributes, SessionTag};
+pub use session::{SessionAttributes, SessionTag, WebIdentityClaims};
 
 use crate::ids::{AccountId, UnixMs};
 use crate::store::DocumentType;

@@ -21,6 +21,28 @@ pub struct SessionTag {
     pub is_transitive: bool,
 }
 
+/// The claims of an OpenID Connect token that its session keeps as condition keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WebIdentityClaims {
+    /// The provider's name: its URL without the scheme.
+    pub provider: String,
+    /// The value of `PROVIDER:sub`.
+    pub subject: String,
+    /// The value of `PROVIDER:aud`.
+    pub audience: String,
+    /// The values of `PROVIDER:amr`.
+    pub methods: Vec<String>,
+}
+
+impl WebIdentityClaims {
+    /// Returns the size of the values in JSON.
+    fn packed_bytes(&self) -> usize {
+        let single = [&self.provider, &self.subject, &self.audience];
+        let values = single.into_iter().chain(&self.methods);
+        values.map(|value| value.len() + 3).sum()
+    }
+}
+
 /// The attributes of a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionAttributes {
@@ -30,6 +52,9 @@ pub struct SessionAttributes {
     /// `SourceIdentity`: the name of the person or program behind the session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_identity: Option<String>,
+    /// The claims of a session from `AssumeRoleWithWebIdentity`. Role chaining does not keep them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub web_identity: Option<WebIdentityClaims>,
 }
 
 fn invalid(text: &str) -> Error {
@@ -47,6 +72,7 @@ impl SessionAttributes {
         let mut request = Self {
             tags: BTreeMap::new(),
             source_identity,
+            web_identity: None,
         };
         for (key, value) in tags {
             if request.has(&key) {
@@ -117,10 +143,12 @@ impl SessionAttributes {
         own.chain(others.map(|(key, value)| (key.as_str(), value.as_str())))
     }
 
-    /// Returns the percentage of the tag size limit that the tags use.
+    /// Returns the percentage of the tag size limit that the tags and the claims use.
     pub fn packed_percent(&self) -> usize {
         let tags = self.tags.iter();
         let bytes: usize = tags.map(|(key, tag)| key.len() + tag.value.len()).sum();
+        let claims = self.web_identity.as_ref();
+        let bytes = bytes + claims.map_or(0, WebIdentityClaims::packed_bytes);
         (bytes * 100).div_ceil(TAGS_MAX_BYTES)
     }
 }

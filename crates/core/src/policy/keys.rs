@@ -21,6 +21,8 @@ use crate::Arn;
 pub const KNOWN: &str = "hearth:known";
 /// The prefix of the keys with the tags of the requested resource.
 pub const RESOURCE_TAGS: &str = "aws:resourcetag/";
+/// The key with the ARN of the OpenID Connect provider whose token created the caller's session.
+pub const FEDERATED_PROVIDER: &str = "aws:federatedprovider";
 
 /// Condition keys that AWS sets for every action, but Hearth only for some requests. In other
 /// requests they count as unknown.
@@ -69,6 +71,16 @@ impl Request<'_> {
         self.action.split(':').next().unwrap_or_default()
     }
 
+    /// Whether a key is a claim of the caller's identity provider. A session keeps only some claims,
+    /// so the others are unknown.
+    fn is_claim(&self, key: &str) -> bool {
+        let prefix = key.rsplit_once(':').map_or("", |(prefix, _)| prefix);
+        let arns = self.context.iter();
+        arns.filter(|(name, _)| *name == FEDERATED_PROVIDER)
+            .filter_map(|(_, arn)| arn.split_once('/'))
+            .any(|(_, provider)| provider.eq_ignore_ascii_case(prefix))
+    }
+
     /// Whether AWS would set a condition key that this request has not evaluated.
     pub(super) fn is_unknown(&self, key: &str) -> bool {
         let key = key.to_ascii_lowercase();
@@ -84,6 +96,7 @@ impl Request<'_> {
                 .any(|arn| arn.contains(":assumed-role/"));
         }
         GLOBAL.contains(&key.as_str())
+            || self.is_claim(&key)
             || match Action::find(self.action) {
                 Some(action) => action.keys.iter().any(|entry| includes(entry, &key)),
                 None => {
@@ -162,6 +175,23 @@ mod tests {
                 let applies = applies(condition(operator, key, "true"), TOPIC, &[]);
                 assert_eq!(applies, (false, true), "{operator} {key}");
             }
+        }
+    }
+
+    #[test]
+    fn a_claim_that_the_session_did_not_keep_is_unknown() {
+        let provider = "arn:aws:iam::000000000000:oidc-provider/id.test:8443/Realm";
+        let context = [
+            (FEDERATED_PROVIDER, provider),
+            ("id.test:8443/realm:sub", "a"),
+        ];
+        for (key, expected) in [
+            ("id.test:8443/Realm:sub", (true, true)),
+            ("id.test:8443/Realm:groups", (false, true)),
+            ("other.test:groups", (false, false)),
+        ] {
+            let statement = condition("StringEquals", key, "a");
+            assert_eq!(applies(statement, TOPIC, &context), expected, "{key}");
         }
     }
 

@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use condition::Operator;
 pub use evaluation::{AccessDecision, AccessDenial, Policies, PolicySource};
 pub use explain::DecisiveStatement;
-pub use keys::{KNOWN, RESOURCE_TAGS, needs_resource};
+pub use keys::{FEDERATED_PROVIDER, KNOWN, RESOURCE_TAGS, needs_resource};
 use pattern::Pattern;
 pub use pattern::is_like;
 pub use permission::Permission;
