@@ -549,6 +549,9 @@ mod tests {
         assert_eq!(find("secretsmanager.Anything"), Some("secretsmanager"));
         assert_eq!(find("AmazonSSMGetParameter"), None);
         assert_eq!(find("Logs_20140328.GetLogEvents"), Some("logs"));
+        let long = "com.amazonaws.cloudtrail.v20131101.CloudTrail_20131101.LookupEvents";
+        assert_eq!(find(long), Some("cloudtrail"));
+        assert_eq!(find("CloudTrail_20131101.LookupEvents"), Some("cloudtrail"));
     }
 
     #[test]

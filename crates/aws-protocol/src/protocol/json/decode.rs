@@ -30,11 +30,13 @@ fn version_and_prefix(model: &Model) -> Option<(&'static str, &'static str)> {
 }
 
 /// Returns the operation name from the `X-Amz-Target` header, if the header has this service's
-/// prefix.
+/// prefix. Several SDKs omit the prefix's namespace, such as `com.amazonaws.cloudtrail.v20131101`.
 fn operation_name<'a>(model: &Model, headers: &'a HeaderMap) -> Option<&'a str> {
     let (_, prefix) = version_and_prefix(model)?;
     let target = headers.get(TARGET)?.to_str().ok()?;
-    target.strip_prefix(prefix)?.strip_prefix('.')
+    let short = prefix.rsplit_once('.').map_or(prefix, |(_, short)| short);
+    let name = |prefix: &str| target.strip_prefix(prefix)?.strip_prefix('.');
+    name(prefix).or_else(|| name(short))
 }
 
 /// Whether the request's `X-Amz-Target` header names an operation of this service.
