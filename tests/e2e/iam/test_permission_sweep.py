@@ -88,6 +88,9 @@ def create_resources(cluster, account):
     )
     root("iam").create_user(UserName=NAME, Tags=TAG_LIST)
     managed = root("iam").create_policy(PolicyName=NAME, PolicyDocument=policy(allow()), Tags=TAG_LIST)["Policy"]["Arn"]
+    provider = root("iam").create_open_id_connect_provider(
+        Url=f"https://{NAME}.example.com", ClientIDList=["xxx"], Tags=TAG_LIST
+    )["OpenIDConnectProviderArn"]
     create(root("lambda"), NAME, {"app.py": REVEAL}, role=role, Tags=TAGS)
     function = arn("lambda", f"function:{NAME}")
     queue = root("sqs").create_queue(QueueName=NAME, tags=TAGS)["QueueUrl"]
@@ -145,6 +148,8 @@ def create_resources(cluster, account):
         "apigateway": {"restApiId": rest, "resourceArn": f"{api}/restapis/{rest}"},
         "apigatewayv2": {"ApiId": http, "ResourceArn": f"{api}/apis/{http}"},
         "cloudformation": {"StackName": NAME},
+        # A caller's own reads are in its events too, so the sweep looks up a change.
+        "cloudtrail": {"LookupAttributes": [{"AttributeKey": "EventName", "AttributeValue": "CreateQueue"}]},
         "cloudwatch": {"AlarmName": NAME, "AlarmNames": [NAME], "ResourceARN": arn("cloudwatch", f"alarm:{NAME}")},
         "cognito-idp": {"UserPoolId": pool["Id"], "ResourceArn": pool["Arn"]},
         "ec2": {"GroupId": security_group, "Resources": [security_group]},
@@ -157,7 +162,13 @@ def create_resources(cluster, account):
             "Entries": [{"EventBusName": NAME}],
         },
         "firehose": {"DeliveryStreamName": NAME},
-        "iam": {"RoleName": NAME, "UserName": NAME, "PolicyArn": managed, "PolicySourceArn": role},
+        "iam": {
+            "RoleName": NAME,
+            "UserName": NAME,
+            "PolicyArn": managed,
+            "PolicySourceArn": role,
+            "OpenIDConnectProviderArn": provider,
+        },
         "kms": {
             "KeyId": key,
             "TargetKeyId": key,
@@ -327,6 +338,7 @@ TYPES = {
     "key",
     "log-group",
     "log-stream",
+    "oidc-provider",
     "parameter",
     "pipe",
     "policy",

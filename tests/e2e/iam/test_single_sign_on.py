@@ -20,7 +20,8 @@ import botocore.config
 import pytest
 
 from support.access import ACCOUNT, allow, as_somebody, document, refused
-from support.harness import HEARTH, until
+from support.accounts import create_account
+from support.harness import HEARTH, Cluster, until
 from support.sdks import BUILD_SECONDS, OUT, SOURCES, needed, run
 
 
@@ -46,22 +47,28 @@ def first_url(lines):
     return next(line.strip() for line in lines if line.strip().startswith("http://"))
 
 
+def trust_provider(account, issuer):
+    """Registers a provider, and creates a role that alice may assume with a token for the client `hearth`."""
+    iam, name = account.client(service="iam"), f"sso-{uuid.uuid4().hex[:8]}"
+    arn = iam.create_open_id_connect_provider(Url=issuer, ClientIDList=["hearth"])["OpenIDConnectProviderArn"]
+    statement = {
+        "Effect": "Allow",
+        "Action": "sts:AssumeRoleWithWebIdentity",
+        "Principal": {"Federated": arn},
+        "Condition": {"StringEquals": {f"{issuer.removeprefix('http://')}:sub": "alice"}},
+    }
+    role = iam.create_role(RoleName=name, AssumeRolePolicyDocument=document(statement))["Role"]["Arn"]
+    iam.put_role_policy(RoleName=name, PolicyName="p", PolicyDocument=document(allow("lambda:ListFunctions")))
+    return types.SimpleNamespace(issuer=issuer, arn=arn, role=role, role_name=name)
+
+
 @pytest.fixture
 def provider(cluster, provider_folder):
-    """A running provider, and a role that alice may assume with a token for the client `hearth`."""
+    """A running provider that the cluster's own account trusts."""
     with started(["node", "server.mjs"], cwd=provider_folder) as process:
-        issuer = first_url(process.stdout)
-        iam, name = cluster.client(service="iam"), f"sso-{uuid.uuid4().hex[:8]}"
-        arn = iam.create_open_id_connect_provider(Url=issuer, ClientIDList=["hearth"])["OpenIDConnectProviderArn"]
-        statement = {
-            "Effect": "Allow",
-            "Action": "sts:AssumeRoleWithWebIdentity",
-            "Principal": {"Federated": arn},
-            "Condition": {"StringEquals": {f"{issuer.removeprefix('http://')}:sub": "alice"}},
-        }
-        role = iam.create_role(RoleName=name, AssumeRolePolicyDocument=document(statement))["Role"]["Arn"]
-        iam.put_role_policy(RoleName=name, PolicyName="p", PolicyDocument=document(allow("lambda:ListFunctions")))
-        yield types.SimpleNamespace(issuer=issuer, arn=arn, role=role, role_name=name, process=process)
+        provider = trust_provider(cluster, first_url(process.stdout))
+        provider.process = process
+        yield provider
 
 
 class CallbackStopper(urllib.request.HTTPRedirectHandler):
@@ -124,6 +131,11 @@ def without_keys(cluster, home, **variables):
 def caller_of_cli(cluster, env, *flags):
     command = ["aws", "--endpoint-url", cluster.info["endpoint"], *flags, "sts", "get-caller-identity"]
     return subprocess.run(command, env=env, capture_output=True, text=True, timeout=60)
+
+
+def events(account, attribute, value):
+    query = [{"AttributeKey": attribute, "AttributeValue": value}]
+    return account.client(service="cloudtrail", retries=5).lookup_events(LookupAttributes=query)["Events"]
 
 
 def test_a_token_gives_the_permissions_of_the_role_also_while_the_provider_is_down(cluster, provider):
@@ -190,8 +202,14 @@ def test_login_serves_the_aws_cli_until_logout(cluster, provider, tmp_path, flow
         sign_in(first_url(login.stdout), "alice")
         assert login.wait(60) == 0, login.stdout.read()
     assert {file.stat().st_mode & 0o777 for file in (tmp_path / ".config/hearth/logins").iterdir()} == {0o600}
+    # With expired credentials and no usable identity token, only the refresh token gives access.
+    file = tmp_path / ".config/hearth/logins/hearth.json"
+    stored = json.loads(file.read_text())
+    stored["credentials"]["Expiration"], stored["tokens"]["id_token"] = "2020-01-01T00:00:00Z", "expired"
+    file.write_text(json.dumps(stored))
     caller = caller_of_cli(cluster, env, "--profile", "hearth")
     assert f":assumed-role/{provider.role_name}/" in caller.stdout, caller.stderr
+    assert json.loads(file.read_text())["credentials"]["AccessKeyId"] != stored["credentials"]["AccessKeyId"]
     subprocess.run([HEARTH, "logout"], env=env, check=True, timeout=60)
     assert "hearth login" in caller_of_cli(cluster, env, "--profile", "hearth").stderr
 
@@ -204,19 +222,52 @@ def test_a_denied_call_is_in_the_audit_log_and_the_key_shows_its_use(cluster):
     def last_use():
         return iam.get_access_key_last_used(AccessKeyId=key["AccessKeyId"])["AccessKeyLastUsed"]
 
-    def events(attribute, value):
-        query = [{"AttributeKey": attribute, "AttributeValue": value}]
-        return cluster.client(service="cloudtrail").lookup_events(LookupAttributes=query)["Events"]
-
     assert last_use()["ServiceName"] == "N/A"
     refused(lambda: as_somebody(cluster, "sqs", key).create_queue(QueueName="denied"))
     until(lambda: last_use()["ServiceName"] == "sqs", "the last use of the key", every=0.5)
-    until(lambda: events("Username", name), "the audit event", every=0.5)
-    (event,) = events("AccessKeyId", key["AccessKeyId"])
+    until(lambda: events(cluster, "Username", name), "the audit event", every=0.5)
+    (event,) = events(cluster, "AccessKeyId", key["AccessKeyId"])
     record = json.loads(event["CloudTrailEvent"])
     assert (record["eventSource"], record["eventName"]) == ("sqs.amazonaws.com", "CreateQueue")
     assert record["errorCode"].startswith("AccessDenied")
     assert record["userIdentity"]["arn"] == f"arn:aws:iam::{ACCOUNT}:user/{name}"
-    created = json.dumps(events("EventName", "CreateAccessKey"), default=str)
+    created = json.dumps(events(cluster, "EventName", "CreateAccessKey"), default=str)
     assert name in created
     assert key["SecretAccessKey"] not in created
+
+
+def test_a_member_account_has_its_own_providers_and_events(cluster, provider):
+    member, token = create_account(cluster, f"team-{uuid.uuid4().hex[:8]}"), id_token(provider, "alice")
+    without_provider = types.SimpleNamespace(role=member.role)
+    assert refused(lambda: assume(cluster, without_provider, token))[0] == "InvalidIdentityToken"
+    own = trust_provider(member, provider.issuer)
+    keys = assume(cluster, own, token)["Credentials"]
+    assert as_somebody(cluster, "sts", keys).get_caller_identity()["Account"] == member.id
+
+    def created_roles(account):
+        return json.dumps(events(account, "EventName", "CreateRole"), default=str)
+
+    until(lambda: own.role_name in created_roles(member), "the member's event", every=0.5)
+    until(lambda: provider.role_name in created_roles(cluster), "the management account's event", every=0.5)
+    assert provider.role_name not in created_roles(member)
+    assert own.role_name not in created_roles(cluster)
+    until(lambda: events(member, "EventName", "AssumeRoleWithWebIdentity"), "the event of the sign-in", every=0.5)
+    # The audit log is not among the account's own logs.
+    assert member.client("logs").describe_log_groups()["logGroups"] == []
+
+
+def test_audit_events_survive_a_crash_of_every_node(tmp_path):
+    cluster = Cluster(tmp_path).start()
+
+    def event_ids():
+        return [event["EventId"] for event in events(cluster, "EventName", "CreateUser")]
+
+    try:
+        cluster.client(service="iam").create_user(UserName="audited")
+        until(event_ids, "the audit event", every=0.2)
+        (before,) = event_ids()
+        cluster.kill_everything()
+        cluster.start()
+        until(lambda: event_ids() == [before], "the same event after the restart", every=0.5)
+    finally:
+        cluster.stop()
