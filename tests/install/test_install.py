@@ -360,7 +360,8 @@ def test_a_cluster_with_other_settings_is_created_and_deleted(three):
     machine.run(f"hearth init {flags}")
     assert "1 invocations, 0 failed" in machine.run("hearth try").stdout
     assert "lab.example does not resolve" in machine.run("hearth doctor").stdout
-    assert int(re.search(r'"lease_ms":(\d+)', machine.run("journalctl -o cat -u hearth@controller").stdout)[1]) > 2000
+    journal = machine.run("journalctl -o cat -u hearth@controller").stdout
+    assert int(re.findall(r'"lease_ms":(\d+)', journal)[-1]) > 2000
     machine.rejects(join_command(three[1]), "belongs to the cluster lab")
     machine.rejects("hearth leave", "--delete-data")
     machine.run("hearth leave --delete-data")
