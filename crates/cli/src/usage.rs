@@ -168,11 +168,12 @@ impl Bill {
         self.attributes.get(&key)?.get("price")
     }
 
-    /// Returns the cost of a row before the free tier, with [`decimal::SHOWN`] decimals.
-    fn list_cost(&self, row: &UsageRow) -> u128 {
+    /// Returns the cost of a row before the free tier, with [`decimal::SHOWN`] decimals, or `None`
+    /// if the gateway gave no price.
+    fn list_cost(&self, row: &UsageRow) -> Option<u128> {
         let price = self.price(row);
         let price = price.and_then(|price| decimal::read(price, decimal::PRICE));
-        price.map_or(row.cost, |price| {
+        price.map(|price| {
             let unit = 10_u128.pow(decimal::COST - decimal::SHOWN);
             price.saturating_mul(row.quantity).saturating_add(unit / 2) / unit
         })

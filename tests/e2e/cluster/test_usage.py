@@ -76,6 +76,24 @@ def test_the_bill_is_the_sum_of_the_report_lines(cluster, name):
     assert rows["AWS Lambda/Request"]["Tags"] == f'{{"name":"{name}"}}'
 
 
+def test_the_table_groups_and_sorts_by_the_cost_before_the_free_tier(cluster, name):
+    def table(*options):
+        command = [HEARTH, "usage", *options]
+        shown = subprocess.run(command, env=cluster.env(), capture_output=True, text=True, timeout=30, check=True)
+        return [line.split() for line in shown.stdout.splitlines() if f":function:{name}-" in line]
+
+    client, small, large = cluster.client(), f"{name}-a", f"{name}-b"
+    for function, memory, ms in ((small, 128, 1), (large, 512, 1500)):
+        create(client, function, {"app.py": APP}, Architectures=["x86_64"], MemorySize=memory)
+        invoke(client, function, {"ms": ms})
+    until(lambda: [row[3] for row in table() if row[2] == "Request"] == ["1.000"] * 2, "both requests", every=0.2)
+
+    first, second = table("--group-by", "resource")
+    assert (first[0], second[0]) == (f"lambda:function:{large}", f"lambda:function:{small}")
+    assert float(first[1]) > float(first[2]) == 0, "the free tier pays for it"
+    assert table("--group-by", "resource", "--sort", "name") == [second, first]
+
+
 def test_a_line_on_disk_has_its_usage_when_a_worker_dies_under_load(cluster, name):
     create(cluster.client(), name, {"app.py": APP}, Architectures=["x86_64"], Tags={"name": name})
     load = Threads()

@@ -41,7 +41,9 @@ fn columns(bill: &Bill, row: &UsageRow, month: &Month) -> Vec<(&'static str, Str
     let sku = type_key(&row.service, &row.usage_type);
     let price = bill.price(row).cloned().unwrap_or_default();
     let cost = decimal::text(row.cost, decimal::SHOWN, decimal::SHOWN);
-    let list_cost = decimal::text(bill.list_cost(row), decimal::SHOWN, decimal::SHOWN);
+    let list_cost = bill.list_cost(row).map_or_else(String::new, |cost| {
+        decimal::text(cost, decimal::SHOWN, decimal::SHOWN)
+    });
     let tags = bill.attributes.get(&row.arn).cloned().unwrap_or_default();
     let tags = serde_json::json!(tags).to_string();
     let time = |date: &str| format!("{date}T00:00:00Z");
@@ -129,5 +131,14 @@ mod tests {
             text.ends_with(",\"{\"\"team\"\":\"\"a \\\"\"b\\\"\"\"\"}\"\n"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn a_line_without_a_price_has_no_list_cost() {
+        let (mut bill, month) = (bill(), Month::read("2026-12").unwrap());
+        bill.attributes.clear();
+        let columns = columns(&bill, &bill.rows[0], &month);
+        assert!(columns.contains(&("ListCost", String::new())));
+        assert!(columns.contains(&("BilledCost", "0.1".to_owned())));
     }
 }

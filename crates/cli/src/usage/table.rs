@@ -52,8 +52,30 @@ pub(super) enum SortKey {
 struct Totals {
     quantity: u128,
     unit: String,
-    list_cost: u128,
+    list_cost: ListCost,
     cost: u128,
+}
+
+/// A sum of costs before the free tier. An unknown sum ranks highest, so that it hides no consumer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct ListCost {
+    lacks_price: bool,
+    known: u128,
+}
+
+impl ListCost {
+    fn include(&mut self, cost: Option<u128>) {
+        self.lacks_price |= cost.is_none();
+        self.known += cost.unwrap_or(0);
+    }
+
+    fn text(self) -> String {
+        if self.lacks_price {
+            "unknown".to_owned()
+        } else {
+            money(self.known)
+        }
+    }
 }
 
 fn money(cost: u128) -> String {
@@ -64,14 +86,17 @@ fn money(cost: u128) -> String {
 pub(super) fn render(bill: &Bill, dimensions: &[Dimension], sort: SortKey) -> String {
     let has_quantity = dimensions.contains(&Dimension::UsageType);
     let mut groups: BTreeMap<(Vec<String>, &str), Totals> = BTreeMap::new();
+    let (mut list_cost, mut cost) = (ListCost::default(), 0);
     for row in &bill.rows {
         let names = dimensions.iter().map(|by| by.value(row)).collect();
         let unit = if has_quantity { row.unit.as_str() } else { "" };
         let totals = groups.entry((names, unit)).or_default();
         totals.quantity += row.quantity;
         unit.clone_into(&mut totals.unit);
-        totals.list_cost += bill.list_cost(row);
+        totals.list_cost.include(bill.list_cost(row));
         totals.cost += row.cost;
+        list_cost.include(bill.list_cost(row));
+        cost += row.cost;
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
     match sort {
@@ -85,15 +110,12 @@ pub(super) fn render(bill: &Bill, dimensions: &[Dimension], sort: SortKey) -> St
     }
     headings.extend(["BEFORE FREE TIER", "COST"]);
     let mut lines: Vec<Vec<String>> = vec![headings.into_iter().map(str::to_owned).collect()];
-    let (mut list_cost, mut cost) = (0, 0);
     for ((mut cells, _), totals) in groups {
         if has_quantity {
             let quantity = decimal::rounded(totals.quantity, decimal::QUANTITY, 3);
             cells.extend([quantity, totals.unit]);
         }
-        cells.extend([money(totals.list_cost), money(totals.cost)]);
-        list_cost += totals.list_cost;
-        cost += totals.cost;
+        cells.extend([totals.list_cost.text(), money(totals.cost)]);
         lines.push(cells);
     }
     let currency = bill.rows.first().map_or("", |row| row.currency.as_str());
@@ -106,7 +128,7 @@ pub(super) fn render(bill: &Bill, dimensions: &[Dimension], sort: SortKey) -> St
         "{}total {} {currency} ({} before the free tier)\n{note}",
         align(&lines, dimensions.len()),
         money(cost),
-        money(list_cost)
+        list_cost.text()
     )
 }
 
@@ -152,5 +174,31 @@ mod tests {
         let total = "total 0.100000 USD (0.900000 before the free tier)";
         assert_eq!(lines(SortKey::ListCost), [free, billed, total]);
         assert_eq!(lines(SortKey::Cost), [billed, free, total]);
+        assert_eq!(lines(SortKey::Name), [billed, free, total]);
+    }
+
+    #[test]
+    fn the_default_table_has_quantities_and_a_missing_price_is_unknown() {
+        #[derive(clap::Parser)]
+        struct Command {
+            #[command(flatten)]
+            args: super::super::UsageArgs,
+        }
+        let args = <Command as clap::Parser>::parse_from(["usage"]).args;
+        let mut bill = super::super::tests::bill();
+        let mut unpriced = bill.rows[0].clone();
+        unpriced.usage_type = "Unpriced".to_owned();
+        bill.rows.push(unpriced);
+        let table = render(&bill, &args.group_by, args.sort);
+        let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert_eq!(
+            table.lines().take(4).map(words).collect::<Vec<_>>(),
+            [
+                "ACCOUNT RESOURCE USAGE TYPE QUANTITY UNIT BEFORE FREE TIER COST",
+                "123456789012 lambda:function:f Unpriced 1500000.000 Requests unknown 0.100000",
+                "123456789012 lambda:function:f Request 1500000.000 Requests 0.300000 0.100000",
+                "total 0.200000 USD (unknown before the free tier)",
+            ]
+        );
     }
 }
