@@ -5,7 +5,7 @@
 //! pool, a share is a multiple of the free bytes, so no one consumer can fill the pool (dynamic
 //! thresholds: Choudhury and Hahne, 1998).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use hearth_core::function::Function;
@@ -71,6 +71,15 @@ pub(crate) struct Usage<'a> {
     pub(crate) functions: &'a FunctionSizes,
 }
 
+/// One account's use of the state.
+#[derive(Debug)]
+pub(crate) struct AccountUsage {
+    pub(crate) account: AccountId,
+    pub(crate) bytes: u64,
+    /// The use of the account's tightest share. At 100, its writes are rejected.
+    pub(crate) percent: u64,
+}
+
 impl Usage<'_> {
     /// Checks that a state of at most `capacity` bytes has room for the growth.
     pub(crate) fn check(
@@ -117,6 +126,45 @@ impl Usage<'_> {
         let [reserved, general] =
             [QuotaService::LAMBDA, QuotaService("")].map(|one| self.sums(None, one).0);
         reserved.max(general) * 100 / (capacity / 2).max(1)
+    }
+
+    /// Returns the usage of each account that has documents or functions.
+    pub(crate) fn by_account(self, capacity: u64) -> Vec<AccountUsage> {
+        let pool = capacity / 2;
+        let [general_free, reserved_free] = [QuotaService(""), QuotaService::LAMBDA]
+            .map(|one| pool.saturating_sub(self.sums(None, one).0));
+        let accounts = self.documents.accounts();
+        let accounts: BTreeSet<&AccountId> =
+            accounts.chain(self.functions.accounts.keys()).collect();
+        let usages = accounts.into_iter().map(|account| {
+            let functions = self.functions.bytes(Some(account));
+            let mut services = BTreeMap::from([("lambda", functions)]);
+            for (kind, bytes) in self.documents.by_kind_in_account(account) {
+                *services.entry(QuotaService::from_kind(kind).0).or_default() += bytes;
+            }
+            let percents = services.keys().map(|name| {
+                let service = QuotaService(name);
+                let free = if service.is_reserved() {
+                    reserved_free
+                } else {
+                    general_free
+                };
+                // A consumer that may use `n` times the free bytes can grow to `n / (n + 1)` of the
+                // sum of its own and the free bytes.
+                let percent = |used: u64, n: u64| used * 100 / ((used + free) * n / (n + 1)).max(1);
+                let (in_account, in_service) = self.sums(Some(account), service);
+                let guaranteed = in_service * 100 / (pool / GUARANTEED_DIVISOR).max(1);
+                percent(in_service, 1)
+                    .max(percent(in_account, 3))
+                    .min(guaranteed)
+            });
+            AccountUsage {
+                account: account.clone(),
+                percent: percents.max().unwrap_or(0),
+                bytes: services.values().sum(),
+            }
+        });
+        usages.collect()
     }
 
     /// Returns the bytes used by a service's whole pool, and by the service itself. They are

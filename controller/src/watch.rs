@@ -117,6 +117,7 @@ pub(crate) async fn run(
         state.snapshot_bytes.set(gauge(consensus.snapshot_bytes()));
         let used = consensus.read(|machine| machine.usage().percent(state_max_bytes));
         state.used_percent.set(gauge(used));
+        state.show_accounts(&consensus.read(|machine| machine.usage().by_account(state_max_bytes)));
         let response = tokio::select! {
             () = stop.cancelled() => return,
             response = consensus.read_index() => response,

@@ -1,10 +1,11 @@
-"""Reads a node's Prometheus metrics."""
+"""Reads a node's Prometheus metrics, and CloudWatch metrics."""
 
+import datetime
 import http.client
 
 
-def metric(node, name):
-    """The value of a metric without labels, or the sum over its labels, of a node's admin port."""
+def series(node, name, **labels):
+    """The values of a metric's series that have these labels, of a node's admin port."""
     connection = http.client.HTTPConnection(node["admin_addr"], timeout=2)
     try:
         connection.request("GET", "/metrics")
@@ -13,4 +14,25 @@ def metric(node, name):
         connection.close()
     lines = [line for line in text.splitlines() if line.split("{")[0].split(" ")[0] == name]
     assert lines, f"{name} is not among the metrics of {node['role']} {node['id']}"
-    return sum(float(line.rsplit(" ", 1)[1]) for line in lines)
+    pairs = [f'{label}="{value}"' for label, value in labels.items()]
+    return [float(line.rsplit(" ", 1)[1]) for line in lines if all(pair in line for pair in pairs)]
+
+
+def metric(node, name):
+    """The value of a metric without labels, or the sum over its labels, of a node's admin port."""
+    return sum(series(node, name))
+
+
+def cloudwatch_maximum(cluster, namespace, name, **dimensions):
+    """The largest value of a CloudWatch metric in the last hour, or 0."""
+    now = datetime.datetime.now(datetime.UTC)
+    points = cluster.client(service="cloudwatch").get_metric_statistics(
+        Namespace=namespace,
+        MetricName=name,
+        Dimensions=[{"Name": key, "Value": value} for key, value in dimensions.items()],
+        StartTime=now - datetime.timedelta(hours=1),
+        EndTime=now + datetime.timedelta(minutes=1),
+        Period=60,
+        Statistics=["Maximum"],
+    )["Datapoints"]
+    return max((point["Maximum"] for point in points), default=0)

@@ -1,9 +1,11 @@
 //! The metrics of a worker. `hearth_node::metrics` publishes them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use hearth_core::usage::BillableItem;
 use hearth_node::metrics::Metrics;
+use hearth_node::top_metrics::{Aggregation, TopMetric};
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -55,6 +57,7 @@ pub(crate) struct WorkerMetrics {
     pub(crate) disk_stalls: Gauge,
     pub(crate) cache: CacheMetrics,
     pub(crate) output: OutputMetrics,
+    pub(crate) functions: Arc<FunctionMetrics>,
     invocations: Family<OutcomeLabels, Counter>,
     starts: Family<StartLabel, Counter>,
     usage: Family<ItemLabel, Counter>,
@@ -85,6 +88,33 @@ pub(crate) struct OutputMetrics {
     pub(crate) queued_bytes: Gauge,
     pub(crate) dropped: Counter,
     pub(crate) upload_failing: Gauge,
+}
+
+/// The metrics by account and function. They are updated when the CloudWatch metrics are written.
+#[derive(Debug)]
+pub(crate) struct FunctionMetrics {
+    pub(crate) invocations: TopMetric,
+    pub(crate) errors: TopMetric,
+    pub(crate) duration: TopMetric,
+    pub(crate) concurrency: TopMetric,
+}
+
+impl FunctionMetrics {
+    pub(crate) fn new(metrics: &Metrics) -> Self {
+        let register = |name: &str, help: &'static str, aggregation: Aggregation| {
+            TopMetric::register(metrics, name, help, &["account", "function"], aggregation)
+        };
+        Self {
+            invocations: register("invocations", "Completed invocations", Aggregation::Counter),
+            errors: register("errors", "Failed invocations", Aggregation::Counter),
+            duration: register(
+                "duration_seconds",
+                "Run time of completed invocations",
+                Aggregation::Counter,
+            ),
+            concurrency: register("concurrency", "Running invocations", Aggregation::Sum),
+        }
+    }
 }
 
 impl PhaseDurations {
@@ -140,6 +170,7 @@ impl WorkerMetrics {
                     "Log lines of functions that were dropped",
                 ),
             },
+            functions: Arc::new(FunctionMetrics::new(metrics)),
             invocations: metrics.register_counters("invocations", "Invocations by how they ended"),
             starts: metrics.register_counters(
                 "sandbox_starts",

@@ -283,4 +283,16 @@ mod tests {
         }
         assert!(machine.usage().percent(1_000) > 0);
     }
+
+    #[test]
+    fn an_account_is_at_100_percent_when_its_writes_are_rejected() {
+        let mut machine = ReplicatedState::default();
+        let small = write(&tenant(2), "ssm/parameter", "p", Some(400));
+        submit(&mut machine, &small).unwrap();
+        let bytes = fill(&mut machine, &tenant(1), "cognito/user");
+        let usages = machine.usage().by_account(CAPACITY);
+        assert_eq!((&usages[0].account, usages[0].bytes), (&tenant(1), bytes));
+        assert!((99..=100).contains(&usages[0].percent), "{usages:?}");
+        assert_eq!((usages.len(), usages[1].percent), (2, 0));
+    }
 }

@@ -1,6 +1,7 @@
 //! The message log as a whole. It is sharded into Raft groups, and each controller has a replica of
 //! every group.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::{join_all, try_join_all};
 use hearth_core::error::Error;
+use hearth_core::ids::AccountId;
 use hearth_core::messages::{
     AppendRejection, GroupCapacity, Limits, LogUsage, MessageTotals, NewMessage, Target,
     TargetStats,
@@ -93,10 +95,13 @@ impl MessageLog {
             .collect()
     }
 
-    /// Returns how full the tightest limit of any target is, in percent.
-    pub(super) fn used_percent(&self, stats: &[TargetStats]) -> u64 {
-        // Check only the largest target of each account and kind, and the deepest of all.
-        let mut largest = std::collections::BTreeMap::new();
+    /// Returns how full the tightest limit of each account's targets is, in percent.
+    pub(super) fn used_percent_by_account(
+        &self,
+        stats: &[TargetStats],
+    ) -> BTreeMap<AccountId, u64> {
+        // Check only each account's largest target of each kind, and its deepest.
+        let (mut largest, mut deepest) = (BTreeMap::new(), BTreeMap::new());
         for one in stats {
             let known = largest
                 .entry((&one.target.account, &one.target.key.kind))
@@ -105,21 +110,31 @@ impl MessageLog {
                 *known = one;
             }
         }
-        let deepest = stats
-            .iter()
-            .filter(|one| !one.is_queue)
-            .max_by_key(|one| one.depth);
-        let percents = largest.into_values().chain(deepest).map(|one| {
+        for one in stats.iter().filter(|one| !one.is_queue) {
+            let known = deepest.entry(&one.target.account).or_insert(one);
+            if one.depth > known.depth {
+                *known = one;
+            }
+        }
+        let mut percents: BTreeMap<AccountId, u64> = BTreeMap::new();
+        for one in largest.into_values().chain(deepest.into_values()) {
             let groups = self.groups.iter();
             let held = groups.map(|group| group.consensus.read(|m| m.group().held(&one.target)));
             let held = held.fold(LogUsage::default(), |sum, held| sum + held);
-            self.limits().used_percent(held, one.depth, one.is_queue)
-        });
+            let percent = self.limits().used_percent(held, one.depth, one.is_queue);
+            let known = percents.entry(one.target.account.clone()).or_default();
+            *known = percent.max(*known);
+        }
+        percents
+    }
+
+    /// Returns how full the log as a whole is, in percent.
+    pub(super) fn used_percent(&self) -> u64 {
         let empty = LogUsage {
             bytes: self.totals().bytes,
             ..LogUsage::default()
         };
-        percents.fold(self.limits().used_percent(empty, 0, false), u64::max)
+        self.limits().used_percent(empty, 0, false)
     }
 
     /// Returns the number of a target's group.

@@ -25,5 +25,6 @@ mod stderr;
 pub mod subcommand;
 pub mod telemetry;
 pub mod tls;
+pub mod top_metrics;
 
 pub use node_env::NodeEnv;

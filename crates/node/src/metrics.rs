@@ -70,8 +70,8 @@ impl Metrics {
         histogram
     }
 
-    /// Registers counters that differ in their labels. A label must have few values: never use the
-    /// name of a function or user.
+    /// Registers counters that differ in their labels. A label must have few values. For names of
+    /// accounts and resources, use [`crate::top_metrics`].
     pub fn register_counters<L>(&self, name: &str, help: &str) -> Family<L, Counter>
     where
         L: EncodeLabelSet + Clone + Eq + std::hash::Hash + Debug + Send + Sync + 'static,

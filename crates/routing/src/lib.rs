@@ -28,6 +28,7 @@ mod rules;
 mod sharded;
 #[cfg(test)]
 mod testing;
+mod throttles;
 
 pub use blobs::BlobClient;
 pub use budget::{Budget, BudgetShare};

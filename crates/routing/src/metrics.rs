@@ -1,5 +1,4 @@
-//! Metrics of functions and events. Labels have few values, and never the name of a function or
-//! user.
+//! Metrics of the invoke path, for Prometheus and for CloudWatch.
 
 use std::sync::Arc;
 
@@ -10,7 +9,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 
-use crate::catalog::VersionEntry;
+use crate::catalog::{FunctionKey, VersionEntry};
+use crate::throttles::Throttles;
 
 /// Metrics of the invoke path.
 #[derive(Clone, Debug)]
@@ -24,8 +24,8 @@ pub struct Metrics {
     pub(crate) waiting: Gauge,
     pub(crate) queues: Gauge,
     pub(crate) functions: Gauge,
-    /// The counters for CloudWatch metrics. Unlike the Prometheus labels, their keys do include
-    /// function names.
+    pub(crate) throttles: Arc<Throttles>,
+    /// The counters for CloudWatch metrics.
     pub counters: Arc<Counters>,
 }
 
@@ -59,6 +59,7 @@ impl Metrics {
                 "Function versions with waiting invocations",
             ),
             functions: metrics.register_gauge("gateway_functions", "Functions in the catalog"),
+            throttles: Arc::new(Throttles::register(metrics)),
             counters: Arc::default(),
         }
     }
@@ -70,14 +71,28 @@ impl Metrics {
 
     /// Adds one to a CloudWatch count metric of a function.
     pub fn count(&self, name: &str, account: &AccountId, function: &str, unix_ms: u64) {
-        let keys = keys(name, account, function);
+        let keys = keys(name, "Count", account, function);
         self.counters.add(&keys, unix_ms, 1.0);
+    }
+
+    /// Records CloudWatch's `IteratorAge`: the age of the last record of a batch from a stream.
+    pub fn record_iterator_age(&self, function: &FunctionKey, age_ms: u64, unix_ms: u64) {
+        let FunctionKey { account, name } = function;
+        let keys = keys("IteratorAge", "Milliseconds", account, name.as_str());
+        self.counters.add(&keys, unix_ms, age_ms as f64);
     }
 
     /// Counts a throttled invocation. The metric's series keys are cached in the version's entry,
     /// because throttles come in floods.
     pub(crate) fn throttled(&self, entry: &VersionEntry, unix_ms: u64) {
-        let build = || keys("Throttles", &entry.key.account, entry.key.function.as_str());
+        let build = || {
+            keys(
+                "Throttles",
+                "Count",
+                &entry.key.account,
+                entry.key.function.as_str(),
+            )
+        };
         let keys = entry.throttles.get_or_init(build);
         self.counters.add(keys, unix_ms, 1.0);
     }
@@ -89,12 +104,12 @@ impl Metrics {
 }
 
 /// Returns the series keys of a CloudWatch metric: for the function and for its account.
-fn keys(name: &str, account: &AccountId, function: &str) -> Vec<SeriesKey> {
+fn keys(name: &str, unit: &str, account: &AccountId, function: &str) -> Vec<SeriesKey> {
     let counted = MetricScope {
         namespace: "AWS/Lambda",
         dimensions: &[&[], &[("FunctionName", function)]],
     };
-    counted.keys(account, name, "Count")
+    counted.keys(account, name, unit)
 }
 
 /// Converts milliseconds to seconds.

@@ -19,7 +19,8 @@ use crate::functions::FunctionContext;
 use crate::invoke::{CapacityClient, Invoker, InvokerDeps};
 use crate::metrics::Metrics;
 
-/// The interval between removals of the queues of versions that are not invoked any more.
+/// The interval between removals of the queues of versions that are not invoked any more, and
+/// between publications of throttle counts.
 const SWEEP_EVERY: Duration = Duration::from_secs(10);
 
 /// The dependencies and options of a [`Routing`].
@@ -149,6 +150,7 @@ async fn sweep(functions: FunctionContext, token: CancellationToken) {
             () = tokio::time::sleep(SWEEP_EVERY) => {}
         }
         functions.invoker.sweep();
+        functions.metrics.throttles.publish(functions.now().0);
         let known = i64::try_from(functions.catalog.len()).unwrap_or(i64::MAX);
         functions.metrics.functions.set(known);
     }

@@ -9,6 +9,7 @@ import urllib.request
 import pytest
 
 from support.harness import ROOT, create, free_port, invoke, until
+from support.metrics import series
 
 FOLDER = ROOT / "deploy/monitoring"
 NAME = r"hearth_[a-z_]+"
@@ -84,3 +85,35 @@ def test_every_rule_is_evaluated_and_the_cluster_has_a_leader(ask):
         lambda: {rules()[name]["state"] for name in ("HearthNoLeader", "HearthWorkerLost")} == {"inactive"},
         "no alert about nodes",
     )
+
+
+def test_metrics_name_the_account_the_function_and_the_queue(cluster, client, name):
+    def values(role, metric, **labels):
+        return [value for node in cluster.nodes(role) for value in series(node, f"hearth_{metric}", **labels)]
+
+    sqs = cluster.client(service="sqs")
+    url = sqs.create_queue(QueueName=name)["QueueUrl"]
+    for _ in range(3):
+        sqs.send_message(QueueUrl=url, MessageBody="x" * 1000)
+    function = create(client, name, {"app.py": "def handler(event, context): assert event"})
+    account = function["FunctionArn"].split(":")[4]
+    for succeeds in (True, True, False):
+        invoke(client, name, succeeds)
+    client.put_function_concurrency(FunctionName=name, ReservedConcurrentExecutions=0)
+
+    own = {"account": account, "function": name}
+    until(lambda: sum(values("worker", "function_invocations_total", **own)) == 3, "three invocations")
+    until(lambda: sum(values("worker", "function_errors_total", **own)) == 1, "one error")
+    until(lambda: sum(values("worker", "account_invocations_total", account=account)) >= 3, "the account's sum")
+    with pytest.raises(client.exceptions.TooManyRequestsException):
+        invoke(client, name, True)
+    reason = "ReservedFunctionConcurrentInvocationLimitExceeded"
+    until(lambda: sum(values("gateway", "function_throttles_total", reason=reason, **own)) == 1, "the throttle")
+
+    queue = {"account": account, "queue": name, "kind": "sqs/queue"}
+    until(lambda: max(values("controller", "queue_messages", **queue)) == 3, "the depth")
+    until(lambda: max(values("controller", "queue_message_bytes", **queue)) >= 3000, "the size")
+    until(lambda: max(values("controller", "queue_oldest_message_seconds", **queue)) >= 1, "the age")
+    assert max(values("controller", "account_store_bytes", account=account)) > 0
+    sqs.delete_queue(QueueUrl=url)
+    until(lambda: not values("controller", "queue_messages", **queue), "no series of the deleted queue")

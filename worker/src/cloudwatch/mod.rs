@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use usage::UsageStore;
 
+use crate::metrics::FunctionMetrics;
 use crate::options::MetricsOptions;
 use crate::pool::Engine;
 
@@ -165,8 +166,12 @@ impl MetricsRecorder {
     }
 
     /// Removes the counted values and returns them by account. `busy` has the running invocations
-    /// of each function.
-    fn take(&self, busy: &BTreeMap<(AccountId, String), u32>) -> Vec<(AccountId, Vec<Point>)> {
+    /// of each function. The invocations are also added to `exported`.
+    fn take(
+        &self,
+        busy: &BTreeMap<(AccountId, String), u32>,
+        exported: &FunctionMetrics,
+    ) -> Vec<(AccountId, Vec<Point>)> {
         let mut functions = Vec::new();
         locked(&self.functions).retain(|version, invocations| {
             // If only this map references the counters, the version has no sandbox left that could
@@ -178,6 +183,7 @@ impl MetricsRecorder {
             }
             is_used
         });
+        export(exported, &functions, self.clock.monotonic_ms());
         let mut table = MetricBuffer::default();
         let mut running = busy.clone();
         for (version, all) in &functions {
@@ -208,11 +214,11 @@ impl MetricsRecorder {
     }
 
     /// Writes the counted values to the store.
-    async fn write(&self, busy: &BTreeMap<(AccountId, String), u32>) {
+    async fn write(&self, busy: &BTreeMap<(AccountId, String), u32>, exported: &FunctionMetrics) {
         let Some(store) = self.store.clone() else {
             return;
         };
-        let taken = self.take(busy);
+        let taken = self.take(busy, exported);
         if taken.is_empty() {
             return;
         }
@@ -275,6 +281,28 @@ impl SandboxCounters {
     pub(crate) fn record_log_line(&self, account: &AccountId, line: &[u8]) {
         self.all.add_embedded(account, line);
     }
+}
+
+/// Adds invocations to the Prometheus counters by account and function.
+fn export(
+    metrics: &FunctionMetrics,
+    versions: &[(VersionKey, Vec<InvocationCounts>)],
+    now_ms: u64,
+) {
+    let samples = |value: fn(&InvocationCounts) -> f64| {
+        versions.iter().map(move |(version, all)| {
+            let account = version.account.as_str().to_owned();
+            let function = version.function.as_str().to_owned();
+            (vec![account, function], all.iter().map(value).sum::<f64>())
+        })
+    };
+    let invocations = samples(|counts| counts.durations.count);
+    metrics.invocations.update(invocations, now_ms);
+    metrics
+        .errors
+        .update(samples(|counts| counts.errors), now_ms);
+    let seconds = samples(|counts| counts.durations.sum / 1_000.0);
+    metrics.duration.update(seconds, now_ms);
 }
 
 fn point(name: &str, unit: &str, dimensions: &[(&str, &str)], at_s: u64, stats: Stats) -> Point {
@@ -362,7 +390,15 @@ impl Engine {
             );
             *busy.entry(function).or_default() += pool.counts().busy;
         }
-        self.measured().write(&busy).await;
+        let running = busy.iter().map(|((account, function), count)| {
+            let labels = vec![account.as_str().to_owned(), function.clone()];
+            (labels, f64::from(*count))
+        });
+        let exported = &self.metrics.functions;
+        exported
+            .concurrency
+            .update(running, self.node_env.clock.monotonic_ms());
+        self.measured().write(&busy, exported).await;
     }
 
     /// Writes the metrics counted so far to the store, so that a read sees them. This happens at
@@ -432,7 +468,21 @@ mod tests {
         counters.record_log_line(&key.account, b"{}");
         // Counts must still be written when the sandbox is dropped before the write.
         drop(counters);
-        measured.write(&BTreeMap::new()).await;
+        let registry = hearth_node::metrics::Metrics::new("worker");
+        let exported = FunctionMetrics::new(&registry);
+        measured.write(&BTreeMap::new(), &exported).await;
+        // A counter is 0 in its first scrape.
+        registry.render();
+        let text = registry.render();
+        for (name, value) in [
+            ("invocations", "2.0"),
+            ("errors", "1.0"),
+            ("duration_seconds", "0.04"),
+        ] {
+            let labels = format!(r#"account="{}",function="f""#, key.account.as_str());
+            let line = format!("hearth_function_{name}_total{{{labels}}} {value}\n");
+            assert!(text.contains(&line), "{line} is not in\n{text}");
+        }
         let metric = |namespace: &str, name: &str, function: Option<&str>| RequestedMetric {
             metric: Metric {
                 namespace: namespace.to_owned(),

@@ -30,6 +30,11 @@ impl DocumentSizes {
         self.all.iter().map(|(kind, bytes)| (&**kind, *bytes))
     }
 
+    /// Returns the accounts that have documents.
+    pub fn accounts(&self) -> impl Iterator<Item = &AccountId> {
+        self.accounts.keys()
+    }
+
     /// Returns the bytes of each kind in one account.
     pub fn by_kind_in_account(&self, account: &AccountId) -> impl Iterator<Item = (&str, u64)> {
         let kinds = self.accounts.get(account).into_iter().flatten();

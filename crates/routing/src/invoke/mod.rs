@@ -55,6 +55,7 @@ use crate::rules::retry::{
     AttemptCounts, AttemptFailure, NEED_CAPACITY_MAX, RetryDecision, after_failure,
 };
 use crate::sharded::ShardedMap;
+use crate::throttles::Step;
 
 /// A worker gets no invocations if nothing was heard from it for this long. Connected workers do
 /// not become stale, because the keep-alive shows that they are alive.
@@ -265,8 +266,10 @@ impl Invoker {
             u64::try_from(self.timeout(self.parts.queue_timeout).as_millis()).unwrap_or(u64::MAX),
         );
         let quota = Arc::clone(&call.entry.terms.quota);
+        let throttles = &self.parts.metrics.throttles;
         if let Err(error) = quota.admit(self.now()) {
             self.count_throttle(&call);
+            throttles.record(&call.entry.key, &error, Step::Admission);
             return Err(error);
         }
         for _ in 0..MOVES_MAX {
@@ -280,6 +283,9 @@ impl Invoker {
                     if matches!(outcome, Err(Throttled { .. } | Limited { .. })) {
                         quota.refund();
                         self.count_throttle(&call);
+                    }
+                    if let Err(error) = &outcome {
+                        throttles.record(&call.entry.key, error, Step::Dispatch);
                     }
                     return outcome;
                 }

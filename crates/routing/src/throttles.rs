@@ -1,0 +1,135 @@
+//! Counts the invocations that a gateway rejects, by account, function and reason.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use hearth_core::ids::VersionKey;
+use hearth_node::top_metrics::{Aggregation, TopMetric};
+
+use crate::invoke::InvokeError;
+use crate::sharded::ShardedMap;
+
+/// The step of the invoke path at which an invocation failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// The check of the request rate.
+    Admission,
+    /// The wait for a sandbox, or the run.
+    Dispatch,
+}
+
+/// Returns the reason of a throttle, or `None` for other errors. It is Lambda's reason where a
+/// quota was exceeded. Clients get such a reason also when sandboxes are lacking, but operators
+/// must tell the two apart.
+fn reason(error: &InvokeError, step: Step) -> Option<&str> {
+    match error {
+        InvokeError::Throttled { reason } => Some(reason.as_str()),
+        InvokeError::Limited { reason, .. } if step == Step::Admission => Some(*reason),
+        InvokeError::Limited { reason, .. } if reason.contains("Concurrent") => {
+            Some("ScalingLimitExceeded")
+        }
+        InvokeError::Limited { .. } | InvokeError::WaitedTooLong | InvokeError::NoWorker => {
+            Some("NoCapacity")
+        }
+        _ => None,
+    }
+}
+
+/// The throttles of one version since the last publication, by reason.
+type Counts = Arc<Mutex<BTreeMap<String, f64>>>;
+
+/// The throttles of all functions. Each version has its own lock.
+#[derive(Debug)]
+pub(crate) struct Throttles {
+    pending: ShardedMap<VersionKey, Counts>,
+    metric: TopMetric,
+}
+
+impl Throttles {
+    pub(crate) fn register(metrics: &hearth_node::metrics::Metrics) -> Self {
+        Self {
+            pending: ShardedMap::default(),
+            metric: TopMetric::register(
+                metrics,
+                "throttles",
+                "Invocations rejected at a limit or for lack of capacity",
+                &["account", "function", "reason"],
+                Aggregation::Counter,
+            ),
+        }
+    }
+
+    /// Counts a failed invocation, if it was throttled.
+    pub(crate) fn record(&self, version: &VersionKey, error: &InvokeError, step: Step) {
+        if let Some(reason) = reason(error, step) {
+            let counts = self.pending.get_or_insert_with(version, Counts::default);
+            let mut counts = counts.lock().unwrap_or_else(PoisonError::into_inner);
+            *counts.entry(reason.to_owned()).or_default() += 1.0;
+        }
+    }
+
+    /// Moves the counts to the Prometheus metric, and forgets the versions that had none.
+    pub(crate) fn publish(&self, now_ms: u64) {
+        let mut samples = Vec::new();
+        self.pending.retain(|version, counts| {
+            let mut counts = counts.lock().unwrap_or_else(PoisonError::into_inner);
+            let is_active = !counts.is_empty();
+            for (reason, count) in std::mem::take(&mut *counts) {
+                let account = version.account.as_str().to_owned();
+                let function = version.function.as_str().to_owned();
+                samples.push((vec![account, function, reason], count));
+            }
+            is_active
+        });
+        self.metric.update(samples.into_iter(), now_ms);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn limited(reason: &'static str) -> InvokeError {
+        InvokeError::Limited {
+            reason,
+            retry_after_s: 1,
+        }
+    }
+
+    #[test]
+    fn a_lack_of_sandboxes_is_not_reported_as_a_quota() {
+        let rate = "FunctionInvocationRateLimitExceeded";
+        assert_eq!(reason(&limited(rate), Step::Admission), Some(rate));
+        let scaling = limited("ConcurrentInvocationLimitExceeded");
+        for (error, expected) in [
+            (limited(rate), Some("NoCapacity")),
+            (InvokeError::WaitedTooLong, Some("NoCapacity")),
+            (scaling, Some("ScalingLimitExceeded")),
+            (InvokeError::Lost, None),
+        ] {
+            assert_eq!(reason(&error, Step::Dispatch), expected, "{error}");
+        }
+    }
+
+    #[test]
+    fn throttles_are_published_once_and_idle_versions_are_forgotten() {
+        let metrics = hearth_node::metrics::Metrics::new("gateway");
+        let throttles = Throttles::register(&metrics);
+        let version = VersionKey {
+            account: "123456789012".parse().unwrap(),
+            function: "f".parse().unwrap(),
+            version: hearth_core::ids::Version::Latest,
+            generation: 1,
+            tenant: None,
+        };
+        for error in [InvokeError::NoWorker, InvokeError::WaitedTooLong] {
+            throttles.record(&version, &error, Step::Dispatch);
+        }
+        throttles.publish(0);
+        metrics.render();
+        throttles.publish(1);
+        let line = r#"{account="123456789012",function="f",reason="NoCapacity"} 2.0"#;
+        assert!(metrics.render().contains(line));
+        assert_eq!(throttles.pending.len(), 0);
+    }
+}
