@@ -247,6 +247,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
             visible: count(counts.visible),
             leased: count(counts.leased),
             delayed: count(counts.delayed),
+            oldest_age_ms: counts.oldest_age_ms,
         }))
     }
 

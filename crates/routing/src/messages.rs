@@ -201,6 +201,7 @@ impl Messages for MessageLog {
             visible: number(counts.visible),
             leased: number(counts.leased),
             delayed: number(counts.delayed),
+            oldest_age_ms: counts.oldest_age_ms,
         })
     }
 

@@ -13,7 +13,7 @@ use hearth_core::ids::AccountId;
 use hearth_core::store::JsonBody;
 use hearth_core::usage::items::{FIFO_MESSAGES, QUEUE_MESSAGES, chunks};
 use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
-use hearth_kit::messages::Target;
+use hearth_kit::messages::{QueueCounts, Target};
 use hearth_kit::{BackgroundTaskFuture, Context, Error, MetricScope};
 
 use crate::address::QueueRef;
@@ -57,12 +57,16 @@ pub(crate) fn record_sent(cx: &Context, target: &Target, bytes: usize) {
     cx.record_usage(&target.account, item, &format!("sqs:{name}"), chunks(bytes));
 }
 
-/// Records the depth metrics of a queue: its numbers of visible, hidden and delayed messages.
-pub(crate) fn depths(cx: &Context, address: &QueueRef, [visible, hidden, delayed]: [f64; 3]) {
+/// Records the depth metrics of a queue: its numbers of visible, hidden and delayed messages, and
+/// the age of the oldest.
+pub(crate) fn depths(cx: &Context, address: &QueueRef, counts: QueueCounts) {
+    let [visible, hidden, delayed] = [counts.visible, counts.leased, counts.delayed].map(number);
+    let age_s = number(counts.oldest_age_ms / 1_000);
     let values = [
         ("ApproximateNumberOfMessagesVisible", "Count", visible),
         ("ApproximateNumberOfMessagesNotVisible", "Count", hidden),
         ("ApproximateNumberOfMessagesDelayed", "Count", delayed),
+        ("ApproximateAgeOfOldestMessage", "Seconds", age_s),
     ];
     count(cx, &address.account, &address.name, &values);
 }
@@ -117,8 +121,7 @@ async fn measure(cx: &Context) {
     let counting = counting.for_each_concurrent(AT_ONCE, |(address, view)| async move {
         let target = view.queue.target(&address);
         if let Ok(counts) = cx.platform.messages().count(&target).await {
-            let counts = [counts.visible, counts.leased, counts.delayed];
-            depths(cx, &address, counts.map(number));
+            depths(cx, &address, counts);
         }
     });
     counting.await;

@@ -1,5 +1,6 @@
 //! Queues: creation, attributes, lists and deletion.
 
+use hearth_kit::messages::QueueCounts;
 use hearth_kit::{
     Context, Error, NewDocument, StoredDocument, TagChange, TagError, TagRequest, TagRules, Tags,
     page, too_many_writers,
@@ -72,7 +73,7 @@ pub(crate) async fn create_queue(
             secret: None,
         })?;
         if cx.commit(plan).await? {
-            metrics::depths(cx, &address, [0.0; 3]);
+            metrics::depths(cx, &address, QueueCounts::default());
             return Ok(CreateQueueResult { queue_url });
         }
     }

@@ -2,10 +2,12 @@
 
 import datetime
 import json
+import time
 
 import pytest
 
 from support.harness import create, invoke, until
+from support.metrics import cloudwatch_maximum
 
 # The line is in the embedded metric format, as Powertools writes it.
 APP = """
@@ -144,3 +146,17 @@ def test_values_of_clients_are_read_again(cluster, name):
     data = [{"MetricName": f"metric{index}", "Value": 1.0, "Unit": "Count"} for index in range(1_000)]
     cloudwatch.put_metric_data(Namespace=f"{name}-many", MetricData=data)
     assert total(cloudwatch, f"{name}-many", "metric999") == 1
+
+
+@pytest.mark.slow
+def test_a_queue_reports_the_age_of_its_oldest_message(cluster, name):
+    sqs, before = cluster.client(service="sqs"), time.time()
+    sqs.send_message(QueueUrl=sqs.create_queue(QueueName=name)["QueueUrl"], MessageBody="old")
+    # Queues are measured once a minute.
+    age = until(
+        lambda: cloudwatch_maximum(cluster, "AWS/SQS", "ApproximateAgeOfOldestMessage", QueueName=name),
+        "the age",
+        timeout=100,
+        every=1,
+    )
+    assert 1 <= age <= time.time() - before

@@ -2,10 +2,12 @@
 
 import collections
 import json
+import time
 
 import pytest
 
 from support.harness import Cluster, create, until
+from support.metrics import cloudwatch_maximum
 from support.stand_in import ACCOUNT, Queue, StandIn
 from support.streams import APP, batches, read, wait
 
@@ -98,6 +100,20 @@ def test_records_that_are_reported_come_again_with_those_behind(cluster, client,
     until(
         lambda: batches(cluster, name) == [["a", "report", "b"], ["report", "b"]], "a batch from the reported record on"
     )
+
+
+def test_the_iterator_age_is_the_time_that_a_record_waited(cluster, client, name):
+    table, before = Table(cluster, name), time.time()
+    table.put("a")
+    written = time.time()
+    create(client, name, {"app.py": APP})
+    waited = time.time() - written
+    read(client, name, table.arn)
+    age_ms = until(
+        lambda: cloudwatch_maximum(cluster, "AWS/Lambda", "IteratorAge", FunctionName=name), "the age", every=0.5
+    )
+    # DynamoDB may round a record's time down to the minute.
+    assert waited - 1 <= age_ms / 1000 <= time.time() - before + 60
 
 
 def test_a_stream_that_is_not_there_is_rejected(cluster, client, name):

@@ -333,21 +333,24 @@ impl<S: OrderedStore> MessageGroupState<S> {
         totals.fold(MessageTotals::default(), Add::add)
     }
 
+    /// Returns the start of the age of a queue's oldest open message.
+    pub(super) fn oldest(&self, queue: u64) -> Option<UnixMs> {
+        let prefix = Table::Ages.key(&[queue, 0]);
+        let oldest = self.store.first_keys(&prefix, &end(&prefix, u64::MAX), 1);
+        oldest.first().map(|key| UnixMs(number(key, 1)))
+    }
+
     /// Returns the statistics of each target that has open messages. It reads one key for each.
     pub fn stats(&self) -> Vec<TargetStats> {
         let queues = self.queues.iter();
         let queues = queues.filter(|(_, queue)| queue.open > 0 && !queue.is_purged);
-        let stats = queues.map(|(id, queue)| {
-            let prefix = Table::Ages.key(&[*id, 0]);
-            let oldest = self.store.first_keys(&prefix, &end(&prefix, u64::MAX), 1);
-            TargetStats {
-                target: queue.target.clone(),
-                is_queue: queue.is_queue,
-                depth: queue.open,
-                in_flight: queue.leased,
-                bytes: queue.open_bytes,
-                oldest: oldest.first().map(|key| UnixMs(number(key, 1))),
-            }
+        let stats = queues.map(|(id, queue)| TargetStats {
+            target: queue.target.clone(),
+            is_queue: queue.is_queue,
+            depth: queue.open,
+            in_flight: queue.leased,
+            bytes: queue.open_bytes,
+            oldest: self.oldest(*id),
         });
         stats.collect()
     }

@@ -53,6 +53,8 @@ pub struct QueueCounts {
     pub leased: usize,
     /// Messages that are not due yet.
     pub delayed: usize,
+    /// The age of the oldest of all these messages, or 0 if there is none.
+    pub oldest_age_ms: u64,
 }
 
 /// The number of FIFO groups that are read from the store at once.
@@ -234,6 +236,7 @@ impl<S: OrderedStore> MessageGroupState<S> {
             visible: size(queue.open.saturating_sub(leased + delayed)),
             leased: size(leased),
             delayed: size(delayed),
+            oldest_age_ms: self.oldest(id).map_or(0, |at| now.0.saturating_sub(at.0)),
         }
     }
 
@@ -423,6 +426,24 @@ mod tests {
         assert_eq!(ids(&later), ["a/3"]);
         assert!(delete(&mut log, &later[0], true, 2_001));
         assert_eq!(log.group, MessageGroupState::default());
+    }
+
+    #[test]
+    fn the_age_is_that_of_the_oldest_message_until_it_is_deleted() {
+        let mut log = Log::default();
+        send(&mut log, "1", None, 100);
+        send(&mut log, "2", None, 400);
+        let age = |log: &Log| {
+            log.group
+                .counts(&target("1/q"), UnixMs(1_000))
+                .oldest_age_ms
+        };
+        for expected in [900, 600] {
+            let message = receive(&mut log, 1, 990).remove(0);
+            assert_eq!(age(&log), expected);
+            assert!(delete(&mut log, &message, true, 991));
+        }
+        assert_eq!(age(&log), 0);
     }
 
     #[test]

@@ -59,6 +59,7 @@ impl Stream {
             trace_id: self.events.functions.new_trace_id(),
             event: event.into(),
         };
+        self.record_iterator_age(job, found);
         let (end, outcome) = self.receiver.run(&self.events, sent, found).await;
         let Some(outcome) = outcome else {
             return match end {
@@ -76,6 +77,22 @@ impl Stream {
             BatchOutcome::from_response(&outcome.payload, &job.batch, &self.rules)
         } else {
             BatchOutcome::FAILED
+        }
+    }
+
+    /// Records the age of a batch's newest record. As in AWS, Kafka sources and pipes have no such
+    /// metric.
+    fn record_iterator_age(&self, job: &BatchJob, found: &ResolvedReceiver) {
+        if self.topic.is_some() || matches!(found, ResolvedReceiver::Pipe(_)) {
+            return;
+        }
+        if let Some(at_ms) = job.batch.records().map(|record| record.at.0).max() {
+            let functions = &self.events.functions;
+            let now_ms = functions.unix_ms();
+            let age_ms = now_ms.saturating_sub(at_ms);
+            functions
+                .metrics
+                .record_iterator_age(&self.receiver.key, age_ms, now_ms);
         }
     }
 
