@@ -37,7 +37,15 @@ struct WriteBuffer {
     applied: u64,
     /// For the prefix of an index, a key below which the index is empty. Without it, each receive
     /// would step over the tombstones of all messages that were deleted since the last compaction.
-    starts: BTreeMap<Vec<u8>, Vec<u8>>,
+    starts: BTreeMap<Vec<u8>, IndexStart>,
+    /// The number of updates of `starts`.
+    lookups: u64,
+}
+
+struct IndexStart {
+    key: Vec<u8>,
+    /// The value of `lookups` at the last use.
+    used: u64,
 }
 
 impl fmt::Debug for DiskStore {
@@ -55,6 +63,20 @@ pub(super) fn applied_index(view: &dyn StateView) -> io::Result<u64> {
 }
 
 impl WriteBuffer {
+    /// Remembers where an index starts. At the limit, it forgets the half that was used least
+    /// recently, because queues that became empty and FIFO groups leave their entries behind.
+    fn set_start(&mut self, prefix: &[u8], key: Vec<u8>) {
+        if self.starts.len() >= STARTS_MAX {
+            let mut uses: Vec<u64> = self.starts.values().map(|start| start.used).collect();
+            let median = *uses.select_nth_unstable(STARTS_MAX / 2).1;
+            self.starts.retain(|_, start| start.used >= median);
+        }
+        self.lookups += 1;
+        let used = self.lookups;
+        self.starts
+            .insert(prefix.to_vec(), IndexStart { key, used });
+    }
+
     fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> io::Result<Vec<Vec<u8>>> {
         if from >= to {
             return Ok(Vec::new());
@@ -90,6 +112,7 @@ impl DiskStore {
             changes: BTreeMap::new(),
             bytes: 0,
             starts: BTreeMap::new(),
+            lookups: 0,
         });
         Ok(Self {
             engine,
@@ -161,9 +184,9 @@ impl OrderedStore for DiskStore {
             && let Some((prefix, start)) =
                 buffer.starts.range_mut::<Vec<u8>, _>(..=&key).next_back()
             && key.starts_with(prefix)
-            && key < *start
+            && key < start.key
         {
-            start.clone_from(&key);
+            start.key.clone_from(&key);
         }
         buffer.bytes += key.len() + value.as_ref().map_or(0, Vec::len);
         buffer.changes.insert(key, value);
@@ -175,17 +198,15 @@ impl OrderedStore for DiskStore {
 
     fn first_keys(&self, prefix: &[u8], to: &[u8], limit: usize) -> Vec<Vec<u8>> {
         let mut buffer = self.buffer();
-        let from = buffer.starts.get(prefix).map_or(prefix, Vec::as_slice);
-        if from >= to || limit == 0 {
-            return Vec::new();
-        }
-        let keys = self.or_fail(buffer.keys(from, to, limit));
-        if buffer.starts.len() >= STARTS_MAX {
-            // The indexes of FIFO groups sort last. They are the many short ones.
-            buffer.starts.pop_last();
-        }
-        let start = keys.first().map_or(to, Vec::as_slice).to_vec();
-        buffer.starts.insert(prefix.to_vec(), start);
+        let known = buffer.starts.get(prefix);
+        let from = known.map_or(prefix, |start| start.key.as_slice()).to_vec();
+        let keys = self.or_fail(buffer.keys(&from, to, limit));
+        let start = match keys.first() {
+            Some(first) => first.clone(),
+            None if limit > 0 && from.as_slice() < to => to.to_vec(),
+            None => from,
+        };
+        buffer.set_start(prefix, start);
         keys
     }
 }
@@ -221,6 +242,23 @@ mod tests {
                     }
                 }
             }
+        }
+    }
+
+    #[test]
+    fn indexes_that_are_no_longer_read_do_not_displace_the_starts_of_busy_ones() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = MachineStorage.open_state(dir.path()).unwrap();
+        let disk = DiskStore::open(engine, Arc::default()).unwrap();
+        let read = |prefix: &[u8]| disk.first_keys(prefix, &[prefix, &[9_u8][..]].concat(), 1);
+        for queue in 0..2 * STARTS_MAX {
+            if queue.is_multiple_of(1_000) {
+                read(b"e");
+            }
+            read(&[&b"d"[..], &queue.to_be_bytes()[..]].concat());
+            let buffer = disk.buffer();
+            assert!(buffer.starts.contains_key(&b"e"[..]), "{queue}");
+            assert!(buffer.starts.len() <= STARTS_MAX);
         }
     }
 }
