@@ -26,7 +26,7 @@ type WriteGroupFn = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 /// Freezes a group. `index` is the result of a read barrier before the call.
 pub(crate) fn freeze(group: &MessageGroup, index: u64) -> (MessageGroupInfo, WriteGroupFn) {
     let term = group.consensus.leadership().term;
-    group.consensus.read(|machine| {
+    group.consensus.read_blocking(|machine| {
         let (totals, frozen) = (machine.group().totals(), machine.begin_export());
         let info = MessageGroupInfo {
             index,

@@ -97,7 +97,7 @@ impl LeaseGrace {
         let now = UnixMs(self.clock.unix_ms());
         let until = UnixMs(now.0.saturating_add(GRACE_MS));
         let ending = |machine: &MessageMachine| machine.group().leases_expiring_by(until);
-        let leases = self.consensus.read(ending);
+        let leases = self.consensus.read_blocking(ending);
         let step = MessageStep::Hold { until };
         for some in leases.chunks(BATCH) {
             let changes = some.iter().map(|lease| MessageChange {

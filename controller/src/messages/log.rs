@@ -91,7 +91,7 @@ impl MessageLog {
     pub(crate) fn stats(&self) -> Vec<TargetStats> {
         let groups = self.groups.iter();
         groups
-            .flat_map(|group| group.consensus.read(|m| m.group().stats()))
+            .flat_map(|group| group.consensus.read_blocking(|m| m.group().stats()))
             .collect()
     }
 

@@ -202,6 +202,7 @@ impl MessageMachine {
 
 impl Machine for MessageMachine {
     const LEVEL: u32 = PURGE_LEVEL;
+    const IS_ON_DISK: bool = true;
 
     fn apply(&mut self, index: u64, record: &[u8]) -> Vec<u8> {
         self.brought = self.brought.saturating_add(record.len() as u64);

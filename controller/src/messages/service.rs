@@ -223,7 +223,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         let groups = self.log.groups.iter();
         let found = groups.flat_map(|group| {
             let list = |m: &super::machine::MessageMachine| m.group().list(&selection, limit + 1);
-            group.consensus.read(list)
+            group.consensus.read_blocking(list)
         });
         let mut found: Vec<Message> = found.collect();
         found.sort_by_key(|message| message.accepted);
@@ -241,7 +241,9 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         let target = target(request.into_inner().target.unwrap_or_default())?;
         let group = self.group_of(&target).await?;
         let now = self.now();
-        let counts = group.consensus.read(|m| m.group().counts(&target, now));
+        let counts = group
+            .consensus
+            .read_blocking(|m| m.group().counts(&target, now));
         let count = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);
         Ok(Response::new(pb::CountMessagesReply {
             visible: count(counts.visible),
@@ -269,7 +271,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         // Purge in rounds. If a message is leased between the read and the commit of one round, a
         // later round finds it again.
         for _ in 0..PURGE_ROUNDS {
-            let changes: Vec<MessageChange> = group.consensus.read(|machine| {
+            let changes: Vec<MessageChange> = group.consensus.read_blocking(|machine| {
                 let all = machine
                     .group()
                     .open_messages_for(&target, up_to, MESSAGE_CHANGES_MAX);
@@ -331,7 +333,7 @@ impl MessageLogService {
             for group in self.log.groups.iter() {
                 let found = group
                     .consensus
-                    .read(|machine| machine.group().list(&selection, MESSAGE_CHANGES_MAX));
+                    .read_blocking(|machine| machine.group().list(&selection, MESSAGE_CHANGES_MAX));
                 if !found.is_empty() {
                     is_empty = false;
                     self.commit(group, found.iter().map(delete).collect())

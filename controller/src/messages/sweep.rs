@@ -110,7 +110,7 @@ async fn clean(group: &MessageGroup, keep: SettledRetention, now: UnixMs) {
         return;
     }
     for _ in 0..ROUNDS {
-        let changes = group.consensus.read(|machine: &MessageMachine| {
+        let changes = group.consensus.read_blocking(|machine: &MessageMachine| {
             let outdated = machine.group().outdated(keep, BATCH_MAX, now).into_iter();
             let forget = outdated.map(|lease| MessageChange {
                 lease,

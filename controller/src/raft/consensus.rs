@@ -160,7 +160,7 @@ impl<M: Machine> Consensus<M> {
         ));
         let state = Arc::clone(&cell);
         let network = Network {
-            exporter: StateExporter(Arc::new(move || state.read(Machine::export))),
+            exporter: StateExporter(Arc::new(move || state.read_blocking(Machine::export))),
             peers: Arc::clone(&peers),
             log: log.clone(),
         };
@@ -258,6 +258,12 @@ impl<M: Machine> Consensus<M> {
     /// command can be applied during the call, so `read` must be short and must not block.
     pub fn read<T>(&self, read: impl FnOnce(&M) -> T) -> T {
         self.inner.cell.read(read)
+    }
+
+    /// Like [`Consensus::read`], for a read of many records of a state on disk. It does not delay
+    /// other tasks.
+    pub fn read_blocking<T>(&self, f: impl FnOnce(&M) -> T) -> T {
+        self.inner.cell.read_blocking(f)
     }
 
     /// Returns the index of the last entry in the state.

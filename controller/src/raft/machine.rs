@@ -2,10 +2,17 @@
 //! opaque bytes here. This module defines the trait, and the cell in which consensus holds the
 //! state machine. The implementations are outside `raft`.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::time::Duration;
 use std::{fmt, io};
 
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
+
+/// How often a reader of a state on disk tries the lock before it gives up its runtime thread, and
+/// the pause between two tries. Most writes end within that time.
+const READ_TRIES: u32 = 10;
+const READ_PAUSE: Duration = Duration::from_micros(100);
 
 /// A replicated state. It is pure, synchronous and deterministic. So every controller that applies
 /// the same commands in the same order has the same state.
@@ -14,6 +21,9 @@ pub trait Machine: Sized + Send + Sync + 'static {
     /// whenever a release adds a command that the previous release cannot read. A command is
     /// proposed only when every member supports its level (`Consensus::level`).
     const LEVEL: u32 = 0;
+
+    /// Whether commands and reads may wait for the disk.
+    const IS_ON_DISK: bool = false;
 
     /// Returns the highest level of any command that is known to have been applied. Every member
     /// must support that level in order to apply the log. So a node that has just started can use
@@ -151,12 +161,44 @@ impl<M: Machine> MachineCell<M> {
     /// Runs `f` on the state machine while no command is being applied. Lock poisoning is ignored,
     /// because a panic in `apply` stops the Raft core and with it the process.
     pub(super) fn read<T>(&self, f: impl FnOnce(&M) -> T) -> T {
-        f(&self.machine.read().unwrap_or_else(PoisonError::into_inner))
+        f(&self.read_lock())
+    }
+
+    /// Like [`MachineCell::read`], for work that may take longer than a few milliseconds.
+    pub(super) fn read_blocking<T>(&self, f: impl FnOnce(&M) -> T) -> T {
+        Self::blocking(|| self.read(f))
+    }
+
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the standard lock cannot wait with a timeout"
+    )]
+    fn read_lock(&self) -> RwLockReadGuard<'_, M> {
+        if M::IS_ON_DISK {
+            for _ in 0..READ_TRIES {
+                if let Ok(machine) = self.machine.try_read() {
+                    return machine;
+                }
+                std::thread::sleep(READ_PAUSE);
+            }
+        }
+        Self::blocking(|| self.machine.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Runs work that may wait for the disk. The other tasks of this thread move to another one
+    /// meanwhile, so that Raft heartbeats continue. The simulation has no other thread.
+    fn blocking<T>(work: impl FnOnce() -> T) -> T {
+        let has_threads = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
+        if M::IS_ON_DISK && Handle::try_current().is_ok_and(has_threads) {
+            tokio::task::block_in_place(work)
+        } else {
+            work()
+        }
     }
 
     pub(super) fn write<T>(&self, f: impl FnOnce(&mut M) -> T) -> T {
         let _guard = PanicGuard(&self.panicked);
-        f(&mut self.machine.write().unwrap_or_else(PoisonError::into_inner))
+        Self::blocking(|| f(&mut self.machine.write().unwrap_or_else(PoisonError::into_inner)))
     }
 
     /// Notifies readers that the state machine has applied all entries up to `index`.
@@ -181,5 +223,45 @@ impl<M> fmt::Debug for MachineCell<M> {
         f.debug_struct("MachineCell")
             .field("applied", &*self.applied.borrow())
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    struct OnDisk;
+
+    impl Machine for OnDisk {
+        const IS_ON_DISK: bool = true;
+
+        fn apply(&mut self, _index: u64, _command: &[u8]) -> Vec<u8> {
+            Vec::new()
+        }
+        fn snapshot(&self) -> Vec<u8> {
+            Vec::new()
+        }
+        fn thaw(_bytes: &[u8]) -> Result<StateInstaller<Self>, RestoreError> {
+            Ok(Box::new(|_: &mut Self| {}))
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_run_while_a_writer_and_a_reader_wait_for_the_disk() {
+        let cell = MachineCell::new(OnDisk);
+        let (heartbeat, disk) = mpsc::sync_channel::<()>(1);
+        let writer = tokio::spawn(async move {
+            let shared = Arc::clone(&cell);
+            cell.write(move |_| {
+                tokio::spawn(async move {
+                    tokio::spawn(async move { heartbeat.send(()) });
+                    shared.read(|_| ());
+                });
+                disk.recv_timeout(Duration::from_secs(20))
+            })
+        });
+        assert_eq!(writer.await.unwrap(), Ok(()));
     }
 }

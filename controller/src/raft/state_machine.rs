@@ -119,7 +119,7 @@ impl<M: Machine> RaftStateMachine<TypeConfig> for StateMachine<M> {
                 last_log_id: self.applied,
                 last_membership: self.membership.clone(),
             },
-            write: Some(self.cell.read(Machine::freeze)),
+            write: Some(self.cell.read_blocking(Machine::freeze)),
             snapshots: self.snapshots.clone(),
         }
     }
