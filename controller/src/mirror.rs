@@ -28,6 +28,12 @@ const FULL_ROUNDS: u32 = 60;
 const HERE_ROUNDS: u32 = 600;
 /// How long a membership change waits until a majority of the new members has all blobs.
 const COPIES_TIMEOUT: Duration = Duration::from_secs(50);
+/// How often missing blobs are queried, and the pause between two queries. Together they last longer
+/// than the mirror needs to notice a new blob.
+const COPY_CHECKS: u32 = 10;
+const COPY_PAUSE: Duration = Duration::from_millis(200);
+/// With more missing blobs than this, a controller is far behind, and they are queried only once.
+const WAITED_BLOBS_MAX: usize = 2_000;
 /// Maximum concurrent blob queries per controller. The number is large enough to hide the network
 /// latency.
 const CONCURRENT_QUERIES_MAX: usize = 32;
@@ -123,7 +129,7 @@ impl ReplicaChecker {
         let all = async {
             let mut safe = BTreeSet::new();
             while self.missing_at(addrs, &mut safe).await > 0 {
-                tokio::time::sleep(EVERY / 5).await;
+                tokio::time::sleep(COPY_PAUSE).await;
             }
         };
         tokio::time::timeout(COPIES_TIMEOUT, all).await.is_ok()
@@ -133,13 +139,9 @@ impl ReplicaChecker {
     /// `addrs`. `safe` caches the blobs known to be on a majority: these are not queried again, and
     /// newly confirmed ones are added.
     pub(crate) async fn missing_at(&self, addrs: &[String], safe: &mut BTreeSet<Digest>) -> usize {
-        let mut open = referenced_blobs(&self.consensus);
-        open.retain(|digest| !safe.contains(digest));
+        let referenced = || referenced_blobs(&self.consensus);
         let query_blob = |addr: &str, digest: Digest| self.query_blob(addr, digest);
-        let found = at_majority(&open, addrs, &query_blob).await;
-        let missing = open.len().saturating_sub(found.len());
-        safe.extend(found);
-        missing
+        count_missing(&referenced, addrs, &query_blob, safe).await
     }
 
     fn query_blob(&self, addr: &str, digest: Digest) -> BlobQuery {
@@ -162,6 +164,30 @@ impl ReplicaChecker {
 /// A pending query whether one controller has a blob. It yields the digest and the result, which is
 /// `None` if the controller did not respond.
 type BlobQuery = BoxFuture<'static, (Digest, Option<bool>)>;
+
+/// Counts the blobs that are referenced now, and are not at a majority after a short wait. Blobs
+/// that are added meanwhile do not count: workers upload segments all the time, so a busy cluster
+/// has no moment at which every blob is mirrored.
+async fn count_missing(
+    referenced: &(dyn Fn() -> BTreeSet<Digest> + Sync),
+    addrs: &[String],
+    query_blob: &(dyn Fn(&str, Digest) -> BlobQuery + Sync),
+    safe: &mut BTreeSet<Digest>,
+) -> usize {
+    let mut open = referenced();
+    safe.retain(|digest| open.contains(digest));
+    open.retain(|digest| !safe.contains(digest));
+    for check in 1..=COPY_CHECKS {
+        safe.extend(at_majority(&open, addrs, query_blob).await);
+        let current = referenced();
+        open.retain(|digest| current.contains(digest) && !safe.contains(digest));
+        if open.is_empty() || open.len() > WAITED_BLOBS_MAX || check == COPY_CHECKS {
+            break;
+        }
+        tokio::time::sleep(COPY_PAUSE).await;
+    }
+    open.len()
+}
 
 /// Returns those of `digests` that a majority of the controllers at `addrs` stores. A controller
 /// that fails to respond is not queried again, because every query to a dead host would last until
@@ -317,5 +343,34 @@ mod tests {
         }
         known.fetch_missing(&named, &local, &other).await;
         assert_eq!(known.here, named);
+    }
+
+    /// Each check of the copies coincides with a new segment, which the learner has one check later.
+    #[tokio::test(start_paused = true)]
+    async fn new_segments_do_not_delay_a_membership_change_but_a_lost_blob_does() {
+        let digest = |n: u32| Digest::of(&n.to_le_bytes());
+        let (newest, learner) = (Mutex::new(0_u32), addrs(&["learner"]));
+        let referenced = || -> BTreeSet<Digest> {
+            let last = *newest.lock().unwrap();
+            (0..=last).map(digest).collect()
+        };
+        let mirrored = |_: &str, asked: Digest| -> BlobQuery {
+            let mut newest = newest.lock().unwrap();
+            let is_there = asked != digest(*newest);
+            *newest += u32::from(!is_there);
+            Box::pin(std::future::ready((asked, Some(is_there))))
+        };
+        let lost = |_: &str, asked: Digest| -> BlobQuery {
+            Box::pin(std::future::ready((asked, Some(false))))
+        };
+        let mut safe = BTreeSet::new();
+        assert_eq!(
+            count_missing(&referenced, &learner, &mirrored, &mut safe).await,
+            0
+        );
+        assert_eq!(
+            count_missing(&referenced, &learner, &lost, &mut safe).await,
+            1
+        );
     }
 }
