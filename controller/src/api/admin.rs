@@ -20,7 +20,7 @@ use crate::machine::ReplicatedState;
 use crate::messages::log::MessageLog;
 use crate::messages::members;
 use crate::promotion::{LearnerPromoter, VOTERS_MAX};
-use crate::raft::{Consensus, MembershipError, ProposeError};
+use crate::raft::{Consensus, MembershipError, Progress, ProposeError};
 use crate::state::command::{ClusterRole, Command};
 
 /// Timeout for a membership change at the leader. It includes copying code blobs and updating the
@@ -55,6 +55,15 @@ const TRIES_MAX: u32 = 100;
 enum MembershipChange {
     Add(pb::AddControllerRequest),
     Remove(pb::RemoveControllerRequest),
+}
+
+/// Turns the timeout of an addition into `Aborted` if the new controller responds. It is then still
+/// catching up, which may take hours with long queues, and `hearth controllers add` keeps waiting.
+fn add_error(status: Status, progress: Progress) -> Status {
+    if status.code() == Code::DeadlineExceeded && progress != Progress::Silent {
+        return Status::aborted(status.message());
+    }
+    status
 }
 
 #[derive(Clone, Debug)]
@@ -145,10 +154,19 @@ impl AdminService {
             return Err(Status::unavailable("the leader has just changed"));
         }
         match change {
-            MembershipChange::Add(request) => self.add(request).await?,
-            MembershipChange::Remove(request) => self.remove(request.id).await?,
+            MembershipChange::Add(request) => {
+                let added = async {
+                    self.add(request).await?;
+                    self.wait_for_message_log().await
+                };
+                let added = added.await;
+                added.map_err(|status| add_error(status, self.consensus.progress(request.id)))?;
+            }
+            MembershipChange::Remove(request) => {
+                self.remove(request.id).await?;
+                self.wait_for_message_log().await?;
+            }
         }
-        self.wait_for_message_log().await?;
         Ok(self.members_reply())
     }
 
@@ -393,5 +411,20 @@ fn status(error: &MembershipError) -> Status {
         | MembershipError::NotLeader { .. }
         | MembershipError::Timeout { .. }
         | MembershipError::Stopped(_) => unavailable(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_controller_that_responds_counts_as_catching_up() {
+        let code = |code, progress| add_error(Status::new(code, ""), progress).code();
+        let late = Code::DeadlineExceeded;
+        assert_eq!(code(late, Progress::Behind(9)), Code::Aborted);
+        assert_eq!(code(late, Progress::CaughtUp), Code::Aborted);
+        assert_eq!(code(late, Progress::Silent), late);
+        assert_eq!(code(Code::NotFound, Progress::CaughtUp), Code::NotFound);
     }
 }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use hearth_node::NodeEnv;
 use hearth_node::grpc::{ChannelOptions, ClusterChannel, ClusterIdentity, channel, with_deadline};
 use hearth_proto::internal::v1 as pb;
 use pb::cluster_admin_client::ClusterAdminClient;
@@ -26,8 +27,10 @@ const REMOVE_DEADLINE: Duration = Duration::from_secs(130);
 /// timeout, and names the data that the new controller still lacks.
 const ADD_DEADLINE: Duration = Duration::from_secs(45);
 /// The total timeout of all requests to add a controller. It is long because the new controller
-/// must receive the Raft log and the code of all functions.
-const ADD_LIMIT: Duration = Duration::from_secs(600);
+/// must receive all messages, code and segments.
+const ADD_LIMIT: Duration = Duration::from_hours(24);
+/// The longest time for which the leader may fail to report that the new controller is catching up.
+const ADD_SILENCE: Duration = Duration::from_secs(600);
 /// The pause between two requests to add a controller.
 const ADD_PAUSE: Duration = Duration::from_secs(1);
 
@@ -74,20 +77,26 @@ pub(crate) async fn add(
     request: pb::AddControllerRequest,
 ) -> anyhow::Result<pb::MembersReply> {
     let requesting = async {
-        let mut shown = String::new();
-        loop {
+        let (mut shown, clock) = (String::new(), NodeEnv::system().clock);
+        let mut seen_ms = clock.monotonic_ms();
+        while Duration::from_millis(clock.monotonic_ms() - seen_ms) < ADD_SILENCE {
             let status = match find(at).await {
                 Ok((addr, channel)) => {
                     let mut client = ClusterAdminClient::new(channel);
                     let added = client.add_controller(request.clone());
                     match with_deadline(added, ADD_DEADLINE).await {
-                        Err(status) if is_retryable(status.code()) => status.message().to_owned(),
-                        done => return check_response(&addr, done),
+                        Err(status) if is_retryable(status.code()) => {
+                            if status.code() == Code::Aborted {
+                                seen_ms = clock.monotonic_ms();
+                            }
+                            status.message().to_owned()
+                        }
+                        done => return Some(check_response(&addr, done)),
                     }
                 }
                 // Fail if no controller responds to the first attempt. Later connection errors are
                 // retried, because controllers may be restarting.
-                Err(error) if shown.is_empty() => return Err(error),
+                Err(error) if shown.is_empty() => return Some(Err(error)),
                 Err(error) => error.to_string(),
             };
             if status != shown {
@@ -96,14 +105,14 @@ pub(crate) async fn add(
             }
             tokio::time::sleep(ADD_PAUSE).await;
         }
+        None
     };
     let done = tokio::time::timeout(ADD_LIMIT, requesting).await;
-    done.unwrap_or_else(|_| {
+    done.ok().flatten().unwrap_or_else(|| {
         bail!(
-            "controller {} does not vote after {} s. What was begun goes on without this command: \
+            "controller {} does not vote yet. What was begun goes on without this command: \
              `hearth controllers list` shows it, and the command may be given again",
-            request.id,
-            ADD_LIMIT.as_secs()
+            request.id
         )
     })
 }
