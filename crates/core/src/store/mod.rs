@@ -20,6 +20,10 @@ use crate::ids::AccountId;
 /// bounds the time that applying a transaction takes.
 pub const TRANSACTION_MAX: usize = 100;
 
+/// The kinds of the documents that refer to segments of usage and of metrics. They outlive their
+/// account, because its past usage stays on the bill.
+pub const TOTALS_KINDS: [&str; 2] = ["segments/usage", "segments/metrics"];
+
 /// The name of a document within its account.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Key {
@@ -130,7 +134,7 @@ pub enum DocumentQuery {
         /// The maximum number of documents in the response.
         limit: usize,
     },
-    /// The first documents of all kinds, for the deletion of an account.
+    /// The first documents of all kinds except [`TOTALS_KINDS`], for the deletion of an account.
     Any {
         /// The maximum number of documents in the response.
         limit: usize,
@@ -393,5 +397,21 @@ mod tests {
                 prop_assert_eq!(&found, &model);
             }
         }
+    }
+
+    #[test]
+    fn the_deletion_of_an_account_leaves_its_usage() {
+        let usage = DocumentWrite {
+            key: Key::new("segments/usage", "a"),
+            content: Some(content("a")),
+        };
+        let mut documents = Documents::default();
+        documents.write(
+            1,
+            &transaction(Vec::new(), vec![usage, write("b", Some("b"))]),
+        );
+        let page = documents.query(&account(0), &DocumentQuery::Any { limit: 9 });
+        let keys: Vec<Key> = page.documents.into_iter().map(|(key, _)| key).collect();
+        assert_eq!(keys, [Key::new(KIND, "b")]);
     }
 }
