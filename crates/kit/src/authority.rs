@@ -1,5 +1,6 @@
 //! Evaluates a caller's permissions. An account's root user may do everything in the account. Users
-//! and role sessions may do what their policies allow.
+//! and role sessions may do what their policies allow. In another account, every caller also needs
+//! the permission of the resource's policy.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -62,7 +63,7 @@ pub fn check(
         let text = format!("{action} is denied: the account of {resource} is suspended.");
         return Err(Error::new(ErrorCode::AccessDenied, text));
     }
-    if caller.is_root() {
+    if caller.is_root() && access.is_own {
         return Ok(());
     }
     if caller.identity == Identity::Anonymous {
@@ -79,7 +80,7 @@ pub fn check(
     // A service has no policies of its own, so only the resource's policy decides, in any account.
     let is_service = matches!(caller.identity, Identity::Service { .. });
     let mut identity = read(&rights.identity);
-    if let Identity::Federated { user: None, .. } = caller.identity {
+    if let Identity::Root | Identity::Federated { user: None, .. } = caller.identity {
         identity.push(&ALL);
     }
     let policies = Policies {
@@ -773,5 +774,27 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn a_root_user_needs_the_policy_of_another_accounts_resource() {
+        let root = Caller::root(caller(0).account);
+        let directory = InMemoryPlatform::directory(&root.account, []);
+        let is_allowed = |principal: Option<&str>| {
+            let policy = principal.map(|account| {
+                let text = format!(
+                    r#"{{"Statement":[{{"Effect":"Allow","Action":"*","Resource":"*","Principal":{{"AWS":"arn:aws:iam::{account}:root"}}}}]}}"#
+                );
+                serde_json::from_str::<Policy>(&text).unwrap()
+            });
+            let access = AccessRequest {
+                policy: policy.as_ref(),
+                is_own: false,
+                ..REQUEST
+            };
+            check(&directory, &root, &access).is_ok()
+        };
+        assert!(!is_allowed(None) && !is_allowed(Some("210987654321")));
+        assert!(is_allowed(Some("000000000000")));
     }
 }

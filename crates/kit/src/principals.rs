@@ -77,7 +77,9 @@ impl Context {
     #[must_use]
     pub fn resume_as(&self, arn: Option<&str>, session: &SessionAttributes) -> Self {
         let Some(arn) = arn else {
-            return self.with_identity(Caller::root(self.account().clone()), Permissions::all());
+            let root = Caller::root(self.account().clone());
+            let permissions = self.platform.permissions(&root);
+            return self.with_identity(root, permissions);
         };
         let Some((mut caller, _)) = self.platform.identity(self.account(), arn) else {
             return self.in_account(self.account());

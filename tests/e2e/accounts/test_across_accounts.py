@@ -1,0 +1,77 @@
+"""Attacks from one account on another, and uses across accounts that work on AWS."""
+
+import json
+import urllib.parse
+
+import botocore.auth
+import botocore.awsrequest
+import botocore.credentials
+import pytest
+
+from support.accounts import create_account
+from support.apigateway import send, uri
+from support.harness import Cluster, create, until
+from support.principals import allow, create_role, error_of, is_denied, policy
+from support.urls import ask
+
+OK = {"app.py": "def handler(event, context):\n    return {'statusCode': 200, 'body': '{}'}\n"}
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    cluster = Cluster(tmp_path_factory.mktemp("across")).start().with_role()
+    yield cluster
+    cluster.stop()
+
+
+@pytest.fixture(scope="module")
+def red(cluster):
+    return create_account(cluster, "red")
+
+
+@pytest.fixture(scope="module")
+def blue(cluster):
+    return create_account(cluster, "blue")
+
+
+def root_of(account):
+    return {"AWS": f"arn:aws:iam::{account.id}:root"}
+
+
+def signed_headers(account, url, service, method="GET"):
+    """Returns the headers of a request of the account's root user."""
+    request = botocore.awsrequest.AWSRequest(method, url, headers={"Host": urllib.parse.urlsplit(url).netloc})
+    keys = botocore.credentials.Credentials(account.keys["AccessKeyId"], account.keys["SecretAccessKey"])
+    signer = botocore.auth.S3SigV4Auth if service == "s3" else botocore.auth.SigV4Auth
+    signer(keys, service, account.info["region"]).add_auth(request)
+    return dict(request.headers)
+
+
+def deploy_api(account, function_arn, authorization):
+    apis = account.root.apigateway
+    api = apis.create_rest_api(name="api")
+    method = {"restApiId": api["id"], "resourceId": api["rootResourceId"], "httpMethod": "GET"}
+    apis.put_method(**method, authorizationType=authorization)
+    apis.put_integration(**method, type="AWS_PROXY", integrationHttpMethod="POST", uri=uri(function_arn))
+    apis.create_deployment(restApiId=api["id"], stageName="dev")
+    return api["id"]
+
+
+def create_function(account, name):
+    create(account.client(), name, OK, role=account.role)
+    return account.arn("lambda", f"function:{name}")
+
+
+def permit(account, function, principal, **members):
+    account.root.lambda_.add_permission(
+        FunctionName=function, StatementId="s", Action="lambda:InvokeFunction", Principal=principal, **members
+    )
+
+
+def test_the_root_of_another_account_cannot_call_an_api_with_iam_authorization(cluster, red, blue):
+    function = create_function(red, "private")
+    permit(red, function, "apigateway.amazonaws.com")
+    api = deploy_api(red, function, "AWS_IAM")
+    url = f"http://{api}.execute-api.localhost:{urllib.parse.urlsplit(cluster.info['endpoint']).port}/dev/"
+    statuses = [send(cluster, api, "/dev/", headers=signed_headers(one, url, "execute-api"))[0] for one in (red, blue)]
+    assert statuses == [200, 403]
