@@ -86,6 +86,12 @@ impl Mirror {
         self.get::<AccountRecord>(account, AccountRecord::NAME)
     }
 
+    /// Whether two ids are different accounts of the organization. One must be a member account,
+    /// because templates for the management account often have the ids of accounts on AWS.
+    pub fn are_separate_accounts(&self, one: &AccountId, other: &AccountId) -> bool {
+        one != other && (self.account(one).is_some() || self.account(other).is_some())
+    }
+
     /// Whether an account is neither suspended nor deleted.
     pub fn is_account_active(&self, account: &AccountId) -> bool {
         let record = self.account(account);

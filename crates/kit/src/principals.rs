@@ -137,15 +137,18 @@ impl Context {
     /// members that name roles, so a handler needs this only for roles in maps and documents.
     ///
     /// # Errors
-    /// The caller's policies do not allow it.
+    /// The caller's policies do not allow it, or the role belongs to another account.
     pub fn check_pass_role(&self, role: &str, service: &str) -> Result<(), Error> {
         let mut facts = ConditionContext::default();
         facts.add("iam:passedtoservice", service);
         if let Some((owner, key)) = role_key_from_arn(role) {
-            let record = self
-                .platform
-                .mirror()
-                .get::<IamEntity>(&owner, &key.document());
+            let mirror = self.platform.mirror();
+            if mirror.are_separate_accounts(self.account(), &owner) {
+                return Err(Error::access_denied(
+                    "Cross-account pass role is not allowed.",
+                ));
+            }
+            let record = mirror.get::<IamEntity>(&owner, &key.document());
             let tags = record.map(|record| record.entity.tags.clone());
             facts.add_resource_tags("iam", &tags.unwrap_or_default());
         }

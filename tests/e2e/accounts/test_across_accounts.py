@@ -75,3 +75,13 @@ def test_the_root_of_another_account_cannot_call_an_api_with_iam_authorization(c
     url = f"http://{api}.execute-api.localhost:{urllib.parse.urlsplit(cluster.info['endpoint']).port}/dev/"
     statuses = [send(cluster, api, "/dev/", headers=signed_headers(one, url, "execute-api"))[0] for one in (red, blue)]
     assert statuses == [200, 403]
+
+
+def test_a_rule_on_a_shared_bus_cannot_use_a_role_of_its_owner(red, blue):
+    bus = red.root.events.create_event_bus(Name="shared")["EventBusArn"]
+    shared = allow(["events:PutRule", "events:PutTargets"], Sid="s", Principal=root_of(blue))
+    red.root.events.put_permission(EventBusName="shared", Policy=policy(shared))
+    blue.root.events.put_rule(Name="r", EventBusName=bus, EventPattern=json.dumps({"source": ["a"]}))
+    target = {"Id": "t", "Arn": red.arn("kinesis", "stream/s"), "RoleArn": create_role(red, "events", allow())}
+    _, message = error_of(blue.root.events.put_targets, Rule="r", EventBusName=bus, Targets=[target])
+    assert message == "Cross-account pass role is not allowed."
