@@ -139,7 +139,9 @@ pub(crate) async fn begin_change<'a>(
     method: &Method,
 ) -> Result<Option<BucketChange<'a>>, ApiError> {
     let mut subresources = OF_BUCKETS.iter().map(|subresource| subresource.0);
-    if !target.key.is_empty() || subresources.any(|name| target.parameter(name).is_some()) {
+    let is_whole_bucket =
+        target.key.is_empty() && !subresources.any(|name| target.parameter(name).is_some());
+    if !is_whole_bucket && !target.creates_bucket(method) {
         return Ok(None);
     }
     let bucket = target.bucket.as_str();

@@ -159,6 +159,8 @@ pub(crate) struct RequiredPermission {
     /// The S3 path and query from which the object's tags are read for the `s3:ExistingObjectTag`
     /// condition keys.
     object_tags: Option<String>,
+    /// Whether the request creates the bucket, which then belongs to the caller's account.
+    is_new_bucket: bool,
 }
 
 impl RequiredPermission {
@@ -262,7 +264,7 @@ impl RequiredPermission {
     /// The resource is out of the caller's reach whatever the policies say.
     async fn owner(&self, app: &App, cx: &Context) -> Result<AccountId, ApiError> {
         match &self.tagged {
-            Some(Resource::Bucket(_)) if self.action == "s3:CreateBucket" => {}
+            Some(Resource::Bucket(_)) if self.is_new_bucket => {}
             Some(Resource::Bucket(bucket)) => {
                 return Box::pin(bucket_owners::find_for(app, cx, bucket)).await;
             }

@@ -8,7 +8,7 @@ use http::{HeaderMap, Method};
 
 use super::resource::Resource;
 use super::s3::{self, Object, S3Target};
-use super::s3_actions::{OF_BUCKETS, OF_HEADERS, OF_OBJECTS, OF_POSTS, actions};
+use super::s3_actions::{OF_BUCKETS, OF_HEADERS, OF_OBJECTS, OF_POSTS, Subresource, actions};
 use super::xml::{Element, malformed};
 use super::{REQUEST_TAGS, RequiredPermission, TagKeys, Tags, query_pairs};
 
@@ -147,6 +147,13 @@ impl S3Target {
         }
     }
 
+    /// Whether a request is authorized as `CreateBucket`. Servers may ignore a subresource that
+    /// cannot be written, such as `location`.
+    pub(super) fn creates_bucket(&self, method: &Method) -> bool {
+        let is_written = |one: &Subresource| self.has(one.0) && !one.2.is_empty();
+        method == Method::PUT && self.key.is_empty() && !OF_BUCKETS.iter().any(is_written)
+    }
+
     /// Whether a write to an object may be an upload, a copy or the start of a multipart upload.
     pub(super) fn creates_object(&self, method: &Method) -> bool {
         let is_part = self.has("uploadId") && self.has("partNumber");
@@ -223,7 +230,8 @@ impl S3Target {
         }
         let usual = ("", "ListBucket", "CreateBucket", "DeleteBucket");
         let mut actions = actions(&OF_BUCKETS, &parts.method, |name| self.has(name), usual);
-        if actions == ["s3:CreateBucket"] {
+        let is_new_bucket = self.creates_bucket(&parts.method);
+        if is_new_bucket {
             let is_granted = |name: &http::HeaderName| name.as_str().starts_with("x-amz-grant-");
             let is_shared = header(headers, "x-amz-acl").is_some_and(|acl| acl != "private");
             let is_locked = is_true(headers, "x-amz-bucket-object-lock-enabled");
@@ -248,6 +256,7 @@ impl S3Target {
         };
         let all = actions.iter().map(|action| {
             let mut needed = in_bucket(action, &self.bucket, "", headers);
+            needed.is_new_bucket = is_new_bucket;
             if is_empty && action == "s3:CreateBucket" {
                 needed.set_tags("aws:requesttag/", &Vec::new());
                 needed.set("aws:tagkeys", None::<&str>);

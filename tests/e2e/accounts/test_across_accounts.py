@@ -85,3 +85,15 @@ def test_a_rule_on_a_shared_bus_cannot_use_a_role_of_its_owner(red, blue):
     target = {"Id": "t", "Arn": red.arn("kinesis", "stream/s"), "RoleArn": create_role(red, "events", allow())}
     _, message = error_of(blue.root.events.put_targets, Rule="r", EventBusName=bus, Targets=[target])
     assert message == "Cross-account pass role is not allowed."
+
+
+def test_a_member_creates_a_bucket_with_options(red):
+    red.root.s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True, ObjectOwnership="BucketOwnerEnforced")
+    assert red.root.s3.get_bucket_versioning(Bucket="locked")["Status"] == "Enabled"
+
+
+def test_a_read_only_subresource_does_not_avoid_the_owner_of_a_bucket(cluster, red, blue):
+    red.root.s3.create_bucket(Bucket="taken")
+    endpoint, path = cluster.info["endpoint"], "/taken?location"
+    response = ask(endpoint, path, "PUT", headers=signed_headers(blue, endpoint + path, "s3", "PUT"))
+    assert response.status == 409
