@@ -84,6 +84,13 @@ pub(super) const OWNERSHIP_HEADER: &str = "x-amz-object-ownership";
 const TAGS_MAX: usize = 50;
 
 impl Kind {
+    /// Whether the server may get this setting of a bucket. Some settings make it write to another
+    /// bucket with the operator's rights, so only the management account has them.
+    pub(super) fn may_reach_server(self, is_management_account: bool) -> bool {
+        let writes = ["analytics", "inventory", "logging", "replication"].contains(&self.name);
+        self.keeper != Hearth && (is_management_account || !writes)
+    }
+
     pub(super) fn find(subresource: &str) -> Option<Self> {
         let (name, root, keeper, unset) = KINDS.into_iter().find(|one| one.0 == subresource)?;
         Some(Self {
@@ -258,5 +265,17 @@ mod tests {
         remove_transitions(&mut rules);
         let expected = "<L><Rule><Expiration></Expiration></Rule></L>";
         assert_eq!(rules.plain_document(), expected);
+    }
+
+    #[test]
+    fn a_member_cannot_make_the_server_write_to_another_bucket() {
+        let reaches = |name: &str| {
+            [true, false]
+                .map(|is_management| Kind::find(name).unwrap().may_reach_server(is_management))
+        };
+        assert_eq!(reaches("logging"), [true, false]);
+        assert_eq!(reaches("replication"), [true, false]);
+        assert_eq!(reaches("versioning"), [true, true]);
+        assert_eq!(reaches("policy"), [false, false]);
     }
 }

@@ -66,7 +66,7 @@ impl Bucket<'_> {
     /// Whether the server gets the requests for a setting. Only reading is safe to try: a server
     /// that does not know the subresource responds with the list of objects.
     async fn is_for_server(&self, kind: Kind) -> Result<bool, ApiError> {
-        if kind.keeper == Keeper::Hearth {
+        if !kind.may_reach_server(self.cx.account() == self.app.auth.root()) {
             return Ok(false);
         }
         let query = format!("?{}", kind.name);
