@@ -74,7 +74,7 @@ impl Inviting for InvocationCaller<'_> {
     }
 }
 
-/// A service that invokes a function in the same account on behalf of one of its resources. The
+/// A service that invokes a function on behalf of one of its resources. The
 /// function's resource policy must allow the invocation.
 struct ResourceInvoker<'a>(Invoking<'a>);
 
@@ -103,11 +103,9 @@ impl Inviting for ResourceInvoker<'_> {
             resource: question.resource,
             context: &[&source, question.context].concat(),
         };
-        let is_own = Arn::parts(question.resource).account == account;
-        is_own
-            && question
-                .policy
-                .is_some_and(|policy| policy.allows(&request))
+        question
+            .policy
+            .is_some_and(|policy| policy.allows(&request))
     }
 }
 

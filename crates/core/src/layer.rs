@@ -9,6 +9,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::Arn;
+use crate::account::ORGANIZATION_ID;
 use crate::error::{Error, ErrorCode, Result};
 use crate::function::CodeRef;
 use crate::ids::{AccountId, IdError, UnixMs};
@@ -250,8 +251,7 @@ impl LayerPolicy {
 pub struct LayerStatement {
     /// The principal: `*`, an account's number, or the ARN of an account's root.
     pub principal: String,
-    /// The AWS organization that the account must belong to. Hearth has no organizations, so a
-    /// statement with this field allows no account.
+    /// The AWS organization that the account must belong to. All accounts of a cluster are in one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub organization: Option<String>,
 }
@@ -262,7 +262,9 @@ impl LayerStatement {
             || self.principal.as_str(),
             |arn| arn.rsplit(':').next().unwrap_or_default(),
         );
-        self.organization.is_none() && (named == "*" || named == account.as_str())
+        let organization = self.organization.as_deref();
+        organization.is_none_or(|id| id == ORGANIZATION_ID)
+            && (named == "*" || named == account.as_str())
     }
 }
 
@@ -488,13 +490,14 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_names_accounts_and_no_organization_exists() {
+    fn a_policy_names_accounts_or_the_organization() {
         let mut layer = version("l", 1);
         let other: AccountId = "210987654321".parse().unwrap();
         assert!(layer.allows(&layer.account) && !layer.allows(&other));
         for (principal, organization, expected) in [
             ("*", None, true),
             ("*", Some("o-1234567890"), false),
+            ("*", Some(ORGANIZATION_ID), true),
             ("210987654321", None, true),
             ("arn:aws:iam::210987654321:root", None, true),
             ("123456789012", None, false),

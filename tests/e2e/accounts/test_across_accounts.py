@@ -97,3 +97,21 @@ def test_a_read_only_subresource_does_not_avoid_the_owner_of_a_bucket(cluster, r
     endpoint, path = cluster.info["endpoint"], "/taken?location"
     response = ask(endpoint, path, "PUT", headers=signed_headers(blue, endpoint + path, "s3", "PUT"))
     assert response.status == 409
+
+
+def test_an_api_invokes_a_function_of_another_account_that_permits_it(cluster, red, blue):
+    function = create_function(red, "backend")
+    api = deploy_api(blue, function, "NONE")
+    assert send(cluster, api, "/dev/")[0] == 500
+    permit(red, function, "apigateway.amazonaws.com", SourceArn=blue.arn("execute-api", f"{api}/*"))
+    until(lambda: send(cluster, api, "/dev/")[0] == 200)
+
+
+def test_a_destination_is_a_function_of_another_account_that_permits_it(red, blue):
+    destination, source = create_function(red, "destination"), create_function(blue, "source")
+    permit(red, destination, blue.id)
+    blue.root.lambda_.put_function_event_invoke_config(
+        FunctionName=source, DestinationConfig={"OnSuccess": {"Destination": destination}}
+    )
+    blue.root.lambda_.invoke(FunctionName=source, InvocationType="Event")
+    until(lambda: red.root.logs.describe_log_groups(logGroupNamePrefix="/aws/lambda/destination")["logGroups"])

@@ -64,10 +64,6 @@ struct DestinationRecords {
 enum NotifyError {
     #[error("it is no queue, topic, bucket, event bus or function")]
     Unknown,
-    /// The destination is a function of another account. It is rejected because no permission for
-    /// that invocation is checked here.
-    #[error("it is a function of another account")]
-    Foreign,
     /// The destination function is part of the recursive loop that was stopped. Its own event would
     /// be stopped too and cause the same notification again, endlessly.
     #[error("it is a part of the recursive loop that was stopped")]
@@ -301,16 +297,16 @@ async fn send_to_function(
         account: ending.event.entry.function.account.clone(),
     };
     let function = FunctionRef::resolve(arn, None, &scope)?;
-    if function.account != scope.account {
-        return Err(NotifyError::Foreign);
-    }
     let session = sender.session.as_ref();
     let session = session.map_err(|failure| NotifyError::Denied(failure.message.clone()))?;
-    let allowed = session
-        .authorize(&AccessQuery::new("lambda:InvokeFunction", arn))
-        .await;
-    allowed.map_err(|error| NotifyError::Denied(error.message().to_owned()))?;
     let record_of = events.functions.lookups.find_for_event(&function).await?;
+    let question = AccessQuery {
+        policy: record_of.policy(function.qualifier.as_ref()),
+        is_own: function.account == scope.account,
+        ..AccessQuery::new("lambda:InvokeFunction", arn)
+    };
+    let allowed = session.authorize(&question).await;
+    allowed.map_err(|error| NotifyError::Denied(error.message().to_owned()))?;
     let target = record_of.find(
         function.qualifier.as_ref(),
         events.functions.node_env.random.u64(),
