@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::arn::{self, TopicArn};
 use crate::attributes::default_policy;
-use crate::documents::{Topic, TopicView};
+use crate::documents::{Subscription, Topic, TopicView};
 use crate::model::{AddPermissionInput, RemovePermissionInput, codes};
 use crate::topics::arn_of;
 use crate::{invalid, no_topic};
@@ -79,6 +79,13 @@ pub(crate) fn authorize<'a>(
         let home = topic.owner_context(cx);
         let view = view(&home, &topic.name).await?;
         let resource = &arn_of(&home, &topic.name);
+        // An account manages its own subscriptions to another account's topic.
+        if let Some(arn) = named("SubscriptionArn")
+            && topic.account != *cx.account()
+            && is_subscriber(cx, arn).await?
+        {
+            return cx.permissions.check(&action, resource);
+        }
         // The topic's default policy is evaluated only for service principals. Users and roles of
         // the account must be allowed by their identity policies.
         let is_service = matches!(cx.caller.identity, Identity::Service { .. });
@@ -105,6 +112,14 @@ pub(crate) fn authorize<'a>(
         }
         cx.permissions.check_access(&question)
     })
+}
+
+/// Whether the caller's account has created the subscription.
+async fn is_subscriber(cx: &Context, subscription_arn: &str) -> Result<bool, Error> {
+    let (topic, id) = arn::subscription(cx, subscription_arn)?;
+    let (home, name) = (topic.owner_context(cx), format!("{}/{id}", topic.name));
+    let found = home.get::<Subscription>(&name).await?;
+    Ok(found.is_some_and(|found| found.value.owner == cx.account().as_str()))
 }
 
 /// Checks that the publisher can use the topic's customer managed key, if it has one.

@@ -115,3 +115,16 @@ def test_a_destination_is_a_function_of_another_account_that_permits_it(red, blu
     )
     blue.root.lambda_.invoke(FunctionName=source, InvocationType="Event")
     until(lambda: red.root.logs.describe_log_groups(logGroupNamePrefix="/aws/lambda/destination")["logGroups"])
+
+
+def test_an_account_manages_only_its_own_subscriptions_to_a_shared_topic(red, blue):
+    topic = red.root.sns.create_topic(Name="news")["TopicArn"]
+    red.root.sns.add_permission(TopicArn=topic, Label="s", AWSAccountId=[blue.id], ActionName=["Subscribe"])
+    of_red, of_blue = (
+        one.root.sns.subscribe(TopicArn=topic, Protocol="sqs", Endpoint=one.arn("sqs", "news"))["SubscriptionArn"]
+        for one in (red, blue)
+    )
+    assert is_denied(blue.root.sns.unsubscribe, SubscriptionArn=of_red)
+    blue.root.sns.unsubscribe(SubscriptionArn=of_blue)
+    left = red.root.sns.list_subscriptions_by_topic(TopicArn=topic)["Subscriptions"]
+    assert [one["SubscriptionArn"] for one in left] == [of_red]
