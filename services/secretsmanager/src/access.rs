@@ -40,6 +40,9 @@ pub(crate) const KEYS: ConditionKeys = &[
     ("secretsmanager:versionstage", "VersionStage"),
 ];
 
+/// The operations that a secret's policy can allow to other accounts.
+const SHARED: [&str; 2] = ["DescribeSecret", "GetSecretValue"];
+
 /// Checks that the caller may run an operation with these members.
 pub(crate) fn authorize<'a>(
     cx: &'a Context,
@@ -49,17 +52,23 @@ pub(crate) fn authorize<'a>(
     Box::pin(async move {
         let text = |name: &str| members.named.get(name).and_then(Value::as_str);
         let id = text("SecretId").or_else(|| text("Name"));
-        let Some(id) = id.filter(|_| !cx.caller.is_root()) else {
+        let home = match id {
+            Some(id) if SHARED.contains(&operation.name) => names::owner_context(cx, id),
+            Some(_) | None => cx.clone(),
+        };
+        let is_own = home.account() == cx.account();
+        let Some(id) = id.filter(|_| !(cx.caller.is_root() && is_own)) else {
             return cx.check_operation("secretsmanager", operation, &[]);
         };
-        let secret = match documents::find(cx, id).await {
+        let secret = match documents::find(&home, id).await {
             Ok(secret) => Some(secret),
             Err(error) if error.code().status < 500 => None,
             Err(error) => return Err(error),
         };
-        let arn = secret
-            .as_ref()
-            .map_or_else(|| names::missing_arn(cx, id), |one| documents::arn(cx, one));
+        let arn = secret.as_ref().map_or_else(
+            || names::missing_arn(cx, id),
+            |one| documents::arn(&home, one),
+        );
         let mut facts = ConditionContext::default();
         if operation.name == "GetSecretValue"
             && text("VersionId").or_else(|| text("VersionStage")).is_none()
@@ -67,7 +76,11 @@ pub(crate) fn authorize<'a>(
             facts.add("secretsmanager:versionstage", "AWSCURRENT");
         }
         let action = format!("secretsmanager:{}", operation.name);
-        check(cx, &action, &arn, secret.as_ref(), facts).await?;
+        let question = AccessQuery {
+            is_own,
+            ..AccessQuery::new(&action, &arn)
+        };
+        check(cx, question, secret.as_ref(), facts).await?;
         // "You must also have lambda:InvokeFunction permissions on the rotation function."
         match text("RotationLambdaARN") {
             Some(function) => cx.permissions.check("lambda:InvokeFunction", function),
@@ -90,20 +103,13 @@ pub(crate) async fn check_read(
         facts.declare(key);
     }
     let arn = documents::arn(cx, secret);
-    check(
-        cx,
-        "secretsmanager:GetSecretValue",
-        &arn,
-        Some(secret),
-        facts,
-    )
-    .await
+    let question = AccessQuery::new("secretsmanager:GetSecretValue", &arn);
+    check(cx, question, Some(secret), facts).await
 }
 
 async fn check(
     cx: &Context,
-    action: &str,
-    arn: &str,
+    question: AccessQuery<'_>,
     secret: Option<&StoredDocument<Secret>>,
     mut facts: ConditionContext,
 ) -> Result<(), Error> {
@@ -119,7 +125,8 @@ async fn check(
             let key = "secretsmanager:resource/allowrotationlambdaarn";
             facts.add(key, rotation.function.as_str());
         }
-        if let Some(found) = cx.get::<ResourcePolicy>(&secret.name).await? {
+        let home = names::owner_context(cx, question.resource);
+        if let Some(found) = home.get::<ResourcePolicy>(&secret.name).await? {
             policy = Some(
                 hearth_core::json::from_str(&found.value.text).map_err(|error| {
                     Error::internal_failure("The secret's policy cannot be read.")
@@ -131,7 +138,7 @@ async fn check(
     cx.permissions.check_access(&AccessQuery {
         policy: policy.as_ref(),
         context: &facts.context(),
-        ..AccessQuery::new(action, arn)
+        ..question
     })
 }
 
@@ -150,7 +157,43 @@ pub(crate) async fn check_key(
         return Ok(());
     };
     let arn = names::arn(cx, name, &secret.suffix);
-    let context = [("SecretARN", arn.as_str()), ("SecretVersionId", version)];
+    use_key(cx, key, &arn, version, key_use).await
+}
+
+/// Checks that the caller may decrypt a version of a secret of the account `home`. As on AWS,
+/// another account needs a customer managed key.
+pub(crate) async fn check_decryption(
+    cx: &Context,
+    home: &Context,
+    secret: &StoredDocument<Secret>,
+    version: &str,
+) -> Result<(), Error> {
+    if home.account() == cx.account() {
+        return check_key(cx, &secret.name, &secret.value, version, KeyUse::Decrypt).await;
+    }
+    let key = home.key_arn(secret.value.kms_key_id.as_deref().unwrap_or_default());
+    if key.is_empty() || key.contains(":alias/aws/") {
+        let text = "You can't access a secret from a different AWS account if you encrypt the secret with the default KMS service key.";
+        return Err(Error::new(codes::INVALID_REQUEST, text));
+    }
+    use_key(
+        cx,
+        &key,
+        &documents::arn(home, secret),
+        version,
+        KeyUse::Decrypt,
+    )
+    .await
+}
+
+async fn use_key(
+    cx: &Context,
+    key: &str,
+    arn: &str,
+    version: &str,
+    key_use: KeyUse,
+) -> Result<(), Error> {
+    let context = [("SecretARN", arn), ("SecretVersionId", version)];
     let checked = cx.check_key("secretsmanager", key, key_use, &context).await;
     checked.map_err(|failure| {
         let (code, verb) = match key_use {

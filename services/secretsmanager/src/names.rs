@@ -1,6 +1,7 @@
 //! Names and ARNs of secrets: `arn:aws:secretsmanager:REGION:ACCOUNT:secret:NAME-SUFFIX`. The
 //! suffix has six random characters, so that a recreated secret has a different ARN.
 
+use hearth_core::Arn;
 use hearth_kit::{Context, Error};
 
 use crate::errors::no_such_secret;
@@ -16,6 +17,14 @@ const ANY_SUFFIX: &str = "??????";
 /// Returns the ARN prefix of all secrets of the caller's account.
 pub(crate) fn prefix(cx: &Context) -> String {
     cx.arn("secretsmanager", "secret:")
+}
+
+/// Returns the context for the documents of the account that a `SecretId` names.
+pub(crate) fn owner_context(cx: &Context, secret_id: &str) -> Context {
+    match Arn::parse(secret_id).and_then(|arn| arn.owner()) {
+        Some(owner) if owner != *cx.account() => cx.in_account(&owner),
+        Some(_) | None => cx.clone(),
+    }
 }
 
 pub(crate) fn arn(cx: &Context, name: &str, suffix: &str) -> String {

@@ -114,8 +114,9 @@ pub(crate) async fn describe_secret(
     cx: &Context,
     input: DescribeSecretRequest,
 ) -> Result<DescribeSecretResponse, Error> {
-    let secret = find(cx, &input.secret_id).await?;
-    Ok(describe(cx, secret))
+    let home = crate::names::owner_context(cx, &input.secret_id);
+    let secret = find(&home, &input.secret_id).await?;
+    Ok(describe(&home, secret))
 }
 
 fn describe(cx: &Context, found: StoredDocument<Secret>) -> DescribeSecretResponse {

@@ -167,9 +167,11 @@ pub(crate) async fn get_secret_value(
     cx: &Context,
     input: GetSecretValueRequest,
 ) -> Result<GetSecretValueResponse, Error> {
-    let secret = find_active(cx, &input.secret_id).await?;
+    let home = crate::names::owner_context(cx, &input.secret_id);
+    let secret = find_active(&home, &input.secret_id).await?;
     read(
         cx,
+        &home,
         secret,
         input.version_id.as_deref(),
         input.version_stage.as_deref(),
@@ -177,22 +179,24 @@ pub(crate) async fn get_secret_value(
     .await
 }
 
+/// Reads a version of a secret of the account `home`.
 async fn read(
     cx: &Context,
+    home: &Context,
     mut secret: StoredDocument<Secret>,
     id: Option<&str>,
     stage: Option<&str>,
 ) -> Result<GetSecretValueResponse, Error> {
     let id = stages::select(&secret.value.versions, id, stage)?.to_owned();
-    access::check_key(cx, &secret.name, &secret.value, &id, KeyUse::Decrypt).await?;
-    let stored = cx
+    access::check_decryption(cx, home, &secret, &id).await?;
+    let stored = home
         .get::<StoredValue>(&StoredValue::name(&secret.name, &id))
         .await?;
     // Another request may have deleted the version meanwhile.
     let none = || no_such_value(&format!("VersionId: {id}"));
     let stored = stored.ok_or_else(none)?;
     let text = stored.secret.ok_or_else(none)?;
-    touch(cx, &mut secret, &id).await;
+    touch(home, &mut secret, &id).await;
     let version = &secret.value.versions[&id];
     let (string, binary) = if stored.value.is_binary {
         let binary = STANDARD.decode(text).map_err(|error| {
@@ -204,7 +208,7 @@ async fn read(
         (Some(text), None)
     };
     Ok(GetSecretValueResponse {
-        arn: Some(arn(cx, &secret)),
+        arn: Some(arn(home, &secret)),
         secret_string: string,
         secret_binary: binary,
         version_stages: (!version.stages.is_empty()).then(|| stages::list(&version.stages)),
@@ -260,7 +264,7 @@ pub(crate) async fn batch_get_secret_value(
             // A request with filters names no secrets that could be authorized in advance, so each
             // secret is authorized here.
             Ok(secret) => match access::check_read(cx, &id, &secret).await {
-                Ok(()) => read(cx, secret, None, None).await,
+                Ok(()) => read(cx, cx, secret, None, None).await,
                 Err(error) => Err(error),
             },
             Err(error) => Err(error),

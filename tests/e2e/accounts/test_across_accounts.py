@@ -128,3 +128,19 @@ def test_an_account_manages_only_its_own_subscriptions_to_a_shared_topic(red, bl
     blue.root.sns.unsubscribe(SubscriptionArn=of_blue)
     left = red.root.sns.list_subscriptions_by_topic(TopicArn=topic)["Subscriptions"]
     assert [one["SubscriptionArn"] for one in left] == [of_red]
+
+
+def test_a_shared_secret_needs_its_owners_key(red, blue):
+    secrets, alias = red.root.secretsmanager, "alias/secrets"
+    for one in (red, blue):
+        one.root.kms.create_alias(AliasName=alias, TargetKeyId=one.root.kms.create_key()["KeyMetadata"]["KeyId"])
+    shared = policy(allow("secretsmanager:*", Principal=root_of(blue)))
+    for name, key, expected in [
+        ("plain", {}, "InvalidRequestException"),
+        ("keyed", {"KmsKeyId": alias}, "AccessDeniedException"),
+    ]:
+        arn = secrets.create_secret(Name=name, SecretString="x", **key)["ARN"]
+        assert is_denied(blue.root.secretsmanager.describe_secret, SecretId=arn)
+        secrets.put_resource_policy(SecretId=arn, ResourcePolicy=shared)
+        assert blue.root.secretsmanager.describe_secret(SecretId=arn)["ARN"] == arn
+        assert error_of(blue.root.secretsmanager.get_secret_value, SecretId=arn)[0] == expected
