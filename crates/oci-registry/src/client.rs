@@ -16,6 +16,8 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use hearth_core::ids::AccountId;
+use hearth_core::image::Reference;
 use hearth_node::blocking;
 use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use reqwest::redirect::Policy;
@@ -268,13 +270,21 @@ impl Registry {
         read(&self.options.ecr_login, question.host, question.repository).await
     }
 
-    /// Returns the login for pushes to Amazon ECR's repositories, as `name:password`.
-    /// `None`: the options have none.
+    /// Returns the account whose ECR repository has this image, if it is in one.
+    pub fn owner(&self, reference: &Reference) -> Option<AccountId> {
+        let reference = self.options.resolve_ecr(reference);
+        let (account, _) = reference.repository.split_once('/')?;
+        let is_ecr = reference.host.eq_ignore_ascii_case(&self.options.ecr);
+        account.parse().ok().filter(|_| is_ecr)
+    }
+
+    /// Returns the login for pushes to the ECR repositories below `namespace`, as `name:password`.
+    /// The empty namespace is the whole registry. `None`: the options have none.
     ///
     /// # Errors
     /// The file cannot be read.
-    pub async fn login(&self) -> Result<Option<String>, RegistryError> {
-        let found = read(&self.options.ecr_login, &self.options.ecr, "").await?;
+    pub async fn login(&self, namespace: &str) -> Result<Option<String>, RegistryError> {
+        let found = read(&self.options.ecr_login, &self.options.ecr, namespace).await?;
         Ok(found.map(|found| format!("{}:{}", found.name, found.password)))
     }
 

@@ -203,5 +203,15 @@ mod tests {
         options.ecr = "own.io:5000".into();
         assert_eq!(named(&options, ecr), "own.io:5000/123456789012/team/app:1");
         assert_eq!(named(&options, "a.io/app:1"), "a.io/app:1");
+        let registry = crate::Registry::new(options);
+        for (name, is_owned) in [
+            (ecr, true),
+            ("OWN.io:5000/123456789012/app", true),
+            ("own.io:5000/shared/app", false),
+            ("a.io/123456789012/app", false),
+        ] {
+            let owner = registry.owner(&name.parse().unwrap());
+            assert_eq!(owner.is_some(), is_owned, "{name}");
+        }
     }
 }

@@ -54,18 +54,35 @@ fn images(cx: &Context) -> Result<&ImageRegistry, Error> {
     images.ok_or_else(|| Error::new(codes::INVALID_PARAMETER, text))
 }
 
+/// Returns the login that an account gets. `own` is the best match for its repositories. A member
+/// account never gets the login for the whole registry, which can replace the images of others.
+fn choose_login(own: Option<String>, general: Option<&str>, is_member: bool) -> Option<String> {
+    match own {
+        Some(own) if is_member && general == Some(own.as_str()) => None,
+        own => Some(own.unwrap_or_else(|| ANYBODY.to_owned())),
+    }
+}
+
 /// Returns the login with which Docker pushes to the registry.
 pub(crate) async fn token(
     cx: &Context,
     _: GetAuthorizationTokenRequest,
 ) -> Result<GetAuthorizationTokenResponse, Error> {
     let images = images(cx)?;
-    let login = images.registry.login().await;
-    let login = login.map_err(|error| {
+    let unreadable = |error: RegistryError| {
         let text = "The login of the registry cannot be read. The operator finds the reason in the gateway's log.";
         Error::new(codes::SERVER, text).with_source(error)
+    };
+    let own = images.registry.login(cx.account().as_str()).await;
+    let own = own.map_err(unreadable)?;
+    let general = images.registry.login("").await.map_err(unreadable)?;
+    let is_member = cx.platform.mirror().account(cx.account()).is_some();
+    let login = choose_login(own, general.as_deref(), is_member).ok_or_else(|| {
+        Error::access_denied(format!(
+            "This account has no login at the registry. The operator adds one for {} to the file registries.ecr_login.",
+            registry(cx)
+        ))
     })?;
-    let login = login.unwrap_or_else(|| ANYBODY.to_owned());
     Ok(GetAuthorizationTokenResponse {
         authorization_data: Some(vec![AuthorizationData {
             authorization_token: Some(STANDARD.encode(login)),
@@ -137,4 +154,17 @@ async fn detail(
         image_tags: request.image_tag.map(|tag| vec![tag]),
         ..ImageDetail::default()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_account_never_gets_the_login_for_the_whole_registry() {
+        let login = |own: &str, is_member| choose_login(Some(own.into()), Some("all:x"), is_member);
+        assert_eq!(login("all:x", true), None);
+        assert_eq!(login("all:x", false).as_deref(), Some("all:x"));
+        assert_eq!(login("team:y", true).as_deref(), Some("team:y"));
+    }
 }

@@ -29,6 +29,15 @@ pub(super) async fn resolve(
             format!("Source image {uri} is not valid. Provide a valid source image."),
         )
     })?;
+    // The registry sees only the operator's credentials, so it cannot keep accounts apart.
+    let (owner, mirror) = (
+        lambda(cx).code.registry.owner(&reference),
+        cx.platform.mirror(),
+    );
+    if owner.is_some_and(|owner| mirror.are_separate_accounts(cx.account(), &owner)) {
+        let text = "Lambda does not have permission to access the ECR image. It belongs to another account.";
+        return Err(ApiError::access_denied(text));
+    }
     let declared = architectures.first().map_or("x86_64", String::as_str);
     let architecture = manifest::architecture(declared);
     let request = lambda(cx).code.registry.image(&reference, architecture);
