@@ -104,7 +104,7 @@ def test_an_api_invokes_a_function_of_another_account_that_permits_it(cluster, r
     api = deploy_api(blue, function, "NONE")
     assert send(cluster, api, "/dev/")[0] == 500
     permit(red, function, "apigateway.amazonaws.com", SourceArn=blue.arn("execute-api", f"{api}/*"))
-    until(lambda: send(cluster, api, "/dev/")[0] == 200)
+    until(lambda: send(cluster, api, "/dev/")[0] == 200, "the permission")
 
 
 def test_a_destination_is_a_function_of_another_account_that_permits_it(red, blue):
@@ -114,7 +114,9 @@ def test_a_destination_is_a_function_of_another_account_that_permits_it(red, blu
         FunctionName=source, DestinationConfig={"OnSuccess": {"Destination": destination}}
     )
     blue.root.lambda_.invoke(FunctionName=source, InvocationType="Event")
-    until(lambda: red.root.logs.describe_log_groups(logGroupNamePrefix="/aws/lambda/destination")["logGroups"])
+    until(
+        lambda: red.root.logs.describe_log_groups(logGroupNamePrefix="/aws/lambda/destination")["logGroups"], "its logs"
+    )
 
 
 def test_an_account_manages_only_its_own_subscriptions_to_a_shared_topic(red, blue):
