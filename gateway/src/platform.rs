@@ -74,8 +74,8 @@ impl Inviting for InvocationCaller<'_> {
     }
 }
 
-/// A service that invokes a function on behalf of one of its resources. The
-/// function's resource policy must allow the invocation.
+/// A service that invokes a function on behalf of one of its resources. The function's resource
+/// policy must allow the invocation.
 struct ResourceInvoker<'a>(Invoking<'a>);
 
 impl Inviting for ResourceInvoker<'_> {
