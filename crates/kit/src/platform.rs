@@ -71,8 +71,8 @@ pub trait Platform: Debug + Send + Sync {
     async fn tags(&self, owner: &Context, arn: Arn<'_>)
     -> std::result::Result<Option<Tags>, Error>;
 
-    /// Invokes a function of the same account for a service, and waits for the response. The
-    /// function's resource policy must allow the service to invoke it.
+    /// Invokes a function for a service, and waits for the response. The function's resource policy
+    /// must allow the service to invoke it.
     async fn invoke(&self, invocation: Invocation<'_>, payload: Bytes) -> Result<InvocationOutput>;
 
     /// Calls an operation of any service for the caller of a context, with the caller's
@@ -154,7 +154,7 @@ pub struct ServiceCall<'a> {
 pub struct Invocation<'a> {
     /// The service as policies name it: `secretsmanager.amazonaws.com`.
     pub service: &'a str,
-    /// The account that owns the source resource. The function must be in the same account.
+    /// The account that owns the source resource.
     pub account: &'a AccountId,
     /// ARN of the resource that the function is invoked for.
     pub source_arn: &'a str,
