@@ -160,8 +160,8 @@ pub(super) fn read(
     let parts = stream::unfold(Some(reader), |reader| async move {
         let mut reader = reader?;
         let part = reader.next_part().await;
-        let next = (!part.last).then_some(reader);
-        Some((Ok(part), next))
+        let next = part.as_ref().is_ok_and(|part| !part.last).then_some(reader);
+        Some((part, next))
     });
     Ok(parts.boxed())
 }
@@ -195,7 +195,7 @@ impl EventReader {
 
     /// Returns buffered events, or reads one segment. A part may be empty, so that the gateway's
     /// deadline applies to each segment and not to the whole search.
-    async fn next_part(&mut self) -> pb::LogEventsPart {
+    async fn next_part(&mut self) -> Result<pb::LogEventsPart, Status> {
         let (mut events, mut bytes) = (Vec::new(), 0);
         while bytes < PART_BYTES
             && let Some(event) = self.pop()
@@ -211,18 +211,19 @@ impl EventReader {
             }
             if let Err(status) = self.load(&info).await {
                 warn!(error = status.message(), "a segment cannot be read");
-                self.is_incomplete = true;
+                // A retry cannot repair a damaged segment, so it must not hide the others.
                 if status.code() != Code::DataLoss {
-                    self.unread.clear();
+                    return Err(status);
                 }
+                self.is_incomplete = true;
             }
             break;
         }
-        pb::LogEventsPart {
+        Ok(pb::LogEventsPart {
             events,
             incomplete: std::mem::take(&mut self.is_incomplete),
             last: self.left == 0 || (self.unread.is_empty() && self.buffer.is_empty()),
-        }
+        })
     }
 
     async fn load(&mut self, info: &SegmentInfo) -> Result<(), Status> {

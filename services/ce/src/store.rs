@@ -74,7 +74,7 @@ pub(crate) async fn read(cx: &Context, query: &Query) -> Result<(Vec<UsageRecord
     // Usage that is still buffered locally is left out. A worker may be receiving it right now, and
     // it would then count twice.
     let is_written = workers(cx).is_none() || write(cx).await;
-    let Some(all) = query_all::<UsageRecord>(cx, QueryKind::Usage, query).await else {
+    let Some(all) = query_all::<UsageRecord>(cx, QueryKind::Usage, query).await? else {
         return Ok((query.select(cx.part::<UsageBuffer>().all()), true));
     };
     if all.is_too_large {

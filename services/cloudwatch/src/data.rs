@@ -183,7 +183,7 @@ impl QueryPlan {
             };
             let (mut metrics, mut is_last) = (Vec::new(), false);
             while metrics.len() < FOUND_MAX && !is_last {
-                let page = store::list(cx, &listing).await;
+                let page = store::list(cx, &listing).await?;
                 is_last = page.len() < listing.limit;
                 listing.after = page.last().map(Metric::key).unwrap_or_default();
                 metrics.extend(
@@ -217,7 +217,8 @@ impl QueryPlan {
 /// Returns the series of each query that returns data, by the query's index. `span` has the times.
 ///
 /// # Errors
-/// A query is invalid. With `needs_all`, a worker does not respond.
+/// A query is invalid, or the segments cannot be read. With `needs_all`, a worker does not
+/// respond.
 pub(crate) async fn evaluate(
     cx: &Context,
     queries: &[MetricDataQuery],
@@ -244,7 +245,7 @@ pub(crate) async fn evaluate(
         wanted: requested.collect(),
         ..span
     };
-    let (rows, is_complete) = store::read(cx, &span).await;
+    let (rows, is_complete) = store::read(cx, &span).await?;
     if needs_all && !is_complete {
         return Err(Error::service_unavailable("A worker does not respond."));
     }

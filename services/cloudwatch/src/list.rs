@@ -37,7 +37,7 @@ pub(crate) async fn list_metrics(
         after,
         limit: METRICS_MAX + 1,
     };
-    let mut found = store::list(cx, &listing).await;
+    let mut found = store::list(cx, &listing).await?;
     let has_more = found.len() > METRICS_MAX;
     found.truncate(METRICS_MAX);
     let last = found.last().filter(|_| has_more);

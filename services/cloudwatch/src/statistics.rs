@@ -79,7 +79,7 @@ pub(crate) async fn get_metric_statistics(
         to_s,
         origin_s: from_s,
     };
-    let rows = store::read(cx, &query).await.0.into_iter();
+    let rows = store::read(cx, &query).await?.0.into_iter();
     let rows = rows.filter(|row| input.unit.as_ref().is_none_or(|unit| *unit == row.unit));
     Ok(GetMetricStatisticsOutput {
         label: Some(name),

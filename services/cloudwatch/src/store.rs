@@ -13,7 +13,7 @@ use futures::future::{Either, join_all, select};
 use hearth_core::ids::NodeId;
 use hearth_core::metrics::{self, Metric, MetricListQuery, MetricRow, Point, Query};
 use hearth_kit::{BackgroundTaskFuture, Context, Counters, Error};
-use hearth_logs::{LogReaders, SegmentClient};
+use hearth_logs::{LogReaders, SegmentClient, segments_unavailable};
 use hearth_node::grpc::ClusterChannel;
 use hearth_proto::internal::v1 as pb;
 use pb::metric_store_client::MetricStoreClient;
@@ -172,7 +172,7 @@ pub struct Responses<T> {
     pub found: Vec<T>,
     /// Whether each worker's values are included, from the worker itself or from its uploads.
     pub is_complete: bool,
-    /// Whether a part is missing because it is too large.
+    /// Whether a worker's part is missing because it is too large.
     pub is_too_large: bool,
 }
 
@@ -224,12 +224,17 @@ async fn query_segments<T: DeserializeOwned>(
 
 /// Queries the workers, and then the segments of all workers that did not respond or no longer
 /// exist. Returns `None` if the node has no workers at all.
+///
+/// # Errors
+/// The segments cannot be read, or too many of their records match.
 pub async fn query_all<T: DeserializeOwned>(
     cx: &Context,
     kind: QueryKind,
     query: &impl Serialize,
-) -> Option<Responses<T>> {
-    let (readers, workers) = (cx.platform.parts().get::<LogReaders>()?, workers(cx)?);
+) -> Result<Option<Responses<T>>, Error> {
+    let Some((readers, workers)) = cx.platform.parts().get::<LogReaders>().zip(workers(cx)) else {
+        return Ok(None);
+    };
     let mut request = pb::SegmentQuery {
         account: cx.account().to_string(),
         query: written(query).into(),
@@ -265,33 +270,34 @@ pub async fn query_all<T: DeserializeOwned>(
             all.is_complete = true;
         }
         Ok(None) => {}
-        Err(status) => {
-            all.is_complete = false;
-            all.is_too_large |= status.code() == Code::ResourceExhausted;
+        Err(status) if status.code() == Code::ResourceExhausted => {
+            let text = "The response is too large. Request a shorter time.";
+            return Err(Error::validation(text));
         }
+        Err(_) => return Err(segments_unavailable()),
     }
-    Some(all)
+    Ok(Some(all))
 }
 
 /// Returns the values that match a query, by metric and time, and whether they are complete.
-pub(crate) async fn read(cx: &Context, query: &Query) -> (Vec<MetricRow>, bool) {
+pub(crate) async fn read(cx: &Context, query: &Query) -> Result<(Vec<MetricRow>, bool), Error> {
     let counters = cx.part::<Counters>();
     let local = counters.with(|table| table.read(cx.account(), query));
-    let Some(all) = query_all::<MetricRow>(cx, QueryKind::Values, query).await else {
-        return (local, true);
+    let Some(all) = query_all::<MetricRow>(cx, QueryKind::Values, query).await? else {
+        return Ok((local, true));
     };
     let rows = metrics::merge(all.found.into_iter().chain(local));
-    (rows, all.is_complete)
+    Ok((rows, all.is_complete))
 }
 
 /// Returns the metrics that match a query, sorted by their keys.
-pub(crate) async fn list(cx: &Context, listing: &MetricListQuery) -> Vec<Metric> {
+pub(crate) async fn list(cx: &Context, listing: &MetricListQuery) -> Result<Vec<Metric>, Error> {
     let counters = cx.part::<Counters>();
     let local = counters.with(|table| table.list(cx.account(), listing));
-    let Some(all) = query_all::<Metric>(cx, QueryKind::Listing, listing).await else {
-        return local;
+    let Some(all) = query_all::<Metric>(cx, QueryKind::Listing, listing).await? else {
+        return Ok(local);
     };
     let found = all.found.into_iter().chain(local);
     let sorted: BTreeMap<String, Metric> = found.map(|metric| (metric.key(), metric)).collect();
-    sorted.into_values().take(listing.limit).collect()
+    Ok(sorted.into_values().take(listing.limit).collect())
 }

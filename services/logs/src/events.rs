@@ -262,6 +262,7 @@ mod tests {
             let listed = WorkerListing {
                 found: Vec::new(),
                 is_complete,
+                lacks_segments: false,
             };
             find(&listed, &"s".parse().unwrap()).unwrap_err().code()
         };

@@ -245,7 +245,8 @@ async fn rows(cx: &Context) -> Result<BTreeMap<GroupName, GroupRow>, ApiError> {
         };
         rows.insert(group.name, row);
     }
-    for found in workers(cx).groups(account, None, &deleted).await?.found {
+    let listed = workers(cx).groups(account, None, &deleted).await?;
+    for found in listed.into_listed()? {
         let row = rows.entry(found.name.clone()).or_insert(GroupRow {
             name: found.name,
             created_ms: found.created_ms,

@@ -55,7 +55,7 @@ use hearth_core::logs::GroupName;
 use hearth_kit::{BackgroundTaskFuture, Context, InputMembers, PeriodicTaskFuture, Service};
 pub use managed::ManagedLogGroup;
 pub use model::*;
-pub use workers::{LogReaders, SegmentClient};
+pub use workers::{LogReaders, SegmentClient, segments_unavailable};
 
 use crate::arn::LogArn;
 

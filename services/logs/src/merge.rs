@@ -20,7 +20,8 @@ use tonic::{Code, Response, Status, Streaming};
 use tracing::warn;
 
 use super::workers::{
-    DEADLINE, LogReaders, SegmentClient, WorkerReader, missing, streams_to_proto, timed_out,
+    DEADLINE, LogReaders, SegmentClient, WorkerReader, missing, segments_unavailable,
+    streams_to_proto, timed_out,
 };
 use crate::codes;
 
@@ -110,7 +111,7 @@ impl WorkerEvents {
         }
     }
 
-    /// Opens the events in segments. Without a controller, the workers' events are still read.
+    /// Opens the events in segments.
     async fn open_segments(readers: &LogReaders, request: &pb::ReadLogEventsRequest) -> Self {
         let call = |mut client: SegmentClient| {
             let request = request.clone();
@@ -120,7 +121,7 @@ impl WorkerEvents {
         Self {
             id: None,
             buffer: VecDeque::new(),
-            is_broken: opened.as_ref().is_err_and(is_busy),
+            is_broken: opened.is_err(),
             parts: opened.ok().flatten().map(Response::into_inner),
         }
     }
@@ -187,7 +188,7 @@ fn next(heads: impl Iterator<Item = Option<EventPosition>>, is_ascending: bool) 
 
 /// Reads from all workers until there are enough events. A worker that is not connected is ignored.
 /// A busy worker, or one whose stream is interrupted, is an error: the token for the next page
-/// would skip its events.
+/// would skip its events. So is a blob store that cannot be read.
 pub(super) async fn read(
     readers: &LogReaders,
     selection: &EventSelection<'_>,
@@ -217,7 +218,10 @@ pub(super) async fn read(
     loop {
         if sources.iter().any(|source| source.buffer.is_empty()) {
             join_all(sources.iter_mut().map(WorkerEvents::fill)).await;
-            if sources.iter().any(|source| source.is_broken) {
+            if let Some(broken) = sources.iter().find(|source| source.is_broken) {
+                if broken.id.is_none() {
+                    return Err(segments_unavailable());
+                }
                 let text = "A worker did not respond in full. Try again.";
                 let code = codes::SERVICE_UNAVAILABLE;
                 return Err(ApiError::new(code, text));

@@ -57,7 +57,7 @@ pub(super) async fn describe(
     let query = DescribeQuery::new(TokenScope::group(&name), &request).map_err(from_core)?;
     let group = settings::group(cx, name).await?;
     let prefix = prefix.unwrap_or_default();
-    let found = group.streams(cx, prefix).await?.found;
+    let found = group.streams(cx, prefix).await?.into_listed()?;
     let created = put::created_streams(cx, &group, prefix).await?;
     if found.is_empty() && created.is_empty() {
         group.check(cx).await?;

@@ -1,7 +1,8 @@
 //! Requests for function logs on the workers. Each worker has the logs of its own invocations, so
 //! all connected workers are queried, each with a deadline. A controller is queried too, for the
 //! segments that workers have uploaded. If a worker does not respond, only its newest events are
-//! missing from the response, and this gateway logs that.
+//! missing from the response, and this gateway logs that. If the segments cannot be read, a query
+//! fails.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -76,18 +77,30 @@ pub(super) struct WorkerListing<T> {
     pub(super) found: Vec<T>,
     /// Whether all existing workers have responded, each with its complete list.
     pub(super) is_complete: bool,
+    /// Whether the segments could not be read.
+    pub(super) lacks_segments: bool,
 }
 
 impl<T> WorkerListing<T> {
+    /// Returns the entries for a response that lists them.
+    pub(super) fn into_listed(self) -> Result<Vec<T>, ApiError> {
+        if self.lacks_segments {
+            return Err(segments_unavailable());
+        }
+        Ok(self.found)
+    }
+
     fn extend(&mut self, other: Self) {
         self.found.extend(other.found);
         self.is_complete &= other.is_complete;
+        self.lacks_segments |= other.lacks_segments;
     }
 
     fn map<U>(self, read: impl FnMut(T) -> Option<U>) -> WorkerListing<U> {
         WorkerListing {
             found: self.found.into_iter().filter_map(read).collect(),
             is_complete: self.is_complete,
+            lacks_segments: self.lacks_segments,
         }
     }
 }
@@ -149,7 +162,7 @@ impl LogReaders {
             Ok(response) => Ok(Some(response)),
             Err(status) if status.code() == Code::Unimplemented => Ok(None),
             Err(status) => {
-                warn!(%status, "a response lacks the records in the blob store");
+                warn!(%status, "the records in the blob store cannot be read");
                 Err(status)
             }
         }
@@ -323,6 +336,7 @@ impl LogReaders {
         let found = stored.ok().flatten().unwrap_or_default();
         WorkerListing {
             is_complete: has_responded && found.len() < LIST_MAX,
+            lacks_segments: !has_responded,
             found,
         }
     }
@@ -341,7 +355,11 @@ impl LogReaders {
         let lists = join_all(lists).await;
         let is_complete = !is_missed && lists.iter().all(|list| list.is_complete);
         let found = lists.into_iter().flat_map(|list| list.found).collect();
-        WorkerListing { found, is_complete }
+        WorkerListing {
+            found,
+            is_complete,
+            lacks_segments: false,
+        }
     }
 
     /// Returns events in the requested order.
@@ -421,6 +439,7 @@ async fn list_of<P, T>(
     }
     WorkerListing {
         is_complete: listed.is_ok() && all.len() < LIST_MAX,
+        lacks_segments: false,
         found: all,
     }
 }
@@ -430,6 +449,13 @@ async fn delete_at(mut reader: WorkerReader, request: pb::DeleteLogGroupRequest)
     if let Err(status) = deleted.unwrap_or_else(|_| Err(timed_out())) {
         missing(reader.id, &status);
     }
+}
+
+/// Returns the error for a query whose records in the blob store cannot be read.
+pub fn segments_unavailable() -> ApiError {
+    ApiError::service_unavailable(
+        "The records in the cluster's blob store cannot be read now. Try again.",
+    )
 }
 
 /// Returns the error for a response that timed out.
@@ -462,6 +488,7 @@ pub(super) fn streams_to_proto(streams: &StreamSelection) -> pb::LogStreams {
 #[cfg(test)]
 mod tests {
     use hearth_kit::Mirror;
+    use hearth_logstore::page::EventPosition;
     use hearth_node::NodeEnv;
     use hearth_node::grpc::ClusterIdentity;
     use hearth_node::health::Health;
@@ -500,5 +527,17 @@ mod tests {
         let account = "000000000000".parse().unwrap();
         let listed = readers.groups(&account, None, &[]).await.unwrap();
         assert!(!listed.is_complete);
+        // It knows no controller either, so queries fail.
+        assert_eq!(listed.into_listed().unwrap_err().status(), 503);
+        let selection = EventSelection {
+            account: &account,
+            group: &"g".parse().unwrap(),
+            streams: &StreamSelection::All,
+            bounds: EventPosition::FIRST..EventPosition::start_of(1_000),
+            is_ascending: true,
+            count: 1,
+            ingested_from_ms: 0,
+        };
+        assert_eq!(readers.read(&selection).await.unwrap_err().status(), 503);
     }
 }

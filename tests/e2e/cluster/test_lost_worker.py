@@ -258,11 +258,21 @@ def test_an_unreachable_object_store_stops_no_invocation(start, tmp_path):
         until(lambda: s3.list_objects_v2(Bucket="blobs")["KeyCount"] > 3, "segments in the bucket")
         services.process.send_signal(signal.SIGSTOP)
         run(cluster, range(10, 30))
-        agree(cluster, 30)
         services.process.send_signal(signal.SIGCONT)
         [disk] = disks(cluster)
         hearth(cluster, "drain", disk.id, "--wait")
         disk.lose()
+        agree(cluster, 30)
+        services.process.send_signal(signal.SIGSTOP)
+        queries = (
+            lambda: messages(cluster, "/aws/lambda/f"),
+            lambda: metric(cluster, "AWS/Lambda", "Invocations", FunctionName="f"),
+            lambda: billed(cluster),
+        )
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            errors = [pool.submit(query) for query in queries]
+        services.process.send_signal(signal.SIGCONT)
+        assert ["blob store cannot be read" in str(error.exception()) for error in errors] == [True] * 3
         agree(cluster, 30)
     finally:
         services.stop()
