@@ -109,6 +109,13 @@ groups:
         annotations:
           summary: "The newest verified backup is too old, or there is none."
           description: "The log of the leading controller says why scheduled backups fail."
+      - alert: HearthUploadsFailing
+        expr: hearth_worker_upload_failing > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot upload logs, metrics or usage. They would be lost with it."
+          description: "Its log says why: the blob store is unreachable, or an account has used up its [segments] space."
       - alert: HearthLogsDropped
         expr: rate(hearth_worker_log_events_dropped_total[5m]) > 0
         for: 5m

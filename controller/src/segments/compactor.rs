@@ -1,5 +1,6 @@
 //! The leader's task that merges small segments, deletes expired and deleted records, and enforces
-//! the size limits. It proposes nothing while there is nothing to change.
+//! the size limits. It proposes nothing while there is nothing to change. On the other controllers
+//! it only finds the accounts that have no space left.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 use tracing::warn;
 
-use super::plan::{self, CHANGE_MAX, Cutoff, DAY_MS};
-use super::{SMALL, SegmentChange, SegmentStore, document_kind};
+use super::plan::{self, Cutoff, DAY_MS};
+use super::{SMALL, SegmentChange, SegmentStore, document_kind, locked};
 use crate::state::segments::SegmentInfo;
 
 /// The pause after a round that merged nothing.
@@ -30,10 +31,24 @@ struct Retention {
     now_ms: u64,
     metrics_ms: u64,
     groups: Arc<BTreeMap<String, LogGroup>>,
+    /// Whether space is short, so that only log groups with a retention policy keep their events.
+    is_evicting: bool,
 }
 
 impl Retention {
+    /// Whether a user has asked to keep the records with this key, so that they are never evicted.
+    fn protects(&self, key: &str) -> bool {
+        let group = self.groups.get(key);
+        group.is_some_and(|group| group.retention.is_some())
+    }
+
     fn cutoff(&self, key: &str, label: &str) -> Cutoff {
+        if self.is_evicting && !self.protects(key) {
+            return Cutoff {
+                expired_ms: u64::MAX,
+                deleted_ms: 0,
+            };
+        }
         let older_than = |age_ms: u64| Cutoff {
             expired_ms: self.now_ms.saturating_sub(age_ms),
             deleted_ms: 0,
@@ -62,6 +77,14 @@ impl Retention {
             SegmentKind::Usage => true,
         }
     }
+}
+
+/// The logs or the metrics of one account that take more than their space.
+#[derive(Debug)]
+struct Surplus {
+    account: AccountId,
+    kind: SegmentKind,
+    bytes: u64,
 }
 
 #[derive(Debug)]
@@ -100,15 +123,19 @@ impl Compactor {
     /// Gives each account one merge of each kind. Returns whether there was any.
     async fn round(&mut self) -> Result<bool, Status> {
         let store = Arc::clone(&self.store);
-        if !store.consensus.leadership().is_leader {
-            return Ok(false);
-        }
         let now_ms = store.clock.monotonic_ms();
         let is_sweep = now_ms - self.swept_ms >= store.options.sweep_every.as_millis();
+        let mut surpluses = Vec::new();
         if is_sweep {
             self.swept_ms = now_ms;
             self.unreadable.clear();
-            self.evict().await?;
+            surpluses = self.measure();
+        }
+        if !store.consensus.leadership().is_leader {
+            return Ok(false);
+        }
+        for surplus in surpluses {
+            self.evict(surplus).await?;
         }
         let mut has_merged = false;
         for account in store.accounts() {
@@ -136,6 +163,7 @@ impl Compactor {
             now_ms: self.store.clock.unix_ms(),
             metrics_ms: u64::from(self.store.options.metrics_days) * DAY_MS,
             groups: Arc::new(groups.unwrap_or_default()),
+            is_evicting: false,
         }
     }
 
@@ -220,35 +248,82 @@ impl Compactor {
         Ok(())
     }
 
-    /// Enforces the size limits on logs and metrics. Usage is never evicted.
-    async fn evict(&self) -> Result<(), Status> {
-        let (store, accounts) = (&self.store, self.store.accounts());
-        let mut owners = Vec::new();
-        for account in &accounts {
-            owners.extend([SegmentKind::Logs, SegmentKind::Metrics].map(|kind| (account, kind)));
+    /// Returns the logs and metrics that are above their limit, and records the accounts whose logs
+    /// have no space left. Usage has no limit.
+    fn measure(&self) -> Vec<Surplus> {
+        let (store, mut all) = (&self.store, Vec::new());
+        for account in store.accounts() {
+            for kind in [SegmentKind::Logs, SegmentKind::Metrics] {
+                let segments = store.list(&account, kind);
+                all.push(Surplus {
+                    account: account.clone(),
+                    kind,
+                    bytes: segments.iter().map(|info| info.stored_bytes).sum(),
+                });
+            }
         }
-        let mut segments = Vec::new();
-        for (account, kind) in &owners {
-            segments.push(store.list(account, *kind));
-        }
+        let sizes = all.iter().map(|one| one.bytes).collect();
         let (each, total) = (store.options.account_size.0, store.options.max_size.0);
-        let evicted = plan::evictions(segments, each, total);
-        for ((account, kind), evicted) in owners.into_iter().zip(evicted) {
-            for removed in evicted.chunks(CHANGE_MAX) {
-                warn!(
-                    %account,
-                    kind = kind.name(),
-                    "the oldest segments are deleted for lack of space: raise [segments] account_size and max_size"
-                );
+        let limit = plan::space_limit(sizes, each, total);
+        let logs = all.iter().filter(|one| one.kind == SegmentKind::Logs);
+        let full = logs.filter(|one| plan::is_full(one.bytes, limit));
+        *locked(&store.full_accounts) = full.map(|one| one.account.clone()).collect();
+        all.retain_mut(|one| {
+            one.bytes = one.bytes.saturating_sub(limit);
+            one.bytes > 0
+        });
+        all
+    }
+
+    /// Deletes the oldest records, except the events of log groups with a retention policy.
+    async fn evict(&mut self, surplus: Surplus) -> Result<(), Status> {
+        let (store, account, kind) = (Arc::clone(&self.store), &surplus.account, surplus.kind);
+        let retention = Retention {
+            is_evicting: true,
+            ..self.retention(account, kind)
+        };
+        let protects_any = retention.groups.keys().any(|key| retention.protects(key));
+        let mut segments = store.list(account, kind);
+        segments.sort_by_key(|info| info.last_ms);
+        let (mut evicted, mut rewrites) = (0, 0);
+        for info in segments {
+            if evicted >= surplus.bytes || rewrites == REWRITES_MAX {
+                break;
+            }
+            let mut is_mixed = false;
+            if protects_any {
+                let Some(index) = self.if_readable(&info, store.index(&info).await)? else {
+                    continue;
+                };
+                let is_protected = |entry: &IndexEntry| retention.protects(&entry.key);
+                if index.entries.iter().all(is_protected) {
+                    continue;
+                }
+                is_mixed = index.entries.iter().any(is_protected);
+            }
+            // A rewrite frees less than this. The next sweep evicts the rest.
+            evicted += info.stored_bytes;
+            let removed = [info];
+            if is_mixed {
+                self.rewrite(account, &retention, &removed).await?;
+                rewrites += 1;
+            } else {
                 let change = SegmentChange {
                     account,
                     kind,
-                    removed,
+                    removed: &removed,
                     added: None,
                 };
                 store.commit(change).await?;
             }
         }
+        let outcome = match evicted {
+            0 => {
+                "log groups with a retention policy use up the space, and uploads will be rejected"
+            }
+            _ => "the oldest records without a retention policy are deleted for lack of space",
+        };
+        warn!(%account, kind = kind.name(), "{outcome}: raise [segments] account_size and max_size");
         Ok(())
     }
 }

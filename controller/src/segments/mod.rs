@@ -12,7 +12,7 @@ mod plan;
 pub(crate) mod service;
 mod totals;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -65,6 +65,8 @@ pub(crate) struct SegmentStore {
     options: SegmentOptions,
     indexes: Mutex<IndexCache>,
     decoders: Semaphore,
+    /// The accounts whose logs had no space left at the last sweep.
+    full_accounts: Mutex<BTreeSet<AccountId>>,
 }
 
 #[derive(Debug, Default)]
@@ -152,6 +154,7 @@ impl SegmentStore {
             options,
             indexes: Mutex::default(),
             decoders: Semaphore::new(DECODERS),
+            full_accounts: Mutex::default(),
         }
     }
 

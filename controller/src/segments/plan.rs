@@ -13,7 +13,7 @@ const FAN_IN: usize = 8;
 /// The size below which segments are in the first tier. Each tier is [`FAN_IN`] times larger.
 const FIRST_TIER_BYTES: u64 = 16 << 10;
 /// The maximum number of segments in one change, which must fit into a transaction.
-pub(super) const CHANGE_MAX: usize = 64;
+const CHANGE_MAX: usize = 64;
 pub(super) const DAY_MS: u64 = 86_400_000;
 
 /// Returns the next segments to merge, from those that are not full (size-tiered compaction). A
@@ -39,28 +39,26 @@ pub(super) fn next_merge(mut small: Vec<SegmentInfo>) -> Option<Vec<SegmentInfo>
     longest.map(|(_, merge)| merge)
 }
 
-/// Returns the segments to delete so that no owner has more than `each` bytes, and all together
-/// have at most `total`. The owner with the most bytes loses its oldest segments first, so no
-/// owner below an equal share loses any.
-pub(super) fn evictions(
-    mut owners: Vec<Vec<SegmentInfo>>,
-    each: u64,
-    total: u64,
-) -> Vec<Vec<SegmentInfo>> {
-    let mut sizes = Vec::new();
-    for segments in &mut owners {
-        segments.sort_by_key(|info| std::cmp::Reverse(info.last_ms));
-        sizes.push(segments.iter().map(|info| info.stored_bytes).sum::<u64>());
+/// Returns the space that each owner may use: at most `each` bytes, and less if the owners would
+/// have more than `total` together (max-min fairness). It is never below an equal share of `total`,
+/// unless `each` is.
+pub(super) fn space_limit(mut sizes: Vec<u64>, each: u64, total: u64) -> u64 {
+    sizes.sort_unstable();
+    let mut left = total;
+    for (size, owners) in sizes.iter().zip((1..=sizes.len() as u64).rev()) {
+        let (size, share) = (each.min(*size), left / owners);
+        if size > share {
+            return share;
+        }
+        left -= size;
     }
-    let mut evicted = vec![Vec::new(); owners.len()];
-    while let Some(largest) = (0..sizes.len()).max_by_key(|owner| sizes[*owner])
-        && (sizes[largest] > each || sizes.iter().sum::<u64>() > total)
-        && let Some(oldest) = owners[largest].pop()
-    {
-        sizes[largest] -= oldest.stored_bytes;
-        evicted[largest].push(oldest);
-    }
-    evicted
+    each
+}
+
+/// Whether an account's logs are so far above their limit that its uploads are rejected. The margin
+/// is for what arrives between two sweeps.
+pub(super) fn is_full(size: u64, limit: u64) -> bool {
+    size > limit.saturating_add(limit / 10)
 }
 
 /// The times before which the records of one key and label no longer exist.
@@ -146,12 +144,14 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_evicts_only_its_own_oldest_segments() {
-        let quiet = vec![info(0, 10), info(1, 10)];
-        let flood: Vec<_> = (5..15).map(|at_ms| info(at_ms, 10)).collect();
-        for (each, total, lost) in [(100, 120, 0), (70, 120, 3), (100, 40, 8)] {
-            let evicted = evictions(vec![quiet.clone(), flood.clone()], each, total);
-            assert_eq!(evicted, [Vec::new(), flood[..lost].to_vec()]);
+    fn a_flood_does_not_take_the_space_of_a_quiet_account() {
+        for (each, total, limit) in [(100, 120, 100), (70, 120, 70), (100, 50, 30), (100, 30, 15)] {
+            assert_eq!(space_limit(vec![100, 0, 20], each, total), limit);
         }
+    }
+
+    #[test]
+    fn uploads_are_rejected_only_above_a_margin() {
+        assert!(!is_full(110, 100) && is_full(111, 100));
     }
 }

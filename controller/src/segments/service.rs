@@ -113,6 +113,11 @@ impl segment_store_server::SegmentStore for SegmentService {
         let mut kinds = SegmentKind::ALL.into_iter();
         let kind = kinds.find(|kind| kind.name() == request.kind);
         let kind = kind.ok_or_else(|| Status::invalid_argument("unknown kind of segment"))?;
+        if kind == SegmentKind::Logs && locked(&self.store.full_accounts).contains(&account) {
+            return Err(Status::resource_exhausted(format!(
+                "the logs of account {account} have no space left: raise [segments] account_size and max_size"
+            )));
+        }
         if !self.count_upload(&account, kind, 0) {
             return Err(Status::resource_exhausted(
                 "the account has uploaded a sixtieth of [segments] account_size in this minute",

@@ -11,6 +11,7 @@ import zlib
 import pytest
 
 from support.harness import Cluster, alive, create, hearth, invoke, until
+from support.metrics import metric as node_metric
 from support.stand_in import ACCOUNT, StandIn
 
 APP = "import time\ndef handler(event, context):\n    print('line', event)\n    time.sleep(0.02)\n"
@@ -119,9 +120,11 @@ def agree(cluster, count):
     until(check, f"{count} invocations in logs, metrics and the bill", every=0.5)
 
 
-def put(cluster, group, texts, age_s=0):
+def put(cluster, group, texts, age_s=0, retention=None):
     logs = cluster.client(service="logs")
     logs.create_log_group(logGroupName=group)
+    if retention:
+        logs.put_retention_policy(logGroupName=group, retentionInDays=retention)
     logs.create_log_stream(logGroupName=group, logStreamName="s")
     events = [{"timestamp": int((time.time() - age_s) * 1000), "message": text} for text in texts]
     logs.put_log_events(logGroupName=group, logStreamName="s", logEvents=events)
@@ -197,6 +200,21 @@ def test_a_worker_that_exits_uploads_the_rest(start):
     finally:
         cluster.process.send_signal(signal.SIGCONT)
     agree(cluster, 10)
+
+
+def test_events_with_a_retention_policy_are_not_deleted_for_space(start):
+    cluster = start(FAST + 'account_size = "100KiB"\n')
+    [disk], large = disks(cluster), [os.urandom(50_000).hex() for _ in range(3)]
+    put(cluster, "kept", ["for ten years"], retention=3653)
+    put(cluster, "flood", large)
+    until(lambda: "deleted for lack of space" in cluster.output(), "an eviction")
+    put(cluster, "large", large, retention=3653)
+    until(lambda: "use up the space" in cluster.output(), "nothing is left to evict")
+    put(cluster, "late", ["rejected"])
+    until(lambda: node_metric(disk.node(), "hearth_worker_upload_failing"), "a rejected upload")
+    disk.lose()
+    found = until(lambda: [messages(cluster, group) for group in ("kept", "flood", "large", "late")], "events")
+    assert found == [["for ten years"], [], large, []]
 
 
 def segments(cluster):
