@@ -9,6 +9,7 @@ use bytes::Bytes;
 use hearth_core::store::{DocumentType, JsonBody, Key};
 use hearth_kit::deliveries::{Delivery, DeliveryOutcome};
 use hearth_kit::messages::Target;
+use hearth_kit::timers::{Timer, TimerMessage, TimerSource};
 use hearth_kit::{
     Context, Error, NewDocument, StoredDocument, TransactionBuilder, too_many_writers,
 };
@@ -27,7 +28,10 @@ const RECEIVER: &str = "deleted:";
 
 /// The tombstone of a deleted queue. Its document has the queue's name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct QueueTombstone {
+pub(crate) struct QueueTombstone {
+    /// The id of the queue. Empty in the tombstones of earlier releases.
+    #[serde(default)]
+    id: String,
     /// The time of the deletion, in milliseconds since 1970.
     at_ms: u64,
 }
@@ -36,9 +40,26 @@ impl DocumentType for QueueTombstone {
     const KIND: &'static str = "sqs/deleted";
 }
 
+impl TimerSource for QueueTombstone {
+    fn timers(&self, cx: &Context, name: &str) -> Result<Vec<Timer>, Error> {
+        let to = format!("{RECEIVER}{name}/{}", self.id);
+        let details = JsonBody::from_value(&());
+        Ok(vec![Timer {
+            id: cx.timer_id(&format!("sqs/{to}")),
+            at_ms: self.at_ms.saturating_add(2 * MIRRORED_MS),
+            message: TimerMessage::Delivery(Delivery {
+                service: "sqs",
+                to,
+                details: details.map_err(|error| Error::internal_failure(error.to_string()))?,
+                payload: Bytes::new(),
+            }),
+        }])
+    }
+}
+
 /// Deletes a queue with its messages. A delayed second purge deletes the messages that other
-/// gateways accept before they learn of the deletion. If this gateway dies before it schedules that
-/// purge, those messages expire after the retention period.
+/// gateways accept before they learn of the deletion. That purge is a timer of the tombstone, so it
+/// is rebuilt if it is lost.
 pub(crate) async fn delete_queue(cx: &Context, input: DeleteQueueRequest) -> Result<(), Error> {
     let address = QueueRef::from_url(cx, &input.queue_url)?;
     let home = address.owner_context(cx);
@@ -46,10 +67,13 @@ pub(crate) async fn delete_queue(cx: &Context, input: DeleteQueueRequest) -> Res
         let found = home.get::<Queue>(&address.name).await?;
         let found = found.ok_or_else(no_queue)?;
         plan.delete(&found);
-        let at_ms = cx.platform.unix_ms();
+        let tombstone = QueueTombstone {
+            id: found.value.id.clone(),
+            at_ms: cx.platform.unix_ms(),
+        };
         plan.write(NewDocument {
             name: &address.name,
-            value: &QueueTombstone { at_ms },
+            value: &tombstone,
             tags: &BTreeMap::new(),
             secret: None,
         })?;
@@ -57,15 +81,7 @@ pub(crate) async fn delete_queue(cx: &Context, input: DeleteQueueRequest) -> Res
             let target = found.value.target(&address);
             // A failed purge is ignored, because the deletion of the queue is already committed.
             drop(home.platform.messages().purge(&target).await);
-            let purge = Delivery {
-                service: "sqs",
-                to: format!("{RECEIVER}{}", target.key.name),
-                details: JsonBody::from_value(&())
-                    .map_err(|why| Error::internal_failure(why.to_string()))?,
-                payload: Bytes::new(),
-            };
-            let after = Duration::from_millis(2 * MIRRORED_MS);
-            drop(home.enqueue_delivery_once(cx.uuid(), after, purge).await);
+            drop(home.set_timers(&address.name, &tombstone).await);
             return Ok(());
         }
     }
@@ -84,6 +100,8 @@ pub(crate) async fn wait(
         let rest = known_until.saturating_sub(cx.platform.unix_ms());
         let rest = Duration::from_millis(rest.min(MIRRORED_MS));
         cx.platform.wait(rest).await;
+        // This is the last chance to rebuild the purge. Without it, the old messages expire.
+        drop(cx.set_timers(name, &found.value).await);
         plan.delete(&found);
     }
     Ok(())

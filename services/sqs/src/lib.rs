@@ -75,6 +75,7 @@ pub fn service() -> Service {
         .with_resource_tags(|cx, arn| Box::pin(cx.tags::<documents::Queue>(arn.resource)))
         .with_validator(validate)
         .with_timers::<documents::MoveTask>()
+        .with_timers::<deletion::QueueTombstone>()
         .with_delivery_handler(metrics::attempt)
         .with_background_task(metrics::work)
         // Cancel a receive when its client disconnects. Otherwise it would lease messages that

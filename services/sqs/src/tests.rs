@@ -296,6 +296,24 @@ fn a_queue_is_created_once_and_deleted_with_its_messages() {
 }
 
 #[test]
+fn the_lost_purge_of_a_deleted_queue_is_rebuilt() {
+    let sqs = SqsFixture::new();
+    let url = sqs.queue("q", json!({}));
+    sqs.ok("DeleteQueue", json!({"QueueUrl": url}));
+    sqs.memory.lose_messages();
+    sqs.memory.advance(2_000);
+    // A purge removes the tombstone when it has succeeded.
+    let is_purged = || {
+        block_on(sqs.memory.run_deliveries(sqs.cx.account()));
+        let tombstone = block_on(sqs.cx.get::<crate::deletion::QueueTombstone>("q"));
+        tombstone.unwrap().is_none()
+    };
+    assert!(!is_purged());
+    block_on(crate::service().rebuild_timers(&sqs.cx)).unwrap();
+    assert!(is_purged());
+}
+
+#[test]
 fn faulty_requests_are_rejected_with_the_texts_of_aws() {
     let sqs = SqsFixture::new();
     let url = sqs.queue("q", json!({}));
