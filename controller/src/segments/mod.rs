@@ -121,7 +121,21 @@ fn unavailable(error: impl std::fmt::Display) -> Status {
 }
 
 /// Reads from the blob store. The status is `DataLoss` if only this blob is affected.
-async fn read_blob<T>(read: impl Future<Output = Result<T, BlobError>>) -> Result<T, Status> {
+async fn read_blob<T>(
+    blobs: &dyn BlobStore,
+    read: impl Future<Output = Result<T, BlobError>>,
+) -> Result<T, Status> {
+    let read = async {
+        let digest = match read.await {
+            Err(BlobError::NotFound(digest)) => digest,
+            other => return other,
+        };
+        // A blob is also not found if the controllers that have it do not respond.
+        if blobs.exists(digest).await? {
+            return Err(BlobError::Unsure(digest));
+        }
+        Err(BlobError::NotFound(digest))
+    };
     match tokio::time::timeout(READ_TIMEOUT, read).await {
         Ok(Ok(read)) => Ok(read),
         Ok(Err(error @ (BlobError::NotFound(_) | BlobError::Corrupted(_)))) => {
@@ -208,7 +222,11 @@ impl SegmentStore {
     }
 
     async fn content(&self, info: &SegmentInfo) -> Result<Bytes, Status> {
-        read_blob(self.blobs.get(Digest::from_bytes(info.digest.0))).await
+        read_blob(
+            &*self.blobs,
+            self.blobs.get(Digest::from_bytes(info.digest.0)),
+        )
+        .await
     }
 
     /// Returns the index of a segment, and reads only the start of its blob.
@@ -217,7 +235,7 @@ impl SegmentStore {
         if let Some(index) = cached {
             return Ok(index);
         }
-        let start = read_blob(async {
+        let start = read_blob(&*self.blobs, async {
             let digest = Digest::from_bytes(info.digest.0);
             let (mut chunks, mut start) = (self.blobs.get_stream(digest).await?, Vec::new());
             while segment::index_end(&start).is_none_or(|end| start.len() < end)
