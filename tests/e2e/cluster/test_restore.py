@@ -56,6 +56,22 @@ def handler(event, context):
     context.wait(Duration.from_seconds(event["seconds"]), name="sleep")
     return [before, context.step(lambda _: time.time(), name="after")]
 """
+CALLER = """
+from aws_durable_execution_sdk_python import durable_execution
+
+@durable_execution
+def handler(event, context):
+    return context.invoke("callee", {"n": 1}, name="callee")
+"""
+# It responds only in a cluster that has the queue `go`.
+CALLEE = """
+import boto3, time
+
+def handler(event, context):
+    while not boto3.client("sqs").list_queues(QueueNamePrefix="go").get("QueueUrls"):
+        time.sleep(0.5)
+    return event
+"""
 SLEEP_SECONDS = 30
 LOSS_WINDOW_SECONDS = 10
 
@@ -97,12 +113,35 @@ def create_role_and_queues(api, *queues):
         api("sqs").create_queue(QueueName=name, Attributes={"Policy": policy, **fifo})
 
 
-def start_timers(api):
-    """Starts a schedule, a rule and a durable execution, and returns the execution's ARN once it sleeps."""
+def create_durable(api, name, code):
     folder = pathlib.Path(aws_durable_execution_sdk_python.__file__).parent
     files = {str(path.relative_to(folder.parent)): path.read_bytes() for path in folder.rglob("*.py")}
-    durable = {"ExecutionTimeout": 900, "RetentionPeriodInDays": 1}
-    create(api("lambda"), "sleeper", {**files, "app.py": SLEEPER}, role=ROLE, Timeout=60, DurableConfig=durable)
+    durable = {"ExecutionTimeout": 3600, "RetentionPeriodInDays": 1}
+    create(api("lambda"), name, {**files, "app.py": code}, role=ROLE, Timeout=60, DurableConfig=durable)
+
+
+def start_execution(api, name, payload, event_type):
+    """Returns the ARN of a new execution once it is suspended after an event of this type."""
+    execution = invoke(api("lambda"), f"{name}:$LATEST", payload, InvocationType="Event")[0]["DurableExecutionArn"]
+
+    def is_suspended():
+        events = api("lambda").get_durable_execution_history(DurableExecutionArn=execution)["Events"]
+        return {event_type, "InvocationCompleted"} <= {event["EventType"] for event in events}
+
+    until(is_suspended, f"{name} is suspended", every=0.2)
+    return execution
+
+
+def result_of(api, execution):
+    def result():
+        return api("lambda").get_durable_execution(DurableExecutionArn=execution).get("Result")
+
+    return json.loads(until(result, f"the result of {execution}", 120, every=0.5))
+
+
+def start_timers(api):
+    """Starts a schedule, a rule and a durable execution, and returns the execution's ARN once it sleeps."""
+    create_durable(api, "sleeper", SLEEPER)
     api("scheduler").create_schedule(
         Name="minutely",
         ScheduleExpression="rate(1 minute)",
@@ -111,22 +150,11 @@ def start_timers(api):
     )
     api("events").put_rule(Name="minutely", ScheduleExpression="rate(1 minute)")
     api("events").put_targets(Rule="minutely", Targets=[{"Id": "1", "Arn": arn("sqs", "rule")}])
-    payload = {"seconds": SLEEP_SECONDS}
-    execution = invoke(api("lambda"), "sleeper:$LATEST", payload, InvocationType="Event")[0]["DurableExecutionArn"]
-
-    def is_asleep():
-        events = api("lambda").get_durable_execution_history(DurableExecutionArn=execution)["Events"]
-        return {"WaitStarted", "InvocationCompleted"} <= {event["EventType"] for event in events}
-
-    until(is_asleep, "the execution sleeps", every=0.2)
-    return execution
+    return start_execution(api, "sleeper", {"seconds": SLEEP_SECONDS}, "WaitStarted")
 
 
 def check_timers(api, execution, destroyed):
-    def result():
-        return api("lambda").get_durable_execution(DurableExecutionArn=execution).get("Result")
-
-    before, after = json.loads(until(result, "the execution has woken up", 120, every=0.5))
+    before, after = result_of(api, execution)
     assert before < destroyed < after and after - before >= SLEEP_SECONDS, "only the second step ran here"
     for queue in ("schedule", "rule"):
         at = lambda body: datetime.datetime.fromisoformat(json.loads(body)["time"]).timestamp()
@@ -359,13 +387,19 @@ def as_format_1(file):
 def test_timers_are_rebuilt_from_a_backup_without_messages(tmp_path, cleanup):
     old, file = cleanup(Cluster(tmp_path / "old")).start(), tmp_path / "backup.tar"
     create_role_and_queues(Services(old), "schedule", "rule")
+    create(Services(old)("lambda"), "callee", {"app.py": CALLEE}, role=ROLE, Timeout=300)
+    create_durable(Services(old), "caller", CALLER)
+    caller = start_execution(Services(old), "caller", {}, "ChainedInvokeStarted")
     execution = start_timers(Services(old))
     hearth(old, "backup", file)
     keys, destroyed = destroy(old), time.time()
     as_format_1(file)
     new = cleanup(Cluster(tmp_path / "new", gateways=2))
     assert "queued messages" in restore(file, new, keys)[1]
-    check_timers(Services(new.start()), execution, destroyed)
+    api = Services(new.start())
+    api("sqs").create_queue(QueueName="go")
+    check_timers(api, execution, destroyed)
+    assert result_of(api, caller) == {"n": 1}
 
 
 def test_the_storage_role_is_in_the_backup_and_mappings_survive_its_restore(tmp_path, cleanup):

@@ -1,6 +1,8 @@
 //! Chained invocations: a durable execution invokes another function and is suspended until the
 //! result arrives. The calling function's role needs permission to invoke the other function.
 
+use std::collections::BTreeMap;
+
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::LAMBDA_SERVICE;
 use hearth_core::policy::KNOWN;
@@ -9,7 +11,7 @@ use sha2::Digest as _;
 
 use super::drive::parse_function_error;
 use super::execution::{ExecutionDraft, ExecutionRecord, ResultReceiver};
-use super::jobs::{Job, TurnOutcome, wake_for};
+use super::jobs::{Job, JobKind, TurnOutcome, send, wake_for};
 use super::names::{arn, token};
 use super::start::{StartParams, begin};
 use super::state::{ChainedTarget, Entry, EntryEvent, Operation, State, Status, error};
@@ -55,6 +57,45 @@ pub(super) fn job(token: &str, id: &str) -> String {
     let mut name = hex::encode(sha2::Sha256::digest(format!("{token}/{id}")));
     name.truncate(16);
     name
+}
+
+/// Returns the name of the execution that a job starts if it invokes a durable function.
+fn execution_name(job_id: &str) -> String {
+    job_id.replace('/', "-")
+}
+
+/// Returns the first journal entries of the chained invocations that have no result yet.
+fn open_invocations(journal: Vec<Entry>) -> Vec<Entry> {
+    let mut open = BTreeMap::new();
+    for entry in journal {
+        if entry.about.as_ref().is_some_and(|one| one.job.is_some()) {
+            open.insert(entry.id.clone(), entry);
+        } else if matches!(entry.change, EntryEvent::To(_)) {
+            open.remove(&entry.id);
+        }
+    }
+    open.into_values().collect()
+}
+
+/// Queues the jobs of an execution's open chained invocations. The log stores an id once, so only
+/// a lost job is added.
+pub(super) async fn rebuild_jobs(cx: &Context, key: &str) -> Result<TurnOutcome, ApiError> {
+    let head = store::head(cx, key).await?;
+    let head = head.ok_or_else(store::not_found)?.value;
+    for entry in open_invocations(store::journal(cx, &head).await?) {
+        let Some((suffix, function)) = entry.about.and_then(|one| one.job.zip(one.function)) else {
+            continue;
+        };
+        let id = format!("{}/{suffix}", head.facts.id);
+        let function = resolve(cx.account(), &cx.region, &function, None)?.name;
+        let started = store::key(function.as_str(), &execution_name(&id));
+        // A job ends when it has started an execution, which then delivers the result.
+        if store::head(cx, &started).await?.is_none() {
+            let payload = entry.payload.unwrap_or_else(|| "{}".to_owned());
+            send(cx, id, key, &JobKind::Chain(entry.id), payload.into()).await?;
+        }
+    }
+    Ok(TurnOutcome::Done)
 }
 
 /// Runs the chained invocation of an operation.
@@ -169,7 +210,7 @@ async fn invoke(
         };
         // The name is derived from the job id, so a second run of the job does not start a second
         // execution.
-        let name = job.id.replace('/', "-");
+        let name = execution_name(&job.id);
         let start = StartParams {
             name: Some(&name),
             receiver,
@@ -248,4 +289,34 @@ pub(super) async fn settle(
         settled => settled?,
     };
     wake_for(cx, &draft.head, draft.state.entries).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::state::{OperationInfo, OperationKind};
+    use super::*;
+
+    #[test]
+    fn only_invocations_without_a_result_are_open() {
+        let start = |id: &str| Entry {
+            about: Some(OperationInfo {
+                kind: OperationKind::ChainedInvoke,
+                parent: None,
+                name: None,
+                sub_type: None,
+                seconds: 0,
+                silence_s: 0,
+                function: Some("f".to_owned()),
+                tenant: None,
+                job: Some(job("token", id)),
+            }),
+            payload: Some(format!("input of {id}")),
+            ..Entry::new(0, id, EntryEvent::To(Status::Started))
+        };
+        let result = Entry::new(1, "a", EntryEvent::To(Status::Succeeded));
+        assert_eq!(
+            open_invocations(vec![start("a"), start("b"), result]),
+            [start("b")]
+        );
+    }
 }

@@ -41,6 +41,7 @@ pub(super) async fn run_turn(cx: &Context, job: &Job) -> TurnOutcome {
     let done = match &job.work {
         JobKind::Drive => drive(cx, job).await,
         JobKind::Chain(operation) => chained::run_chained_invocation(cx, job, operation).await,
+        JobKind::RebuildChains => chained::rebuild_jobs(cx, &job.key).await,
     };
     done.unwrap_or_else(|error| match error.status().as_u16() {
         404 => TurnOutcome::Done,

@@ -17,7 +17,7 @@ use hearth_kit::messages::{
     LeaseRequest, LeaseSource, MessageChange, MessageOutcome, MessagePhase, MessageStep,
     OutgoingMessage, QueueLease, Target,
 };
-use hearth_kit::timers::{Timer, TimerMessage, TimerSource};
+use hearth_kit::timers::{REBUILD_EVERY, Timer, TimerMessage, TimerSource};
 use serde::{Deserialize, Serialize};
 
 use super::DAY_MS;
@@ -45,6 +45,8 @@ pub(super) enum JobKind {
     Drive,
     /// Runs the chained invocation that an operation represents.
     Chain(String),
+    /// Queues the jobs of the open chained invocations again, in case they are lost.
+    RebuildChains,
 }
 
 /// The outcome of running a leased job once (one turn).
@@ -79,23 +81,32 @@ impl TimerSource for ExecutionRecord {
                 job => job.to_owned(),
             };
             let is_asleep = is_open && self.run.is_none();
-            jobs.push((id, if is_asleep { self.times.due } else { now }));
+            let at_ms = if is_asleep { self.times.due } else { now };
+            jobs.push(timer(name, id, at_ms, &JobKind::Drive)?);
         }
         if is_open && is_orphaned {
             // The own job may be in the log, but asleep until a time that a later change made
             // obsolete.
             let id = format!("{}/{}/{}", self.facts.id, self.pages, now / DAY_MS);
-            jobs.push((id, now));
+            jobs.push(timer(name, id, now, &JobKind::Drive)?);
         }
-        let details = JsonBody::from_value(&JobKind::Drive);
-        let details = details.map_err(|error| ApiError::new(codes::SERVICE, error.to_string()))?;
-        let timer = |(id, at_ms)| {
-            let (target, details) = (Key::new(KIND, name), details.clone());
-            let message = TimerMessage::Job { target, details };
-            Timer { id, at_ms, message }
-        };
-        Ok(jobs.into_iter().map(timer).collect())
+        if is_open && self.times.has_open_chain {
+            // The inputs of chained invocations are in the journal, so a job rebuilds their jobs.
+            let round = now / 1_000 / REBUILD_EVERY.as_secs();
+            let id = format!("{}/chains/{round}", self.facts.id);
+            jobs.push(timer(name, id, now, &JobKind::RebuildChains)?);
+        }
+        Ok(jobs)
     }
+}
+
+/// Returns the timer for a job of the execution whose document has the name `key`.
+fn timer(key: &str, id: String, at_ms: u64, work: &JobKind) -> Result<Timer, ApiError> {
+    let details = JsonBody::from_value(work);
+    let details = details.map_err(|error| ApiError::new(codes::SERVICE, error.to_string()))?;
+    let target = Key::new(KIND, key);
+    let message = TimerMessage::Job { target, details };
+    Ok(Timer { id, at_ms, message })
 }
 
 /// Queues a job that wakes an execution. Jobs with the same id are deduplicated.

@@ -273,6 +273,12 @@ impl State {
         })
     }
 
+    /// Whether a chained invocation has started and has no result yet.
+    pub(super) fn has_open_chain(&self) -> bool {
+        let mut all = self.operations.iter();
+        all.any(|one| one.about.job.is_some() && one.status == Status::Started)
+    }
+
     /// Returns the operations that have changed since the journal entry with the number `after`.
     pub(super) fn changed(&self, after: u32) -> impl Iterator<Item = &Operation> {
         let all = self.operations.iter();

@@ -256,6 +256,7 @@ async fn write(
         draft.head.pages += 1;
     }
     draft.head.times.due = draft.due(cx.platform.unix_ms());
+    draft.head.times.has_open_chain = draft.state.has_open_chain();
     let head = NewDocument {
         name: key,
         value: &draft.head,
