@@ -213,11 +213,59 @@ impl OrderedStore for DiskStore {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
     use hearth_core::messages::MemoryStore;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::raft::storage::{MachineStorage, Storage as _};
+    use crate::raft::storage::{MachineStorage, StateChange, Storage as _};
+
+    /// A database whose first write fails.
+    struct FullDisk {
+        engine: Arc<dyn StateEngine>,
+        is_full: AtomicBool,
+    }
+
+    impl StateEngine for FullDisk {
+        fn view(&self) -> Arc<dyn StateView> {
+            self.engine.view()
+        }
+
+        fn write(&self, changes: Vec<StateChange>) -> io::Result<()> {
+            if self.is_full.swap(false, Ordering::Relaxed) {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            self.engine.write(changes)
+        }
+
+        fn sync(&self) -> io::Result<()> {
+            self.engine.sync()
+        }
+    }
+
+    #[test]
+    fn after_a_full_disk_no_later_command_is_stored() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = MachineStorage.open_state(dir.path()).unwrap();
+        let full = Arc::new(FullDisk {
+            engine: Arc::clone(&engine),
+            is_full: AtomicBool::new(true),
+        });
+        let failure = FailureSignal::default();
+        let mut disk = DiskStore::open(full, Arc::clone(&failure)).unwrap();
+        for index in [1, 2] {
+            disk.set(b"a".to_vec(), Some(Vec::new()));
+            disk.complete(index);
+            assert!(disk.flush().is_none());
+        }
+        assert!(failure.borrow().is_some(), "the controller exits");
+        assert_eq!(
+            applied_index(&*engine.view()).unwrap(),
+            0,
+            "a restart applies both"
+        );
+    }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(4))]

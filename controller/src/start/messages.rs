@@ -137,6 +137,18 @@ impl Controller {
         voters.collect()
     }
 
+    /// Whether each group of the message log has a snapshot.
+    pub fn has_message_snapshots(&self) -> bool {
+        let mut groups = self.messages.groups.iter();
+        groups.all(|group| group.consensus.snapshot_bytes() > 0)
+    }
+
+    /// Whether each group of the message log has purged the start of its Raft log.
+    pub fn has_purged_message_logs(&self) -> bool {
+        let mut groups = self.messages.groups.iter();
+        groups.all(|group| group.consensus.purged_index() > 0)
+    }
+
     /// Completes with the reason why the message log cannot continue, if that ever happens.
     pub(super) async fn messages_fatal(&self) -> String {
         let groups = self.messages.groups.iter().map(|group| {

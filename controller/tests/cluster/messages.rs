@@ -288,14 +288,17 @@ async fn a_controller_that_joins_after_a_purge_of_the_log_gets_a_stream() {
         options.messages.bytes.0 = 8 << 20;
     })
     .await;
-    // Each round is larger than the distance between two snapshots. Sweeps are a second apart.
+    // Each round is larger than the distance between two snapshots. The second one allows a purge.
     let payload = "x".repeat(750_000);
     for round in 0..2 {
         for n in 0..3 {
             append(&cluster, 1, &format!("r{round}{n}"), &payload).await;
         }
-        tokio::time::sleep(std::time::Duration::from_millis(2_500)).await;
+        let has_snapshot = || cluster.nodes[&1].controller().has_message_snapshots();
+        until("a snapshot", async || has_snapshot().then_some(())).await;
     }
+    let has_purged = || cluster.nodes[&1].controller().has_purged_message_logs();
+    until("a purge", async || has_purged().then_some(())).await;
     cluster.start_node(2, false).await;
     cluster.add(1, 2).await;
     assert!(find(&cluster, 2, "r00").await.is_some());

@@ -292,6 +292,9 @@ impl Message {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
+    use super::super::store::MemoryStore;
     use super::super::tests::{Log, append, lease, target};
     use super::super::{Command, LeaseFilter, MessageChange, MessageStep, Reply, RoundRobin};
     use super::*;
@@ -359,6 +362,48 @@ mod tests {
         assert!(!delete(&mut log, &first[1], true, 30));
         assert_eq!(ids(&receive(&mut log, 9, 30)), ["a/2", "a/3"]);
         assert_eq!(ids(&receive(&mut log, 1, 31)), ["b/1"]);
+    }
+
+    /// A store that counts the keys that are read.
+    struct CountingStore(MemoryStore, Cell<usize>);
+
+    impl OrderedStore for CountingStore {
+        fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
+            self.1.set(self.1.get() + 1);
+            self.0.get(key)
+        }
+
+        fn set(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
+            self.0.set(key, value);
+        }
+
+        fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<Vec<u8>> {
+            let keys = self.0.keys(from, to, limit);
+            self.1.set(self.1.get() + keys.len());
+            keys
+        }
+    }
+
+    #[test]
+    fn a_receive_does_not_read_the_depth_of_a_blocked_group() {
+        let reads = |depth: usize| {
+            let mut log = Log::default();
+            for n in 0..depth {
+                send(&mut log, &format!("a/{n}"), None, 0);
+            }
+            assert_eq!(ids(&receive(&mut log, 1, 0)), ["a/0"]);
+            send(&mut log, "b/0", None, 0);
+            let store = CountingStore(log.group.store.clone(), Cell::new(0));
+            let group = MessageGroupState::open(store);
+            let want = LeaseFilter {
+                count: 10,
+                ..LeaseFilter::default()
+            };
+            let due = group.due_messages(&target("1/q"), &want, UnixMs(1));
+            assert_eq!(ids(&due), ["b/0"]);
+            group.store.1.get()
+        };
+        assert_eq!(reads(200), reads(20));
     }
 
     #[test]
