@@ -323,7 +323,8 @@ impl Compactor {
             }
             _ => "the oldest records without a retention policy are deleted for lack of space",
         };
-        warn!(%account, kind = kind.name(), "{outcome}: raise [segments] account_size and max_size");
+        let kind = kind.name();
+        warn!(%account, kind, "{outcome}: raise [segments] account_size and max_size");
         Ok(())
     }
 }

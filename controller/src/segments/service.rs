@@ -115,7 +115,8 @@ impl segment_store_server::SegmentStore for SegmentService {
         let kind = kind.ok_or_else(|| Status::invalid_argument("unknown kind of segment"))?;
         if kind == SegmentKind::Logs && locked(&self.store.full_accounts).contains(&account) {
             return Err(Status::resource_exhausted(format!(
-                "the logs of account {account} have no space left: raise [segments] account_size and max_size"
+                "the logs of account {account} have no space left: raise [segments] \
+                 account_size and max_size"
             )));
         }
         if !self.count_upload(&account, kind, 0) {

@@ -389,7 +389,7 @@ mod tests {
         let reads = |depth: usize| {
             let mut log = Log::default();
             for n in 0..depth {
-                send(&mut log, &format!("a/{n}"), None, 0);
+                assert_eq!(send(&mut log, &format!("a/{n}"), None, 0), Reply::Kept);
             }
             assert_eq!(ids(&receive(&mut log, 1, 0)), ["a/0"]);
             send(&mut log, "b/0", None, 0);

@@ -127,7 +127,7 @@ pub(super) struct ExecutionTimes {
     held: u64,
     /// The last heartbeat of each open callback, by operation index.
     pub(super) heartbeats: BTreeMap<usize, u64>,
-    /// Whether a chained invocation is open, so that the execution needs a timer that checks its job.
+    /// Whether a chained invocation is open, so that a timer must check its job.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_open_chain: bool,
 }
