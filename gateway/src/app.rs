@@ -3,12 +3,12 @@
 
 use std::sync::{Arc, Weak};
 
-use hearth_core::ids::MonotonicMs;
+use hearth_core::ids::{AccountId, MonotonicMs};
 use hearth_kit::NodeComponents;
 use hearth_lambda::LambdaComponents;
 use hearth_node::NodeEnv;
 use hearth_node::shutdown::Shutdown;
-use hearth_routing::{Budget, ControllerClient, DrainHandle, FunctionContext};
+use hearth_routing::{AccountShares, Budget, ControllerClient, DrainHandle, FunctionContext};
 
 use crate::auth::Authenticator;
 use crate::http::authorization_cache::AuthorizationCache;
@@ -66,20 +66,41 @@ pub(crate) struct AdmissionControl {
     pub(crate) code_memory: Arc<Budget>,
     /// The part of `body_memory` that all unauthenticated clients share.
     pub(crate) unauthenticated: Arc<Budget>,
+    /// The accounts' shares of `requests`, `body_memory` and `unauthenticated`.
+    pub(crate) request_shares: Arc<AccountShares>,
+    pub(crate) body_memory_shares: Arc<AccountShares>,
+    pub(crate) unauthenticated_shares: Arc<AccountShares>,
     pub(crate) authorizations: AuthorizationCache,
 }
 
 impl AdmissionControl {
     pub(crate) fn new(options: &Options, drain: DrainHandle, metrics: Metrics) -> Self {
         let body_memory = Budget::new(options.max_body_memory.as_usize());
+        let requests = Budget::new(options.max_requests as usize);
+        let unauthenticated = body_memory.part();
         Self {
             drain,
             metrics,
-            requests: Budget::new(options.max_requests as usize),
+            request_shares: AccountShares::new(&requests),
+            body_memory_shares: AccountShares::new(&body_memory),
+            unauthenticated_shares: AccountShares::new(&unauthenticated),
+            requests,
             code_memory: Budget::new(options.max_body_memory.as_usize()),
-            unauthenticated: body_memory.part(),
+            unauthenticated,
             body_memory,
             authorizations: AuthorizationCache::default(),
         }
+    }
+
+    /// Returns the budget for the slot of a request whose account is not known yet.
+    pub(crate) fn unassigned_requests(&self) -> Arc<Budget> {
+        self.request_shares.for_request(&self.requests)
+    }
+
+    /// Returns the budget for the slots of an account's requests.
+    pub(crate) fn account_requests(&self, account: &AccountId) -> Arc<Budget> {
+        let budget = self.unassigned_requests();
+        budget.assign(account);
+        budget
     }
 }

@@ -73,6 +73,11 @@ impl UnverifiedCaller {
         &self.access_key_id
     }
 
+    /// Returns the account of that access key.
+    pub(crate) fn account(&self) -> &AccountId {
+        &self.caller.account
+    }
+
     /// Returns the caller without waiting for the body, together with the instructions for
     /// forwarding the body as a stream.
     pub(crate) fn streamed(self, parts: &Parts) -> Result<(Caller, StreamedBody), ApiError> {

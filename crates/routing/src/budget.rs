@@ -2,9 +2,19 @@
 //! reservation succeeds or fails at once and never waits, so one atomic counter is enough and the
 //! hot path takes no lock.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
+
+use hearth_core::ids::AccountId;
+
+use crate::sharded::ShardedMap;
+
+/// An account may use this many times as much of a shared budget as remains free. So one account
+/// can use 94% of it, and it gets nothing more while other accounts use the rest.
+const ACCOUNT_FACTOR: usize = 16;
+/// The number of accounts from which the counters of idle accounts are removed.
+const ACCOUNTS_MAX: usize = 10_000;
 
 /// A budget: a limit and the amount in use.
 #[derive(Debug)]
@@ -19,6 +29,52 @@ enum Limit {
     /// The limit of one partition of a shared budget. The partition may use at most as much as
     /// remains free in the shared budget.
     Fair(Arc<Budget>),
+    /// The limit of one request: that of `parent`, and its account's share once that is known.
+    Request {
+        parent: Arc<Budget>,
+        shares: Arc<AccountShares>,
+        account: OnceLock<Arc<AtomicUsize>>,
+    },
+}
+
+/// The amounts that accounts use of a shared budget. No account can exhaust the budget.
+#[derive(Debug)]
+pub struct AccountShares {
+    whole: Arc<Budget>,
+    used: ShardedMap<AccountId, Arc<AtomicUsize>>,
+}
+
+impl AccountShares {
+    /// Creates the shares of a budget.
+    pub fn new(whole: &Arc<Budget>) -> Arc<Self> {
+        Arc::new(Self {
+            whole: Arc::clone(whole),
+            used: ShardedMap::default(),
+        })
+    }
+
+    /// Creates the budget of one request. `parent` is the shared budget or a partition of it. The
+    /// request counts for an account after [`Budget::assign`].
+    pub fn for_request(self: &Arc<Self>, parent: &Arc<Budget>) -> Arc<Budget> {
+        Arc::new(Budget {
+            limit: Limit::Request {
+                parent: Arc::clone(parent),
+                shares: Arc::clone(self),
+                account: OnceLock::new(),
+            },
+            used: AtomicUsize::new(0),
+        })
+    }
+
+    /// Returns an account's counter. Only an account's first request takes a lock.
+    fn counter(&self, account: &AccountId) -> Arc<AtomicUsize> {
+        self.used.get(account).unwrap_or_else(|| {
+            if self.used.len() >= ACCOUNTS_MAX {
+                self.used.retain(|_, used| used.load(Relaxed) > 0);
+            }
+            self.used.get_or_insert_with(account, Arc::default)
+        })
+    }
 }
 
 impl Budget {
@@ -39,6 +95,27 @@ impl Budget {
         })
     }
 
+    /// Counts later reservations of a request's budget for an account. Only the first call has an
+    /// effect, and none on other budgets.
+    pub fn assign(&self, owner: &AccountId) {
+        if let Limit::Request {
+            shares, account, ..
+        } = &self.limit
+        {
+            account.get_or_init(|| shares.counter(owner));
+        }
+    }
+
+    /// Returns the counter of the assigned account, and the budget that the accounts share.
+    fn account(&self) -> Option<(&AtomicUsize, &Self)> {
+        match &self.limit {
+            Limit::Request {
+                shares, account, ..
+            } => Some((&**account.get()?, &*shares.whole)),
+            Limit::Fixed(_) | Limit::Fair(_) => None,
+        }
+    }
+
     /// Adds the amount to the counter. Returns whether that much was available.
     fn add(&self, amount: usize) -> bool {
         // Relaxed: only the sum matters, nothing else is ordered by it.
@@ -47,6 +124,7 @@ impl Budget {
         match &self.limit {
             Limit::Fixed(limit) => used <= *limit,
             Limit::Fair(whole) => whole.add(amount) && used <= whole.available(),
+            Limit::Request { parent, .. } => parent.add(amount),
         }
     }
 
@@ -54,7 +132,7 @@ impl Budget {
         self.used.fetch_sub(amount, Relaxed);
         match &self.limit {
             Limit::Fixed(_) => {}
-            Limit::Fair(whole) => whole.remove(amount),
+            Limit::Fair(parent) | Limit::Request { parent, .. } => parent.remove(amount),
         }
     }
 
@@ -66,6 +144,7 @@ impl Budget {
             // Halve the difference, because each unit that the partition takes both raises its own
             // use and lowers what is free in the shared budget.
             Limit::Fair(whole) => whole.available().saturating_sub(used) / 2,
+            Limit::Request { parent, .. } => parent.available(),
         }
     }
 
@@ -79,10 +158,10 @@ impl Budget {
     /// memory, so that other requests get less.
     pub fn hold(self: &Arc<Self>, amount: usize) -> BudgetShare {
         self.add(amount);
-        BudgetShare {
-            budget: Arc::clone(self),
-            amount: AtomicUsize::new(amount),
-        }
+        let share = self.empty_share();
+        share.amount.store(amount, Relaxed);
+        share.charge_account(amount, true);
+        share
     }
 
     /// Returns an empty share that can grow.
@@ -90,6 +169,7 @@ impl Budget {
         BudgetShare {
             budget: Arc::clone(self),
             amount: AtomicUsize::new(0),
+            charged: AtomicUsize::new(0),
         }
     }
 }
@@ -99,17 +179,42 @@ impl Budget {
 pub struct BudgetShare {
     budget: Arc<Budget>,
     amount: AtomicUsize,
+    /// The part of `amount` that counts for the budget's account.
+    charged: AtomicUsize,
 }
 
 impl BudgetShare {
     /// Reserves more of the budget. Returns `false` and reserves nothing if that much is not
     /// available.
     pub fn grow(&self, amount: usize) -> bool {
-        if !self.budget.add(amount) {
+        if !(self.budget.add(amount) && self.charge_account(amount, false)) {
             self.budget.remove(amount);
             return false;
         }
         self.amount.fetch_add(amount, Relaxed);
+        true
+    }
+
+    /// Assigns the budget to an account, and counts this share for it. Returns `false` if that would
+    /// exceed the account's share.
+    pub fn assign(&self, account: &AccountId) -> bool {
+        self.budget.assign(account);
+        let (amount, charged) = (self.amount.load(Relaxed), self.charged.load(Relaxed));
+        self.charge_account(amount.saturating_sub(charged), false)
+    }
+
+    /// Counts an amount for the budget's account, if it has one. The shared budget already counts the
+    /// amount. Returns whether it was accepted.
+    fn charge_account(&self, amount: usize, may_exceed: bool) -> bool {
+        let Some((counter, whole)) = self.budget.account() else {
+            return true;
+        };
+        let used = counter.fetch_add(amount, Relaxed).saturating_add(amount);
+        if !may_exceed && used / ACCOUNT_FACTOR > whole.available() {
+            counter.fetch_sub(amount, Relaxed);
+            return false;
+        }
+        self.charged.fetch_add(amount, Relaxed);
         true
     }
 }
@@ -117,6 +222,9 @@ impl BudgetShare {
 impl Drop for BudgetShare {
     fn drop(&mut self) {
         self.budget.remove(*self.amount.get_mut());
+        if let Some((counter, _)) = self.budget.account() {
+            counter.fetch_sub(*self.charged.get_mut(), Relaxed);
+        }
     }
 }
 
@@ -135,6 +243,42 @@ mod tests {
         assert!(budget.take(6).is_none());
         drop(held);
         assert!(budget.take(10).is_some());
+    }
+
+    #[test]
+    fn an_account_can_use_most_of_a_budget_but_leaves_room_for_others() {
+        let whole = Budget::new(1_700);
+        let shares = AccountShares::new(&whole);
+        let admit = |account: &str| {
+            let slot = shares.for_request(&whole).take(1)?;
+            slot.assign(&account.parse().unwrap()).then_some(slot)
+        };
+        let fill = |account: &str| (0..2_000).map_while(|_| admit(account)).collect::<Vec<_>>();
+        let noisy = fill("111111111111");
+        assert_eq!(noisy.len(), 1_600);
+        let quiet = fill("222222222222");
+        assert_eq!(quiet.len(), 95);
+        assert!(admit("111111111111").is_none() && admit("333333333333").is_some());
+        drop((noisy, quiet));
+        assert_eq!(fill("111111111111").len(), 1_600);
+    }
+
+    #[test]
+    fn an_account_is_charged_for_all_its_connections_from_the_assignment_on() {
+        let whole = Budget::new(1_700);
+        let shares = AccountShares::new(&whole);
+        let account: AccountId = "111111111111".parse().unwrap();
+        let [first, second] = [(); 2].map(|()| shares.for_request(&whole.part()));
+        let early = first.take(10).unwrap();
+        first.assign(&account);
+        second.assign(&account);
+        assert!(early.grow(5));
+        let response = first.hold(1_580);
+        assert!(second.take(20).is_none() && whole.part().take(20).is_some());
+        assert_eq!(shares.counter(&account).load(Relaxed), 1_585);
+        drop((early, response));
+        assert_eq!(shares.counter(&account).load(Relaxed), 0);
+        assert!(whole.take(1_700).is_some());
     }
 
     #[test]

@@ -31,7 +31,7 @@ mod testing;
 mod throttles;
 
 pub use blobs::BlobClient;
-pub use budget::{Budget, BudgetShare};
+pub use budget::{AccountShares, Budget, BudgetShare};
 pub use catalog::{
     Catalog, FunctionKey, FunctionLookup, FunctionRecord, FunctionUrlEntry, VersionEntry, not_found,
 };

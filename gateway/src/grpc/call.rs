@@ -70,8 +70,12 @@ impl Call {
 
     /// Checks the credentials of a call of the method at `path`, before its message is read.
     pub(crate) async fn authenticate(&self, path: String) -> Result<(), Status> {
-        let Err(error) = self.caller() else {
-            return Ok(());
+        let error = match self.caller() {
+            Ok(caller) => {
+                self.client.memory.assign(&caller.account);
+                return Ok(());
+            }
+            Err(error) => error,
         };
         // The request is sent without its input, so that its rejection is recorded as over HTTP.
         if let Some(request) = AwsRequest::placeholder(&path) {

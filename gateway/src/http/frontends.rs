@@ -106,6 +106,9 @@ pub(super) async fn handle(
         return reject(StatusCode::NOT_FOUND, "Not Found", false);
     };
     (audit.service, audit.operation) = (service.model.name, Some(frontend.name));
+    if let Err(error) = client.admit(app, &owner) {
+        return reject(error.status(), "Service Unavailable", true);
+    }
     let expects_continue = parts.headers.contains_key(EXPECT);
     let limits = BodyLimits {
         max_bytes: frontend.body_max_bytes,

@@ -36,12 +36,13 @@ pub(super) async fn serve(request: ClientRequest) -> Response<OutgoingBody> {
     let memory = if is_public {
         // Health and reflection calls are not counted as in flight. A health watch never ends, so a
         // draining gateway would otherwise never finish.
-        exchange.unauthenticated()
+        Arc::clone(exchange.unauthenticated())
     } else {
         exchange.count(&app.admission.metrics.in_flight);
-        exchange.memory()
+        app.admission
+            .body_memory_shares
+            .for_request(exchange.memory())
     };
-    let memory = Arc::clone(memory);
     let Some(available) = memory.take(REQUEST_BYTES) else {
         app.admission.metrics.shed.inc();
         let rejected = Status::unavailable("too many requests are in flight");

@@ -5,15 +5,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hearth_aws_protocol::protocol::rest_json::encode_error;
 use hearth_aws_protocol::{ApiError, ErrorCode};
+use hearth_core::ids::AccountId;
 use hearth_kit::RequestSource;
 use hearth_lambda::codes;
-use hearth_routing::Budget;
+use hearth_lambda::errors::too_busy;
+use hearth_routing::{Budget, BudgetShare};
 use http::Response;
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 use tracing::debug;
 
 use super::body;
+use crate::app::App;
 
 /// A response body. It is complete, or it arrives in parts: from gRPC, or from a streamed response.
 /// A body that ends in an error aborts the connection.
@@ -26,6 +29,21 @@ pub(super) struct Client<'a> {
     /// The memory budget that the request is charged to. It depends on the destination: for
     /// example, unauthenticated requests have a separate budget.
     pub(super) memory: &'a Arc<Budget>,
+    /// The request's slot among the requests in flight.
+    pub(super) slot: &'a BudgetShare,
+}
+
+impl Client<'_> {
+    /// Counts the request and its memory for an account, or rejects it if the account has used up
+    /// its share. The body of a rejected request must not be drained, because that holds the slot.
+    pub(super) fn admit(self, app: &App, account: &AccountId) -> Result<(), ApiError> {
+        self.memory.assign(account);
+        if self.slot.assign(account) {
+            return Ok(());
+        }
+        app.admission.metrics.shed.inc();
+        Err(too_busy())
+    }
 }
 
 pub(super) fn full(body: Bytes) -> ResponseBody {

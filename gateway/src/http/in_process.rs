@@ -28,7 +28,7 @@ use crate::services::ServiceNameSource;
 pub(crate) struct InProcessClient {
     pub(crate) app: Arc<App>,
     pub(crate) source: RequestSource,
-    /// The memory budget of the client's connection.
+    /// The memory budget of the client's call.
     pub(crate) memory: Arc<Budget>,
 }
 
@@ -41,7 +41,7 @@ impl InProcessClient {
         request_id: &str,
     ) -> Result<Response<tonic::body::Body>, Arc<ApiError>> {
         let app = &self.app;
-        let Some(_slot) = app.admission.requests.take(1) else {
+        let Some(slot) = app.admission.unassigned_requests().take(1) else {
             app.admission.metrics.shed.inc();
             return Err(Arc::new(too_busy()));
         };
@@ -54,6 +54,7 @@ impl InProcessClient {
         let client = Client {
             source: self.source,
             memory: &self.memory,
+            slot: &slot,
         };
         let line = AuditLine::new(request_id.to_owned(), Some(self.source.ip));
         let mut tracked = TrackedRequest::begin(app, line);

@@ -66,7 +66,8 @@ pub(super) async fn handle(
         return Ok(InvokeStreamResponse::Whole(empty));
     }
     let version = ready.entry.key.version.to_string();
-    let place = app.admission.requests.take(1).ok_or_else(too_busy)?;
+    let requests = app.admission.account_requests(&call.caller.account);
+    let place = requests.take(1).ok_or_else(too_busy)?;
     let log_tail = ready.log_tail;
     let mut running = RunningInvocation::begin(Arc::clone(&app.lambda), ready, place);
     poll_fn(|cx| running.poll_started(cx)).await?;

@@ -249,6 +249,11 @@ async fn forward_s3_request(
             return Err(reject(error, !is_read));
         }
     };
+    if let Some((cx, _)) = &authorized {
+        client
+            .admit(app, cx.account())
+            .map_err(|error| reject(error, true))?;
+    }
     let chunks = match streamed {
         StreamedBody::Plain(declared) => {
             declare_digest(&mut parts, &declared);

@@ -210,15 +210,16 @@ async fn respond(
     check_started(app)?;
     let request_id = cx.request.id.clone();
     service.authorize(&cx, operation, &members).await?;
+    let requests = app.admission.account_requests(cx.account());
     if let Some(events) = service.stream(&cx, operation, &members).await {
-        let place = app.admission.requests.take(1).ok_or_else(too_busy)?;
+        let place = requests.take(1).ok_or_else(too_busy)?;
         return Ok(streamed(events?, place, &request_id));
     }
     // Run the handler in its own task, so that a client disconnect cannot cancel it between two
     // transactions, unless the service opts in to cancellation. The body's memory stays reserved
     // until the handler completes, because the parsed members are copies of the body.
     let (mut sender, reply) = oneshot::channel();
-    let (running, requests) = (Arc::clone(service), Arc::clone(&app.admission.requests));
+    let running = Arc::clone(service);
     let counted = body.clone();
     app.tasks.spawn("request to a service", async move {
         let _counted = counted;

@@ -52,6 +52,11 @@ pub(super) async fn read(
             });
         }
     };
+    let admitted = client.admit(app, claimed.account());
+    admitted.map_err(|error| SignedRequestRejection {
+        error,
+        must_close: true,
+    })?;
     let sent = read_body(app, client, parts, body, limit).await?;
     let access_key_id = claimed.access_key_id().to_owned();
     match claimed.finish(&sent) {

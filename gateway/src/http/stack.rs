@@ -9,7 +9,7 @@ use hearth_aws_protocol::other_service::UnmodeledService;
 use hearth_aws_protocol::protocol::rest_json::encode_error;
 use hearth_kit::RequestSource;
 use hearth_lambda::errors::too_busy;
-use hearth_routing::Budget;
+use hearth_routing::{Budget, BudgetShare};
 use http::header::{CONNECTION, CONTENT_TYPE, EXPECT, HeaderValue, ORIGIN};
 use http::request::Parts;
 use http::{Request, Response, Uri, Version};
@@ -77,6 +77,8 @@ struct RoutedRequest {
     destination: Destination,
     /// The memory budget that the request is charged to. It depends on the destination.
     memory: Arc<Budget>,
+    /// The slot among the requests in flight. It is empty until the request is admitted.
+    slot: BudgetShare,
 }
 
 /// A routed request that has not yet been admitted under the in-flight and memory limits.
@@ -114,20 +116,25 @@ fn route(request: ClientRequest) -> PendingRequest {
     let (mut parts, body) = http.into_parts();
     let destination = router::route(app, &mut parts);
     trace::ensure_trace_id(&mut parts.headers, &app.node_env);
-    let memory = Arc::clone(match &destination {
+    let admission = &app.admission;
+    let unauthenticated = || {
+        admission
+            .unauthenticated_shares
+            .for_request(exchange.unauthenticated())
+    };
+    let memory = match &destination {
         // Public function URLs use the budget for unauthenticated clients, for both request bodies
         // and unread responses.
-        Destination::FunctionUrl(target) if url::is_public(app, target) => {
-            exchange.unauthenticated()
-        }
+        Destination::FunctionUrl(target) if url::is_public(app, target) => unauthenticated(),
         // Frontends use the unauthenticated budget too, because they authenticate a client only
         // after the body is read.
         Destination::Frontend(..) | Destination::Service(_, ServiceNameSource::InForm) => {
-            exchange.unauthenticated()
+            unauthenticated()
         }
-        Destination::CodeDownload => &app.admission.code_memory,
-        _ => exchange.memory(),
-    });
+        Destination::CodeDownload => Arc::clone(&admission.code_memory),
+        _ => admission.body_memory_shares.for_request(exchange.memory()),
+    };
+    let slot = admission.unassigned_requests().empty_share();
     let request = Box::new(RoutedRequest {
         connection,
         source,
@@ -136,6 +143,7 @@ fn route(request: ClientRequest) -> PendingRequest {
         body,
         destination,
         memory,
+        slot,
     });
     PendingRequest { request, exchange }
 }
@@ -153,8 +161,7 @@ async fn admit(
     let admission = &request.connection.app.admission;
     exchange.count(&admission.metrics.in_flight);
     let memory = Arc::clone(&request.memory);
-    let (Some(_slot), Some(share)) = (admission.requests.take(1), memory.take(REQUEST_BYTES))
-    else {
+    let (true, Some(share)) = (request.slot.grow(1), memory.take(REQUEST_BYTES)) else {
         admission.metrics.shed.inc();
         let rejection = encode_error(&too_busy(), &request.id);
         return rejection.map(|body| OutgoingBody::new(full(body), exchange, None, &memory));
@@ -209,11 +216,13 @@ async fn dispatch(request: Box<RoutedRequest>) -> Result<HandledResponse, Infall
         mut body,
         destination,
         memory,
+        slot,
     } = *request;
     let app = &connection.app;
     let client = Client {
         source,
         memory: &memory,
+        slot: &slot,
     };
     let mut tracked = TrackedRequest::begin(app, AuditLine::new(id, Some(source.ip)));
     let (id, audit) = (tracked.line.request_id.as_str(), &mut tracked.line.record);

@@ -46,6 +46,7 @@ use super::body::{self, BodyLimits};
 use super::handler::{Client, HandledResponse, Rejection, ResponseBody, full};
 use super::{frontends, invoke, trace};
 use crate::app::App;
+use crate::auth::UnverifiedCaller;
 use crate::endpoint::PublicEndpoint;
 use crate::platform::InvocationCaller;
 
@@ -182,6 +183,15 @@ impl UrlRequest<'_> {
             }
         };
         let claimed = claimed.map_err(unread)?;
+        // A signed request counts for its signer, who may not be allowed to call the function.
+        let signed_by = claimed.as_ref().map(UnverifiedCaller::account);
+        let admitted = self
+            .client
+            .admit(self.app, signed_by.unwrap_or(&self.url.function.account));
+        admitted.map_err(|error| Rejection {
+            error,
+            drain: false,
+        })?;
         let limits = BodyLimits {
             max_bytes: SYNC_REQUEST_MAX_BYTES,
             idle: self.app.options.body_idle_timeout.0,
@@ -300,7 +310,8 @@ pub(super) async fn streamed(
     app: &Arc<App>,
     ready: InvokeCall,
 ) -> Result<Option<Response<ResponseBody>>, ApiError> {
-    let place = app.admission.requests.take(1).ok_or_else(too_busy)?;
+    let requests = app.admission.account_requests(&ready.entry.key.account);
+    let place = requests.take(1).ok_or_else(too_busy)?;
     let mut running = RunningInvocation::begin(Arc::clone(&app.lambda), ready, place);
     poll_fn(|cx| running.poll_started(cx)).await?;
     if !running.has_part() {

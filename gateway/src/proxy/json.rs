@@ -82,7 +82,11 @@ pub(crate) async fn send(
     parts: Parts,
     body: Bytes,
 ) -> Result<Response<Body>, ApiError> {
-    let memory = &app.admission.body_memory;
+    let admission = &app.admission;
+    let memory = admission
+        .body_memory_shares
+        .for_request(&admission.body_memory);
+    memory.assign(cx.account());
     let reserved = memory.take(document::memory_for(body.len()));
     let _reserved = reserved.ok_or_else(too_busy)?;
     let (size, headers) = (body.len(), parts.headers.clone());

@@ -165,3 +165,33 @@ async fn bodies_that_do_not_end_leave_as_much_to_others_as_they_take() {
     assert_eq!(cluster.invoke("echo", payload).await.status, 200);
     drop(responses);
 }
+
+#[tokio::test]
+async fn an_account_that_holds_many_requests_leaves_slots_to_other_accounts() {
+    let worker = FakeWorker::new(1, 9, &[("echo", 1)]);
+    let cluster = cluster_with(&["echo"], vec![worker], Some(9), |options| {
+        options.auth = Auth::Any;
+        options.max_requests = 50;
+    })
+    .await;
+    let stream = TcpStream::connect(cluster.gateway.addr).await.unwrap();
+    let connecting = http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
+    let (mut client, connection): (SendRequest<BoxBody<Bytes, Infallible>>, _) =
+        connecting.await.unwrap();
+    tokio::spawn(connection);
+    // Without signature checks, an access key of 12 digits names the account.
+    let key = "AWS4-HMAC-SHA256 Credential=111111111111/20260101/us-east-1/lambda/aws4_request";
+    let url = format!(
+        "http://{}/2015-03-31/functions/echo/invocations",
+        cluster.gateway.addr
+    );
+    let mut responses = FuturesUnordered::new();
+    for _ in 0..50 {
+        let request = http::Request::post(&url).header("authorization", key);
+        responses.push(client.send_request(request.body(endless_body(1)).unwrap()));
+    }
+    let rejected = responses.next().await.unwrap().unwrap();
+    assert_eq!(rejected.status(), 503);
+    assert_eq!(cluster.invoke("echo", "1").await.status, 200);
+    drop(responses);
+}
