@@ -48,7 +48,8 @@ pub(crate) struct Authenticator {
 
 /// The result of looking up an access key.
 enum AccessKeyLookup {
-    Nobody,
+    /// The credentials are missing or not valid.
+    Invalid,
     /// The access key was not found, but it may exist, because this gateway has not received all
     /// keys yet.
     Unknown,
@@ -200,7 +201,7 @@ impl Authenticator {
         let nanos = i128::from(unix_ms) * 1_000_000;
         let now =
             OffsetDateTime::from_unix_timestamp_nanos(nanos).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-        let (mut found, mut access_key_id) = (AccessKeyLookup::Nobody, String::new());
+        let (mut found, mut access_key_id) = (AccessKeyLookup::Invalid, String::new());
         let mut lookup = |key: &str, token: Option<&str>| {
             key.clone_into(&mut access_key_id);
             let secret;
@@ -229,7 +230,7 @@ impl Authenticator {
                 let text = "Not all access keys and roles are known here yet. Try again.";
                 ApiError::service_unavailable(text).with_retry_after(1)
             }
-            AccessKeyLookup::Nobody | AccessKeyLookup::Caller(_) => error,
+            AccessKeyLookup::Invalid | AccessKeyLookup::Caller(_) => error,
         })?;
         if service == "s3" {
             unsigned::reject(parts)?;
@@ -240,7 +241,7 @@ impl Authenticator {
                 access_key_id,
                 pending,
             }),
-            AccessKeyLookup::Nobody | AccessKeyLookup::Unknown | AccessKeyLookup::Expired => {
+            AccessKeyLookup::Invalid | AccessKeyLookup::Unknown | AccessKeyLookup::Expired => {
                 Err(ApiError::new(
                     codes::UNRECOGNIZED_CLIENT,
                     "The security token included in the request is invalid.",
@@ -280,7 +281,7 @@ impl Authenticator {
         let (directory, vault) = (&self.iam.directory, &self.iam.vaults.keys);
         if let Some(token) = token {
             let Some(session) = Session::open(key, token, &self.iam.vaults.sessions) else {
-                return (AccessKeyLookup::Nobody, None);
+                return (AccessKeyLookup::Invalid, None);
             };
             if session.expires_ms <= unix_ms {
                 return (AccessKeyLookup::Expired, None);
@@ -301,7 +302,7 @@ impl Authenticator {
         };
         if let Some((account, encrypted)) = directory.root_of(key) {
             return match decrypt(&account, &encrypted) {
-                None => (AccessKeyLookup::Nobody, None),
+                None => (AccessKeyLookup::Invalid, None),
                 secret => (AccessKeyLookup::Caller(Caller::root(account)), secret),
             };
         }
@@ -309,7 +310,7 @@ impl Authenticator {
             return (self.missing(), None);
         };
         let Some(secret) = decrypt(&account, &encrypted) else {
-            return (AccessKeyLookup::Nobody, None);
+            return (AccessKeyLookup::Invalid, None);
         };
         let caller = Caller {
             account,
@@ -327,7 +328,7 @@ impl Authenticator {
     /// Returns the lookup result for an access key whose owner is not in the IAM directory.
     fn missing(&self) -> AccessKeyLookup {
         if self.iam.directory.is_complete() {
-            AccessKeyLookup::Nobody
+            AccessKeyLookup::Invalid
         } else {
             AccessKeyLookup::Unknown
         }
