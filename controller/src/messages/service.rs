@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::Stream;
 use hearth_core::error::{Error, ErrorCode};
-use hearth_core::ids::{NodeId, UnixMs};
+use hearth_core::ids::{AccountId, NodeId, UnixMs};
 use hearth_core::limits::{ASYNC_REQUEST_MAX_BYTES, MESSAGE_CHANGES_MAX};
 use hearth_core::messages::{
     AppendRejection, Command, LeaseFilter, Message, MessageChange, MessageFilter, MessagePhase,
@@ -257,12 +257,15 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         &self,
         request: Request<pb::PurgeMessagesRequest>,
     ) -> Result<Response<pb::PurgeMessagesReply>, Status> {
-        let named = request.into_inner().target.unwrap_or_default();
-        if named.kind.is_empty() && named.name.is_empty() {
-            self.purge_account(&named.account).await?;
-            return Ok(Response::new(pb::PurgeMessagesReply {}));
-        }
-        let target = target(named)?;
+        let request = request.into_inner();
+        let target = match (request.target, request.whole_account) {
+            (Some(named), None) => target(named)?,
+            (None, Some(account)) => {
+                self.purge_account(&account).await?;
+                return Ok(Response::new(pb::PurgeMessagesReply {}));
+            }
+            _ => return Err(invalid("target")),
+        };
         let group = self.group_of(&target).await?;
         if self.purge_at_once(group, &target).await? {
             return Ok(Response::new(pb::PurgeMessagesReply {}));
@@ -319,9 +322,18 @@ impl MessageLogService {
     /// Deletes all messages of an account, also those that are settled.
     async fn purge_account(&self, account: &str) -> Result<(), Status> {
         self.current().await?;
+        let account: AccountId = account.parse().map_err(|_| invalid("account"))?;
+        for group in self.log.groups.iter() {
+            let mut targets = group.consensus.read(|machine| machine.group().stats());
+            targets.retain(|stats| stats.target.account == account);
+            for stats in targets {
+                self.purge_at_once(group, &stats.target).await?;
+            }
+        }
+        // Short queues and settled messages remain.
         let selection = MessageFilter {
             kind: "*".to_owned(),
-            account: Some(account.parse().map_err(|_| invalid("account"))?),
+            account: Some(account),
             ..MessageFilter::default()
         };
         let delete = |message: &Message| MessageChange {

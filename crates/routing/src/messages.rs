@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures::{Stream, TryStreamExt as _};
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::ids::{AccountId, NodeId, UnixMs};
-use hearth_core::store::Key;
 use hearth_kit::Mirror;
 use hearth_kit::messages::{
     LeaseRequest, LeaseSource, MessageChange, MessageOptions, MessagePhase, MessageStep, Messages,
@@ -97,8 +96,17 @@ impl MessageLog {
     /// # Errors
     /// The controllers do not respond, or messages are left and the call must be repeated.
     pub async fn purge_account(&self, account: &AccountId) -> Result<()> {
-        let (account, key) = (account.clone(), Key::new("", ""));
-        self.purge(&Target { account, key }).await
+        let request = pb::PurgeMessagesRequest {
+            target: None,
+            whole_account: Some(account.to_string()),
+        };
+        self.send_purge(request).await
+    }
+
+    async fn send_purge(&self, request: pb::PurgeMessagesRequest) -> Result<()> {
+        let purge =
+            async |mut client: MessageLogClient<Channel>| client.purge(request.clone()).await;
+        self.call_with_failover(purge).await.map(drop)
     }
 
     async fn keep(
@@ -208,10 +216,9 @@ impl Messages for MessageLog {
     async fn purge(&self, of: &Target) -> Result<()> {
         let request = pb::PurgeMessagesRequest {
             target: Some(target(of)),
+            whole_account: None,
         };
-        let purge =
-            async |mut client: MessageLogClient<Channel>| client.purge(request.clone()).await;
-        self.call_with_failover(purge).await.map(drop)
+        self.send_purge(request).await
     }
 
     async fn lease(&self, expected: LeaseRequest) -> Result<Vec<QueueLease>> {
