@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::account::AccountRecord;
+use hearth_core::account::{AccountRecord, AccountState};
 use hearth_core::attached::FunctionSettingsChange;
 use hearth_core::control::VersionChange;
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::ids::AccountId;
+use hearth_core::logs::LogGroup;
 use hearth_core::store::{DocumentSizes, DocumentType as _, Documents, Transaction};
 
 use super::operations::Operations;
@@ -47,9 +48,16 @@ impl Operations {
 
 fn check(machine: &ReplicatedState, command: &Command, capacity: u64) -> Result<()> {
     for growth in growth_of(command, &machine.state().documents) {
-        // Work that was in flight must not leave new data in a deleted account.
         let record = AccountRecord::read(&machine.state().documents, growth.account);
-        if record.is_some_and(|record| record.state.is_deleted())
+        let state = record.map(|record| record.state);
+        // Deleting a log group writes a tombstone, which the account's deletion removes afterwards.
+        if state == Some(AccountState::Deleting)
+            && growth.service == QuotaService::from_kind(LogGroup::KIND)
+        {
+            continue;
+        }
+        // Work that was in flight must not leave new data in a deleted account.
+        if state.is_some_and(AccountState::is_deleted)
             && growth.service != QuotaService::from_kind(AccountRecord::KIND)
         {
             let text = format!("The account {} is deleted.", growth.account);
@@ -270,6 +278,41 @@ mod tests {
             );
         }
         assert_eq!(submit(&mut machine, &stack("new", Some(400))), Ok(()));
+    }
+
+    #[test]
+    fn a_deleted_account_accepts_only_the_tombstones_of_its_deletion() {
+        let mut machine = ReplicatedState::default();
+        for (state, expected) in [
+            (AccountState::Suspended, [true, true]),
+            (AccountState::Deleting, [true, false]),
+            (AccountState::Deleted, [false, false]),
+        ] {
+            let record = AccountRecord {
+                name: "team".to_owned(),
+                email: String::new(),
+                state,
+                created: hearth_core::ids::UnixMs(0),
+                concurrency: None,
+                root_key: None,
+                deletion_error: None,
+            };
+            let mut command = write(
+                &account(),
+                AccountRecord::KIND,
+                AccountRecord::NAME,
+                Some(0),
+            );
+            if let Command::Transact { transaction } = &mut command {
+                let content = transaction.writes[0].content.as_mut().unwrap();
+                content.body = JsonBody::from_value(&record).unwrap();
+            }
+            submit(&mut machine, &command).unwrap();
+            let accepted = [LogGroup::KIND, "ssm/parameter"].map(|kind| {
+                check(&machine, &write(&account(), kind, "a", Some(10)), CAPACITY).is_ok()
+            });
+            assert_eq!(accepted, expected, "{state:?}");
+        }
     }
 
     #[test]

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
+use hearth_core::account::AccountRecord;
 use hearth_core::ids::{self, AccountId};
 use hearth_core::logs::LogGroup;
 use hearth_core::store::{
@@ -309,9 +310,29 @@ impl SegmentStore {
             };
             TransactionCheck::Revision(key.clone(), self.consensus.read(revision))
         };
+        let mut checks = vec![check];
+        let key = Key::new(AccountRecord::KIND, AccountRecord::NAME);
+        let record = self.consensus.read(|machine| {
+            let documents = &machine.state().documents;
+            let revision = documents.get(change.account, &key)?.revision;
+            Some((
+                AccountRecord::read(documents, change.account)?.state,
+                revision,
+            ))
+        });
+        // Only the usage of a deleted account is kept. The workers' other records are discarded.
+        if let Some((state, revision)) = record
+            && change.kind != SegmentKind::Usage
+            && change.removed.is_empty()
+        {
+            if state.is_deleted() {
+                return Ok(());
+            }
+            checks.push(TransactionCheck::Revision(key, revision));
+        }
         let transaction = Transaction {
             account: change.account.clone(),
-            checks: vec![check],
+            checks,
             writes,
         };
         let command = Command::Transact { transaction };

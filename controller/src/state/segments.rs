@@ -1,13 +1,13 @@
 //! The documents that refer to segments of logs, metrics and usage in the blob store.
 
 use hearth_core::ids::Digest;
-use hearth_core::store::TOTALS_KINDS;
+use hearth_core::store::USAGE_KIND;
 use serde::{Deserialize, Serialize};
 
 use super::State;
 
 /// The document kinds of usage, metrics and logs.
-pub(crate) const KINDS: [&str; 3] = [TOTALS_KINDS[0], TOTALS_KINDS[1], "segments/logs"];
+pub(crate) const KINDS: [&str; 3] = [USAGE_KIND, "segments/metrics", "segments/logs"];
 
 /// The body of a segment's document. The document lists the blob with a size of 0, so that the blob
 /// is retained and does not count as code storage.

@@ -139,7 +139,13 @@ impl AuditBuffer {
     async fn write(&self, cx: &Context, account: AccountId) -> bool {
         let batch = self.queues().batch(&account);
         let count = batch.len();
-        let written = log_group(cx, &account).append(batch).await;
+        let record = cx.platform.mirror().account(&account);
+        // Late events must not create the log group of a deleted account again.
+        let written = if record.is_some_and(|record| record.state.is_deleted()) {
+            Ok(())
+        } else {
+            log_group(cx, &account).append(batch).await
+        };
         match &written {
             Ok(()) => self.queues().remove(&account, count),
             Err(error) => debug!(%account, %error, "audit events were not stored yet"),

@@ -16,7 +16,7 @@ pub use buffer::{AuditBuffer, flush};
 pub use event::{ApiCall, CallOutcome, WebIdentityUser, is_data_event, is_read_only};
 use hearth_aws_protocol::model::Model;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Context, Service};
+use hearth_kit::{Context, Error, Service};
 use hearth_logs::ManagedLogGroup;
 pub use model::*;
 
@@ -32,6 +32,14 @@ pub fn service() -> Service {
         .with_component::<AuditBuffer>()
         .with_background_task(buffer::work)
         .on(lookup::lookup)
+}
+
+/// Deletes the event history of the context's account.
+///
+/// # Errors
+/// No controller responds.
+pub async fn delete_events(cx: &Context) -> Result<(), Error> {
+    log_group(cx, cx.account()).delete().await
 }
 
 /// Returns the log group with an account's events. It is in the platform's account, so that the

@@ -5,8 +5,9 @@ use hearth_aws_protocol::ApiError;
 use hearth_kit::Context;
 
 use crate::{
-    CreateLogGroupRequest, CreateLogStreamRequest, FilterLogEventsRequest, FilterLogEventsResponse,
-    InputLogEvent, PutLogEventsRequest, PutRetentionPolicyRequest, codes, events, groups, put,
+    CreateLogGroupRequest, CreateLogStreamRequest, DeleteLogGroupRequest, FilterLogEventsRequest,
+    FilterLogEventsResponse, InputLogEvent, PutLogEventsRequest, PutRetentionPolicyRequest, codes,
+    events, groups, put,
 };
 
 const STREAM: &str = "events";
@@ -68,6 +69,20 @@ impl ManagedLogGroup {
             log_stream_name: STREAM.to_owned(),
         };
         unless_present(put::create(&self.cx, stream).await)
+    }
+
+    /// Deletes the group with its events, if it exists.
+    ///
+    /// # Errors
+    /// No controller responds.
+    pub async fn delete(&self) -> Result<(), ApiError> {
+        let request = DeleteLogGroupRequest {
+            log_group_name: self.name.clone(),
+        };
+        match groups::delete(&self.cx, request).await {
+            Err(error) if error.code() == codes::RESOURCE_NOT_FOUND => Ok(()),
+            result => result,
+        }
     }
 
     /// Runs `FilterLogEvents` on the group. A group that does not exist yet has no events.

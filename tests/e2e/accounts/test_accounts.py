@@ -311,8 +311,44 @@ def test_deletion_needs_the_name_and_removes_the_data(cluster):
     assert "Versions" not in again.root.s3.list_object_versions(Bucket="of-gone")
 
 
+@pytest.fixture
+def open_cluster(tmp_path):
+    cluster = Cluster(tmp_path, extra=["--auth", "any"]).start()
+    yield cluster
+    cluster.stop()
+
+
+def test_deletion_leaves_no_resources_and_keeps_those_of_other_accounts(open_cluster):
+    """Without signature checks, an account's id is an access key. So the test can look into a deleted account."""
+    listings = {
+        "lambda": ("list_functions", "Functions"),
+        "logs": ("describe_log_groups", "logGroups"),
+        "iam": ("list_roles", "Roles"),
+        "ssm": ("describe_parameters", "Parameters"),
+        "sqs": ("list_queues", "QueueUrls"),
+        "dynamodb": ("list_tables", "TableNames"),
+        "kinesis": ("list_streams", "StreamNames"),
+        "cloudtrail": ("lookup_events", "Events"),
+    }
+
+    def services_with_data(account):
+        root = Principal(open_cluster, {"AccessKeyId": account.id, "SecretAccessKey": "any"})
+        return {name for name, (call, member) in listings.items() if getattr(getattr(root, name), call)().get(member)}
+
+    gone, kept = (create_account(open_cluster, name) for name in ("gone", "kept"))
+    for account in (gone, kept):
+        for call in workload(account, 10).values():
+            call()
+        create_table(account, "things")
+        account.root.kinesis.create_stream(StreamName="things", ShardCount=1)
+    until(lambda: services_with_data(gone) == set(listings), "each service has data", every=0.2)
+    accounts(open_cluster, "delete", "gone", "--confirm", "gone")
+    until(lambda: services_with_data(gone) == set(), "no service has data", every=0.2)
+    assert services_with_data(kept) == set(listings)
+
+
 def test_a_flooding_account_causes_another_no_error(cluster):
-    noisy = workload(create_account(cluster, "noisy", "--concurrency", 2), 200_000)
+    noisy = workload(create_account(cluster, "noisy", "--concurrency", 1), 200_000)
     quiet = workload(create_account(cluster, "quiet"), 10)
     with Flood(noisy, 2) as flood:
         until(lambda: "TooManyRequestsException" in flood.codes["invoke"], "the flood exceeds its quota")

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::{
     Blob, ChangedDocument, Conflict, Document, DocumentQuery, DocumentSizes, DocumentWrite, Key,
-    KeyPrefix, TOTALS_KINDS, Transaction, TransactionCheck,
+    KeyPrefix, Transaction, TransactionCheck, USAGE_KIND,
 };
 use crate::ids::AccountId;
 use crate::planted::{self, PlantedBug};
@@ -283,7 +283,7 @@ impl Documents {
             }
             DocumentQuery::Any { limit } => {
                 let kinds = self.all.get(account).into_iter().flatten();
-                let kinds = kinds.filter(|(kind, _)| !TOTALS_KINDS.contains(&kind.as_str()));
+                let kinds = kinds.filter(|(kind, _)| kind.as_str() != USAGE_KIND);
                 let found = kinds.flat_map(|(kind, all)| {
                     all.iter()
                         .map(move |(name, one)| (Key::new(kind, name), one))

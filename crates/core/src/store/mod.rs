@@ -20,9 +20,9 @@ use crate::ids::AccountId;
 /// bounds the time that applying a transaction takes.
 pub const TRANSACTION_MAX: usize = 100;
 
-/// The kinds of the documents that refer to segments of usage and of metrics. They outlive their
-/// account, because its past usage stays on the bill.
-pub const TOTALS_KINDS: [&str; 2] = ["segments/usage", "segments/metrics"];
+/// The kind of the documents that refer to segments of usage. They outlive their account,
+/// because its past usage stays on the bill.
+pub const USAGE_KIND: &str = "segments/usage";
 
 /// The name of a document within its account.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -134,7 +134,7 @@ pub enum DocumentQuery {
         /// The maximum number of documents in the response.
         limit: usize,
     },
-    /// The first documents of all kinds except [`TOTALS_KINDS`], for the deletion of an account.
+    /// The first documents of all kinds except [`USAGE_KIND`], for the deletion of an account.
     Any {
         /// The maximum number of documents in the response.
         limit: usize,
