@@ -90,9 +90,9 @@ impl Stream {
             let functions = &self.events.functions;
             let now_ms = functions.unix_ms();
             let age_ms = now_ms.saturating_sub(at_ms);
-            functions
-                .metrics
-                .record_iterator_age(&self.receiver.key, age_ms, now_ms);
+            let key = &self.receiver.key;
+            let key = hearth_routing::FunctionKey::new(&key.account, &key.function);
+            functions.metrics.record_iterator_age(&key, age_ms, now_ms);
         }
     }
 
