@@ -109,7 +109,9 @@ impl AccountsClient {
         ];
         let (status, body) = self.0.post(service, &headers, input.to_string()).await?;
         let output: Value = serde_json::from_str(&body).unwrap_or_default();
-        let message = output["Message"].as_str().or(output["message"].as_str());
+        let message = output["Message"]
+            .as_str()
+            .or_else(|| output["message"].as_str());
         ensure!(
             status.is_success(),
             "{}",

@@ -52,7 +52,7 @@ fn shape(call: &JsonCall) -> Option<ListShape> {
 /// Returns the text by which an item is sorted and a page starts.
 fn position(item: &Value) -> &str {
     item.as_str()
-        .or(item["StreamArn"].as_str())
+        .or_else(|| item["StreamArn"].as_str())
         .unwrap_or_default()
 }
 
@@ -75,8 +75,8 @@ async fn read(
         input["TableName"] = table.into();
     }
     let is_own = |item: &Value| {
-        let name = item.as_str().or(item["TableName"].as_str());
-        name.or(item["StreamName"].as_str())
+        let name = item.as_str().or_else(|| item["TableName"].as_str());
+        name.or_else(|| item["StreamName"].as_str())
             .is_some_and(|name| namespace.contains(name))
     };
     let mut listing = Listing::default();
@@ -177,7 +177,7 @@ fn page(call: &JsonCall, shape: &ListShape, listing: Listing) -> Result<Value, A
     let after = call
         .input
         .text("NextToken")
-        .or(call.input.text(shape.start));
+        .or_else(|| call.input.text(shape.start));
     items.retain(|item| position(item) > after.unwrap_or_default());
     items.sort_by(|one, other| position(one).cmp(position(other)));
     let last = (items.len() > limit).then(|| position(&items[limit - 1]).to_owned());

@@ -131,7 +131,7 @@ impl SettingsArgs {
             endpoint,
             issuer,
             client_id,
-            client_secret: secret.or(last.client_secret.filter(|_| is_same_client)),
+            client_secret: secret.or_else(|| last.client_secret.filter(|_| is_same_client)),
             role_arn,
             scope: self.scope.or(last.scope),
             port: self.port.or(last.port),
