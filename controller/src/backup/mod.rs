@@ -87,7 +87,7 @@ pub struct Manifest {
     pub inventory: Option<Inventory>,
 }
 
-/// What a backup has besides functions and blobs.
+/// The contents of a backup besides functions and blobs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory {
     /// A random id that binds encrypted chunks to this backup.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hearth_controller::backup::{Inventory, Manifest, MessageGroupInfo, StorageStatus};
 
-/// What no backup has, and what to do about it.
+/// The state that no backup has, with advice for each kind.
 const NEVER_INCLUDED: [&str; 6] = [
     "keys: the backup cannot be restored without /etc/hearth/secrets (HEARTH_SESSION_KEY and the root credentials), \
      or credentials.json of `hearth up`. Keep them in another place",
