@@ -46,7 +46,7 @@ impl State {
     fn check_attached(&self, function: &Function, change: &FunctionSettingsChange) -> Result<()> {
         match change {
             FunctionSettingsChange::SetEventInvoke { members, .. } => {
-                members.check(function.name.as_str(), |name| {
+                members.check(function.account.as_str(), function.name.as_str(), |name| {
                     let name = name.parse().ok();
                     name.is_some_and(|name| {
                         self.functions.function(&function.account, &name).is_some()

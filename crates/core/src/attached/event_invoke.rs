@@ -83,13 +83,15 @@ fn check_destination(arn: &str) -> Option<Option<&str>> {
 
 impl EventInvokeFields {
     /// Validates the configuration with the rules that AWS applies to every function. `name` is the
-    /// function's name; `exists` returns whether a function with a given name exists.
-    pub fn check(&self, name: &str, exists: impl Fn(&str) -> bool) -> Result<()> {
+    /// function's name; `exists` returns whether a function with a given name exists in `account`.
+    /// A function of another account is not looked up, so that its name cannot be probed.
+    pub fn check(&self, account: &str, name: &str, exists: impl Fn(&str) -> bool) -> Result<()> {
         let Some(destinations) = &self.destinations else {
             return Ok(());
         };
         for arn in destinations.iter() {
             match check_destination(arn) {
+                Some(Some(_)) if Arn::parts(arn).account != account => {}
                 Some(Some(function)) if !exists(function) => {
                     return Err(invalid(format!("The destination ARN {arn} is invalid.")));
                 }

@@ -522,13 +522,15 @@ mod tests {
                 ..EventInvokeFields::default()
             };
             members
-                .check("f", |name| ["f", "g"].contains(&name))
+                .check("123456789012", "f", |name| ["f", "g"].contains(&name))
                 .err()
                 .map(|e| e.message)
         };
         assert_eq!(rejected(Some(queue), Some(bucket)), None);
         let other = "arn:aws:lambda:us-east-1:123456789012:function:g";
         assert_eq!(rejected(Some(other), None), None);
+        let foreign = "arn:aws:lambda:us-east-1:210987654321:function:f";
+        assert_eq!(rejected(Some(foreign), None), None);
         assert_eq!(
             rejected(None, Some(ARN)).unwrap(),
             "You can't specify the function as a destination for itself."
