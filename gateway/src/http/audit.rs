@@ -46,6 +46,14 @@ impl AuditRecord {
         }
     }
 
+    /// Records that the request was rejected before its signature was verified. An invocation with
+    /// a wrong signature then has a line, like one with an unknown key.
+    pub(super) fn set_unverified(&mut self, error: &ApiError) {
+        if error.status() == http::StatusCode::FORBIDDEN && !self.is_written() {
+            self.operation = None;
+        }
+    }
+
     /// Starts the CloudTrail event of an authenticated call, unless the operation moves data.
     pub(super) fn begin_call(&mut self, signer: &Signer, operation: &str, parts: &Parts) {
         if is_data_event(self.service, operation) {

@@ -77,6 +77,7 @@ pub(super) async fn handle(
         };
         let (signer, body) = read.map_err(|rejection| {
             must_close = rejection.must_close;
+            audit.set_unverified(&rejection.error);
             rejection.error
         })?;
         audit.set_caller(&signer.caller);
