@@ -163,7 +163,7 @@ def test_policies_of_the_role_see_the_claims_of_the_session(cluster, provider):
         deny = {"Effect": "Deny", "Action": "*", "Resource": "*", "Condition": {"StringEquals": {key: value}}}
         iam.put_role_policy(RoleName=provider.role_name, PolicyName="deny", PolicyDocument=document(deny))
         if is_denied:
-            assert "explicit deny" in refused(session.list_functions)[-1], key
+            assert "explicit deny" in refused(session.list_functions)[1], key
         else:
             session.list_functions()
 
