@@ -1,6 +1,8 @@
 """The life of accounts, their quotas and storage, and access from one account to another."""
 
+import contextlib
 import json
+import sqlite3
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -8,6 +10,7 @@ import pytest
 
 from support.accounts import Account, Flood, accounts, create_account, workload
 from support.harness import Cluster, create, hearth, invoke, until
+from support.metrics import series
 from support.principals import ACCOUNT, Principal, allow, create_role, create_user, error_of, is_denied, policy
 from support.urls import ask
 
@@ -311,40 +314,41 @@ def test_deletion_needs_the_name_and_removes_the_data(cluster):
     assert "Versions" not in again.root.s3.list_object_versions(Bucket="of-gone")
 
 
-@pytest.fixture
-def open_cluster(tmp_path):
-    cluster = Cluster(tmp_path, extra=["--auth", "any"]).start()
-    yield cluster
-    cluster.stop()
+def test_deletion_leaves_no_resources_and_keeps_those_of_other_accounts(cluster):
+    """No key works for a deleted account, so the test looks at the stores themselves."""
+    data, [controller] = cluster.data_dir / "data", cluster.nodes("controller")
 
+    def has_rows(path, account):
+        with contextlib.closing(sqlite3.connect(f"file:{data / path}?mode=ro", uri=True)) as database:
+            return any(account.id in row for row in database.iterdump())
 
-def test_deletion_leaves_no_resources_and_keeps_those_of_other_accounts(open_cluster):
-    """Without signature checks, an account's id is an access key. So the test can look into a deleted account."""
-    listings = {
-        "lambda": ("list_functions", "Functions"),
-        "logs": ("describe_log_groups", "logGroups"),
-        "iam": ("list_roles", "Roles"),
-        "ssm": ("describe_parameters", "Parameters"),
-        "sqs": ("list_queues", "QueueUrls"),
-        "dynamodb": ("list_tables", "TableNames"),
-        "kinesis": ("list_streams", "StreamNames"),
-        "cloudtrail": ("lookup_events", "Events"),
-    }
+    def stores_with_data(account):
+        found = {
+            # Only the account's record and the tombstones of its log groups remain.
+            "metadata": sum(series(controller, "hearth_account_store_bytes", account=account.id)) > 3_000,
+            "logs": any(data.glob(f"worker-*/logs/{account.id}/*/*.log")),
+            "audit": any(data.glob(f"worker-*/logs/*/*cloudtrail%2F{account.id}/*.log")),
+            "tables": has_rows("dynamodb/tables.sqlite", account),
+            "streams": has_rows("kinesis/streams.sqlite", account),
+        }
+        return {name for name, has_data in found.items() if has_data}
 
-    def services_with_data(account):
-        root = Principal(open_cluster, {"AccessKeyId": account.id, "SecretAccessKey": "any"})
-        return {name for name, (call, member) in listings.items() if getattr(getattr(root, name), call)().get(member)}
-
-    gone, kept = (create_account(open_cluster, name) for name in ("gone", "kept"))
+    everything = {"metadata", "logs", "audit", "tables", "streams"}
+    gone, kept = (create_account(cluster, name) for name in ("removed", "kept"))
     for account in (gone, kept):
-        for call in workload(account, 10).values():
+        for call in workload(account, 4_000).values():
             call()
         create_table(account, "things")
         account.root.kinesis.create_stream(StreamName="things", ShardCount=1)
-    until(lambda: services_with_data(gone) == set(listings), "each service has data", every=0.2)
-    accounts(open_cluster, "delete", "gone", "--confirm", "gone")
-    until(lambda: services_with_data(gone) == set(), "no service has data", every=0.2)
-    assert services_with_data(kept) == set(listings)
+    until(lambda: stores_with_data(gone) == stores_with_data(kept) == everything, "each store has data", every=0.2)
+    accounts(cluster, "delete", "removed", "--confirm", "removed")
+
+    def is_gone():
+        assert stores_with_data(gone) == set()
+        return True
+
+    until(is_gone, "no store has data", every=0.2)
+    assert stores_with_data(kept) == everything
 
 
 def test_a_flooding_account_causes_another_no_error(cluster):

@@ -205,11 +205,12 @@ def test_a_worker_that_exits_uploads_the_rest(start):
 def test_events_with_a_retention_policy_are_not_deleted_for_space(start):
     cluster = start(FAST + 'account_size = "100KiB"\n')
     [disk], large = disks(cluster), [os.urandom(50_000).hex() for _ in range(3)]
+    log = cluster.data_dir / "data/logs/controller-1.log"
     put(cluster, "kept", ["for ten years"], retention=3653)
     put(cluster, "flood", large)
-    until(lambda: "deleted for lack of space" in cluster.output(), "an eviction")
+    until(lambda: "deleted for lack of space" in log.read_text(), "an eviction")
     put(cluster, "large", large, retention=3653)
-    until(lambda: "use up the space" in cluster.output(), "nothing is left to evict")
+    until(lambda: "use up the space" in log.read_text(), "nothing is left to evict")
     put(cluster, "late", ["rejected"])
     until(lambda: node_metric(disk.node(), "hearth_worker_upload_failing"), "a rejected upload")
     disk.lose()
