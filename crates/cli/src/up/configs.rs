@@ -193,7 +193,10 @@ pub(crate) fn gateway(
         // Allow private addresses, because a developer's own servers run on the same machine.
         apis_reach_private: true,
         development_dir: Some(args.data_dir.join(crate::development::DIR)),
-        outbound_denied: ports.map(|addr| addr.to_string()).collect(),
+        outbound_denied: ports
+            .map(|addr| addr.to_string())
+            .chain(Some(args.backup.storage_address.clone()).filter(|addr| !addr.is_empty()))
+            .collect(),
         shutdown_timeout: FINISH,
         tls: tls(args, node),
         telemetry: telemetry(args, node),
