@@ -31,7 +31,7 @@ mod untrusted_input {
     const UNALLOCATED: [&str; 2] = ["IgnoredAny>", "RawValue>"];
 
     /// The files that may call the libraries, each with the reason.
-    const EXEMPT: [(&str, &str); 12] = [
+    const EXEMPT: [(&str, &str); 13] = [
         ("crates/aws-protocol/src/model/read.rs", "AWS's models"),
         (
             "crates/aws-protocol/src/pattern.rs",
@@ -43,6 +43,7 @@ mod untrusted_input {
         ),
         ("crates/aws-protocol/src/wire.rs", "the output of a handler"),
         ("crates/core/src/logs/level.rs", "one member"),
+        ("crates/core/src/messages/index.rs", "a stored record"),
         (
             "services/lambda/src/mapping/stream/tumbling.rs",
             "a raw value",
