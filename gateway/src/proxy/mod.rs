@@ -467,7 +467,7 @@ mod tests {
 
     use super::*;
 
-    /// All resources of an external server belong to the owner's account, so another account is
+    /// Without a policy of the resource, a caller from another account than the owner is
     /// rejected whatever its own policies allow.
     #[test]
     fn other_accounts_reach_no_server_outside() {
@@ -481,7 +481,7 @@ mod tests {
             assert!(query(memory.context(&owner)).is_ok(), "{service}");
             let rejected = query(memory.context(&other)).unwrap_err();
             assert!(
-                rejected.message().contains("111111111111 alone"),
+                rejected.message().contains("no resource-based policy"),
                 "{service}"
             );
             let mut without_permission = memory.context(&owner);
