@@ -500,6 +500,8 @@ def test_no_operation_reads_or_changes_another_account(tmp_path, victim, attacke
         # The caller's account is still empty, so a response with the name or a tag comes from the other one.
         for attack in attacks:
             seen = responses(caller, attack, is_read)
+            # GetParameters repeats the requested names that it did not find.
+            seen = {name: text.replace(f'"InvalidParameters": ["{NAME}"]', "") for name, text in seen.items()}
             assert {name: text for name, text in seen.items() if NAME in text or '"team"' in text} == {}
         for attack in attacks:
             assert len(sweep(caller, attack)) > 900
