@@ -43,3 +43,4 @@ pub use invoke::{InvokeCall, InvokeError, InvokeOutcome, Invoker, parts, payload
 pub use messages::MessageLog;
 pub use metrics::Metrics;
 pub use routing::{Routing, RoutingConfig};
+pub use throttles::GatewayLimit;

@@ -9,28 +9,29 @@ use hearth_node::top_metrics::{Aggregation, TopMetric};
 use crate::invoke::InvokeError;
 use crate::sharded::ShardedMap;
 
-/// The step of the invoke path at which an invocation failed.
+/// The limit at which a gateway rejected an invocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
-    /// The check of the request rate.
-    Admission,
-    /// The wait for a sandbox, or the run.
-    Dispatch,
+pub enum GatewayLimit {
+    /// The requests per second that a concurrency quota allows.
+    RequestRate,
+    /// The rate at which a function gets new sandboxes, or their maximum number.
+    Scaling,
+    /// The invocations that may wait while the workers are full.
+    QueueLength,
 }
 
 /// Returns the reason of a throttle, or `None` for other errors. It is Lambda's reason where a
 /// quota was exceeded. Clients get such a reason also when sandboxes are lacking, but operators
 /// must tell the two apart.
-fn reason(error: &InvokeError, step: Step) -> Option<&str> {
+fn reason(error: &InvokeError) -> Option<&str> {
     match error {
         InvokeError::Throttled { reason } => Some(reason.as_str()),
-        InvokeError::Limited { reason, .. } if step == Step::Admission => Some(*reason),
-        InvokeError::Limited { reason, .. } if reason.contains("Concurrent") => {
-            Some("ScalingLimitExceeded")
-        }
-        InvokeError::Limited { .. } | InvokeError::WaitedTooLong | InvokeError::NoWorker => {
-            Some("NoCapacity")
-        }
+        InvokeError::Limited { limit, reason, .. } => Some(match limit {
+            GatewayLimit::RequestRate => reason,
+            GatewayLimit::Scaling => "ScalingLimitExceeded",
+            GatewayLimit::QueueLength => "NoCapacity",
+        }),
+        InvokeError::WaitedTooLong | InvokeError::NoWorker => Some("NoCapacity"),
         _ => None,
     }
 }
@@ -60,11 +61,15 @@ impl Throttles {
     }
 
     /// Counts a failed invocation, if it was throttled.
-    pub(crate) fn record(&self, version: &VersionKey, error: &InvokeError, step: Step) {
-        if let Some(reason) = reason(error, step) {
+    pub(crate) fn record(&self, version: &VersionKey, error: &InvokeError) {
+        if let Some(reason) = reason(error) {
             let counts = self.pending.get_or_insert_with(version, Counts::default);
             let mut counts = counts.lock().unwrap_or_else(PoisonError::into_inner);
-            *counts.entry(reason.to_owned()).or_default() += 1.0;
+            if let Some(count) = counts.get_mut(reason) {
+                *count += 1.0;
+            } else {
+                counts.insert(reason.to_owned(), 1.0);
+            }
         }
     }
 
@@ -89,25 +94,22 @@ impl Throttles {
 mod tests {
     use super::*;
 
-    fn limited(reason: &'static str) -> InvokeError {
-        InvokeError::Limited {
-            reason,
-            retry_after_s: 1,
-        }
-    }
-
     #[test]
     fn a_lack_of_sandboxes_is_not_reported_as_a_quota() {
         let rate = "FunctionInvocationRateLimitExceeded";
-        assert_eq!(reason(&limited(rate), Step::Admission), Some(rate));
-        let scaling = limited("ConcurrentInvocationLimitExceeded");
+        let limited = |limit| InvokeError::Limited {
+            limit,
+            reason: rate,
+            retry_after_s: 1,
+        };
         for (error, expected) in [
-            (limited(rate), Some("NoCapacity")),
+            (limited(GatewayLimit::RequestRate), Some(rate)),
+            (limited(GatewayLimit::QueueLength), Some("NoCapacity")),
+            (limited(GatewayLimit::Scaling), Some("ScalingLimitExceeded")),
             (InvokeError::WaitedTooLong, Some("NoCapacity")),
-            (scaling, Some("ScalingLimitExceeded")),
             (InvokeError::Lost, None),
         ] {
-            assert_eq!(reason(&error, Step::Dispatch), expected, "{error}");
+            assert_eq!(reason(&error), expected, "{error}");
         }
     }
 
@@ -123,7 +125,7 @@ mod tests {
             tenant: None,
         };
         for error in [InvokeError::NoWorker, InvokeError::WaitedTooLong] {
-            throttles.record(&version, &error, Step::Dispatch);
+            throttles.record(&version, &error);
         }
         throttles.publish(0);
         metrics.render();

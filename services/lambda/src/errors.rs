@@ -139,6 +139,7 @@ pub fn invoke_error(error: InvokeError, arn: &str) -> ApiError {
         InvokeError::Limited {
             reason,
             retry_after_s,
+            ..
         } => throttled(reason).with_retry_after(retry_after_s),
         InvokeError::WaitedTooLong | InvokeError::NoWorker => ApiError::service_unavailable(
             "No execution environment could be provided in time. Try again.",

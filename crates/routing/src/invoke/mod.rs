@@ -55,7 +55,7 @@ use crate::rules::retry::{
     AttemptCounts, AttemptFailure, NEED_CAPACITY_MAX, RetryDecision, after_failure,
 };
 use crate::sharded::ShardedMap;
-use crate::throttles::Step;
+use crate::throttles::GatewayLimit;
 
 /// A worker gets no invocations if nothing was heard from it for this long. Connected workers do
 /// not become stale, because the keep-alive shows that they are alive.
@@ -120,6 +120,7 @@ pub enum InvokeError {
     /// have AWS's throttle reason and the delay before the next try.
     #[error("limited: {reason}")]
     Limited {
+        limit: GatewayLimit,
         reason: &'static str,
         retry_after_s: u32,
     },
@@ -269,7 +270,7 @@ impl Invoker {
         let throttles = &self.parts.metrics.throttles;
         if let Err(error) = quota.admit(self.now()) {
             self.count_throttle(&call);
-            throttles.record(&call.entry.key, &error, Step::Admission);
+            throttles.record(&call.entry.key, &error);
             return Err(error);
         }
         for _ in 0..MOVES_MAX {
@@ -285,7 +286,7 @@ impl Invoker {
                         self.count_throttle(&call);
                     }
                     if let Err(error) = &outcome {
-                        throttles.record(&call.entry.key, error, Step::Dispatch);
+                        throttles.record(&call.entry.key, error);
                     }
                     return outcome;
                 }

@@ -22,6 +22,7 @@ use hearth_proto::internal::v1 as pb;
 use super::capacity::REJECTION_TTL_MS;
 use super::{InvokeError, VersionSettings};
 use crate::rules::rate::{Nanos, Rate};
+use crate::throttles::GatewayLimit;
 
 const NANOS_PER_MS: Nanos = 1_000_000;
 
@@ -157,6 +158,7 @@ impl PoolQuota {
         self.requests
             .take(now)
             .map_err(|wait| InvokeError::Limited {
+                limit: GatewayLimit::RequestRate,
                 reason: self.rate_reason(),
                 retry_after_s: seconds(wait),
             })
@@ -395,6 +397,7 @@ mod tests {
         assert_eq!(admitted(&of_function, NOW), 30);
         let limited = |reason, retry_after_s| {
             Err(InvokeError::Limited {
+                limit: GatewayLimit::RequestRate,
                 reason,
                 retry_after_s,
             })

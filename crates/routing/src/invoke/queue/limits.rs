@@ -8,6 +8,7 @@ use hearth_core::ids::MonotonicMs;
 use super::super::worker::Worker;
 use super::{InvokeError, State, VersionQueue, WorkerRow};
 use crate::rules::overload::{WAIT_MAX_MS, max_waiting, servable_in_time};
+use crate::throttles::GatewayLimit;
 
 /// How long the workers must lack memory for a new sandbox before the queue counts as overloaded,
 /// in milliseconds.
@@ -83,6 +84,7 @@ impl State {
 
     pub(super) fn too_many(&self) -> InvokeError {
         InvokeError::Limited {
+            limit: GatewayLimit::QueueLength,
             reason: self.terms.quota.rate_reason(),
             retry_after_s: RETRY_AFTER_S,
         }
@@ -109,6 +111,7 @@ impl State {
                 usize::try_from(self.active_sandbox_count().min(usable)).unwrap_or(usize::MAX);
             let reason = self.terms.quota.concurrency_reason();
             self.reject_beyond(retained, || InvokeError::Limited {
+                limit: GatewayLimit::Scaling,
                 reason,
                 retry_after_s: RETRY_AFTER_S,
             });
