@@ -179,6 +179,11 @@ async fn invoke(
 ) -> Result<Option<ChainedOutcome>, ApiError> {
     let name = operation.about.function.as_deref().unwrap_or_default();
     let target = resolve(cx.account(), &cx.region, name, None)?;
+    // As on AWS. The execution that this starts is stored in the caller's account.
+    if target.account != *cx.account() {
+        let text = "A durable execution can invoke only functions of its own account.";
+        return Err(ApiError::new(crate::codes::INVALID_PARAMETER_VALUE, text));
+    }
     let role = as_role(cx, head).await?;
     let resource = target.arn(&cx.region);
     role.authorize(&AccessQuery {
