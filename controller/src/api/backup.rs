@@ -217,6 +217,7 @@ impl BackupService {
         self.consensus.read(|machine| {
             let functions = &machine.state().functions;
             let blobs = machine.state().blobs().into_iter();
+            let segments = machine.state().segment_blobs().into_iter();
             // Take a copy of the state and serialize it later, so that commands can be applied
             // during the serialization.
             let mut metadata = machine.freeze();
@@ -235,6 +236,7 @@ impl BackupService {
                 functions: functions.iter().count() as u64,
                 metadata,
                 documents: machine.state().documents.clone(),
+                segments: segments.map(|(d, _)| Digest::from_bytes(d.0)).collect(),
                 blobs: blobs
                     .map(|(d, bytes)| (Digest::from_bytes(d.0), bytes))
                     .collect(),

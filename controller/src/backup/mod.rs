@@ -7,6 +7,7 @@
 //! storage/N         the backup of the embedded S3, DynamoDB and Kinesis, in chunks
 //! messages/G/N      the snapshot of group G of the message log, in chunks; encrypted like metadata
 //! blobs/<sha256>    the blobs that the metadata references, in order of their digests
+//! lost/<sha256>     empty; in place of a segment that was missing or damaged in the cluster
 //! digest.sha256     SHA-256 of everything before this member's header, hexadecimal, and a line feed
 //! ```
 //!
@@ -60,6 +61,7 @@ const MAX_MANIFEST_BYTES: u64 = 256 * 1024 * 1024;
 const MANIFEST: &str = "manifest.json";
 const METADATA: &str = "metadata.json";
 const BLOBS: &str = "blobs/";
+const LOST: &str = "lost/";
 const DIGEST: &str = "digest.sha256";
 
 /// The description of a backup's contents.
@@ -85,6 +87,9 @@ pub struct Manifest {
     /// `None` in format 1.
     #[serde(default)]
     pub inventory: Option<Inventory>,
+    /// The number of listed segments that the cluster had lost. The reader counts them.
+    #[serde(skip)]
+    pub lost_segments: usize,
 }
 
 /// The contents of a backup besides functions and blobs.
@@ -182,7 +187,7 @@ impl Member {
 impl Manifest {
     /// Returns the number of blobs in the file.
     pub fn blobs(&self) -> usize {
-        self.members.len().saturating_sub(1)
+        self.members.len().saturating_sub(1 + self.lost_segments)
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -345,6 +350,7 @@ mod tests {
             metadata: Box::new(|| METADATA_OF_FORMAT_1.to_vec()),
             documents: machine().state().documents.clone(),
             blobs,
+            segments: [].into(),
         }
     }
 
@@ -520,6 +526,26 @@ mod tests {
             };
         }
         assert!(collected(taken(blobs), store).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_lost_segment_is_reported_and_the_rest_is_restored() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, mut blobs) = store(&dir.path().join("blobs"), &CODES).await;
+        let (lost, intact) = (Digest::of(b"never put"), Digest::of(CODES[2]));
+        blobs.insert(lost, 9);
+        let taken = MetadataSnapshot {
+            segments: [lost, intact].into(),
+            ..taken(blobs)
+        };
+        let path = dir.path().join("backup");
+        fs::write(&path, collected(taken, store).await.unwrap()).unwrap();
+        let new = new_cluster(dir.path().join("data"));
+        let restored = restore(&source(&path), &new, &mut |_, _| {}).await.unwrap();
+        let manifest = restored.manifest;
+        assert_eq!((manifest.blobs(), manifest.lost_segments), (3, 1));
+        let blobs = LocalBlobs::open(new.data_dir.join("blobs")).unwrap();
+        assert_eq!(blobs.get(intact).await.unwrap(), CODES[2]);
     }
 
     /// Starts a real Raft node on a restored directory. The node must lead at once, have the

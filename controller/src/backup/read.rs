@@ -13,8 +13,8 @@ use tokio::io::AsyncReadExt as _;
 
 use super::source::{BackupInput, BackupSource};
 use super::{
-    BLOCK_BYTES, DIGEST, FORMAT_VERSION, MANIFEST, MAX_MANIFEST_BYTES, METADATA, Manifest, Part,
-    TAIL_BYTES, header, padding, tail,
+    BLOCK_BYTES, DIGEST, FORMAT_VERSION, LOST, MANIFEST, MAX_MANIFEST_BYTES, METADATA, Manifest,
+    Part, TAIL_BYTES, header, padding, tail,
 };
 use crate::blobs::{CHUNK_BYTES, Digest};
 
@@ -53,6 +53,7 @@ fn read_error(error: io::Error) -> VerifyError {
 pub(super) enum Entry {
     Metadata,
     Blob(Digest),
+    LostSegment,
     /// The next chunk of a part.
     Chunk(Part),
 }
@@ -164,6 +165,12 @@ impl BackupReader {
             self.members += 1;
             return Some((entry, Some(member.sha256.clone())));
         }
+        let blob = listed.and_then(super::Member::digest);
+        if bytes == 0 && blob.is_some_and(|digest| path == format!("{LOST}{digest}")) {
+            self.members += 1;
+            self.manifest.lost_segments += 1;
+            return Some((Entry::LostSegment, None));
+        }
         let mut parts = self.chunks.iter_mut();
         let (part, count) = parts.find(|(part, count)| part.chunk_path(**count) == path)?;
         *count += 1;
@@ -253,7 +260,7 @@ pub async fn storage_part(
                     return Ok(Some((Bytes::from(reader.whole().await?), reader)));
                 }
                 // The storage's chunks follow the metadata directly.
-                Entry::Blob(_) | Entry::Chunk(Part::Messages(_)) => break,
+                Entry::Blob(_) | Entry::LostSegment | Entry::Chunk(Part::Messages(_)) => break,
             }
         }
         Ok::<_, VerifyError>(None)

@@ -124,7 +124,7 @@ async fn write(
                 let path = messages_path(&new.data_dir, group);
                 append_chunk(&path, &reader.whole().await?).map_err(failed(&path))?;
             }
-            Entry::Chunk(Part::Storage) => {}
+            Entry::Chunk(Part::Storage) | Entry::LostSegment => {}
         }
         progress(reader.done, reader.length);
     }

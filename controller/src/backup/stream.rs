@@ -1,7 +1,7 @@
 //! Streams a backup to the caller. Besides the metadata, at most one chunk of each part is in memory.
 //! Authorization is checked elsewhere.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,9 +13,10 @@ use sha2::{Digest as _, Sha256};
 use tokio::task::JoinError;
 
 use super::{
-    BackupError, FORMAT_VERSION, Inventory, MANIFEST, Manifest, Member, Part, header, padding, tail,
+    BackupError, FORMAT_VERSION, Inventory, LOST, MANIFEST, Manifest, Member, Part, header,
+    padding, tail,
 };
-use crate::blobs::{BlobStore, CHUNK_BYTES, Digest};
+use crate::blobs::{BlobError, BlobStore, CHUNK_BYTES, Digest};
 use crate::raft::WriteSnapshot;
 
 /// Chunks of a file.
@@ -37,6 +38,8 @@ pub(crate) struct MetadataSnapshot {
     pub(crate) documents: Documents,
     /// The blobs that the state references, with their lengths.
     pub(crate) blobs: BTreeMap<Digest, u64>,
+    /// The blobs that are segments of logs, metrics or usage.
+    pub(crate) segments: BTreeSet<Digest>,
 }
 
 /// The state that is not in the metadata.
@@ -85,11 +88,18 @@ fn written(
             .chain(blobs)
             .collect(),
         inventory: Some(parts.inventory),
+        lost_segments: 0,
     };
     let prefix = whole(MANIFEST, manifest.encode().into());
     let metadata = whole(super::METADATA, metadata);
     let blobs = stream::iter(taken.blobs)
-        .map(move |(digest, bytes)| blob(Arc::clone(&store), digest, bytes))
+        .map(move |(digest, bytes)| {
+            if taken.segments.contains(&digest) {
+                segment(Arc::clone(&store), digest)
+            } else {
+                blob(Arc::clone(&store), digest, bytes)
+            }
+        })
         .flatten();
     // The storage comes first, because it abandons a backup that is not read.
     let storage = parts.storage.map(|chunks| chunked(Part::Storage, chunks));
@@ -120,6 +130,22 @@ fn whole(path: &str, content: Bytes) -> ChunkStream {
         })
     });
     one(prefix).chain(pieces).chain(fill(bytes)).boxed()
+}
+
+/// Returns the tar member for a segment, or a marker if the cluster has lost it. Unlike code, a
+/// segment cannot be uploaded again, so its loss must not prevent all later backups.
+fn segment(store: Arc<dyn BlobStore>, digest: Digest) -> ChunkStream {
+    let member = async move {
+        match crate::segments::confirm_loss(&*store, store.get(digest).await).await {
+            Ok(content) => Ok(whole(&format!("{}{digest}", super::BLOBS), content)),
+            Err(error @ (BlobError::NotFound(_) | BlobError::Corrupted(_))) => {
+                tracing::warn!(%error, "a backup lacks a segment of logs, metrics or usage");
+                Ok(whole(&format!("{LOST}{digest}"), Bytes::new()))
+            }
+            Err(error) => Err(BackupError::Blob(error)),
+        }
+    };
+    stream::once(member).try_flatten().boxed()
 }
 
 /// Returns the tar member for a blob. The blob is not opened until the stream reaches it.

@@ -121,22 +121,26 @@ fn unavailable(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }
 
+/// Returns the result of a read, which is `NotFound` only if the blob is certainly missing. A blob is
+/// also not found if the controllers that have it do not respond.
+pub(crate) async fn confirm_loss<T>(
+    blobs: &dyn BlobStore,
+    read: Result<T, BlobError>,
+) -> Result<T, BlobError> {
+    match read {
+        Err(BlobError::NotFound(digest)) if blobs.exists(digest).await? => {
+            Err(BlobError::Unsure(digest))
+        }
+        read => read,
+    }
+}
+
 /// Reads from the blob store. The status is `DataLoss` if only this blob is affected.
 async fn read_blob<T>(
     blobs: &dyn BlobStore,
     read: impl Future<Output = Result<T, BlobError>>,
 ) -> Result<T, Status> {
-    let read = async {
-        let digest = match read.await {
-            Err(BlobError::NotFound(digest)) => digest,
-            other => return other,
-        };
-        // A blob is also not found if the controllers that have it do not respond.
-        if blobs.exists(digest).await? {
-            return Err(BlobError::Unsure(digest));
-        }
-        Err(BlobError::NotFound(digest))
-    };
+    let read = async { confirm_loss(blobs, read.await).await };
     match tokio::time::timeout(READ_TIMEOUT, read).await {
         Ok(Ok(read)) => Ok(read),
         Ok(Err(error @ (BlobError::NotFound(_) | BlobError::Corrupted(_)))) => {

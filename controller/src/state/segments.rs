@@ -28,7 +28,7 @@ pub(crate) struct SegmentInfo {
 
 impl State {
     /// Returns the blobs of all segments, with their sizes in bytes.
-    pub(super) fn segment_blobs(&self) -> Vec<(Digest, u64)> {
+    pub(crate) fn segment_blobs(&self) -> Vec<(Digest, u64)> {
         let kinds = KINDS.map(str::to_owned).into();
         let documents = self.documents.of_kinds(&kinds);
         let infos = documents.filter_map(|one| one.content?.body.read::<SegmentInfo>().ok());

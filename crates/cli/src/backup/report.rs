@@ -69,6 +69,12 @@ pub(crate) fn contents(manifest: &Manifest, report: Report) -> String {
              backups of format 1 lack them"
         ));
     }
+    if manifest.lost_segments > 0 {
+        absent.push(format!(
+            "segments of logs, metrics or usage that were missing or damaged in the cluster: {}",
+            manifest.lost_segments
+        ));
+    }
     absent.extend(NEVER_INCLUDED.map(str::to_owned));
     let headings = if report == Report::Backup {
         ["In the backup:", "Not in the backup:"]
