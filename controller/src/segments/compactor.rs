@@ -33,6 +33,8 @@ struct Retention {
     groups: Arc<BTreeMap<String, LogGroup>>,
     /// Whether space is short, so that only log groups with a retention policy keep their events.
     is_evicting: bool,
+    /// The log group whose retention policy does not protect it from eviction.
+    unprotected: Option<String>,
 }
 
 impl Retention {
@@ -40,6 +42,7 @@ impl Retention {
     fn protects(&self, key: &str) -> bool {
         let group = self.groups.get(key);
         group.is_some_and(|group| group.retention.is_some())
+            && self.unprotected.as_deref() != Some(key)
     }
 
     fn cutoff(&self, key: &str, label: &str) -> Cutoff {
@@ -164,6 +167,7 @@ impl Compactor {
             metrics_ms: u64::from(self.store.options.metrics_days) * DAY_MS,
             groups: Arc::new(groups.unwrap_or_default()),
             is_evicting: false,
+            unprotected: None,
         }
     }
 
@@ -275,13 +279,34 @@ impl Compactor {
         all
     }
 
+    async fn largest_group(&mut self, account: &AccountId) -> Result<Option<String>, Status> {
+        let (store, mut sizes) = (Arc::clone(&self.store), BTreeMap::<String, u64>::new());
+        for info in store.list(account, SegmentKind::Logs) {
+            let index = self.if_readable(&info, store.index(&info).await)?;
+            for entry in index.iter().flat_map(|index| &index.entries) {
+                *sizes.entry(entry.key.clone()).or_default() += entry.bytes;
+            }
+        }
+        let largest = sizes.into_iter().max_by_key(|(_, bytes)| *bytes);
+        Ok(largest.map(|(name, _)| name))
+    }
+
     /// Deletes the oldest records, except the events of log groups with a retention policy.
     async fn evict(&mut self, surplus: Surplus) -> Result<(), Status> {
         let (store, account, kind) = (Arc::clone(&self.store), &surplus.account, surplus.kind);
-        let retention = Retention {
+        let mut retention = Retention {
             is_evicting: true,
             ..self.retention(account, kind)
         };
+        // The platform's logs are the audit logs of all accounts. The largest one gives up its oldest
+        // events, so that no account can stop the uploads of the others' events.
+        if account.is_platform() && kind == SegmentKind::Logs {
+            retention.unprotected = self.largest_group(account).await?;
+            warn!(
+                group = retention.unprotected,
+                "the largest audit log loses its oldest events"
+            );
+        }
         let protects_any = retention.groups.keys().any(|key| retention.protects(key));
         let mut segments = store.list(account, kind);
         segments.sort_by_key(|info| info.last_ms);

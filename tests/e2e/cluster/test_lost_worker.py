@@ -10,8 +10,10 @@ import zlib
 
 import pytest
 
+from support.accounts import create_account
 from support.harness import Cluster, alive, create, hearth, invoke, until
 from support.metrics import metric as node_metric
+from support.principals import error_of
 from support.stand_in import ACCOUNT, StandIn
 
 APP = "import time\ndef handler(event, context):\n    print('line', event)\n    time.sleep(0.02)\n"
@@ -216,6 +218,26 @@ def test_events_with_a_retention_policy_are_not_deleted_for_space(start):
     disk.lose()
     found = until(lambda: [messages(cluster, group) for group in ("kept", "flood", "large", "late")], "events")
     assert found == [["for ten years"], [], large, []]
+
+
+@pytest.mark.slow
+def test_a_flood_of_audit_events_costs_another_account_none(start):
+    cluster = start(FAST + 'account_size = "100KiB"\n')
+    [disk], log = disks(cluster), cluster.data_dir / "data/logs/controller-1.log"
+    quiet, noisy = (create_account(cluster, name).root for name in ("quiet", "noisy"))
+    quiet.sqs.create_queue(QueueName="before-the-flood")
+
+    def is_evicting():
+        for _ in range(10):
+            error_of(noisy.ssm.get_parameter, Name=os.urandom(400).hex())
+        return "the largest audit log loses" in log.read_text()
+
+    until(is_evicting, "an eviction", timeout=180, every=1)
+    quiet.sqs.create_queue(QueueName="after-the-flood")
+    until(lambda: any(b"after-the-flood" in body for body in segments(cluster)), "an upload", timeout=180)
+    disk.lose()
+    named = [{"AttributeKey": "EventName", "AttributeValue": "CreateQueue"}]
+    until(lambda: len(quiet.cloudtrail.lookup_events(LookupAttributes=named)["Events"]) == 2, "both events")
 
 
 def segments(cluster):
