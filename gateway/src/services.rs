@@ -92,6 +92,7 @@ impl ServiceRegistry {
         let all = all.into_iter();
         let all: Vec<_> = all.filter(|one| !is_external(one.model.name)).collect();
         let watched = all.iter().flat_map(Service::watched);
+        let watched = watched.chain([hearth_kit::WatchedKind::of::<crate::proxy::StoragePolicy>()]);
         let mirror = Mirror::new(watched.chain(hearth_lambda::sources::watched_kinds()));
         let all: Vec<_> = all.into_iter().map(Arc::new).collect();
         let has_frontend = |service: &&Arc<Service>| service.frontend().is_some();

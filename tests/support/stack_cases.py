@@ -1,6 +1,7 @@
 """The cases of `test_stack_updates.py`: for each resource type its smallest properties, values for the others, and the
 calls that read it."""
 
+import contextlib
 import dataclasses
 import json
 
@@ -311,6 +312,10 @@ def read_table(api, id, _):
     kind = table.pop("TableClassSummary", {}).get("TableClass", "STANDARD")
     expiry = calls.describe_time_to_live(TableName=id)["TimeToLiveDescription"]
     limits = {name: limit for name, limit in table.pop("OnDemandThroughput", {}).items() if limit != -1}
+    has_stream = table.get("StreamSpecification", {}).get("StreamEnabled")
+    for name in ["TableArn", "LatestStreamArn"] if has_stream else ["TableArn"]:
+        with contextlib.suppress(calls.exceptions.PolicyNotFoundException):
+            table[f"policy of {name}"] = calls.get_resource_policy(ResourceArn=table[name])["Policy"]
     # DynamoDB reports the last stream and the old definitions of attributes after they are out of use.
     for name in ("AttributeDefinitions", "LatestStreamArn", "LatestStreamLabel", "TableId", "WarmThroughput"):
         table.pop(name, None)
@@ -386,7 +391,13 @@ DATA = [
             "GlobalSecondaryIndexes": (index("one"), index("two")),
             "OnDemandThroughput": ({"MaxReadRequestUnits": 5}, {"MaxWriteRequestUnits": 6}),
             "ProvisionedThroughput": (capacity(2), capacity("3")),
-            "StreamSpecification": ({"StreamViewType": "KEYS_ONLY"}, {"StreamViewType": "NEW_IMAGE"}),
+            "ResourcePolicy": tuple(
+                {"PolicyDocument": for_account(f"dynamodb:{one}", "*")} for one in ("Scan", "Query")
+            ),
+            "StreamSpecification": (
+                {"StreamViewType": "KEYS_ONLY", "ResourcePolicy": {"PolicyDocument": for_account("dynamodb:*", "*")}},
+                {"StreamViewType": "NEW_IMAGE"},
+            ),
             "TableClass": ("STANDARD_INFREQUENT_ACCESS",),
             "TableName": NAMES,
             "Tags": TAGS,
@@ -1823,6 +1834,14 @@ PARTS = [
         {"AliasName": {"Fn::Join": ["/", ["alias", unique("a")]]}, "TargetKeyId": shared("Key1")},
         lambda api, id, _: (id, api("kms").describe_key(KeyId=id)["KeyMetadata"]["KeyId"]),
         {"AliasName": ({"Fn::Join": ["/", ["alias", unique("b")]]},), "TargetKeyId": (shared("Key2"),)},
+    ),
+    Case(
+        "Kinesis::ResourcePolicy",
+        {"ResourceArn": att("S"), "ResourcePolicy": for_account("kinesis:GetRecords", "*")},
+        lambda api, id, _: api("kinesis").get_resource_policy(ResourceARN=id)["Policy"],
+        {"ResourcePolicy": (for_account("kinesis:PutRecord", "*"),)},
+        support={"S": resource("Kinesis::Stream", ShardCount=1)},
+        skipped={PARENT: "ResourceArn"},
     ),
     Case(
         "Kinesis::StreamConsumer",

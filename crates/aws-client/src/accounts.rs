@@ -12,6 +12,26 @@ use crate::service::Service;
 use crate::services::Services;
 
 impl Services {
+    /// Returns the server's ARN for a stream that a function of the account `reader` reads. The
+    /// stream can be another account's, unless the server checks the role in place of the gateway.
+    ///
+    /// # Errors
+    /// As for [`Self::server_arn`].
+    pub async fn source_arn(
+        &self,
+        service: Service,
+        reader: &str,
+        arn: &str,
+    ) -> Result<String, ServiceError> {
+        let as_role = self.endpoint(service)?.as_role;
+        let owner = if as_role {
+            reader
+        } else {
+            Arn::parts(arn).account
+        };
+        self.server_arn(owner, arn).await
+    }
+
     /// Returns the ARN by which the server knows an account's table or stream, or a part of one.
     /// The operator's ARNs are not changed.
     ///

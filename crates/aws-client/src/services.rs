@@ -110,8 +110,7 @@ impl Services {
             let owner = self.owner.clone();
             return Err(ServiceError::ForeignFunction { service, owner });
         }
-        // Accept an empty account too, because a bucket's ARN has none.
-        if ["", account].contains(&Arn::parts(arn).account) {
+        if has_accounts || Arn::parts(arn).account == account {
             return Ok(());
         }
         let arn = arn.to_owned();

@@ -211,6 +211,19 @@ impl Context {
         self.platform.mirror().get::<T>(self.account(), name)
     }
 
+    /// Like [`Self::watched`], but reads the store while the mirror is incomplete, as it is just
+    /// after the node has started.
+    pub async fn watched_or_read<T: WatchedDocument>(
+        &self,
+        name: &str,
+    ) -> Result<Option<Arc<T::View>>, Error> {
+        if self.platform.mirror().is_complete() {
+            return Ok(self.watched::<T>(name));
+        }
+        let found = self.get::<T>(name).await?;
+        Ok(found.map(|found| Arc::new(T::view(found))))
+    }
+
     /// Reads the documents after the name `after` with names that start with `prefix`, in name
     /// order. The second value says whether there are more.
     pub async fn scan<T: DocumentType>(

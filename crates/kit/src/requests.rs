@@ -89,9 +89,13 @@ requests! {
     }
     "kinesis" in "PascalCase" {
         PutRecord {
-            stream_name: &'a str, #[serde(flatten)] record: StreamRecord<'a>,
+            stream_name: &'a str, #[serde(rename = "StreamARN")] stream_arn: Option<&'a str>,
+            #[serde(flatten)] record: StreamRecord<'a>,
         } -> IgnoredAny;
-        PutRecords { stream_name: &'a str, records: Vec<StreamRecord<'a>> } -> BatchResponse;
+        PutRecords {
+            stream_name: &'a str, #[serde(rename = "StreamARN")] stream_arn: Option<&'a str>,
+            records: Vec<StreamRecord<'a>>,
+        } -> BatchResponse;
     }
     "kms" in "PascalCase" {
         Decrypt {

@@ -221,6 +221,24 @@ impl<'a> Target<'a> {
         }
     }
 
+    /// Returns the ARN if the resource belongs to another account than that of `cx`.
+    fn foreign_arn(&self, cx: &Context) -> Option<&'a str> {
+        let (mirror, owner) = (cx.platform.mirror(), self.arn.account.parse().ok()?);
+        mirror
+            .are_separate_accounts(cx.account(), &owner)
+            .then_some(self.text)
+    }
+
+    /// Returns the name for a request that has no member for an ARN. Such a request always selects
+    /// a resource of the caller's account, so that of another account is rejected.
+    fn own_name(&self, cx: &Context) -> Result<&'a str, CallError> {
+        if let Some(arn) = self.foreign_arn(cx) {
+            let text = format!("{arn} cannot receive messages from another account.");
+            return Err(CallError::new("AccessDeniedException", text, 403));
+        }
+        Ok(self.arn.type_and_id().1)
+    }
+
     fn is_external_queue(&self, cx: &Context) -> bool {
         self.arn.service == "sqs" && cx.platform.operation("sqs", "SendMessage").is_none()
     }
@@ -258,13 +276,14 @@ impl<'a> Target<'a> {
             kind @ TargetKind::KinesisStream => {
                 let request = PutRecord {
                     stream_name: name,
+                    stream_arn: self.foreign_arn(cx),
                     record: message.for_stream(kind),
                 };
                 cx.send(&request).await.map(drop)
             }
             kind @ TargetKind::FirehoseStream => {
                 let request = PutFirehoseRecord {
-                    delivery_stream_name: name,
+                    delivery_stream_name: self.own_name(cx)?,
                     record: message.for_stream(kind),
                 };
                 cx.send(&request).await.map(drop)
@@ -343,13 +362,14 @@ impl<'a> Target<'a> {
             TargetKind::KinesisStream => {
                 let request = PutRecords {
                     stream_name: name,
+                    stream_arn: self.foreign_arn(cx),
                     records: records(),
                 };
                 return cx.send(&request).await;
             }
             TargetKind::FirehoseStream => {
                 let request = PutRecordBatch {
-                    delivery_stream_name: name,
+                    delivery_stream_name: self.own_name(cx)?,
                     records: records(),
                 };
                 return cx.send(&request).await;
@@ -366,7 +386,7 @@ impl<'a> Target<'a> {
             message: message.text(),
         });
         let request = PutLogEvents {
-            log_group_name: self.arn.type_and_id().1.trim_end_matches(":*"),
+            log_group_name: self.own_name(cx)?.trim_end_matches(":*"),
             log_stream_name: batch[0].key.unwrap_or_default(),
             log_events: &events.collect::<Vec<_>>(),
         };

@@ -109,6 +109,13 @@ impl Json {
         self.has(name).then(|| self.required(name)).transpose()
     }
 
+    pub(super) fn remove(&mut self, name: &str) {
+        if let Self::Object(members) = self {
+            let all = std::mem::take(members).into_iter();
+            *members = all.filter(|(known, _)| **known != *name).collect();
+        }
+    }
+
     /// Replaces the value of an existing member.
     pub(super) fn replace(&mut self, name: &str, text: &str) {
         if let Some(value) = self.get_mut(name) {

@@ -76,7 +76,7 @@ const OPERATIONS: [(ResourceSelector, &str); 14] = [
     ),
     (
         ResourceSelector::Tagged,
-        "DeleteResourcePolicy GetResourcePolicy ListTagsOfResource TagResource
+        "DeleteResourcePolicy GetResourcePolicy ListTagsOfResource PutResourcePolicy TagResource
         UntagResource",
     ),
     (ResourceSelector::Iterator, "GetRecords"),
@@ -234,6 +234,7 @@ pub(super) fn accesses<'a>(
             // A stream ARN also needs the permission on its table, because the embedded server
             // applies tag operations on any ARN below a table to the table's own tags.
             match (&target.resource, kind) {
+                (_, "stream") if operation.ends_with("ResourcePolicy") => vec![target],
                 (Resource::Table(name), "stream") => vec![table(scope, name)?, target],
                 (_, "") => vec![target],
                 _ => return Err(invalid("ResourceArn")),
@@ -243,6 +244,9 @@ pub(super) fn accesses<'a>(
     let mut actions = vec![action];
     if operation == "CreateTable" && !input.get("Tags").elements().is_empty() {
         actions.push("dynamodb:TagResource".to_owned());
+    }
+    if input.has("ResourcePolicy") {
+        actions.push("dynamodb:PutResourcePolicy".to_owned());
     }
     let mut all = Vec::new();
     for target in targets {

@@ -10,10 +10,11 @@ use hearth_lambda::errors::too_busy;
 use hearth_node::blocking;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
-use http::{HeaderMap, Method, Request, Response};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 
 use super::document::{self, Json};
 use super::namespace::{self, Namespace};
+use super::resource_policy::{self, PolicyTarget};
 use super::{
     RequiredPermission, dynamodb, encoded, keys, kinesis, lists, lookup, query_pairs, sqs, tokens,
 };
@@ -91,19 +92,32 @@ pub(crate) async fn send(
     let _reserved = reserved.ok_or_else(too_busy)?;
     let (size, headers) = (body.len(), parts.headers.clone());
     let mut call = offload_if_large(size, move || JsonCall::parse(service, &parts, &body)).await?;
-    call.reject_unenforced()?;
     let issued_for = tokens::unwrap(app, &mut call);
-    let needed = call.required_permissions(app, cx, issued_for).await;
-    let namespace = Namespace::new(app, cx);
-    if needed.is_err() {
-        namespace::check_unparsed(&call)?;
+    let (mut owner, mut needed) = (None, Vec::new());
+    match call.owner_and_permissions(app, cx, issued_for).await {
+        Ok(found) => (owner, needed) = found,
+        Err(error) if resource_policy::is_used_by(&call) => return Err(error),
+        Err(error) => {
+            namespace::check_unparsed(&call)?;
+            super::unless_owner(app, cx, Err(error))?;
+        }
     }
-    let needed = super::unless_owner(app, cx, needed)?;
-    let stream = needed.first().map(|one| one.resource.clone());
+    let namespace = Namespace::new(app, owner.as_ref().unwrap_or(cx));
+    let arn = needed.first().map(|one| one.resource.clone());
     let resource = needed.first().and_then(|one| one.tagged.clone());
     super::authorize(app, cx, needed).await?;
     keys::validate(app, cx, &mut call, resource.as_ref()).await?;
+    let batch_arns = namespace::take_batch_arns(&mut call)?;
     Box::pin(namespace.map_request(&mut call)).await?;
+    let policy = arn.as_ref().map(|arn| PolicyTarget {
+        namespace: &namespace,
+        arn,
+    });
+    if let Some(policy) = &policy
+        && let Some(output) = Box::pin(policy.before_request(&mut call)).await?
+    {
+        return Ok(call.response(StatusCode::OK, &output));
+    }
     if let Some(response) = Box::pin(lists::respond(&namespace, &call)).await? {
         return Ok(response);
     }
@@ -111,8 +125,12 @@ pub(crate) async fn send(
     let request = offload_if_large(size, move || call.request(&headers)).await?;
     let _change = lookup::is_change(&operation).then(|| lookup::CacheInvalidationGuard(app));
     let response = super::forward(app, service, request).await?;
-    let response = Box::pin(namespace.map_response(&operation, encoding, response)).await?;
-    match stream {
+    if let Some(policy) = policy.filter(|_| response.status().is_success()) {
+        Box::pin(policy.after_success(&operation)).await?;
+    }
+    let response =
+        Box::pin(namespace.map_response(&operation, encoding, batch_arns, response)).await?;
+    match arn {
         Some(stream) => tokens::wrap(app, service, &operation, encoding, &stream, response).await,
         None => Ok(response),
     }
@@ -209,33 +227,44 @@ impl JsonCall {
         })
     }
 
-    /// Rejects a request that sets a resource policy on a table or a stream. Nothing would enforce
-    /// that policy, because the external server sees only the operator's access key.
-    fn reject_unenforced(&self) -> Result<(), ApiError> {
-        if self.operation == "PutResourcePolicy" || self.input.has("ResourcePolicy") {
-            let text = "Hearth does not support resource policies of tables and streams. Use \
-                        the policies of users and roles.";
-            return Err(ApiError::validation(text));
-        }
-        Ok(())
-    }
-
-    /// Returns the permissions that the request needs. `issued_for` is the stream for which the
-    /// request's shard iterator or page token was issued.
-    async fn required_permissions(
+    /// Returns the permissions that the request needs, after a context of the account that owns its
+    /// resources if that is not the caller's. `issued_for` is the stream for which the request's shard
+    /// iterator or page token was issued.
+    async fn owner_and_permissions(
         &self,
         app: &App,
         cx: &Context,
         issued_for: Result<Option<String>, ApiError>,
+    ) -> Result<(Option<Context>, Vec<RequiredPermission>), ApiError> {
+        let stream = issued_for?;
+        let mut needed = self
+            .required_permissions(app, cx, stream.as_deref())
+            .await?;
+        let owner = namespace::foreign_owner(app, cx, self.service, &needed);
+        let owner = owner.map(|owner| cx.in_account(&owner));
+        if let Some(owner) = &owner {
+            needed = self
+                .required_permissions(app, owner, stream.as_deref())
+                .await?;
+        }
+        Ok((owner, needed))
+    }
+
+    /// Returns the permissions that the request needs, if its resources are in the account of `cx`.
+    async fn required_permissions(
+        &self,
+        app: &App,
+        cx: &Context,
+        stream: Option<&str>,
     ) -> Result<Vec<RequiredPermission>, ApiError> {
-        let (scope, stream) = (cx.scope(), issued_for?);
+        let scope = cx.scope();
         match self.service {
-            Service::Kinesis => kinesis::needed(scope, self, stream.as_deref()),
+            Service::Kinesis => kinesis::needed(scope, self, stream),
             Service::Sqs => sqs::needed(scope, self),
             _ => {
                 let has_keys = super::has_conditions(app, cx);
                 let mut all = Vec::new();
-                for access in dynamodb::accesses(scope, self, stream.as_deref())? {
+                for access in dynamodb::accesses(scope, self, stream)? {
                     let table = match access.table().filter(|_| has_keys) {
                         Some(table) => Some(lookup::describe(app, cx, table).await?),
                         None => None,
@@ -245,6 +274,24 @@ impl JsonCall {
                 Ok(all)
             }
         }
+    }
+
+    /// Builds a response on the gateway's own behalf.
+    pub(super) fn response(
+        &self,
+        status: StatusCode,
+        output: &serde_json::Value,
+    ) -> Response<Body> {
+        let content_type = match self.encoding {
+            Encoding::Cbor => cbor::CONTENT_TYPE,
+            Encoding::Json | Encoding::Form => protocol(self.service).map_or("", |(json, _)| json),
+        };
+        let mut response = Response::new(Body::from(namespace::encode(self.encoding, output)));
+        *response.status_mut() = status;
+        response
+            .headers_mut()
+            .insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+        response
     }
 
     /// Builds the request for the server.

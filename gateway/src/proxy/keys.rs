@@ -4,6 +4,7 @@
 
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::{ApiError, ErrorCode, codes};
+use hearth_core::ids::AccountId;
 use hearth_kit::{CallError, Context, KeyUse};
 use hearth_kms::{KeyStatus, key_status};
 use http::request::Parts;
@@ -99,29 +100,31 @@ pub(super) fn data_access(needed: &RequiredPermission) -> Option<(&Resource, Key
     }
 }
 
-/// Checks that the caller can use the key of a table or a stream.
+/// Checks that the caller can use the key of a table or a stream in the account `owner`.
 pub(super) async fn check(
     app: &App,
     cx: &Context,
+    owner: &AccountId,
     resource: &Resource,
     key_use: KeyUse,
 ) -> Result<(), ApiError> {
     if !is_embedded(app, resource.service()) {
         return Ok(());
     }
-    let Some(key) = key_of(app, cx, resource).await? else {
+    let owner = &cx.in_account(owner);
+    let Some(key) = key_of(app, owner, resource).await? else {
         return Ok(());
     };
     let checked = match resource {
         Resource::Stream(name) => {
-            let arn = cx.arn("kinesis", &format!("stream/{name}"));
+            let arn = owner.arn("kinesis", &format!("stream/{name}"));
             let context = [("aws:kinesis:arn", arn.as_str())];
             cx.check_key("kinesis", &key, key_use, &context).await
         }
         Resource::Table(name) => {
             let context = [
                 ("aws:dynamodb:tableName", name.as_str()),
-                ("aws:dynamodb:subscriberId", cx.account().as_str()),
+                ("aws:dynamodb:subscriberId", owner.account().as_str()),
             ];
             cx.check_key("dynamodb", &key, key_use, &context).await
         }
@@ -148,7 +151,7 @@ pub(super) async fn validate(
     // Removing or replacing a stream's KMS key needs permission to decrypt with it, because access
     // to existing records is checked against the stream's current key.
     if let Some(stream) = resource.filter(|_| call.operation.ends_with("StreamEncryption")) {
-        check(app, cx, stream, KeyUse::Decrypt).await?;
+        check(app, cx, cx.account(), stream, KeyUse::Decrypt).await?;
     }
     let Some(settings) = call.input.get_mut("SSESpecification") else {
         return Ok(());

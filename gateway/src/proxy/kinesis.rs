@@ -43,7 +43,7 @@ const OPERATIONS: [(ResourceSelector, &str); 5] = [
     ),
     (
         ResourceSelector::Tagged,
-        "DeleteResourcePolicy GetResourcePolicy ListTagsForResource TagResource
+        "DeleteResourcePolicy GetResourcePolicy ListTagsForResource PutResourcePolicy TagResource
         UntagResource",
     ),
 ];
@@ -110,6 +110,9 @@ pub(super) fn needed(
     let mut actions = vec![&*action];
     if operation == "CreateStream" && !input.get("Tags").members().is_empty() {
         actions.push("kinesis:AddTagsToStream");
+    }
+    if input.has("ResourcePolicy") {
+        return Err(invalid("ResourcePolicy"));
     }
     let mut all = Vec::new();
     for action in actions {

@@ -2,17 +2,16 @@
 //! tokens would reveal their names. So the gateway reads all pages and builds its own.
 
 use hearth_aws_client::{Body, Service};
-use hearth_aws_protocol::{ApiError, cbor};
+use hearth_aws_protocol::ApiError;
 use hearth_core::account::AccountRecord;
 use hearth_kit::Context;
-use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{HeaderMap, Response, StatusCode};
 use serde_json::{Value, json};
 
 use super::document::{Json, invalid};
-use super::json::{Encoding, JsonCall, protocol};
-use super::lookup::fetch;
-use super::namespace::{Namespace, encode};
+use super::json::JsonCall;
+use super::lookup::{self, fetch};
+use super::namespace::Namespace;
 use crate::app::App;
 
 /// The page size, and the largest one that a client gets.
@@ -120,12 +119,16 @@ async fn read(
     ))
 }
 
-/// Serves an authorized request for a list. Returns `None` for other requests, and if the cluster
-/// has only one account.
+/// Serves an authorized request for a list or a count. Returns `None` for other requests, and for a
+/// list if the cluster has only one account.
 pub(super) async fn respond(
     namespace: &Namespace<'_>,
     call: &JsonCall,
 ) -> Result<Option<Response<Body>>, ApiError> {
+    if call.service == Service::Kinesis && call.operation == "DescribeLimits" {
+        let limits = stream_limits(namespace).await?;
+        return Ok(Some(call.response(StatusCode::OK, &limits)));
+    }
     let Some(shape) = shape(call) else {
         return Ok(None);
     };
@@ -147,16 +150,29 @@ pub(super) async fn respond(
             (status, error)
         }
     };
-    let content_type = match call.encoding {
-        Encoding::Cbor => cbor::CONTENT_TYPE,
-        Encoding::Json | Encoding::Form => protocol(call.service).map_or("", |(json, _)| json),
-    };
-    let mut response = Response::new(Body::from(encode(call.encoding, &output)));
-    *response.status_mut() = status;
-    response
-        .headers_mut()
-        .insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    Ok(Some(response))
+    Ok(Some(call.response(status, &output)))
+}
+
+/// Returns the output of Kinesis's `DescribeLimits`, with the counts of one account.
+async fn stream_limits(namespace: &Namespace<'_>) -> Result<Value, ApiError> {
+    let (app, service) = (namespace.app, Service::Kinesis);
+    let limits = lookup::call(app, service, "DescribeLimits", &json!({})).await?;
+    let limits =
+        limits.ok_or_else(|| ApiError::validation("The server does not report its limits."))?;
+    let (mut shards, mut on_demand) = (0, 0);
+    for name in all_names(app, namespace.cx, service).await? {
+        let input = json!({ "StreamName": namespace.server_name(&name).await? });
+        let output = lookup::call(app, service, "DescribeStreamSummary", &input).await?;
+        let stream = &output.unwrap_or_default()["StreamDescriptionSummary"];
+        shards += stream["OpenShardCount"].as_u64().unwrap_or(0);
+        on_demand += u64::from(stream["StreamModeDetails"]["StreamMode"] == "ON_DEMAND");
+    }
+    Ok(json!({
+        "ShardLimit": limits["ShardLimit"],
+        "OpenShardCount": shards,
+        "OnDemandStreamCount": on_demand,
+        "OnDemandStreamCountLimit": limits["OnDemandStreamCountLimit"],
+    }))
 }
 
 /// Returns the page that a request asks for.

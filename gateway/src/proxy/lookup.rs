@@ -201,7 +201,7 @@ pub(super) async fn s3_tags(app: &App, path: &str) -> Result<Option<Tags>, ApiEr
 }
 
 /// Calls an operation. The output is `Null` for a missing resource, and `None` for other errors.
-async fn call(
+pub(super) async fn call(
     app: &App,
     service: Service,
     operation: &str,

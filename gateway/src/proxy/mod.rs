@@ -8,6 +8,7 @@
 //! - `expression` and `partiql` find the tables, attributes and keys in DynamoDB's languages.
 //! - `bucket_owners` keeps the buckets of accounts apart, `namespace` and `lists` their tables and
 //!   streams.
+//! - `resource_policy` has the policies of tables and streams.
 //! - `tokens` binds shard iterators to their streams.
 //! - `lookup` reads tags and key schemas for condition keys.
 //! - `public_access` enforces the bucket settings that block public policies.
@@ -30,6 +31,7 @@ mod namespace;
 mod partiql;
 pub(crate) mod public_access;
 mod resource;
+mod resource_policy;
 pub(crate) mod s3;
 mod s3_access;
 mod s3_actions;
@@ -44,6 +46,7 @@ use std::sync::Arc;
 
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::{ApiError, codes, sigv4};
+use hearth_core::Arn;
 use hearth_core::ids::AccountId;
 use hearth_core::policy::{KNOWN, Policy};
 use hearth_kit::{AccessQuery, Context, Identity, authority};
@@ -54,6 +57,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 use self::document::{Json, invalid};
 pub(crate) use self::lists::all_names;
 use self::resource::{Resource, ResourceTarget};
+pub(crate) use self::resource_policy::StoragePolicy;
 use self::work::PolicyCosts;
 pub(crate) use self::work::PolicyWork;
 use crate::app::App;
@@ -184,9 +188,11 @@ impl RequiredPermission {
     pub(crate) fn for_role(cx: &Context, action: &str, arn: &str) -> Result<Self, ApiError> {
         match action.split(':').next().unwrap_or_default() {
             "s3" => s3_access::new_object_permission(arn),
-            service => Ok(ResourceTarget::parse(cx.scope(), service, "ARN", arn)?
-                .0
-                .permission(action)),
+            service => {
+                let owner = cx.in_account(&account_of(arn)?);
+                let (target, _) = ResourceTarget::parse(owner.scope(), service, "ARN", arn)?;
+                Ok(target.permission(action))
+            }
         }
     }
 
@@ -269,7 +275,9 @@ impl RequiredPermission {
                 return Box::pin(bucket_owners::find_for(app, cx, bucket)).await;
             }
             Some(Resource::Table(name) | Resource::Stream(name)) => {
-                namespace::Namespace::new(app, cx).check(name, self.alias.as_deref())?;
+                let owner = cx.in_account(&account_of(&self.resource)?);
+                namespace::Namespace::new(app, &owner).check(name, self.alias.as_deref())?;
+                return Ok(owner.caller.account);
             }
             _ if self.action.starts_with("sqs:") => return Ok(app.auth.root().clone()),
             Some(Resource::Queue(_)) | None => {}
@@ -277,7 +285,7 @@ impl RequiredPermission {
         Ok(cx.account().clone())
     }
 
-    /// Returns the policy of the bucket that the permission is for.
+    /// Returns the policy of the bucket, table or stream that the permission is for.
     async fn policy(
         &self,
         owner: &AccountId,
@@ -289,6 +297,11 @@ impl RequiredPermission {
             // A bucket policy cannot grant other accounts access to the policy itself.
             !self.action.ends_with("BucketPolicy")
         };
+        if is_decisive && matches!(self.tagged, Some(Resource::Table(_) | Resource::Stream(_))) {
+            let (is_member, owner) = (is_member(cx, owner), cx.in_account(owner));
+            return resource_policy::for_action(&owner, &self.action, &self.resource, is_member)
+                .await;
+        }
         let object = self.resource.strip_prefix("arn:aws:s3:::");
         match object.and_then(|object| object.split('/').next()) {
             Some(bucket) if is_decisive && self.action.starts_with("s3:") => {
@@ -297,6 +310,10 @@ impl RequiredPermission {
             _ => Ok(None),
         }
     }
+}
+
+fn account_of(arn: &str) -> Result<AccountId, ApiError> {
+    Arn::parts(arn).account.parse().map_err(|_| invalid("ARN"))
 }
 
 /// Whether the caller is a principal of the account that owns a resource.
@@ -357,12 +374,17 @@ pub(crate) async fn authorize_part(
         }
         let owner = &one.owner(app, cx).await?;
         let is_reachable = |resource: &&Resource| {
-            let is_shared = matches!(resource, Resource::Bucket(_));
+            let is_shared = !matches!(resource, Resource::Queue(_));
             services.is_external(resource.service()) && (is_shared || cx.account() == owner)
         };
-        let tagged = one.tagged.as_ref().filter(|_| has_conditions(app, cx));
+        let tagged = one
+            .tagged
+            .as_ref()
+            .filter(|_| cx.account() != owner || has_conditions(app, cx));
         if let Some(resource) = tagged.filter(is_reachable)
-            && let Some(tags) = &lookup::describe(app, cx, resource).await?.tags
+            && let Some(tags) = &lookup::describe(app, &cx.in_account(owner), resource)
+                .await?
+                .tags
         {
             one.set_tags("aws:resourcetag/", tags);
             if one.action.starts_with("s3:") {
@@ -395,16 +417,16 @@ pub(crate) async fn authorize_part(
         }
         checked?;
         if let Some((resource, key_use)) = keys::data_access(&one) {
-            with_keys.insert(resource.clone(), key_use);
+            with_keys.insert((owner.clone(), resource.clone()), key_use);
         }
     }
-    for (resource, key_use) in with_keys {
-        Box::pin(keys::check(app, cx, &resource, key_use)).await?;
+    for ((owner, resource), key_use) in with_keys {
+        Box::pin(keys::check(app, cx, &owner, &resource, key_use)).await?;
     }
     Ok(())
 }
 
-/// Evaluates the policies for one permission. Other accounts than the owner can reach only buckets
+/// Evaluates the policies for one permission. Other accounts than the owner can reach only resources
 /// whose policies allow it. All queues of an external server belong to the management account.
 fn check(
     owner: &AccountId,

@@ -3,11 +3,13 @@
 //! account's names have no prefix, and it cannot use a name with one (docs/internals/adr/0047).
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::{ApiError, cbor};
 use hearth_core::Arn;
 use hearth_core::account::{contains_storage_prefix, has_storage_prefix, storage_prefix};
+use hearth_core::ids::AccountId;
 use hearth_kit::Context;
 use http::Response;
 use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
@@ -16,8 +18,8 @@ use serde_json::Value;
 
 use super::document::{Json, invalid};
 use super::json::{Encoding, JsonCall, offload_if_large};
-use super::partiql;
 use super::resource::Resource;
+use super::{RequiredPermission, partiql};
 use crate::app::App;
 
 /// The largest response with names: 16 MB of items, with some headroom.
@@ -50,7 +52,7 @@ fn is_in(list: &str, name: &str) -> bool {
 
 fn other_account() -> ApiError {
     ApiError::access_denied(
-        "The table or stream belongs to another account. Assume a role of that account to use it.",
+        "The table or stream belongs to another account. Name it by its ARN, in a request that names no table of a different account.",
     )
 }
 
@@ -63,10 +65,56 @@ pub(super) fn check_unparsed(call: &JsonCall) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// Returns the account whose tables or stream a request names by their ARNs, unless it is the
+/// caller's. A request to Kinesis may have the name of its only stream besides the ARN.
+pub(super) fn foreign_owner(
+    app: &App,
+    cx: &Context,
+    service: Service,
+    needed: &[RequiredPermission],
+) -> Option<AccountId> {
+    let named = |one: &RequiredPermission| Arn::parts(one.alias.as_ref()?).account.parse().ok();
+    let owner: AccountId = needed.iter().find_map(named)?;
+    let has_all = match service {
+        Service::Kinesis => true,
+        Service::DynamoDb => needed.iter().all(|one| named(one).as_ref() == Some(&owner)),
+        _ => false,
+    };
+    (has_all
+        && app
+            .services
+            .mirror
+            .are_separate_accounts(cx.account(), &owner))
+    .then_some(owner)
+}
+
+/// The ARNs by which a batch names its tables, by the tables' names.
+pub(super) type BatchArns = BTreeMap<String, String>;
+
+/// Replaces the ARNs in a batch by names, which all servers accept. The response needs the ARNs
+/// again: a client would send unprocessed items with only a name to a table of its own account.
+pub(super) fn take_batch_arns(call: &mut JsonCall) -> Result<BatchArns, ApiError> {
+    let mut arns = BatchArns::new();
+    if let Some(batch) = call.input.get_mut("RequestItems")
+        && let Json::Object(tables) = batch
+    {
+        for (key, _) in tables.iter_mut() {
+            if let Some(name) = Arn::parse(key).and_then(|arn| arn.resource.strip_prefix("table/"))
+            {
+                arns.insert(name.to_owned(), key.to_string());
+                *key = name.into();
+            }
+        }
+        *batch =
+            Json::object(std::mem::take(tables).into()).ok_or_else(|| invalid("RequestItems"))?;
+    }
+    Ok(arns)
+}
+
 /// The names of one account.
 pub(super) struct Namespace<'a> {
     pub(super) app: &'a App,
-    cx: &'a Context,
+    pub(super) cx: &'a Context,
     /// The prefix of the names on the server. It is empty for the management account.
     pub(super) prefix: String,
 }
@@ -115,7 +163,7 @@ impl<'a> Namespace<'a> {
     }
 
     /// Returns a name or an ARN as the server knows it.
-    async fn server_name(&self, name: &str) -> Result<Box<str>, ApiError> {
+    pub(super) async fn server_name(&self, name: &str) -> Result<Box<str>, ApiError> {
         if !name.starts_with("arn:") {
             return Ok(format!("{}{name}", self.prefix).into());
         }
@@ -187,6 +235,7 @@ impl<'a> Namespace<'a> {
         ClientNames {
             prefix: self.prefix.clone(),
             scope: format!("{}:{}", self.cx.region, self.cx.account()),
+            batch_arns: BatchArns::new(),
         }
     }
 
@@ -195,10 +244,13 @@ impl<'a> Namespace<'a> {
         &self,
         operation: &str,
         encoding: Encoding,
+        batch_arns: BatchArns,
         response: Response<Body>,
     ) -> Result<Response<Body>, ApiError> {
         let has_records = matches!(operation, "GetRecords" | "SubscribeToShard");
-        if self.prefix.is_empty() || (has_records && response.status().is_success()) {
+        if (self.prefix.is_empty() && batch_arns.is_empty())
+            || (has_records && response.status().is_success())
+        {
             return Ok(response);
         }
         let (mut head, body) = response.into_parts();
@@ -209,7 +261,10 @@ impl<'a> Namespace<'a> {
             return Ok(Response::from_parts(head, Body::from(body)));
         }
         let _memory = self.app.admission.body_memory.hold(4 * body.len());
-        let names = self.client_names();
+        let names = ClientNames {
+            batch_arns,
+            ..self.client_names()
+        };
         let body = offload_if_large(body.len(), move || {
             let output = match encoding {
                 Encoding::Cbor => cbor::read(&body),
@@ -248,6 +303,7 @@ pub(super) struct ClientNames {
     prefix: String,
     /// `region:account`, as in the account's ARNs.
     scope: String,
+    batch_arns: BatchArns,
 }
 
 impl ClientNames {
@@ -281,8 +337,13 @@ impl ClientNames {
                 for (name, value) in members {
                     match value {
                         Value::Object(tables) if is_in(BY_TABLE, name) => {
-                            let all = std::mem::take(tables).into_iter();
-                            tables.extend(all.map(|(table, data)| (self.text(&table), data)));
+                            for (table, data) in std::mem::take(tables) {
+                                let name = self.text(&table);
+                                tables.insert(
+                                    self.batch_arns.get(&name).cloned().unwrap_or(name),
+                                    data,
+                                );
+                            }
                         }
                         _ if is_in(OPAQUE, name) => {}
                         _ => self.map(value),

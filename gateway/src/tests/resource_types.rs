@@ -85,8 +85,8 @@ fn properties_that_are_not_understood_are_rejected() {
             "expected type: Number",
         ),
         (
-            json!({ "ResourcePolicy": { "PolicyDocument": {} } }),
-            "does not support ResourcePolicy",
+            json!({ "ImportSourceSpecification": { "InputFormat": "CSV" } }),
+            "does not support ImportSourceSpecification",
         ),
     ] {
         let found = validate(properties);

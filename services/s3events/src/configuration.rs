@@ -71,7 +71,7 @@ impl WatchedDocument for BucketNotifications {
 impl BucketNotifications {
     /// Returns the notification configuration of a bucket, if it has one.
     pub(crate) async fn load(cx: &Context, name: &str) -> Result<Option<Arc<Self>>, Error> {
-        crate::cached_document::<Self>(cx, name).await
+        cx.watched_or_read::<Self>(name).await
     }
 }
 

@@ -27,14 +27,14 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock};
 
 pub use change::FormUpload;
 pub use configure::{configure, is_configuration};
 pub use follow::TrackedRequest;
 use hearth_aws_protocol::model::Model;
-use hearth_kit::{Context, Error, Service, WatchedDocument};
+use hearth_kit::{Context, Service};
 pub use owner::BucketOwner;
 pub use policy::policy_of;
 pub use report::report;
@@ -71,19 +71,6 @@ pub fn service() -> Service {
 /// Returns the ARN of a bucket.
 fn arn(bucket: &str) -> String {
     format!("arn:aws:s3:::{bucket}")
-}
-
-/// Returns a stored document about a bucket from the gateway's in-memory mirror. Just after the
-/// gateway starts, the mirror is incomplete, and the document is read from the store.
-async fn cached_document<T: WatchedDocument>(
-    cx: &Context,
-    bucket: &str,
-) -> Result<Option<Arc<T::View>>, Error> {
-    if cx.platform.mirror().is_complete() {
-        return Ok(cx.watched::<T>(bucket));
-    }
-    let found = cx.get::<T>(bucket).await?;
-    Ok(found.map(|found| Arc::new(T::view(found))))
 }
 
 /// The last event sequence number of this gateway.

@@ -36,7 +36,7 @@ impl BucketOwner {
     /// # Errors
     /// The gateway has just started, and cannot reach the controllers.
     pub async fn find(cx: &Context, bucket: &str) -> Result<Option<AccountId>, Error> {
-        let found = crate::cached_document::<Self>(&platform(cx), bucket).await?;
+        let found = platform(cx).watched_or_read::<Self>(bucket).await?;
         Ok(found.as_deref().cloned())
     }
 

@@ -45,7 +45,7 @@ impl BucketPolicy {
 /// # Errors
 /// The gateway has just started, and cannot learn whether the bucket has a policy.
 pub async fn policy_of(cx: &Context, bucket: &str) -> Result<Option<Arc<Policy>>, Error> {
-    crate::cached_document::<BucketPolicy>(cx, bucket).await
+    cx.watched_or_read::<BucketPolicy>(bucket).await
 }
 
 /// Stores the new policy of a bucket. `None` deletes the existing one.

@@ -53,7 +53,7 @@ impl BucketSettings {
     /// # Errors
     /// The gateway has just started, and cannot reach the controllers.
     pub async fn load(cx: &Context, bucket: &str) -> Result<Option<Arc<Self>>, Error> {
-        crate::cached_document::<Self>(cx, bucket).await
+        cx.watched_or_read::<Self>(bucket).await
     }
 
     /// Writes settings, and deletes those without a document. A policy takes effect in the same

@@ -70,13 +70,14 @@ async fn as_table(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> 
         let of_replica = ["PointInTimeRecoverySpecification", "Tags"];
         changed.extend(of_replica.map(str::to_owned));
     }
-    if job
-        .property("Replicas")
-        .is_some_and(|all| all[0].get("ResourcePolicy").is_some())
-    {
+    if job.property("Replicas").is_some_and(|all| {
+        [&all[0], &all[0]["ReplicaStreamSpecification"]]
+            .iter()
+            .any(|one| one.get("ResourcePolicy").is_some())
+    }) {
         return Err(CallError::new(
             "InvalidRequest",
-            "Hearth does not support ResourcePolicy.",
+            "Hearth does not support ResourcePolicy in a replica. Use AWS::DynamoDB::Table.",
             400,
         ));
     }

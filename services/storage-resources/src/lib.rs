@@ -75,6 +75,9 @@ const READERS: &[(&str, ReadPropertiesFn)] = &[
         Box::pin(read_table(job))
     }),
     ("AWS::DynamoDB::Table", |job| Box::pin(read_table(job))),
+    ("AWS::Kinesis::ResourcePolicy", |job| {
+        Box::pin(streams::read_policy(job))
+    }),
     ("AWS::Kinesis::Stream", |job| Box::pin(read_stream(job))),
     ("AWS::S3::Bucket", |job| {
         Box::pin(bucket_state::read_others(job))
@@ -125,6 +128,20 @@ async fn read_table(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     table["SSESpecification"] = json!({ "SSEEnabled": encryption["Status"] == "ENABLED", "SSEType": encryption["SSEType"] });
     if table["StreamSpecification"]["StreamEnabled"] != true {
         table["StreamSpecification"] = Value::Null;
+    }
+    let read_policy = async |arn: Value| {
+        let input = json!({ "ResourceArn": arn });
+        let policy = job
+            .fetch_optional("dynamodb", "GetResourcePolicy", input, "/Policy")
+            .await;
+        policy.map(|policy| json!({ "PolicyDocument": policy }))
+    };
+    if job.property("ResourcePolicy").is_some() {
+        table["ResourcePolicy"] = read_policy(table["TableArn"].clone()).await?;
+    }
+    if tables::stream_policy(job).is_some() && table["StreamSpecification"].is_object() {
+        table["StreamSpecification"]["ResourcePolicy"] =
+            read_policy(table["LatestStreamArn"].clone()).await?;
     }
     if let Some(desired) = job.property("TimeToLiveSpecification") {
         let expiry = job

@@ -10,6 +10,16 @@ const SERVICE: &str = "kinesis";
 
 pub(super) const TYPES: &[ResourceHandlers] = &[
     ResourceHandlers {
+        name: "AWS::Kinesis::ResourcePolicy",
+        attributes: &[],
+        create: |job| Box::pin(resource_policy(job)),
+        update: |job| Box::pin(resource_policy(job)),
+        delete: |job| {
+            let input = json!({ "ResourceARN": job.id() });
+            Box::pin(job.remove(SERVICE, "DeleteResourcePolicy", input))
+        },
+    },
+    ResourceHandlers {
         name: "AWS::Kinesis::Stream",
         attributes: &["Arn"],
         create: |job| Box::pin(stream(job)),
@@ -153,4 +163,20 @@ async fn consumer(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> 
         attributes,
         Value::Null,
     ))
+}
+
+async fn resource_policy(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
+    let arn = job.text("ResourceArn").unwrap_or_default();
+    let input = json!({ "ResourceARN": arn, "Policy": job.text("ResourcePolicy") });
+    job.call(SERVICE, "PutResourcePolicy", input).await?;
+    Ok(physical(arn, Value::Null, Value::Null))
+}
+
+pub(super) async fn read_policy(job: &ResourceJob<'_>) -> Result<Value, CallError> {
+    let input = json!({ "ResourceARN": job.text("ResourceArn") });
+    let policy = job
+        .fetch(SERVICE, "GetResourcePolicy", input, "/Policy")
+        .await?;
+    let policy = job.found(Some(policy).filter(|policy| policy != "{}"))?;
+    Ok(json!({ "ResourcePolicy": policy }))
 }

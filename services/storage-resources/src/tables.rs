@@ -132,8 +132,41 @@ async fn table_settings(job: &ResourceJob<'_>, name: &str) -> Result<PhysicalRes
             created => drop(created?),
         }
     }
-    let attributes = json!({ "Arn": member(&table, "TableArn"), "StreamArn": member(&table, "LatestStreamArn") });
+    let (arn, stream_arn) = (
+        member(&table, "TableArn"),
+        member(&table, "LatestStreamArn"),
+    );
+    if job.needs_setting("ResourcePolicy") {
+        set_policy(job, &arn, job.property("ResourcePolicy")).await?;
+    }
+    if job.needs_setting("StreamSpecification") && job.property("StreamSpecification").is_some() {
+        set_policy(job, &stream_arn, stream_policy(job)).await?;
+    }
+    let attributes = json!({ "Arn": arn, "StreamArn": stream_arn });
     Ok(physical(name, attributes, Value::Null))
+}
+
+pub(super) fn stream_policy<'a>(job: &'a ResourceJob<'_>) -> Option<&'a Value> {
+    job.property("StreamSpecification")?.get("ResourcePolicy")
+}
+
+/// Sets or removes the resource policy of a table or of its stream.
+async fn set_policy(
+    job: &ResourceJob<'_>,
+    arn: &str,
+    policy: Option<&Value>,
+) -> Result<(), CallError> {
+    let mut input = json!({ "ResourceArn": arn });
+    match policy {
+        Some(policy) => {
+            input["Policy"] = text(&policy["PolicyDocument"]).into();
+            job.call("dynamodb", "PutResourcePolicy", input)
+                .await
+                .map(drop)
+        }
+        None if job.before.is_none() => Ok(()),
+        None => job.remove("dynamodb", "DeleteResourcePolicy", input).await,
+    }
 }
 
 /// Reconciles the table's time-to-live setting. DynamoDB rejects a call that changes nothing, and

@@ -11,7 +11,7 @@ import pytest
 from support.accounts import Account, Flood, accounts, create_account, workload
 from support.harness import Cluster, create, hearth, invoke, until
 from support.metrics import series
-from support.principals import ACCOUNT, Principal, allow, create_role, create_user, error_of, is_denied, policy
+from support.principals import ACCOUNT, Principal, allow, create_role, create_user, deny, error_of, is_denied, policy
 from support.urls import ask
 
 ECHO = {"app.py": "import time\ndef handler(event, context):\n    time.sleep(event.get('s', 0))\n    return event\n"}
@@ -36,13 +36,14 @@ def blue(cluster):
     return create_account(cluster, "blue")
 
 
-def create_table(owner, name):
+def create_table(owner, name, **members):
     return owner.client(service="dynamodb").create_table(
         TableName=name,
         BillingMode="PAY_PER_REQUEST",
         KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
         AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
         StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"},
+        **members,
     )["TableDescription"]
 
 
@@ -169,6 +170,74 @@ def test_functions_read_the_streams_of_their_account(red, blue):
     assert "key-of-blue" not in printed(red, "reader") and "acct-" not in printed(red, "reader")
 
 
+@pytest.mark.parametrize("is_owned_by_member", [True, False])
+def test_a_shared_table_is_its_owners_and_not_the_callers_of_the_same_name(cluster, red, is_owned_by_member):
+    owner, guest, guest_id = (red, cluster, ACCOUNT) if is_owned_by_member else (cluster, red, red.id)
+    name, item = f"shared-with-{guest_id}", {"id": {"S": "a"}}
+    arn = create_table(owner, name)["TableArn"]
+    create_table(guest, name)
+    own, tables = (one.client(service="dynamodb") for one in (owner, guest))
+    shared = policy(allow("dynamodb:*", arn, Principal={"AWS": guest_id}))
+    own.put_resource_policy(ResourceArn=arn, Policy=shared)
+    tables.put_item(TableName=arn, Item=item)
+    assert (own.scan(TableName=name)["Items"], tables.scan(TableName=name)["Items"]) == ([item], [])
+    assert tables.describe_table(TableName=arn)["Table"]["TableArn"] == arn
+    assert tables.batch_get_item(RequestItems={arn: {"Keys": [item]}})["Responses"] == {arn: [item]}
+    assert is_denied(tables.batch_get_item, RequestItems={one: {"Keys": [item]} for one in (arn, name)})
+    assert is_denied(tables.put_resource_policy, ResourceArn=arn, Policy=shared)
+    assert is_denied(tables.delete_table, TableName=arn)
+    own.delete_table(TableName=name)
+    create_table(owner, name)
+    assert is_denied(tables.scan, TableName=arn)
+
+
+def test_the_policy_of_a_table_denies_its_own_account_and_has_revisions(red):
+    tables, user, arn = red.root.dynamodb, create_user(red, allow()).dynamodb, red.arn("dynamodb", "table/guarded")
+    no_scan = policy(deny("dynamodb:Scan", arn, Principal="*"))
+    assert error_of(tables.put_resource_policy, ResourceArn=arn, Policy=no_scan)[0] == "ResourceNotFoundException"
+    create_table(red, "guarded", ResourcePolicy=no_scan)
+    assert error_of(create_table, owner=red, name="guarded")[0] == "ResourceInUseException"
+    assert is_denied(user.scan, TableName="guarded")
+    for invalid in ("{", policy(allow("dynamodb:*", arn, Principal="*")), no_scan.replace("guarded", "other")):
+        assert error_of(tables.put_resource_policy, ResourceArn=arn, Policy=invalid)[0] == "ValidationException"
+    revision = tables.get_resource_policy(ResourceArn=arn)["RevisionId"]
+    assert tables.put_resource_policy(ResourceArn=arn, Policy=no_scan)["RevisionId"] == revision
+    stale = error_of(tables.delete_resource_policy, ResourceArn=arn, ExpectedRevisionId="1")
+    tables.delete_resource_policy(ResourceArn=arn, ExpectedRevisionId=revision)
+    assert stale[0] == error_of(tables.get_resource_policy, ResourceArn=arn)[0] == "PolicyNotFoundException"
+    assert user.scan(TableName="guarded")["Count"] == 0
+
+
+def test_rules_functions_and_clients_use_the_shared_streams_of_another_account(red, blue):
+    for account in (red, blue):
+        account.root.kinesis.create_stream(StreamName="feed", ShardCount=1)
+    stream, changes = red.arn("kinesis", "stream/feed"), create_table(red, "feed")["LatestStreamArn"]
+    shared = {arn: policy(allow("*", arn, Principal={"AWS": blue.id})) for arn in (stream, changes)}
+    red.root.kinesis.put_resource_policy(ResourceARN=stream, Policy=shared[stream])
+    red.root.dynamodb.put_resource_policy(ResourceArn=changes, Policy=shared[changes])
+    create(blue.client(), "guest", PRINT, role=blue.role)
+    for arn in shared:
+        blue.client().create_event_source_mapping(
+            EventSourceArn=arn, FunctionName="guest", StartingPosition="TRIM_HORIZON"
+        )
+    events, target = blue.root.events, {"Id": "t", "Arn": stream, "RoleArn": create_role(blue, "events", allow())}
+    events.put_rule(Name="feed", EventPattern='{"source": ["feed"]}')
+    events.put_targets(Rule="feed", Targets=[{**target, "KinesisParameters": {"PartitionKeyPath": "$.detail-type"}}])
+    events.put_events(Entries=[{"Source": "feed", "DetailType": "from-the-rule", "Detail": "{}"}])
+    red.root.dynamodb.put_item(TableName="feed", Item={"id": {"S": "new-item"}})
+    until(lambda: all(text in printed(blue, "guest") for text in ("from-the-rule", "new-item")), "records", every=0.2)
+
+    streams, start = blue.root.kinesis, {"ShardId": "shardId-000000000000", "ShardIteratorType": "TRIM_HORIZON"}
+    own, foreign = (
+        streams.get_shard_iterator(**start, **named)["ShardIterator"]
+        for named in ({"StreamName": "feed"}, {"StreamARN": stream})
+    )
+    assert [len(streams.get_records(ShardIterator=one)["Records"]) for one in (own, foreign)] == [0, 1]
+    assert streams.describe_limits()["OpenShardCount"] == len(streams.list_streams()["StreamNames"])
+    red.root.kinesis.delete_resource_policy(ResourceARN=stream)
+    assert is_denied(streams.get_records, ShardIterator=foreign)
+
+
 def grants(owner, principal):
     """Creates a resource of each kind. Returns how to share it and how to use it, by service."""
     root, name = owner.root, "shared"
@@ -186,7 +255,17 @@ def grants(owner, principal):
     key_policy = policy(allow("kms:*", Principal={"AWS": [principal, f"arn:aws:iam::{owner.id}:root"]}))
     trust = policy({"Effect": "Allow", "Principal": {"AWS": principal}, "Action": "sts:AssumeRole"})
     event = {"EventBusName": bus, "Source": "a", "DetailType": "b", "Detail": "{}"}
+    table, stream = create_table(owner, name)["TableArn"], owner.arn("kinesis", f"stream/{name}")
+    root.kinesis.create_stream(StreamName=name, ShardCount=1)
     return {
+        "dynamodb": (
+            lambda: root.dynamodb.put_resource_policy(ResourceArn=table, Policy=document("dynamodb:Scan", table)),
+            lambda caller: caller.dynamodb.scan(TableName=table),
+        ),
+        "kinesis": (
+            lambda: root.kinesis.put_resource_policy(ResourceARN=stream, Policy=document("kinesis:PutRecord", stream)),
+            lambda caller: caller.kinesis.put_record(StreamARN=stream, Data=b"x", PartitionKey="k"),
+        ),
         "lambda": (
             lambda: root.lambda_.add_permission(
                 FunctionName=name, StatementId="s", Action="lambda:InvokeFunction", Principal=principal

@@ -231,7 +231,6 @@ def test_a_denied_table_cannot_be_reached(cluster):
     denied(db.batch_get_item, RequestItems={"public": {"Keys": [ALICE]}, "secret": {"Keys": [ALICE]}})
     denied(db.transact_write_items, TransactItems=[{"Delete": {"TableName": "public", "Key": ALICE}}])
     assert db.scan(TableName="public")["Count"] == 2
-    assert error(table, cluster=cluster, name="with-policy", ResourcePolicy=policy(deny("*"))) == "ValidationException"
 
 
 def test_the_documented_policies_for_transactions_and_partiql_work(cluster):

@@ -146,6 +146,12 @@ impl Policy {
 
     /// Parses a user-written bucket policy for the bucket with the ARN `bucket` and its objects.
     pub fn parse_bucket(text: &str, bucket: &str) -> Result<Self> {
+        Self::parse_storage(text, bucket, "/")
+    }
+
+    /// Parses a user-written policy for the bucket, table or stream `arn`. A statement may also name
+    /// parts of that resource, whose ARNs continue with `part_separator`, such as `/index/`.
+    pub fn parse_storage(text: &str, arn: &str, part_separator: &str) -> Result<Self> {
         let members: serde_json::Map<String, serde_json::Value> = crate::json::from_str(text)
             .map_err(|_| malformed("Policies must be valid JSON and the first byte must be '{'"))?;
         if !members.contains_key("Statement") {
@@ -162,8 +168,8 @@ impl Policy {
         for statement in &policy.statement {
             statement.check_principal()?;
             let is_of = |of: &str| {
-                let of = of.split('/').next().unwrap_or_default();
-                Pattern::new(of, &Request::NONE, false).is_some_and(|of| of.matches(bucket))
+                let of = of.split(part_separator).next().unwrap_or_default();
+                Pattern::new(of, &Request::NONE, false).is_some_and(|of| of.matches(arn))
             };
             let (expected, others) = (&statement.resource, &statement.not_resource);
             let resources = expected.iter().chain(others).flat_map(PolicyValues::iter);

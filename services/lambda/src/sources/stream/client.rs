@@ -132,7 +132,7 @@ impl Protocol {
         source_arn: &str,
     ) -> Result<Value, ServiceError> {
         let arn = services
-            .server_arn(reader.account, stream_arn(source_arn))
+            .source_arn(self.service, reader.account, stream_arn(source_arn))
             .await?;
         Ok(if self.is_kinesis() {
             // Send the stream's name as well as its ARN, because some Kinesis-compatible servers
