@@ -12,6 +12,7 @@ use futures::FutureExt as _;
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::sigv4::{BodyDigest, CONTENT_SHA256, UNSIGNED_PAYLOAD, digest};
 use hearth_aws_protocol::{ApiError, ErrorCode, codes};
+use hearth_core::ids::AccountId;
 use hearth_core::policy::Policy;
 use hearth_kit::Context;
 use hearth_lambda::errors::too_busy;
@@ -43,7 +44,25 @@ const CONTENT_MD5: &str = "content-md5";
 
 /// The target bucket and key of a request whose head is canonical and authorized.
 #[derive(Debug)]
-pub(crate) struct AuthorizedS3Target(S3Target);
+pub(crate) struct AuthorizedS3Target {
+    address: S3Target,
+    /// The bucket's owner at that time.
+    owner: AccountId,
+}
+
+impl AuthorizedS3Target {
+    /// Returns a check of whether the authorization still holds. Each part of a body needs it.
+    pub(crate) fn validity(&self, app: &Arc<App>) -> ValidityFn {
+        let (app, bucket, owner) = (
+            Arc::clone(app),
+            self.address.bucket.clone(),
+            self.owner.clone(),
+        );
+        Box::new(move || bucket_owners::is_still_owner(&app, &bucket, &owner))
+    }
+}
+
+pub(crate) type ValidityFn = Box<dyn Fn() -> bool + Send + Sync>;
 
 /// Rewrites the head of a request to its canonical form, and authorizes it. If the permissions
 /// depend on the body, [`send`] checks them.
@@ -54,6 +73,7 @@ pub(crate) async fn authorize(
     head: &mut Parts,
 ) -> Result<AuthorizedS3Target, ApiError> {
     address.canonicalize(head)?;
+    let owner = bucket_owners::find(app, &address.bucket).await?;
     let needed = match address.document(&head.method) {
         Some(_) => address
             .validate_operation(&head.method)
@@ -70,7 +90,7 @@ pub(crate) async fn authorize(
     }
     proxy::authorize(app, cx, needed).await?;
     bucket_owners::check_expected(app, &address, head).await?;
-    Ok(AuthorizedS3Target(address))
+    Ok(AuthorizedS3Target { address, owner })
 }
 
 /// Sends a request to the S3 server. If it causes bucket events, this returns only after they have
@@ -78,7 +98,7 @@ pub(crate) async fn authorize(
 pub(crate) async fn send(
     app: &Arc<App>,
     cx: &Context,
-    AuthorizedS3Target(address): &AuthorizedS3Target,
+    AuthorizedS3Target { address, .. }: &AuthorizedS3Target,
     request: Request<Body>,
 ) -> Result<Response<Body>, ApiError> {
     let (mut head, mut body) = request.into_parts();
@@ -120,10 +140,14 @@ pub(crate) async fn send(
         ))
         .await;
     }
+    if address.creates_bucket(&head.method) {
+        // This claims the bucket's name, and a client must not hold a claim by delaying its body.
+        body = Body::from(read_request_document(app, &head.headers, body).await?);
+    }
     let change = Box::pin(bucket_owners::begin_change(app, cx, address, &head.method)).await?;
     let response = with_events(app, cx, address, head, body).await;
     if let Some(change) = change {
-        Box::pin(change.finish(&response)).await?;
+        Box::pin(change.finish(app, &response)).await?;
     }
     let response = response?;
     if is_download {

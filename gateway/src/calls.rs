@@ -4,13 +4,16 @@
 use bytes::Bytes;
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
+use hearth_cloudtrail::ApiCall;
 use hearth_kit::{CallError, Context, ServiceCall};
 use http::header::CONTENT_TYPE;
+use http::request::Parts;
 use http::{HeaderValue, Request, Response};
 use http_body_util::{BodyExt as _, Limited};
 use serde_json::{Map, Value};
 
 use crate::app::App;
+use crate::platform::audited_call;
 use crate::proxy::{json, s3};
 use crate::{buckets, proxy};
 
@@ -65,11 +68,49 @@ pub(crate) async fn send(
     service: &str,
     request: Request<Bytes>,
 ) -> Result<Response<Bytes>, CallError> {
-    let Some((_, service)) = proxy::service_by_name(service) else {
+    let Some((name, service)) = proxy::service_by_name(service) else {
         let text = format!("Hearth does not have the service {service}.");
         return Err(CallError::new("NotImplemented", text, 501));
     };
-    let (mut parts, body) = request.into_parts();
+    let (parts, body) = request.into_parts();
+    let audited = audited_request(cx, name, &parts, &body);
+    let response = forward(app, cx, service, parts, body).await;
+    if let Some(call) = audited {
+        let status = response.as_ref().map_or_else(
+            |failure| failure.status,
+            |response| response.status().as_u16(),
+        );
+        app.record_call(&call, &cx.request.id, status);
+    }
+    response
+}
+
+/// Starts the CloudTrail event of a request that changes a resource.
+fn audited_request(
+    cx: &Context,
+    service: &'static str,
+    parts: &Parts,
+    body: &[u8],
+) -> Option<Box<ApiCall>> {
+    if service == "s3" {
+        let target = s3::S3Target::from_request(parts, "", &[]).ok()?;
+        let mut call = audited_call(cx, service, &target.management_operation(&parts.method)?)?;
+        call.parameters = serde_json::json!({ "bucketName": target.bucket });
+        return Some(call);
+    }
+    let target = parts.headers.get("x-amz-target")?.to_str().ok()?;
+    let mut call = audited_call(cx, service, target.rsplit_once('.')?.1)?;
+    call.set_resource_names(body);
+    Some(call)
+}
+
+async fn forward(
+    app: &App,
+    cx: &Context,
+    service: Service,
+    mut parts: Parts,
+    body: Bytes,
+) -> Result<Response<Bytes>, CallError> {
     let response = if service == Service::S3 {
         if let Ok(value) = HeaderValue::from_str(&hex::encode(digest(&body))) {
             parts.headers.insert(CONTENT_SHA256, value);

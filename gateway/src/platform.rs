@@ -146,7 +146,11 @@ impl PermissionEvaluator for CallerPolicies {
 
 /// Starts the CloudTrail event of a change that a service makes with a user's or a role's
 /// permissions, as CloudFormation does.
-fn audited_call(cx: &Context, service: &'static str, operation: &str) -> Option<Box<ApiCall>> {
+pub(crate) fn audited_call(
+    cx: &Context,
+    service: &'static str,
+    operation: &str,
+) -> Option<Box<ApiCall>> {
     let is_service = matches!(cx.caller.identity, Identity::Service { .. });
     if is_service || is_read_only(operation) || is_data_event(service, operation) {
         return None;

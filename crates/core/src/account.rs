@@ -41,6 +41,8 @@ pub struct RootKey {
     pub id: String,
     /// The secret access key. Gateways encrypt it, so controllers cannot read it.
     pub encrypted_secret: String,
+    /// The time of creation, in milliseconds since 1970. Older sessions of the root user are invalid.
+    pub created_ms: u64,
 }
 
 /// A member account. The record is a document of the account that it describes.
@@ -77,10 +79,12 @@ pub fn storage_prefix(account: &str) -> String {
     format!("{STORAGE_PREFIX}{account}.")
 }
 
-/// Whether a name on the storage server is that of a member account's table or stream.
+/// Whether a name on the storage server is that of a member account's table or stream. Case is
+/// ignored, as some servers ignore it.
 pub fn has_storage_prefix(name: &str) -> bool {
-    let rest = name.strip_prefix(STORAGE_PREFIX);
-    let parts = rest.and_then(|rest| rest.split_once('.'));
+    let parts = name.split_at_checked(STORAGE_PREFIX.len());
+    let parts = parts.filter(|(start, _)| start.eq_ignore_ascii_case(STORAGE_PREFIX));
+    let parts = parts.and_then(|(_, rest)| rest.split_once('.'));
     parts.is_some_and(|(id, _)| id.parse::<AccountId>().is_ok())
 }
 
@@ -90,7 +94,9 @@ pub fn contains_storage_prefix(text: &str) -> bool {
         let end = at + storage_prefix("000000000000").len();
         text.get(at..end).is_some_and(has_storage_prefix)
     };
-    text.match_indices(STORAGE_PREFIX).any(is_prefix)
+    text.to_ascii_lowercase()
+        .match_indices(STORAGE_PREFIX)
+        .any(is_prefix)
 }
 
 #[cfg(test)]
@@ -100,7 +106,7 @@ mod tests {
     #[test]
     fn only_a_whole_account_id_is_a_storage_prefix() {
         let name = storage_prefix("123456789012") + "orders";
-        assert!(has_storage_prefix(&name));
+        assert!(has_storage_prefix(&name) && contains_storage_prefix(&name.to_uppercase()));
         assert!(contains_storage_prefix(&format!("acct- FROM \"{name}\"")));
         for other in ["orders", "acct-1.orders", "acct-123456789012", "acct-é"] {
             assert!(!has_storage_prefix(other) && !contains_storage_prefix(other));

@@ -120,6 +120,11 @@ impl Directory {
         self.0.is_account_active(account)
     }
 
+    /// Returns the record of a member account.
+    pub fn account(&self, account: &AccountId) -> Option<Arc<AccountRecord>> {
+        self.0.account(account)
+    }
+
     /// Returns the member account whose root user has an access key, and the key's encrypted secret.
     pub fn root_of(&self, key_id: &str) -> Option<(AccountId, String)> {
         let (account, record) = self.0.by_id::<AccountRecord>(key_id)?;

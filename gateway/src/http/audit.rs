@@ -8,6 +8,7 @@ use hearth_aws_protocol::model::Operation;
 use hearth_aws_protocol::{ApiError, codes};
 use hearth_cloudtrail::{ApiCall, AuditBuffer, CallOutcome, WebIdentityUser, is_data_event};
 use hearth_core::iam::role_key_from_arn;
+use hearth_core::ids::AccountId;
 use hearth_iam::{LastUseTracker, OidcProvider};
 use hearth_kit::{Caller, Identity, InputMembers, SerializedOutput, Service};
 use hearth_sts::IdentityToken;
@@ -126,7 +127,11 @@ fn with_web_identity(mut call: Box<ApiCall>, input: &InputMembers) -> Option<Box
 impl App {
     /// Adds the event of a completed call to the audit log.
     pub(crate) fn record_call(&self, call: &ApiCall, request_id: &str, status: u16) {
+        let exists =
+            |id: &AccountId| id == self.auth.root() || self.services.mirror.account(id).is_some();
+        let owner = call.foreign_owner(status).filter(exists);
         let outcome = CallOutcome {
+            owner: owner.as_ref(),
             event_id: &self.node_env.random.uuid(),
             request_id,
             region: &self.options.region,

@@ -265,11 +265,16 @@ async fn forward_s3_request(
         }
     };
     let is_read = Arc::new(AtomicBool::new(false));
+    let has_body = !body.is_end_stream();
     let passed = ForwardedBody {
         body,
         chunks,
         rest: Bytes::new(),
         is_read: Arc::clone(&is_read),
+        is_authorized: authorized
+            .as_ref()
+            .filter(|_| has_body)
+            .map(|(_, target)| target.validity(app)),
     };
     let request = Request::from_parts(parts, Body::wrap(passed));
     let reply = match authorized {
@@ -328,6 +333,9 @@ async fn prepare(
         );
         if let Some(call) = audit.call.as_mut().filter(|_| !address.bucket.is_empty()) {
             call.parameters = serde_json::json!({ "bucketName": address.bucket });
+            if !address.creates_bucket(&parts.method) {
+                call.bucket_owner = proxy::bucket_owners::find(app, &address.bucket).await.ok();
+            }
         }
     }
     let address = buckets::authorize(app, &cx, address, parts).await?;
@@ -373,6 +381,7 @@ struct ForwardedBody {
     /// Bytes of the last frame that are not read yet.
     rest: Bytes,
     is_read: Arc<AtomicBool>,
+    is_authorized: Option<buckets::ValidityFn>,
 }
 
 /// The reason why a body ends early. The external server must not store a partial object.
@@ -384,6 +393,8 @@ enum ForwardError {
     Chunks(#[source] ApiError),
     #[error("the body ended before its last chunk")]
     Cut,
+    #[error("the bucket was deleted or its account was suspended during the request")]
+    OwnerChanged,
 }
 
 impl hyper::body::Body for ForwardedBody {
@@ -404,6 +415,9 @@ impl hyper::body::Body for ForwardedBody {
                 }
             }
             let frame = ready!(Pin::new(&mut this.body).poll_frame(cx));
+            if this.is_authorized.as_ref().is_some_and(|check| !check()) {
+                return Poll::Ready(Some(Err(ForwardError::OwnerChanged)));
+            }
             let Some(frame) = frame.transpose().map_err(ForwardError::Client)? else {
                 this.is_read.store(true, Ordering::Relaxed);
                 let is_cut = this

@@ -73,6 +73,16 @@ pub(super) async fn find_for(app: &App, cx: &Context, bucket: &str) -> Result<Ac
     }
 }
 
+/// Whether a bucket still belongs to the account for which a request was authorized, and that account
+/// is active. A client can delay its body until the bucket is deleted and another account has the name.
+pub(crate) fn is_still_owner(app: &App, bucket: &str, owner: &AccountId) -> bool {
+    let mirror = &app.services.mirror;
+    let current = BucketOwner::in_mirror(mirror, bucket);
+    !mirror.is_complete()
+        || (current.as_ref().unwrap_or_else(|| app.auth.root()) == owner
+            && mirror.is_account_active(owner))
+}
+
 async fn exists(app: &App, bucket: &str) -> Result<bool, ApiError> {
     let request = s3_request(Method::HEAD, &format!("/{bucket}"))?;
     Ok(fetch(app, Service::S3, request).await?.0 != StatusCode::NOT_FOUND)
@@ -185,6 +195,7 @@ impl BucketChange<'_> {
     /// Releases the name if the bucket does not exist now. If that is unknown, the owner keeps it.
     pub(crate) async fn finish(
         self,
+        app: &App,
         response: &Result<Response<Body>, ApiError>,
     ) -> Result<(), ApiError> {
         let status = response
@@ -195,7 +206,8 @@ impl BucketChange<'_> {
         } else {
             status.is_success() || status == StatusCode::NOT_FOUND
         };
-        if is_free {
+        // A concurrent request of the same account may have created the bucket.
+        if is_free && !exists(app, self.bucket).await? {
             BucketOwner::release(&self.owner, self.bucket).await?;
         }
         Ok(())

@@ -93,10 +93,13 @@ pub(crate) async fn send(
     let (size, headers) = (body.len(), parts.headers.clone());
     let mut call = offload_if_large(size, move || JsonCall::parse(service, &parts, &body)).await?;
     let issued_for = tokens::unwrap(app, &mut call);
+    // A token that no gateway has issued could be for the stream of any account.
+    let must_parse =
+        resource_policy::is_used_by(&call) || (issued_for.is_err() && namespace::has_members(app));
     let (mut owner, mut needed) = (None, Vec::new());
     match call.owner_and_permissions(app, cx, issued_for).await {
         Ok(found) => (owner, needed) = found,
-        Err(error) if resource_policy::is_used_by(&call) => return Err(error),
+        Err(error) if must_parse => return Err(error),
         Err(error) => {
             namespace::check_unparsed(&call)?;
             super::unless_owner(app, cx, Err(error))?;
@@ -109,11 +112,12 @@ pub(crate) async fn send(
     keys::validate(app, cx, &mut call, resource.as_ref()).await?;
     let batch_arns = namespace::take_batch_arns(&mut call)?;
     Box::pin(namespace.map_request(&mut call)).await?;
-    let policy = arn.as_ref().map(|arn| PolicyTarget {
+    let mut policy = arn.as_ref().map(|arn| PolicyTarget {
         namespace: &namespace,
         arn,
+        initial: None,
     });
-    if let Some(policy) = &policy
+    if let Some(policy) = &mut policy
         && let Some(output) = Box::pin(policy.before_request(&mut call)).await?
     {
         return Ok(call.response(StatusCode::OK, &output));

@@ -3,7 +3,6 @@
 
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::ApiError;
-use hearth_core::account::AccountRecord;
 use hearth_kit::Context;
 use http::{HeaderMap, Response, StatusCode};
 use serde_json::{Value, json};
@@ -11,7 +10,7 @@ use serde_json::{Value, json};
 use super::document::{Json, invalid};
 use super::json::JsonCall;
 use super::lookup::{self, fetch};
-use super::namespace::Namespace;
+use super::namespace::{Namespace, has_members};
 use crate::app::App;
 
 /// The page size, and the largest one that a client gets.
@@ -133,10 +132,7 @@ pub(super) async fn respond(
         return Ok(None);
     };
     let (app, names) = (namespace.app, namespace.client_names());
-    let mirror = &app.services.mirror;
-    let is_alone =
-        mirror.is_complete() && mirror.all_accounts_documents::<AccountRecord>().is_empty();
-    if namespace.prefix.is_empty() && is_alone {
+    if namespace.prefix.is_empty() && !has_members(app) {
         return Ok(None);
     }
     let (status, output) = match read(namespace, call, &shape).await? {

@@ -6,9 +6,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use hearth_aws_client::{Body, Service};
+use hearth_aws_protocol::sigv4::digest;
 use hearth_aws_protocol::{ApiError, cbor};
 use hearth_core::Arn;
-use hearth_core::account::{contains_storage_prefix, has_storage_prefix, storage_prefix};
+use hearth_core::account::{
+    AccountRecord, contains_storage_prefix, has_storage_prefix, storage_prefix,
+};
 use hearth_core::ids::AccountId;
 use hearth_kit::Context;
 use http::Response;
@@ -24,6 +27,8 @@ use crate::app::App;
 
 /// The largest response with names: 16 MB of items, with some headroom.
 const RESPONSE_MAX_BYTES: usize = 32 << 20;
+/// The longest `ClientRequestToken` of a transaction.
+const TOKEN_MAX_BYTES: usize = 36;
 /// The request members that name a table or a stream, or a part of one. Some servers ignore the
 /// case of member names.
 const NAMING: [&str; 5] = [
@@ -54,6 +59,12 @@ fn other_account() -> ApiError {
     ApiError::access_denied(
         "The table or stream belongs to another account. Name it by its ARN, in a request that names no table of a different account.",
     )
+}
+
+/// Whether the cluster may have other accounts than the management account.
+pub(super) fn has_members(app: &App) -> bool {
+    let mirror = &app.services.mirror;
+    !mirror.is_complete() || !mirror.all_accounts_documents::<AccountRecord>().is_empty()
 }
 
 /// Rejects a request that was not understood, if it could name a member account's table or stream.
@@ -186,6 +197,13 @@ impl<'a> Namespace<'a> {
         {
             let text = format!("Only the management account can use {name}.");
             return Err(ApiError::access_denied(text));
+        }
+        // A server has one set of idempotency tokens for the operator's key.
+        let token = call.input.text("ClientRequestToken");
+        if let Some(token) = token.filter(|token| (1..=TOKEN_MAX_BYTES).contains(&token.len())) {
+            let own = hex::encode(digest(format!("{}{token}", self.prefix).as_bytes()));
+            call.input
+                .replace("ClientRequestToken", &own[..TOKEN_MAX_BYTES]);
         }
         if let Some(Json::Object(tables)) = call.input.get_mut("RequestItems") {
             for (name, _) in tables {

@@ -109,28 +109,26 @@ pub(super) struct PolicyTarget<'a> {
     pub(super) namespace: &'a Namespace<'a>,
     /// The resource's ARN, with the cluster's region and the owner's account.
     pub(super) arn: &'a str,
+    /// The policy in a `CreateTable` request. It is stored only if this request creates the table.
+    pub(super) initial: Option<Policy>,
 }
 
 impl PolicyTarget<'_> {
     /// Does the work that precedes the server's. Returns the output if the request is only about the
     /// policy, and so is complete.
     pub(super) async fn before_request(
-        &self,
+        &mut self,
         call: &mut JsonCall,
     ) -> Result<Option<Value>, ApiError> {
         if is_creation(&call.operation) {
             let text = call.input.optional("ResourcePolicy")?;
-            let policy = text
+            self.initial = text
                 .map(|text| parse(call.service, text, self.arn))
                 .transpose()?;
             call.input.remove("ResourcePolicy");
-            // The policy comes first, so that the new resource is never without it. A policy that
-            // was left by an earlier resource of this name must not apply.
-            if (policy.is_some() || !self.stored_names().await?.is_empty())
-                && !self.exists(call.service).await?
-            {
+            // A policy that was left by an earlier resource of this name must not apply.
+            if !self.stored_names().await?.is_empty() && !self.exists(call.service).await? {
                 self.remove_all().await?;
-                self.replace(policy, None).await?;
             }
             return Ok(None);
         }
@@ -161,10 +159,21 @@ impl PolicyTarget<'_> {
         }
     }
 
-    /// Removes the policies of a resource that the server has deleted.
+    /// Stores the policy of a table that the server has created, or removes those of a deleted resource.
     pub(super) async fn after_success(&self, operation: &str) -> Result<(), ApiError> {
         match operation {
             "DeleteStream" | "DeleteTable" | "DeregisterStreamConsumer" => self.remove_all().await,
+            "CreateTable" if self.initial.is_some() => {
+                let stored = self.replace(self.initial.clone(), None).await;
+                if stored.is_err() {
+                    // The table must not exist without its policy.
+                    let name = document_name(self.arn).trim_start_matches("table/");
+                    let input = json!({ "TableName": self.namespace.server_name(name).await? });
+                    lookup::call(self.namespace.app, Service::DynamoDb, "DeleteTable", &input)
+                        .await?;
+                }
+                stored.map(drop)
+            }
             _ => Ok(()),
         }
     }

@@ -115,13 +115,14 @@ impl AuditBuffer {
             return true;
         }
         let mut has_room = true;
-        for account in call.recipients().filter(|account| !account.is_platform()) {
+        let recipients = std::iter::once(&call.caller.account).chain(outcome.owner);
+        for account in recipients.filter(|account| !account.is_platform()) {
             let event = InputLogEvent {
                 timestamp: outcome.unix_ms.cast_signed(),
-                message: serde_json::to_string(&call.to_event(outcome, &account))
+                message: serde_json::to_string(&call.to_event(outcome, account))
                     .unwrap_or_default(),
             };
-            has_room &= self.queues().push(&account, event);
+            has_room &= self.queues().push(account, event);
         }
         self.has_events.notify_one();
         has_room

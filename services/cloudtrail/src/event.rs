@@ -94,7 +94,7 @@ const RESOURCE_TYPES: [(&str, &[&str], &str); 25] = [
         "AWS::CloudFormation::Stack",
     ),
     ("cognito-idp", &["userPoolId"], "AWS::Cognito::UserPool"),
-    ("dynamodb", &["tableName"], "AWS::DynamoDB::Table"),
+    ("dynamodb", &["tableName", "resourceArn"], "AWS::DynamoDB::Table"),
     ("ecr", &["repositoryName"], "AWS::ECR::Repository"),
     (
         "events",
@@ -112,7 +112,11 @@ const RESOURCE_TYPES: [(&str, &[&str], &str); 25] = [
     ("iam", &["policyName", "policyArn"], "AWS::IAM::Policy"),
     ("iam", &["roleName"], "AWS::IAM::Role"),
     ("iam", &["userName"], "AWS::IAM::User"),
-    ("kinesis", &["streamName"], "AWS::Kinesis::Stream"),
+    (
+        "kinesis",
+        &["streamName", "streamARN", "resourceARN"],
+        "AWS::Kinesis::Stream",
+    ),
     ("kms", &["keyId"], "AWS::KMS::Key"),
     (
         "lambda",
@@ -171,6 +175,8 @@ pub struct ApiCall {
     pub operation: String,
     /// The members of the input that contain no secrets.
     pub parameters: Value,
+    /// The owner of the bucket, which neither its name nor its ARN shows.
+    pub bucket_owner: Option<AccountId>,
     response: Value,
     error_code: Option<String>,
     error_message: Option<String>,
@@ -185,6 +191,8 @@ pub struct CallOutcome<'a> {
     pub unix_ms: u64,
     /// The HTTP status of the response.
     pub status: u16,
+    /// The account that gets the event besides the caller's: see [`ApiCall::foreign_owner`].
+    pub owner: Option<&'a AccountId>,
 }
 
 /// An event as it is stored.
@@ -232,6 +240,7 @@ impl ApiCall {
             service,
             operation: shortened(operation),
             parameters: Value::Null,
+            bucket_owner: None,
             response: Value::Null,
             error_code: None,
             error_message: None,
@@ -254,6 +263,10 @@ impl ApiCall {
             "queueName": name("QueueName"),
             "queueUrl": name("QueueUrl"),
             "resourceArn": name("ResourceArn"),
+            "resourceARN": name("ResourceARN"),
+            "consumerARN": name("ConsumerARN"),
+            "policy": input["Policy"].as_str().map(parameters::fitted),
+            "resourcePolicy": input["ResourcePolicy"].as_str().map(parameters::fitted),
         }));
     }
 
@@ -275,15 +288,25 @@ impl ApiCall {
         self.error_message = is_denial.then(|| shortened(error.message()));
     }
 
-    /// Returns the accounts that get the event: the caller's, and that of a role that it assumed.
-    pub(crate) fn recipients(&self) -> impl Iterator<Item = AccountId> {
-        let role = self.parameters["roleArn"].as_str();
-        let role = role.filter(|_| self.service == "sts" && !self.response.is_null());
-        let owner = role.and_then(hearth_core::iam::role_key_from_arn);
-        let other = owner
-            .map(|(owner, _)| owner)
-            .filter(|owner| *owner != self.caller.account);
-        std::iter::once(self.caller.account.clone()).chain(other)
+    /// Returns the other account whose resource the call has used. A failed call has none, so that no
+    /// account can fill the log of an account that has not given it access.
+    pub fn foreign_owner(&self, status: u16) -> Option<AccountId> {
+        if status >= 300 || self.error_code.is_some() {
+            return None;
+        }
+        let rows = RESOURCE_TYPES.iter().filter(|row| row.0 == self.service);
+        let names = rows
+            .flat_map(|row| row.1)
+            .filter_map(|member| self.parameters[*member].as_str());
+        // The URL of a queue ends with its account and its name.
+        let ids = names.filter_map(|name| match self.service {
+            "sqs" => name.rsplit('/').nth(1),
+            _ => Some(hearth_core::Arn::parse(name)?.account),
+        });
+        let mut owners = ids
+            .filter_map(|id| id.parse().ok())
+            .chain(self.bucket_owner.clone());
+        owners.find(|owner| *owner != self.caller.account)
     }
 
     /// Returns the caller's type, and its name in lookups.

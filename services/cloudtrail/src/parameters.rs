@@ -42,6 +42,21 @@ pub(crate) fn shown(shape: Option<&Shape>, members: &Map<String, Value>) -> Valu
     shown.unwrap_or_default()
 }
 
+/// Returns a text within the size limit. A long one loses its repeated white space first, so that
+/// padding cannot hide a policy, and then its end.
+pub(crate) fn fitted(text: &str) -> String {
+    if text.len() <= TEXT_MAX_BYTES {
+        return text.to_owned();
+    }
+    let words: Vec<&str> = text.split_whitespace().take(TEXT_MAX_BYTES).collect();
+    let mut text = words.join(" ");
+    if text.len() > TEXT_MAX_BYTES {
+        let end = (0..=TEXT_MAX_BYTES).rfind(|at| text.is_char_boundary(*at));
+        text.replace_range(end.unwrap_or(0).., "[truncated]");
+    }
+    text
+}
+
 fn structure(
     shape: &Shape,
     members: &Map<String, Value>,
@@ -89,11 +104,9 @@ fn select(
         (ShapeKind::String { values, .. }, Value::String(text)) => {
             let is_named = SHOWN_ENDINGS.iter().any(|ending| name.ends_with(ending));
             let is_shown = is_named || values.contains(&text.as_str());
-            if !is_shown || text.len() > TEXT_MAX_BYTES {
-                return None;
-            }
+            let text = is_shown.then(|| fitted(text))?;
             *room = room.checked_sub(name.len() + text.len())?;
-            Some(value.clone())
+            Some(text.into())
         }
         (
             ShapeKind::Integer { .. } | ShapeKind::Long { .. } | ShapeKind::Boolean,

@@ -40,6 +40,14 @@ impl BucketOwner {
         Ok(found.as_deref().cloned())
     }
 
+    /// Returns the owner of a bucket from a mirror, without IO.
+    pub fn in_mirror(mirror: &hearth_kit::Mirror, bucket: &str) -> Option<AccountId> {
+        mirror
+            .get::<Self>(&AccountId::platform(), bucket)
+            .as_deref()
+            .cloned()
+    }
+
     /// Returns the owner of a bucket from the controllers.
     ///
     /// # Errors

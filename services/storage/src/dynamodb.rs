@@ -4,11 +4,13 @@
 //! members.
 
 mod expiry;
+mod names;
 mod noop_writes;
 mod streams;
 mod tables;
 
 use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
 
 use dynoxide::streams::{LOCAL_ACCOUNT, LOCAL_REGION};
 use dynoxide::{Database, DynoxideError};
@@ -33,6 +35,8 @@ const UNKNOWN_OPERATION: &str =
 pub(crate) struct Tables {
     database: Database,
     file: PathBuf,
+    /// Held by the one request that may create a table or an index.
+    naming: Mutex<()>,
     clock: SharedClock,
     /// The region and account in the ARNs that clients see. The next field has those that dynoxide
     /// uses internally.
@@ -88,6 +92,7 @@ pub(crate) async fn open(
     let tables = Tables {
         database,
         file,
+        naming: Mutex::default(),
         clock: node_env.clock.clone(),
         ours: ArnScope::new(&region, &account),
         theirs: ArnScope::new(LOCAL_REGION, LOCAL_ACCOUNT),
@@ -122,6 +127,13 @@ impl Backend for Tables {
             });
         }
         let text = rewrite_arns(&String::from_utf8_lossy(body), &self.ours, &self.theirs);
+        let naming = matches!(operation, "CreateTable" | "UpdateTable")
+            .then(|| self.naming.lock().unwrap_or_else(PoisonError::into_inner));
+        if naming.is_some()
+            && let Err(error) = names::check(&self.file, &text)
+        {
+            return error_response(&error);
+        }
         match call(&self.database, operation, &text) {
             None => (StatusCode::BAD_REQUEST, UNKNOWN_OPERATION.to_owned()),
             Some(Ok(text)) => {

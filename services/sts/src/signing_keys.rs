@@ -37,6 +37,8 @@ const DOCUMENT_MAX_BYTES: usize = 256 << 10;
 /// The maximum number of requests that wait for one provider, and for all of them.
 const WAITING_PER_PROVIDER_MAX: usize = 64;
 const WAITING_MAX: usize = 256;
+/// The requests that may wait for a provider even if other accounts' providers use up the total.
+const WAITING_RESERVED: usize = 4;
 
 /// The account, URL and thumbprints of a provider. An account's thumbprints decide which server is
 /// believed, so accounts share no keys.
@@ -131,7 +133,8 @@ impl SigningKeyCache {
         let stale = state.matching(id, arrived_ms, STALE_MS);
         let permits = (entry.waiting.try_acquire(), self.waiting.try_acquire());
         let is_busy = stale.is_some() && entry.fetching.try_lock().is_err();
-        if is_busy || permits.0.is_err() || permits.1.is_err() {
+        let waiting = WAITING_PER_PROVIDER_MAX - entry.waiting.available_permits();
+        if is_busy || permits.0.is_err() || (permits.1.is_err() && waiting > WAITING_RESERVED) {
             return stale.ok_or_else(|| unreachable("too many requests are waiting for it"));
         }
         let state = entry.refresh(cx, provider, arrived_ms).await;

@@ -55,6 +55,7 @@ pub(super) async fn assume_role(
 
     let role = cx.part::<Directory>().find(&account, &key);
     let role = role.filter(|role| role.entity.arn(&account) == arn);
+    let role = role.filter(|_| cx.platform.mirror().is_account_active(&account));
     let role = role.ok_or_else(|| denied(ACTION))?;
     let (trust, role) = (
         role.trust.as_ref().ok_or_else(|| denied(ACTION))?,

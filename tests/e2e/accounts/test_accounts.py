@@ -82,9 +82,12 @@ def test_organizations_creates_an_account_with_an_access_role(cluster, red):
 
 def test_a_new_root_key_replaces_the_old_one(cluster):
     old = create_account(cluster, "rotated")
+    session = Principal(cluster, old.root.sts.get_session_token()["Credentials"])
+    session.sts.get_caller_identity()
     new = Account(cluster, json.loads(accounts(cluster, "rotate-key", "rotated", "--json").stdout))
     assert new.root.sts.get_caller_identity()["Arn"] == f"arn:aws:iam::{old.id}:root"
     assert error_of(old.root.sts.get_caller_identity)[0] in INVALID_KEY
+    assert error_of(session.sts.get_caller_identity)[0] in INVALID_KEY
     assert "exists already" in accounts(cluster, "create", "rotated", check=False).stderr
 
 
@@ -236,6 +239,28 @@ def test_rules_functions_and_clients_use_the_shared_streams_of_another_account(r
     assert streams.describe_limits()["OpenShardCount"] == len(streams.list_streams()["StreamNames"])
     red.root.kinesis.delete_resource_policy(ResourceARN=stream)
     assert is_denied(streams.get_records, ShardIterator=foreign)
+
+
+def test_a_name_in_another_case_reaches_no_other_table(cluster, red):
+    create_table(red, "cased")
+    assert is_denied(create_table, owner=cluster, name=f"ACCT-{red.id}.cased")
+    for owner, name in ((red, "CASED"), (cluster, "_tables"), (cluster, "SQLITE_master")):
+        assert error_of(create_table, owner=owner, name=name)[0] == "ValidationException"
+        assert error_of(owner.client(service="dynamodb").delete_table, TableName=name)[0] == "ResourceNotFoundException"
+    assert red.root.dynamodb.scan(TableName="cased")["Count"] == 0
+
+
+def test_accounts_share_no_tokens(cluster, red, blue):
+    for account in (red, blue):
+        create_table(account, "tokens")
+        put = {"TableName": "tokens", "Item": {"id": {"S": account.name}}}
+        account.root.dynamodb.transact_write_items(TransactItems=[{"Put": put}], ClientRequestToken="order-1")
+    red.root.kinesis.create_stream(StreamName="tokens", ShardCount=1)
+    iterator = red.root.kinesis.get_shard_iterator(
+        StreamName="tokens", ShardId="shardId-000000000000", ShardIteratorType="LATEST"
+    )["ShardIterator"]
+    bare = error_of(cluster.client(service="kinesis").get_records, ShardIterator=iterator.rsplit("~", 1)[0])
+    assert bare[0] == "ExpiredIteratorException"
 
 
 def grants(owner, principal):

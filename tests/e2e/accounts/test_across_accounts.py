@@ -1,5 +1,6 @@
 """Attacks from one account on another, and uses across accounts that work on AWS."""
 
+import http.client
 import json
 import urllib.parse
 
@@ -38,9 +39,11 @@ def root_of(account):
     return {"AWS": f"arn:aws:iam::{account.id}:root"}
 
 
-def signed_headers(account, url, service, method="GET"):
+def signed_headers(account, url, service, method="GET", body=None):
     """Returns the headers of a request of the account's root user."""
-    request = botocore.awsrequest.AWSRequest(method, url, headers={"Host": urllib.parse.urlsplit(url).netloc})
+    request = botocore.awsrequest.AWSRequest(
+        method, url, data=body, headers={"Host": urllib.parse.urlsplit(url).netloc}
+    )
     keys = botocore.credentials.Credentials(account.keys["AccessKeyId"], account.keys["SecretAccessKey"])
     signer = botocore.auth.S3SigV4Auth if service == "s3" else botocore.auth.SigV4Auth
     signer(keys, service, account.info["region"]).add_auth(request)
@@ -146,3 +149,52 @@ def test_a_shared_secret_needs_its_owners_key(red, blue):
         secrets.put_resource_policy(SecretId=arn, ResourcePolicy=shared)
         assert blue.root.secretsmanager.describe_secret(SecretId=arn)["ARN"] == arn
         assert error_of(blue.root.secretsmanager.get_secret_value, SecretId=arn)[0] == expected
+
+
+def begin_put(account, path, body):
+    """Sends a request to S3 until its head is authorized. Returns a function that sends the body and gives the status."""
+    url = account.info["endpoint"] + path
+    connection = http.client.HTTPConnection(urllib.parse.urlsplit(url).netloc, timeout=60)
+    headers = {**signed_headers(account, url, "s3", "PUT", body), "Content-Length": len(body), "Expect": "100-continue"}
+    connection.request("PUT", path, headers=headers)
+    assert connection.sock.recv(100).startswith(b"HTTP/1.1 100")
+
+    def finish():
+        connection.send(body)
+        return connection.getresponse().status
+
+    return finish
+
+
+def test_a_delayed_request_does_not_reach_the_next_owner_of_a_bucket(red, blue):
+    red.root.s3.create_bucket(Bucket="reused")
+    shared = policy(allow("s3:*", "arn:aws:s3:::reused", Principal=root_of(red))).encode()
+    delayed = [begin_put(red, "/reused?policy", shared), begin_put(red, "/reused/planted", b"x")]
+    red.root.s3.delete_bucket(Bucket="reused")
+    blue.root.s3.create_bucket(Bucket="reused")
+    assert all(finish() >= 400 for finish in delayed)
+    assert is_denied(red.root.s3.list_objects_v2, Bucket="reused")
+    assert blue.root.s3.list_objects_v2(Bucket="reused")["KeyCount"] == 0
+
+
+def test_a_failed_creation_does_not_release_an_existing_bucket(cluster, red):
+    finish = begin_put(red, "/contested", b"<bad")
+    red.root.s3.create_bucket(Bucket="contested")
+    assert finish() == 400
+    assert is_denied(cluster.client(service="s3").list_objects_v2, Bucket="contested")
+
+
+def test_the_owners_audit_log_has_the_changes_of_stacks_and_of_other_accounts(red, blue):
+    template = {"Resources": {"B": {"Type": "AWS::S3::Bucket", "Properties": {"BucketName": "audited"}}}}
+    stacks = blue.root.cloudformation
+    stacks.create_stack(StackName="audited", TemplateBody=json.dumps(template))
+    stacks.get_waiter("stack_create_complete").wait(StackName="audited", WaiterConfig={"Delay": 1})
+    shared = policy(allow("s3:*", "arn:aws:s3:::audited", Principal=root_of(red)))
+    blue.root.s3.put_bucket_policy(Bucket="audited", Policy=shared)
+    red.root.s3.delete_bucket(Bucket="audited")
+
+    def names():
+        named = [{"AttributeKey": "ResourceName", "AttributeValue": "audited"}]
+        return {event["EventName"] for event in blue.root.cloudtrail.lookup_events(LookupAttributes=named)["Events"]}
+
+    until(lambda: names() >= {"CreateBucket", "DeleteBucket"}, "both events", every=0.2)
