@@ -146,8 +146,9 @@ impl ReplicatedState {
 
     /// Turns the state into that of a new cluster, which starts at `index`, after `term`; see
     /// [`State::detach`].
-    pub(crate) fn detach(&mut self, index: u64, term: u64) {
+    pub(crate) fn detach(&mut self, index: u64, term: u64, restore_id: String) {
         self.state.detach(index, term);
+        self.state.restore_id = restore_id;
         self.applied = index;
     }
 
@@ -389,7 +390,7 @@ mod tests {
             machine.apply(100, &encode(&Command::OwnBlobs { id: id.into() }));
         }
         assert_eq!(machine.state().blob_owner, "first");
-        machine.detach(200, 2);
+        machine.detach(200, 2, String::new());
         assert_eq!(machine.state().blob_owner, "first");
         machine.leave_blobs();
         assert_eq!(machine.state().blob_owner, "");

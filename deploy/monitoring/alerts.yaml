@@ -44,13 +44,6 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} takes more than a second to write."
           description: "Check the disk. Cold starts go to other workers meanwhile."
-      - alert: HearthUploadFails
-        expr: hearth_worker_upload_failing == 1
-        for: 2m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} cannot upload logs, metrics or usage. They would be lost with the worker."
-          description: "The log of the worker has the reason. Check the controllers and the blob store."
       - alert: HearthInvocationsWait
         expr: min_over_time(hearth_gateway_waiting[2m]) > 0
         for: 3m

@@ -29,6 +29,8 @@ use crate::pool::Engine;
 /// The file in the data directory with the last uploaded ingestion number of each account. If it is
 /// lost, events are uploaded again, which changes no response.
 const CURSORS_FILE: &str = "uploaded.json";
+/// The file with the id of the last restore after which this worker has reset its uploads.
+const RESTORE_FILE: &str = "restore-id";
 /// The number of rounds within the loss window. One may fail, and the next is still in time.
 const ROUNDS: u32 = 4;
 /// The longest time between two rounds while a drain waits for them.
@@ -52,6 +54,8 @@ pub(crate) struct UploadStatus {
     requested: AtomicU64,
     served: watch::Sender<u64>,
     wake: Notify,
+    /// The id of the cluster's last restore, until the uploader has handled it.
+    restore_id: Mutex<String>,
 }
 
 impl Engine {
@@ -71,6 +75,11 @@ impl Engine {
             let done = served.wait_for(|served| *served >= ticket);
             let _ = tokio::time::timeout(WRITE_LIMIT, done).await;
         }
+    }
+
+    /// Notes the id of the cluster's last restore, which is empty if it had none.
+    pub(crate) fn set_restore_id(&self, id: String) {
+        *locked(&self.logs.uploads.restore_id) = id;
     }
 
     /// Starts a round of uploads now.
@@ -212,7 +221,10 @@ impl Uploader {
         }
         engine.write_metrics().await;
         engine.write_usage().await;
-        let mut outcome = RoundOutcome::default();
+        let mut outcome = RoundOutcome {
+            has_more: false,
+            failure: self.reset_after_restore().await.err(),
+        };
         let jobs = self.jobs(&mut outcome).await;
         let before = locked(&self.cursors).clone();
         let permits = Semaphore::new(CONCURRENT);
@@ -239,6 +251,38 @@ impl Uploader {
         let is_pending = !(is_drained && is_complete);
         status.is_pending.store(is_pending, Ordering::Release);
         outcome
+    }
+
+    /// Marks all records as not uploaded if the cluster was restored, because the backup lacks those
+    /// that were uploaded after it. Records that it has are not counted twice.
+    async fn reset_after_restore(&self) -> Result<(), Status> {
+        let pending = &self.engine.logs.uploads.restore_id;
+        let id = locked(pending).clone();
+        if id.is_empty() {
+            return Ok(());
+        }
+        let sources = self.engine.measured().change_sources();
+        let cursors_file = self.cursors_file.clone();
+        let reset = move || {
+            let file = cursors_file.with_file_name(RESTORE_FILE);
+            if std::fs::read(&file).is_ok_and(|known| known == id.as_bytes()) {
+                return Ok(false);
+            }
+            for (_, source) in sources {
+                source.mark_all().map_err(std::io::Error::other)?;
+            }
+            std::fs::write(cursors_file, "{}")?;
+            std::fs::write(file, id).map(|()| true)
+        };
+        if blocking::run(reset)
+            .await
+            .map_err(internal)?
+            .map_err(internal)?
+        {
+            locked(&self.cursors).clear();
+        }
+        locked(pending).clear();
+        Ok(())
     }
 
     async fn jobs(&self, outcome: &mut RoundOutcome) -> Vec<(AccountId, UploadJob)> {

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use futures::{Stream, StreamExt, stream};
+use hearth_core::account::AccountRecord;
+use hearth_core::ids::AccountId;
 use hearth_node::clock::SharedClock;
 use hearth_node::credentials::Vault;
 use hearth_node::random::SharedRandom;
@@ -28,6 +30,7 @@ use crate::blobs::{BlobStore, Digest};
 use crate::machine::ReplicatedState;
 use crate::messages::log::MessageLog;
 use crate::raft::{Consensus, Machine as _};
+use crate::state::State;
 
 /// If the client reads nothing of a backup for this long, the backup counts as stalled and blob
 /// garbage collection resumes.
@@ -182,6 +185,9 @@ impl BackupService {
                 key_check: vault.and_then(|vault| backup::key_check(vault, &self.random)),
                 documents: Default::default(),
                 message_groups,
+                management_account: self
+                    .consensus
+                    .read(|machine| management_account(machine.state())),
                 storage: StorageStatus::NotConfigured,
             },
             storage: None,
@@ -243,6 +249,26 @@ impl BackupService {
             }
         })
     }
+}
+
+/// Returns the one account that has resources and is no member. Only gateways have its id in their
+/// options. Public layers are stored under their publishers' accounts, so layers do not count.
+fn management_account(state: &State) -> Option<String> {
+    let documents = &state.documents;
+    let has_resources = |account: &&AccountId| {
+        let mut kinds = documents.sizes().by_kind_in_account(account);
+        kinds.any(|(kind, _)| !kind.starts_with("lambda/layer"))
+    };
+    let owners = documents
+        .accounts()
+        .filter(has_resources)
+        .chain(state.functions.accounts());
+    let mut owners =
+        owners.filter(|id| !id.is_platform() && AccountRecord::read(documents, id).is_none());
+    let first = owners.next()?;
+    owners
+        .all(|other| other == first)
+        .then(|| first.to_string())
 }
 
 #[cfg(test)]

@@ -28,11 +28,17 @@ pub(crate) fn freeze(group: &MessageGroup, index: u64) -> (MessageGroupInfo, Wri
     let term = group.consensus.leadership().term;
     group.consensus.read_blocking(|machine| {
         let (totals, frozen) = (machine.group().totals(), machine.begin_export());
+        let in_flight = machine
+            .group()
+            .stats()
+            .iter()
+            .map(|one| one.in_flight)
+            .sum();
         let info = MessageGroupInfo {
             index,
             term,
-            waiting: totals.queued as u64,
-            in_flight: totals.leased as u64,
+            waiting: ((totals.queued + totals.leased) as u64).saturating_sub(in_flight),
+            in_flight,
             failed: totals.failed as u64,
         };
         let write: WriteGroupFn = Box::new(move |out| frozen?.write_to(out));

@@ -103,6 +103,8 @@ pub struct Inventory {
     pub documents: BTreeMap<String, u64>,
     pub message_groups: Vec<MessageGroupInfo>,
     pub storage: StorageStatus,
+    /// The management account, if the metadata shows it.
+    pub management_account: Option<String>,
 }
 
 /// A Raft group of the message log at the time of a backup.
@@ -205,7 +207,10 @@ impl Manifest {
 
     /// Returns the account of the root credentials, if the backup tells it.
     pub fn root_account(&self) -> Option<&str> {
-        Some(self.storage_scope()?.split_once(':')?.1)
+        match self.storage_scope() {
+            Some(scope) => Some(scope.split_once(':')?.1),
+            None => self.inventory.as_ref()?.management_account.as_deref(),
+        }
     }
 
     /// Returns the reason why the backup lacks the storage, if the cluster has one.
@@ -377,6 +382,7 @@ mod tests {
             inventory: Inventory {
                 id: "id".to_owned(),
                 key_check: None,
+                management_account: None,
                 documents: BTreeMap::new(),
                 message_groups: Vec::new(),
                 storage: StorageStatus::Included {
@@ -563,7 +569,9 @@ mod tests {
         }
         let pending = PendingRestore::load(&new.data_dir).unwrap().unwrap();
         let storage: Arc<dyn Storage> = Arc::new(MachineStorage);
-        pending.complete(&new.data_dir, &storage, None).unwrap();
+        pending
+            .complete(&new.data_dir, &storage, None, "id".to_owned())
+            .unwrap();
         assert!(PendingRestore::load(&new.data_dir).unwrap().is_none());
         let peers = BTreeMap::from([(1, new.addr.clone())]);
         let raft_dir = new.data_dir.join("raft");

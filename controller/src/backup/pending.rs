@@ -120,6 +120,7 @@ impl PendingRestore {
         dir: &Path,
         storage: &Arc<dyn Storage>,
         vault: Option<Vault>,
+        restore_id: String,
     ) -> Result<(), RestoreError> {
         let groups = self.seed_messages(dir, storage, vault)?;
         let mut machine = ReplicatedState::default();
@@ -128,7 +129,7 @@ impl PendingRestore {
             .map_err(RestoreError::Metadata)?;
         let term = self.term.max(machine.state().leader_term) + TERM_GAP;
         let index = self.index + INDEX_GAP;
-        machine.detach(index, term);
+        machine.detach(index, term, restore_id);
         if self.is_new_cluster {
             machine.leave_blobs();
         }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use hearth_core::ids::AccountId;
-use hearth_node::data_dir::{DataDir, DataDirError, DataDirOwner};
+use hearth_node::data_dir::{DataDir, DataDirError, DataDirOwner, RestoreMarker};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -106,14 +106,15 @@ pub async fn restore(
     restored
 }
 
-/// Writes the contents of the data directory, with the node's identity last. A crash before the
-/// identity is written leaves a non-empty directory that the operator must remove by hand.
+/// Writes the contents of the data directory. A crash leaves a directory on which no controller
+/// starts, and which the operator must delete.
 async fn write(
     mut reader: BackupReader,
     new: &NewCluster,
     progress: &mut (dyn FnMut(u64, u64) + Send),
 ) -> Result<RestoreSummary, RestoreError> {
     let dir = DataDir::open(&new.data_dir).map_err(RestoreError::DataDir)?;
+    let marker = RestoreMarker::create(&new.data_dir).map_err(RestoreError::DataDir)?;
     let blobs = LocalBlobs::open(new.data_dir.join("blobs")).map_err(RestoreError::Blobs)?;
     let mut metadata = Vec::new();
     while let Some(entry) = reader.next().await? {
@@ -160,6 +161,7 @@ async fn write(
         node: new.node_id.to_string(),
     };
     dir.claim(&owner).map_err(RestoreError::DataDir)?;
+    marker.remove().map_err(RestoreError::DataDir)?;
     Ok(RestoreSummary {
         manifest,
         cluster_id,

@@ -172,7 +172,17 @@ impl LeaderTerm {
         };
         self.sessions.open.insert(worker, session);
         let lease_ms = self.deps.options.timing.worker_ttl_ms;
-        self.order(worker, Order::Registered(pb::Registered { lease_ms }));
+        let restore_id = self
+            .deps
+            .consensus
+            .read(|machine| machine.state().restore_id.clone());
+        self.order(
+            worker,
+            Order::Registered(pb::Registered {
+                lease_ms,
+                restore_id,
+            }),
+        );
         tracing::info!(%worker, %incarnation, "a worker has opened a session");
     }
 

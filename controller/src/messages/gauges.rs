@@ -138,7 +138,10 @@ impl MessageGauges {
             .map(|(account, percent)| (vec![account.as_str().to_owned()], *percent as f64));
         self.consumers.used_percent.update(percents, now.0);
         self.consumers.show_queues(&stats, now);
-        let oldest = stats.iter().filter_map(|one| one.oldest).min();
+        let events = stats
+            .iter()
+            .filter(|one| one.target.key.kind == hearth_core::events::FUNCTIONS);
+        let oldest = events.filter_map(|one| one.oldest).min();
         let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
         self.queued.set(count(totals.queued));
         self.leased.set(count(totals.leased));

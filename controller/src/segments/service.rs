@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status};
 
+use super::totals::QueryResult;
 use super::{SegmentChange, SegmentStore, locked, logs, unavailable};
 
 /// The maximum number of entries in a part of a response. A metric has up to 40 kB.
@@ -22,8 +23,9 @@ const QUERIES: usize = 32;
 /// The fraction of `account_size` that an account may upload in a minute. Deleted blobs stay for an
 /// hour, so this bounds the space that a flood takes.
 const MINUTES: u64 = 60;
-/// The bytes that an account may upload in a minute, however small `account_size` is.
-const MINUTE_LEAST_BYTES: u64 = 1 << 20;
+/// The bytes that an account may upload in a minute, however small `account_size` is. A worker
+/// repeats its whole batch of about 8 MiB after a rejection, so a batch must fit.
+const MINUTE_LEAST_BYTES: u64 = 32 << 20;
 
 type Parts<T> = BoxStream<'static, Result<T, Status>>;
 
@@ -60,7 +62,18 @@ fn json_part<T: Serialize>(part: &[T]) -> pb::MetricsPart {
         // Metrics and usage always serialize to JSON.
         content: serde_json::to_vec(part).unwrap_or_default().into(),
         source: 0,
+        is_incomplete: false,
     }
+}
+
+/// Returns the parts of a response. An empty one follows if a lost segment is missing from it.
+fn total_parts<T: Serialize>(totals: &QueryResult<Vec<T>>) -> Response<Parts<pb::MetricsPart>> {
+    let marker = pb::MetricsPart {
+        is_incomplete: true,
+        ..json_part::<T>(&[])
+    };
+    let marker = stream::iter(totals.is_incomplete.then_some(Ok(marker)));
+    parts(&totals.found, json_part).map(|parts| parts.chain(marker).boxed())
 }
 
 impl SegmentService {
@@ -187,7 +200,7 @@ impl segment_store_server::SegmentStore for SegmentService {
         let _permit = self.begin_query().await?;
         let live = request.live_sources;
         let rows = self.store.metric_rows(&account, query, live).await?;
-        Ok(parts(&rows, json_part))
+        Ok(total_parts(&rows))
     }
 
     async fn list_metrics(
@@ -210,6 +223,6 @@ impl segment_store_server::SegmentStore for SegmentService {
         let query = parse(&request.query)?;
         let _permit = self.begin_query().await?;
         let used = self.store.usage(&query, request.live_sources).await?;
-        Ok(parts(&used, json_part))
+        Ok(total_parts(&used))
     }
 }

@@ -9,13 +9,39 @@ use hearth_core::ids::AccountId;
 use hearth_core::metrics::{self, Metric, MetricListQuery, MetricRow};
 use hearth_core::usage::{self, DAY_S, HOUR_S, UsageRecord};
 use hearth_logstore::segment::{Segment, SegmentKind, SegmentRecord};
-use tonic::Status;
+use tonic::{Code, Status};
+use tracing::warn;
 
 use super::SegmentStore;
 use crate::state::segments::SegmentInfo;
 
 /// The maximum number of totals that one query holds in memory.
 const RECORDS_MAX: usize = 500_000;
+
+/// The number of minutes of all metrics that are read at a time. It leaves room for several workers.
+const MINUTES_AT_A_TIME: u64 = 50_000;
+
+/// The totals that a query has found.
+#[derive(Debug, Default)]
+pub(super) struct QueryResult<T> {
+    pub(super) found: T,
+    /// Whether a segment that may have more is missing or damaged.
+    pub(super) is_incomplete: bool,
+}
+
+/// Returns `None` for a segment that is missing or damaged, because no retry repairs it.
+fn unless_lost<T>(read: Result<T, Status>) -> Result<Option<T>, Status> {
+    match read {
+        Err(status) if status.code() == Code::DataLoss => {
+            warn!(
+                error = status.message(),
+                "a query lacks a segment of metrics or usage"
+            );
+            Ok(None)
+        }
+        read => read.map(Some),
+    }
+}
 
 /// The records that a query needs.
 struct Selection {
@@ -47,18 +73,25 @@ impl SegmentStore {
         &self,
         account: &AccountId,
         selection: &Arc<Selection>,
-    ) -> Result<Segment, Status> {
-        let mut found = Segment::default();
+    ) -> Result<QueryResult<Segment>, Status> {
+        let (mut found, mut is_incomplete) = (Segment::default(), false);
         for info in self.list(account, selection.kind) {
             if !selection.may_be_in(&info) {
                 continue;
             }
-            let index = self.index(&info).await?;
+            let Some(index) = unless_lost(self.index(&info).await)? else {
+                is_incomplete = true;
+                continue;
+            };
             let has_key = |key: &String| index.entries_of(key).next().is_some();
             if !selection.keys.iter().any(has_key) {
                 continue;
             }
-            let (content, selection) = (self.content(&info).await?, Arc::clone(selection));
+            let Some(content) = unless_lost(self.content(&info).await)? else {
+                is_incomplete = true;
+                continue;
+            };
+            let selection = Arc::clone(selection);
             let add = move || {
                 let wants_key = |key: &str| selection.keys.contains(key);
                 found.add_encoded(&content, wants_key, |_, record| selection.includes(record))?;
@@ -69,7 +102,10 @@ impl SegmentStore {
                 return Err(Status::resource_exhausted("the response is too large"));
             }
         }
-        Ok(found)
+        Ok(QueryResult {
+            found,
+            is_incomplete,
+        })
     }
 
     pub(super) async fn metric_rows(
@@ -77,7 +113,7 @@ impl SegmentStore {
         account: &AccountId,
         query: metrics::Query,
         live_sources: Vec<u64>,
-    ) -> Result<Vec<MetricRow>, Status> {
+    ) -> Result<QueryResult<Vec<MetricRow>>, Status> {
         let mut wanted: BTreeMap<String, Vec<usize>> = BTreeMap::new();
         for (index, requested) in query.wanted.iter().enumerate() {
             wanted
@@ -85,15 +121,47 @@ impl SegmentStore {
                 .or_default()
                 .push(index);
         }
+        // Segments have single minutes whatever the period is, so a long query reads few metrics at a time.
+        let minutes = query.to_s.saturating_sub(query.from_s) / 60 + 1;
+        let at_a_time = (MINUTES_AT_A_TIME / minutes).max(1);
+        let (query, mut all) = (Arc::new(query), QueryResult::<Vec<MetricRow>>::default());
+        while !wanted.is_empty() {
+            let some = (0..at_a_time).map_while(|_| wanted.pop_first()).collect();
+            let rows = self
+                .rows_of_keys(account, Arc::clone(&query), some, live_sources.clone())
+                .await?;
+            all.is_incomplete |= rows.is_incomplete;
+            all.found.extend(rows.found);
+            if all.found.len() > RECORDS_MAX {
+                return Err(Status::resource_exhausted("the response is too large"));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns the rows of some metrics. `wanted` has their keys and their positions in the query.
+    async fn rows_of_keys(
+        &self,
+        account: &AccountId,
+        query: Arc<metrics::Query>,
+        wanted: BTreeMap<String, Vec<usize>>,
+        live_sources: Vec<u64>,
+    ) -> Result<QueryResult<Vec<MetricRow>>, Status> {
         let selection = Arc::new(Selection {
             kind: SegmentKind::Metrics,
             keys: wanted.keys().cloned().collect(),
             span_s: query.from_s..query.to_s,
             live_sources,
         });
-        let found = self.totals(account, &selection).await?;
+        let QueryResult {
+            found,
+            is_incomplete,
+        } = self.totals(account, &selection).await?;
         if found.is_empty() {
-            return Ok(Vec::new());
+            return Ok(QueryResult {
+                found: Vec::new(),
+                is_incomplete,
+            });
         }
         let merge = move || {
             let query = &query;
@@ -108,7 +176,10 @@ impl SegmentStore {
                     })
                 })
             });
-            Ok(metrics::merge(rows))
+            Ok(QueryResult {
+                found: metrics::merge(rows),
+                is_incomplete,
+            })
         };
         self.decode(merge).await
     }
@@ -130,7 +201,9 @@ impl SegmentStore {
             if !selection.may_be_in(&info) {
                 continue;
             }
-            let index = self.index(&info).await?;
+            let Some(index) = unless_lost(self.index(&info).await)? else {
+                continue;
+            };
             for entry in &index.entries {
                 if entry.key > listing.after
                     && selection.overlaps(entry.first_ms, entry.last_ms)
@@ -152,7 +225,7 @@ impl SegmentStore {
         &self,
         query: &usage::Query,
         live_sources: Vec<u64>,
-    ) -> Result<Vec<UsageRecord>, Status> {
+    ) -> Result<QueryResult<Vec<UsageRecord>>, Status> {
         // As on a worker, a span of whole days is read from the sums of days.
         let step_of = |span: &[u64]| {
             let has_days = span.iter().all(|limit_s| limit_s.is_multiple_of(DAY_S));
@@ -161,7 +234,7 @@ impl SegmentStore {
         let limits_s = &query.limits_s;
         let steps: Vec<String> = limits_s.windows(2).map(step_of).collect();
         let (Some(first_s), Some(last_s)) = (limits_s.first(), limits_s.last()) else {
-            return Ok(Vec::new());
+            return Ok(QueryResult::default());
         };
         let selection = Arc::new(Selection {
             kind: SegmentKind::Usage,
@@ -171,10 +244,11 @@ impl SegmentStore {
         });
         let mut accounts = self.accounts();
         accounts.retain(|one| query.account.as_ref().is_none_or(|account| account == one));
-        let mut all = Vec::new();
+        let mut all = QueryResult::<Vec<UsageRecord>>::default();
         for account in accounts {
-            let found = self.totals(&account, &selection).await?;
-            let used = found.records().filter_map(|(step, record)| {
+            let totals = self.totals(&account, &selection).await?;
+            all.is_incomplete |= totals.is_incomplete;
+            let used = totals.found.records().filter_map(|(step, record)| {
                 let at_s = record.at_ms / 1_000;
                 let span = limits_s.partition_point(|limit_s| *limit_s <= at_s);
                 let (item, resource) = record.label.split_once('\n')?;
@@ -186,8 +260,8 @@ impl SegmentStore {
                     amount: record.version,
                 })
             });
-            all.extend(query.select(used));
-            if all.len() > RECORDS_MAX {
+            all.found.extend(query.select(used));
+            if all.found.len() > RECORDS_MAX {
                 return Err(Status::resource_exhausted("the response is too large"));
             }
         }

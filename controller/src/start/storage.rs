@@ -37,7 +37,7 @@ pub(super) async fn open(
         let storage = storage.map_err(StartError::Key)?;
         if let Some(pending) = pending {
             pending
-                .complete(&dir, &storage, vault)
+                .complete(&dir, &storage, vault, random.uuid())
                 .map_err(StartError::Restore)?;
         }
         Ok(storage)

@@ -71,6 +71,9 @@ pub struct State {
     /// could use the same store. It is empty until the first [`Command::OwnBlobs`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub blob_owner: String,
+    /// A random id of the restore that this state comes from. It is empty without one.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub restore_id: String,
 }
 
 #[expect(

@@ -16,7 +16,7 @@ use futures::stream::FuturesUnordered;
 use hearth_controller::backup::{self, BackupSource, Manifest, NewCluster, RestoreSummary};
 use hearth_node::NodeEnv;
 use hearth_node::clock::SharedClock;
-use hearth_node::data_dir::write_atomic;
+use hearth_node::data_dir::{RestoreMarker, write_atomic};
 use hearth_node::grpc::with_deadline;
 use hearth_proto::internal::v1 as pb;
 use pb::backup_part::Part;
@@ -295,17 +295,17 @@ pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     let backup = VerifiedBackup::open(&args.file).await?;
     let root = backup.manifest.root_account();
     if let Some(root) = root.filter(|root| args.account_id.as_ref().is_some_and(|id| id != root)) {
-        bail!(
-            "the buckets and tables in the backup belong to the account {root}: leave out --account-id"
-        );
+        bail!("the management account of the backup is {root}: leave out --account-id");
     }
     let existed = data_dir.exists();
+    let marker = RestoreMarker::create(&data_dir)?;
     let outcome = restore_nodes(&backup, &data_dir, &new, args.addr.is_none()).await;
     if outcome.is_err() {
         // The directory was empty, so everything in it is from this restore.
         for entry in std::fs::read_dir(&data_dir).into_iter().flatten().flatten() {
             let _ = std::fs::remove_dir_all(entry.path());
         }
+        let _ = marker.remove();
         if !existed {
             let _ = std::fs::remove_dir(&data_dir);
         }
@@ -324,6 +324,7 @@ pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
         write_atomic(&data_dir.join("cluster.json"), &bytes, 0o644)
             .context("writing cluster.json")?;
     }
+    marker.remove()?;
     print!("{}", advice(&args, &data_dir, &new, &restored));
     Ok(())
 }
@@ -361,10 +362,11 @@ fn check_addr(addr: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the account that owns the restored functions, if they all belong to one account.
+/// Returns the account that owns the restored functions, if they all belong to one account. Only a
+/// backup of format 1 needs this guess. In a later one, that account could be a member.
 fn only_account(restored: &RestoreSummary) -> Option<String> {
     match restored.accounts.as_slice() {
-        [account] => Some(account.to_string()),
+        [account] if restored.manifest.inventory.is_none() => Some(account.to_string()),
         _ => None,
     }
 }
@@ -394,8 +396,8 @@ fn advice(
     let mut text = format!("{}\n{list}\nrestored into {dir}\n", summary(manifest));
     if args.addr.is_none() {
         text.push_str(&format!(
-            "start it with:  hearth up --data-dir {dir}\n\
-             before that, copy credentials.json of the old cluster to {dir}: the backup is decrypted with it\n"
+            "copy credentials.json of the old cluster to {dir}: the backup is decrypted with it\n\
+             then start it with:  hearth up --data-dir {dir}\n"
         ));
     } else {
         let id = &restored.cluster_id;

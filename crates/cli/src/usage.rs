@@ -26,9 +26,9 @@ pub(crate) struct UsageArgs {
     /// Show this function only.
     #[arg(long)]
     function: Option<String>,
-    /// Show this account only.
+    /// Show only the account with this id.
     #[arg(long)]
-    account: Option<String>,
+    account: Option<hearth_core::ids::AccountId>,
     /// Sum the usage by these columns, such as `account` or `account,resource`.
     #[arg(long, value_enum, value_delimiter = ',', default_values = ["account", "resource", "usage-type"], conflicts_with = "csv")]
     group_by: Vec<Dimension>,

@@ -46,6 +46,9 @@ pub enum DataDirError {
         /// The value of this node.
         expected: String,
     },
+    /// The directory has a [`RestoreMarker`].
+    #[error("the restore into {} did not complete: delete the directory, and restore again", .0.display())]
+    IncompleteRestore(PathBuf),
     /// The identity file cannot be parsed.
     #[error("identity file {} is damaged", path.display())]
     Damaged {
@@ -79,6 +82,37 @@ fn io_error<'a>(
     }
 }
 
+fn create_dir(path: &Path) -> Result<(), DataDirError> {
+    use std::os::unix::fs::DirBuilderExt;
+    let created = fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path);
+    created.map_err(io_error("create data directory", path))
+}
+
+/// A file that keeps nodes from starting on a partly restored directory, which would look like that
+/// of a new cluster.
+#[derive(Debug)]
+pub struct RestoreMarker(PathBuf);
+
+impl RestoreMarker {
+    const FILE: &str = "restore.incomplete";
+
+    /// Marks a directory, and creates it if it is missing.
+    pub fn create(dir: &Path) -> Result<Self, DataDirError> {
+        create_dir(dir)?;
+        let path = dir.join(Self::FILE);
+        write_atomic(&path, b"", IDENTITY_MODE).map_err(io_error("write", &path))?;
+        Ok(Self(path))
+    }
+
+    /// Lets nodes start on the directory.
+    pub fn remove(&self) -> Result<(), DataDirError> {
+        fs::remove_file(&self.0).map_err(io_error("delete", &self.0))
+    }
+}
+
 /// A locked data directory. The lock is released when this value is dropped or the process exits.
 #[derive(Debug)]
 pub struct DataDir {
@@ -89,12 +123,10 @@ pub struct DataDir {
 impl DataDir {
     /// Creates the directory if it is missing (mode 0700), and locks it.
     pub fn open(path: &Path) -> Result<Self, DataDirError> {
-        use std::os::unix::fs::DirBuilderExt;
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(path)
-            .map_err(io_error("create data directory", path))?;
+        create_dir(path)?;
+        if path.join(RestoreMarker::FILE).exists() {
+            return Err(DataDirError::IncompleteRestore(path.to_owned()));
+        }
         let lock = lock(path)?;
         Ok(Self {
             path: path.to_owned(),
@@ -223,6 +255,16 @@ mod tests {
             role: role.to_owned(),
             node: "n1".to_owned(),
         }
+    }
+
+    #[test]
+    fn a_directory_cannot_be_opened_until_its_restore_is_complete() {
+        let dir = tempfile::tempdir().unwrap();
+        let marker = RestoreMarker::create(dir.path()).unwrap();
+        let error = DataDir::open(dir.path()).unwrap_err();
+        assert!(matches!(error, DataDirError::IncompleteRestore(_)));
+        marker.remove().unwrap();
+        DataDir::open(dir.path()).unwrap();
     }
 
     #[test]

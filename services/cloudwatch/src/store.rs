@@ -176,25 +176,39 @@ pub struct Responses<T> {
     pub is_too_large: bool,
 }
 
-/// Reads the chunks of a response, and the id of the database that they are from.
+/// The response of one worker or controller.
+struct NodeResponse<T> {
+    found: Vec<T>,
+    /// The id of the worker's database.
+    source: u64,
+    is_incomplete: bool,
+}
+
+/// Reads the chunks of a response.
 async fn collect<T: DeserializeOwned>(
     response: Response<Streaming<pb::MetricsPart>>,
-) -> Result<(Vec<T>, u64), Status> {
-    let (mut parts, mut all, mut source) = (response.into_inner(), Vec::new(), 0);
+) -> Result<NodeResponse<T>, Status> {
+    let mut parts = response.into_inner();
+    let mut all = NodeResponse {
+        found: Vec::new(),
+        source: 0,
+        is_incomplete: false,
+    };
     while let Some(part) = parts.message().await? {
-        source = part.source;
+        all.source = part.source;
+        all.is_incomplete |= part.is_incomplete;
         let part: Vec<T> = serde_json::from_slice(&part.content)
             .map_err(|error| Status::data_loss(error.to_string()))?;
-        all.extend(part);
+        all.found.extend(part);
     }
-    Ok((all, source))
+    Ok(all)
 }
 
 async fn query_worker<T: DeserializeOwned>(
     mut client: Client,
     kind: QueryKind,
     request: pb::SegmentQuery,
-) -> Result<(Vec<T>, u64), Status> {
+) -> Result<NodeResponse<T>, Status> {
     let pb::SegmentQuery { account, query, .. } = request;
     let response = match kind {
         QueryKind::Values => client.read(pb::ReadMetricsRequest { account, query }).await,
@@ -213,13 +227,13 @@ async fn query_segments<T: DeserializeOwned>(
     mut client: SegmentClient,
     kind: QueryKind,
     request: pb::SegmentQuery,
-) -> Result<Vec<T>, Status> {
+) -> Result<NodeResponse<T>, Status> {
     let response = match kind {
         QueryKind::Values => client.read_metrics(request).await,
         QueryKind::Listing => client.list_metrics(request).await,
         QueryKind::Usage => client.usage(request).await,
     };
-    Ok(collect(response?).await?.0)
+    collect(response?).await
 }
 
 /// Queries the workers, and then the segments of all workers that did not respond or no longer
@@ -252,7 +266,7 @@ pub async fn query_all<T: DeserializeOwned>(
     let responses = join_all(requests).await;
     for (id, response) in responses {
         match response {
-            Ok((found, source)) => {
+            Ok(NodeResponse { found, source, .. }) => {
                 all.found.extend(found);
                 request.live_sources.push(source);
             }
@@ -265,9 +279,9 @@ pub async fn query_all<T: DeserializeOwned>(
     }
     let stored = readers.segments(|client| query_segments::<T>(client, kind, request.clone()));
     match stored.await {
-        Ok(Some(found)) => {
-            all.found.extend(found);
-            all.is_complete = true;
+        Ok(Some(stored)) => {
+            all.found.extend(stored.found);
+            all.is_complete = !stored.is_incomplete;
         }
         Ok(None) => {}
         Err(status) if status.code() == Code::ResourceExhausted => {

@@ -5,13 +5,14 @@ import datetime
 import os
 import shutil
 import signal
+import subprocess
 import time
 import zlib
 
 import pytest
 
 from support.accounts import create_account
-from support.harness import Cluster, alive, create, hearth, invoke, until
+from support.harness import HEARTH, Cluster, alive, create, hearth, invoke, until
 from support.metrics import metric as node_metric
 from support.principals import error_of
 from support.stand_in import ACCOUNT, StandIn
@@ -202,6 +203,38 @@ def test_a_worker_that_exits_uploads_the_rest(start):
     finally:
         cluster.process.send_signal(signal.SIGCONT)
     agree(cluster, 10)
+
+
+@pytest.mark.slow
+def test_a_worker_uploads_again_what_restored_controllers_lack(start, tmp_path):
+    cluster = start(FAST)
+    create(cluster.client(), "f", {"app.py": APP})
+    run(cluster, range(5))
+    hearth(cluster, "backup", tmp_path / "backup")
+    run(cluster, range(5, 20))
+    cluster.stop()
+    subprocess.run([HEARTH, "restore", tmp_path / "backup", "--same-cluster", "--data-dir", tmp_path / "r"], check=True)
+    shutil.rmtree(cluster.data_dir / "data/controller-1")
+    (tmp_path / "r/controller-1").rename(cluster.data_dir / "data/controller-1")
+    [disk] = disks(cluster.start())
+    hearth(cluster, "drain", disk.id, "--wait")
+    disk.lose()
+    agree(cluster, 20)
+
+
+@pytest.mark.slow
+def test_lost_segments_stop_neither_the_bill_nor_a_backup(start, tmp_path):
+    cluster = start(NO_PERIODIC_UPLOADS)
+    create(cluster.client(), "f", {"app.py": APP})
+    run(cluster, range(5))
+    [disk] = disks(cluster)
+    hearth(cluster, "drain", disk.id, "--wait")
+    disk.lose()
+    for path in (cluster.data_dir / "data").glob("controller-1/blobs/??/*"):
+        if path.read_bytes().startswith(b"HSEG"):
+            path.write_bytes(b"damaged")
+    assert billed(cluster) == 0
+    assert "missing or damaged in the cluster" in hearth(cluster, "backup", tmp_path / "backup").stdout
 
 
 def test_events_with_a_retention_policy_are_not_deleted_for_space(start):

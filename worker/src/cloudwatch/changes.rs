@@ -24,15 +24,18 @@ pub(crate) trait ChangeSource: Send + Sync {
     fn changes(&self, account: &AccountId) -> Result<ChangedRows>;
     /// Records that an account's changes up to `last` are uploaded.
     fn acknowledge(&self, account: &AccountId, last: i64) -> Result<()>;
+    /// Lists all rows as changed.
+    fn mark_all(&self) -> Result<()>;
 }
 
 /// Returns the random id of a database. On the first call, `schema` creates the table `changes` and
-/// its triggers, and lists the rows that an earlier release wrote.
-pub(super) fn open(connection: &Connection, schema: &str) -> Result<u64> {
+/// its triggers, and `mark_all` lists the rows that an earlier release wrote.
+pub(super) fn open(connection: &Connection, schema: &str, mark_all: &str) -> Result<u64> {
     let exists = "SELECT COUNT(*) FROM sqlite_schema WHERE name = 'source'";
     if !connection.query_row(exists, [], |row| row.get::<_, bool>(0))? {
         let transaction = connection.unchecked_transaction()?;
         transaction.execute_batch(schema)?;
+        transaction.execute_batch(mark_all)?;
         transaction.execute_batch(
             "CREATE INDEX changes_by_account ON changes (account, number);
              CREATE TABLE source AS SELECT (random() & 0x7fffffffffffffff) | 1 AS id;",

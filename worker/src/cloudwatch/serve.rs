@@ -82,6 +82,7 @@ fn parts<T: Serialize>(all: &[T], source: u64) -> Response<PartStream> {
             Ok(content) => Ok(pb::MetricsPart {
                 content: content.into(),
                 source,
+                is_incomplete: false,
             }),
             Err(error) => Err(Status::internal(error.to_string())),
         })

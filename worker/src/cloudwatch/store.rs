@@ -53,13 +53,23 @@ END;
 CREATE TRIGGER metric_deleted AFTER DELETE ON metrics BEGIN
     DELETE FROM changes WHERE metric = OLD.id;
 END;
-INSERT INTO changes SELECT NULL, account, id, at FROM points JOIN metrics ON id = metric WHERE step = 0;
+";
+const MARK_ALL: &str = "
+INSERT OR IGNORE INTO changes SELECT NULL, account, id, at FROM points JOIN metrics ON id = metric WHERE step = 0;
 ";
 const CHANGES: &str = "
 SELECT number, key, unit, p.at, count, sum, min, max, bins FROM changes c
 CROSS JOIN metrics m ON m.id = c.metric
 CROSS JOIN points p ON day = c.at / 86400 AND p.metric = c.metric AND step = 0 AND p.at = c.at
 WHERE c.account = ?1 ORDER BY number";
+/// The accounts that have at least the average number of values.
+const LARGEST_ACCOUNTS: &str = "
+WITH sizes AS MATERIALIZED (
+    SELECT account, SUM(n) AS n FROM (SELECT metric, COUNT(*) AS n FROM points GROUP BY day, metric)
+    JOIN metrics ON id = metric GROUP BY account
+) SELECT account FROM sizes WHERE n >= (SELECT AVG(n) FROM sizes)";
+const DELETE_DAY: &str =
+    "DELETE FROM points WHERE day = ?1 AND metric IN (SELECT id FROM metrics WHERE account = ?2)";
 
 const DAY_S: u64 = 86_400;
 /// The aggregation periods in seconds, longest first.
@@ -86,9 +96,10 @@ struct Inner {
     connection: Connection,
     /// The number of metrics of each account.
     metrics: HashMap<String, usize>,
-    /// Whether today's values alone reach the size limit, so that deleting older days cannot make
-    /// room.
-    is_full: bool,
+    /// The accounts that may add nothing, because deleting their older days has not made room.
+    full_accounts: Vec<String>,
+    /// The size at which space is freed next, in bytes.
+    free_at_bytes: u64,
 }
 
 /// Converts an unsigned number to SQLite's signed 64-bit integer.
@@ -164,11 +175,12 @@ impl MetricDatabase {
         connection.execute_batch(SCHEMA)?;
         let metrics = count_metrics(&connection)?;
         Ok(Self {
-            source: changes::open(&connection, CHANGES_SCHEMA)?,
+            source: changes::open(&connection, CHANGES_SCHEMA, MARK_ALL)?,
             inner: Mutex::new(Inner {
                 connection,
                 metrics,
-                is_full: false,
+                full_accounts: Vec::new(),
+                free_at_bytes: options.max_size.0,
             }),
             max_bytes: options.max_size.0,
             keep_s: u64::from(options.days) * DAY_S,
@@ -185,9 +197,12 @@ impl MetricDatabase {
         let Inner {
             connection,
             metrics,
-            is_full,
+            full_accounts,
+            free_at_bytes,
         } = &mut *inner;
-        if *is_full {
+        // The smaller accounts may exceed the limit by half of it.
+        let is_exhausted = *free_at_bytes > self.max_bytes.saturating_add(self.max_bytes / 2);
+        if is_exhausted || full_accounts.iter().any(|full| full == account.as_str()) {
             return Ok(u32::try_from(points.len()).unwrap_or(u32::MAX));
         }
         let (mut rejected, mut new) = (0, 0);
@@ -215,7 +230,7 @@ impl MetricDatabase {
         }
         tx.commit()?;
         *metrics.entry(account.as_str().to_owned()).or_default() += new;
-        if bytes(connection)? > self.max_bytes {
+        if bytes(connection)? > *free_at_bytes {
             self.free(&mut inner, now_s)?;
         }
         Ok(rejected)
@@ -296,15 +311,30 @@ impl MetricDatabase {
         let mut first = signed(expired_s / DAY_S);
         let today = signed(now_s / DAY_S);
         connection.execute("DELETE FROM points WHERE day < ?1", [first])?;
+        // Only the accounts with more than their share pay for a lack of space.
+        let mut largest: Vec<String> = Vec::new();
+        if bytes(connection)? > self.max_bytes {
+            let mut select = connection.prepare(LARGEST_ACCOUNTS)?;
+            largest = select
+                .query_map([], |row| row.get(0))?
+                .collect::<Result<_>>()?;
+        }
         while bytes(connection)? > self.max_bytes && first < today {
+            for account in &largest {
+                connection.execute(DELETE_DAY, params![first, account])?;
+            }
             first += 1;
-            connection.execute("DELETE FROM points WHERE day < ?1", [first])?;
         }
         let sql = "DELETE FROM metrics WHERE last < ?1";
         connection.execute(sql, [signed(expired_s.saturating_sub(LAST_S))])?;
-        let is_full = bytes(connection)? > self.max_bytes;
-        let metrics = count_metrics(connection)?;
-        (inner.is_full, inner.metrics) = (is_full, metrics);
+        let used = bytes(connection)?;
+        if used <= self.max_bytes {
+            largest.clear();
+        }
+        inner.metrics = count_metrics(connection)?;
+        inner.full_accounts = largest;
+        // Finding the largest accounts reads all values, so it must not follow each write.
+        inner.free_at_bytes = self.max_bytes.max(used + self.max_bytes / 16);
         Ok(())
     }
 }
@@ -320,6 +350,10 @@ impl ChangeSource for MetricDatabase {
             let record = SegmentRecord::from_stats(self.source, row.get(2)?, at_s, &stats);
             Ok((row.get(1)?, record))
         })
+    }
+
+    fn mark_all(&self) -> Result<()> {
+        self.inner().connection.execute_batch(MARK_ALL)
     }
 
     fn acknowledge(&self, account: &AccountId, last: i64) -> Result<()> {
@@ -572,6 +606,27 @@ mod tests {
         // The store is full after the first value. Today's values are not evicted, so the second
         // value is dropped.
         assert_eq!(rejected, [0, 1]);
+    }
+
+    #[test]
+    fn a_flood_takes_neither_the_history_nor_the_space_of_another_account() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = MetricsOptions {
+            max_size: hearth_node::config::HumanSize(512 << 10),
+            ..MetricsOptions::default()
+        };
+        let store = MetricDatabase::open(&dir.path().join("m"), &options).unwrap();
+        let [quiet, noisy] =
+            ["111111111111", "222222222222"].map(|id| id.parse::<AccountId>().unwrap());
+        let add = |account, name: &str, at_s| {
+            store
+                .add(account, &[point(name, at_s, 1.0)], NOW_S)
+                .unwrap()
+        };
+        add(&quiet, "a", NOW_S - DAY_S);
+        assert!((0..10_000).any(|n| add(&noisy, &format!("{n:0200}"), NOW_S) == 1));
+        assert_eq!(add(&quiet, "a", NOW_S), 0);
+        assert_eq!(store.changes(&quiet).unwrap().segment.len(), 2);
     }
 
     #[test]

@@ -61,7 +61,9 @@ END;
 CREATE TRIGGER amount_deleted AFTER DELETE ON amounts BEGIN
     DELETE FROM changes WHERE (step, at, account, item, resource) = (OLD.step, OLD.at, OLD.account, OLD.item, OLD.resource);
 END;
-INSERT INTO changes SELECT NULL, step, at, account, item, resource FROM amounts;
+";
+const MARK_ALL: &str = "
+INSERT OR IGNORE INTO changes SELECT NULL, step, at, account, item, resource FROM amounts;
 ";
 const CHANGES: &str = "
 SELECT number, step, at, item || char(10) || resource, amount FROM changes
@@ -231,7 +233,7 @@ impl UsageStore {
         connection.execute_batch(SCHEMA)?;
         let now_ms = clock.monotonic_ms();
         Ok(Arc::new(Self {
-            source: changes::open(&connection, CHANGES_SCHEMA)?,
+            source: changes::open(&connection, CHANGES_SCHEMA, MARK_ALL)?,
             waiting: Mutex::default(),
             counted: Mutex::default(),
             writer: Mutex::new(UsageWriter {
@@ -375,6 +377,10 @@ impl ChangeSource for UsageStore {
             };
             Ok((row.get::<_, i64>(1)?.to_string(), record))
         })
+    }
+
+    fn mark_all(&self) -> Result<()> {
+        locked(&self.writer).connection.execute_batch(MARK_ALL)
     }
 
     fn acknowledge(&self, account: &AccountId, last: i64) -> Result<()> {

@@ -364,6 +364,7 @@ impl LeaderSearch {
     }
 
     fn on_registered(&self, response: &pb::Registered) {
+        self.engine.set_restore_id(response.restore_id.clone());
         self.report_health(true);
         if response.lease_ms != 0 && response.lease_ms != self.facts.lease_ms {
             warn!(
@@ -489,7 +490,10 @@ mod tests {
     }
 
     fn registered() -> Order {
-        Order::Registered(pb::Registered { lease_ms: 30_000 })
+        Order::Registered(pb::Registered {
+            lease_ms: 30_000,
+            restore_id: String::new(),
+        })
     }
 
     /// Without an immediate heartbeat, a newly registered worker would get no permits for half a

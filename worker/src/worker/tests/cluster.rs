@@ -295,7 +295,10 @@ async fn worker_and_leader(dir: &std::path::Path) -> (Worker, LeaderHandle, Vers
         order_sender,
         received: reports,
     };
-    let registered = pb::Registered { lease_ms: 30_000 };
+    let registered = pb::Registered {
+        lease_ms: 30_000,
+        restore_id: String::new(),
+    };
     leader.send(Order::Registered(registered)).await;
     (worker, leader, key)
 }
