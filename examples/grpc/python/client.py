@@ -21,7 +21,9 @@ credentials = grpc.composite_channel_credentials(
     grpc.metadata_call_credentials(lambda _, send: send(metadata, None)),
 )
 name, payload = sys.argv[1:]
-with grpc.secure_channel(os.environ["AWS_ENDPOINT_URL"].split("://")[1], credentials) as channel:
+# gRPC for Python can verify the cluster's certificates only for host names.
+target = os.environ["AWS_ENDPOINT_URL"].split("://")[1].replace("127.0.0.1:", "localhost:")
+with grpc.secure_channel(target, credentials) as channel:
     invocation = invoke_grpc.InvocationStub(channel)
     request = invoke.InvokeRequest(function_name=name, payload=payload.encode())
     print("response:", invocation.Invoke(request, timeout=60).payload.decode())
