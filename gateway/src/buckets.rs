@@ -417,7 +417,11 @@ pub(crate) async fn read_document(body: Body) -> Result<Bytes, ApiError> {
     let read = Limited::new(body, DOCUMENT_MAX_BYTES).collect().await;
     let read = read.map_err(|error| {
         let text = format!("A document for S3 cannot be read: {error}");
-        ApiError::new(codes::REQUEST_ENTITY_TOO_LARGE, text)
+        if error.is::<http_body_util::LengthLimitError>() {
+            ApiError::new(codes::REQUEST_ENTITY_TOO_LARGE, text)
+        } else {
+            ApiError::new(ErrorCode::new("IncompleteBody", 400), text)
+        }
     })?;
     Ok(read.to_bytes())
 }
