@@ -3,12 +3,15 @@
 
 use std::sync::{Arc, Weak};
 
+use hearth_aws_protocol::ApiError;
 use hearth_core::ids::{AccountId, MonotonicMs};
 use hearth_kit::NodeComponents;
-use hearth_lambda::LambdaComponents;
+use hearth_lambda::{LambdaComponents, ThrottleReason, throttled};
 use hearth_node::NodeEnv;
 use hearth_node::shutdown::Shutdown;
-use hearth_routing::{AccountShares, Budget, ControllerClient, DrainHandle, FunctionContext};
+use hearth_routing::{
+    AccountShares, Budget, ControllerClient, DrainHandle, FunctionContext, RequestRates,
+};
 
 use crate::auth::Authenticator;
 use crate::http::authorization_cache::AuthorizationCache;
@@ -45,6 +48,30 @@ impl App {
         MonotonicMs(self.node_env.clock.monotonic_ms())
     }
 
+    /// Delays or throttles a request if its account is above its request rate. The signature must be
+    /// verified, so that no other client can use up the quota.
+    pub(crate) async fn pace(
+        &self,
+        account: &AccountId,
+        body_bytes: usize,
+    ) -> Result<(), ApiError> {
+        let member = (account != self.auth.root()).then(|| self.services.mirror.account(account));
+        let Some(rate) = member.flatten().and_then(|record| record.request_rate) else {
+            return Ok(());
+        };
+        let Some(delay) =
+            self.admission
+                .request_rates
+                .reserve(account, rate, body_bytes, self.now())
+        else {
+            return Err(throttled(ThrottleReason::CallerRateLimitExceeded).with_retry_after(1));
+        };
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
+        Ok(())
+    }
+
     /// Returns the wall-clock time.
     pub(crate) fn unix_ms(&self) -> u64 {
         self.node_env.clock.unix_ms()
@@ -70,6 +97,7 @@ pub(crate) struct AdmissionControl {
     pub(crate) request_shares: Arc<AccountShares>,
     pub(crate) body_memory_shares: Arc<AccountShares>,
     pub(crate) unauthenticated_shares: Arc<AccountShares>,
+    request_rates: RequestRates,
     pub(crate) authorizations: AuthorizationCache,
 }
 
@@ -88,6 +116,7 @@ impl AdmissionControl {
             code_memory: Budget::new(options.max_body_memory.as_usize()),
             unauthenticated,
             body_memory,
+            request_rates: RequestRates::default(),
             authorizations: AuthorizationCache::default(),
         }
     }

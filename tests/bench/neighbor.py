@@ -1,6 +1,10 @@
-"""The p99 of one account, alone and while another floods invocations, queues, logs and the store. Fails if it more than
-doubles, or on any error: neighbor.py [CONTROLLERS WORKERS GATEWAYS]. FLOOD_SECONDS is the length of each phase."""
+"""The p99 of one account, alone and while another floods invocations, queues, logs and the store, with and without a quota
+for its request rate. Fails on any error, or if the p99 more than doubles despite the quota.
 
+neighbor.py [CONTROLLERS WORKERS GATEWAYS]. FLOOD_SECONDS is the total length of each phase, and FLOOD_RATE is the quota."""
+
+import collections
+import contextlib
 import multiprocessing
 import os
 import pathlib
@@ -10,46 +14,69 @@ import time
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
 import report
-from support.accounts import Flood, create_account, workload
+from support.accounts import Flood, accounts, create_account, workload
 from support.harness import running
 
 SECONDS = int(os.environ.get("FLOOD_SECONDS", 30))
+RATE = int(os.environ.get("FLOOD_RATE", 100))
 RATIO_MAX = 2
+ROUNDS = 3
 
 
-def p99s(calls, seconds):
-    latencies, end = {name: [] for name in calls}, time.monotonic() + seconds
+def measure(calls, seconds, latencies):
+    end = time.monotonic() + seconds
     while time.monotonic() < end:
         for name, call in calls.items():
             start = time.perf_counter()
             call()
             latencies[name].append((time.perf_counter() - start) * 1000)
-    return {name: sorted(all)[int((len(all) - 1) * 0.99)] for name, all in latencies.items()}
 
 
-def flood(account, started, stopping):
+def p99(latencies):
+    return sorted(latencies)[int((len(latencies) - 1) * 0.99)]
+
+
+def flood(account, commands):
     # The flooding client has its own process and the lowest priority, as if it ran on another machine.
     os.nice(19)
-    with Flood(workload(account, 100_000), 8):
-        started.set()
-        stopping.wait()
+    calls = workload(account, 100_000)
+    commands.send("ready")
+    while commands.recv():
+        with Flood(calls, 8):
+            commands.send("started")
+            commands.recv()
+        commands.send("stopped")
+
+
+@contextlib.contextmanager
+def flooding(commands):
+    commands.send("start")
+    commands.recv()
+    yield
+    commands.send("stop")
+    commands.recv()
 
 
 with running(*map(int, sys.argv[1:])) as cluster:
     quiet = workload(create_account(cluster, "quiet"), 100)
-    alone = [p99s(quiet, seconds) for seconds in (2, SECONDS)][-1]
+    noisy = create_account(cluster, "noisy", "--concurrency", 4, "--request-rate", RATE)
     processes = multiprocessing.get_context("fork")
-    started, stopping = processes.Event(), processes.Event()
-    noisy = create_account(cluster, "noisy", "--concurrency", 4)
-    flooding = processes.Process(target=flood, args=(noisy, started, stopping))
-    flooding.start()
-    try:
-        assert started.wait(60), "the flood did not start"
-        beside = p99s(quiet, SECONDS)
-    finally:
-        stopping.set()
-        flooding.join()
+    commands, theirs = processes.Pipe()
+    processes.Process(target=flood, args=(noisy, theirs), daemon=True).start()
+    theirs.close()
+    commands.recv()
+    warm_up, alone, limited, unlimited = (collections.defaultdict(list) for _ in range(4))
+    measure(quiet, 2, warm_up)
+    for _ in range(ROUNDS):
+        measure(quiet, SECONDS / ROUNDS, alone)
+        with flooding(commands):
+            measure(quiet, SECONDS / ROUNDS, limited)
+    # This comes last, because it leaves a backlog of events.
+    accounts(cluster, "update", "noisy", "--request-rate", 0)
+    with flooding(commands):
+        measure(quiet, SECONDS, unlimited)
 
-rows = [[name, f"{alone[name]:.1f}", f"{beside[name]:.1f}", f"{beside[name] / alone[name]:.2f}"] for name in quiet]
-print(report.table(["request", "p99 alone, ms", "p99 beside the flood, ms", "ratio"], rows))
-assert all(beside[name] <= RATIO_MAX * alone[name] for name in quiet), f"a ratio of at most {RATIO_MAX} is promised"
+ratios = {name: [p99(beside[name]) / p99(alone[name]) for beside in (limited, unlimited)] for name in quiet}
+rows = [[name, f"{p99(alone[name]):.1f}", *(f"{ratio:.2f}" for ratio in ratios[name])] for name in quiet]
+print(report.table(["request", "p99 alone, ms", f"ratio, flood limited to {RATE}/s", "ratio, no limit"], rows))
+assert all(ratio <= RATIO_MAX for ratio, _ in ratios.values()), f"a ratio of at most {RATIO_MAX} is promised"

@@ -294,6 +294,7 @@ mod tests {
                 state,
                 created: hearth_core::ids::UnixMs(0),
                 concurrency: None,
+                request_rate: None,
                 root_key: None,
                 deletion_error: None,
             };

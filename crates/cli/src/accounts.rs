@@ -16,8 +16,8 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 const POLLS_MAX: u32 = 1_200;
 /// The number of polls in a row with a failed attempt after which `delete` stops waiting.
 const FAILED_POLLS_MAX: u32 = 60;
-/// The largest concurrency quota.
-const CONCURRENCY_MAX: i64 = 1_000_000;
+/// The largest value of a quota.
+const QUOTA_MAX: i64 = 1_000_000;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct AccountsArgs {
@@ -32,6 +32,26 @@ pub(crate) struct AccountsArgs {
     gateway: Option<String>,
 }
 
+#[derive(Clone, Debug, Serialize, clap::Args)]
+#[serde(rename_all = "PascalCase")]
+struct Quotas {
+    /// Maximum number of concurrent executions. 0 is the default: accounts.concurrency of the controllers.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(0..=QUOTA_MAX))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    concurrency: Option<u32>,
+    /// Maximum API requests per second at each gateway. Further requests wait, or are throttled. 0 is
+    /// the default: no limit.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(0..=QUOTA_MAX))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    request_rate: Option<u32>,
+}
+
+impl Quotas {
+    fn has_any(&self) -> bool {
+        self.concurrency.or(self.request_rate).is_some()
+    }
+}
+
 #[derive(Clone, Debug, clap::Subcommand)]
 enum AccountsCommand {
     /// Create an account, and print the credentials of its root user. They are shown only once.
@@ -41,19 +61,17 @@ enum AccountsCommand {
         /// Email address of the account's owner. Hearth sends no mail.
         #[arg(long)]
         email: Option<String>,
-        /// Maximum number of concurrent executions. [default: accounts.concurrency of the controllers]
-        #[arg(long, value_parser = clap::value_parser!(u32).range(1..=CONCURRENCY_MAX))]
-        concurrency: Option<u32>,
+        #[command(flatten)]
+        quotas: Quotas,
     },
     /// List all accounts.
     List,
-    /// Change the concurrency quota of an account.
+    /// Change the quotas of an account.
     Update {
         /// Name or id of the account.
         account: String,
-        /// Maximum number of concurrent executions. 0 restores the cluster's default.
-        #[arg(long, value_parser = clap::value_parser!(u32).range(0..=CONCURRENCY_MAX))]
-        concurrency: u32,
+        #[command(flatten)]
+        quotas: Quotas,
     },
     /// Stop the keys, sessions, triggers and URLs of an account. Its data is kept.
     Suspend {
@@ -90,6 +108,7 @@ struct Account {
     email: String,
     state: String,
     concurrency: Option<u32>,
+    request_rate: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     deletion_error: Option<String>,
 }
@@ -241,7 +260,7 @@ fn table(accounts: &[Account]) -> String {
         .map(|one| one.name.len())
         .fold(4, usize::max);
     let mut text = format!(
-        "{:12}  {:width$}  {:9}  CONCURRENCY\n",
+        "{:12}  {:width$}  {:9}  CONCURRENCY  REQUEST RATE\n",
         "ID", "NAME", "STATE"
     );
     for Account {
@@ -249,12 +268,14 @@ fn table(accounts: &[Account]) -> String {
         name,
         state,
         concurrency,
+        request_rate,
         deletion_error,
         ..
     } in accounts
     {
         let quota = concurrency.map_or_else(|| "default".to_owned(), |quota| quota.to_string());
-        let _ = writeln!(text, "{id}  {name:width$}  {state:9}  {quota}");
+        let rate = request_rate.map_or_else(|| "unlimited".to_owned(), |rate| format!("{rate}/s"));
+        let _ = writeln!(text, "{id}  {name:width$}  {state:9}  {quota:11}  {rate}");
         if let Some(error) = deletion_error {
             let _ = writeln!(text, "  not deleted yet: {error}");
         }
@@ -268,13 +289,11 @@ pub(crate) async fn run(args: AccountsArgs) -> anyhow::Result<()> {
         AccountsCommand::Create {
             name,
             email,
-            concurrency,
+            quotas,
         } => {
             let id = client.create(&name, email).await?;
-            if let Some(concurrency) = concurrency {
-                client
-                    .update(&id, json!({ "Concurrency": concurrency }))
-                    .await?;
+            if quotas.has_any() {
+                client.update(&id, json!(quotas)).await?;
             }
             return Ok(show(io::stdout(), &client.root_key(&id, args.json).await?)?);
         }
@@ -285,15 +304,9 @@ pub(crate) async fn run(args: AccountsArgs) -> anyhow::Result<()> {
             )?);
         }
         AccountsCommand::List => client.list().await?,
-        AccountsCommand::Update {
-            account,
-            concurrency,
-        } => {
-            vec![
-                client
-                    .update(&account, json!({ "Concurrency": concurrency }))
-                    .await?,
-            ]
+        AccountsCommand::Update { account, quotas } => {
+            ensure!(quotas.has_any(), "give --concurrency or --request-rate");
+            vec![client.update(&account, json!(quotas)).await?]
         }
         AccountsCommand::Suspend { account } => vec![
             client

@@ -54,6 +54,8 @@ pub struct AccountRecord {
     pub created: UnixMs,
     /// The maximum number of concurrent executions. `None`: the cluster's default.
     pub concurrency: Option<u32>,
+    /// The signed requests per second that each gateway serves. `None`: no limit.
+    pub request_rate: Option<u32>,
     pub root_key: Option<RootKey>,
     /// The reason why the last attempt to delete the account's data failed.
     pub deletion_error: Option<String>,

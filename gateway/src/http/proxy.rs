@@ -321,6 +321,7 @@ async fn prepare(
     caller.source = Some(client.source);
     audit.set_caller(&caller);
     app.record_use(&caller, &access_key_id, "s3");
+    app.pace(&caller.account, 0).await?;
     let cx = platform::context(app, &caller, request);
     if let Some(operation) = address.management_operation(&parts.method) {
         audit.begin_call(

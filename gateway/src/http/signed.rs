@@ -63,6 +63,11 @@ pub(super) async fn read(
         Ok(mut caller) => {
             caller.source = Some(client.source);
             app.record_use(&caller, &access_key_id, service);
+            let paced = app.pace(&caller.account, sent.len()).await;
+            paced.map_err(|error| SignedRequestRejection {
+                error,
+                must_close: false,
+            })?;
             Ok((
                 Signer {
                     caller,

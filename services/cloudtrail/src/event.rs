@@ -94,7 +94,11 @@ const RESOURCE_TYPES: [(&str, &[&str], &str); 25] = [
         "AWS::CloudFormation::Stack",
     ),
     ("cognito-idp", &["userPoolId"], "AWS::Cognito::UserPool"),
-    ("dynamodb", &["tableName", "resourceArn"], "AWS::DynamoDB::Table"),
+    (
+        "dynamodb",
+        &["tableName", "resourceArn"],
+        "AWS::DynamoDB::Table",
+    ),
     ("ecr", &["repositoryName"], "AWS::ECR::Repository"),
     (
         "events",

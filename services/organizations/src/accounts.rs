@@ -27,6 +27,7 @@ async fn find(cx: &Context, id: &AccountId) -> Result<Option<AccountRecord>, Err
             state: AccountState::Active,
             created: UnixMs(0),
             concurrency: None,
+            request_rate: None,
             root_key: None,
             deletion_error: None,
         }));

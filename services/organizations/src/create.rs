@@ -190,6 +190,7 @@ async fn write_account(
         state: AccountState::Active,
         created,
         concurrency: None,
+        request_rate: None,
         root_key: None,
         deletion_error: None,
     };

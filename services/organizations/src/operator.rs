@@ -45,6 +45,8 @@ struct AccountSummary {
     #[serde(skip_serializing_if = "Option::is_none")]
     concurrency: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    request_rate: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     deletion_error: Option<String>,
 }
 
@@ -55,6 +57,8 @@ struct UpdateAccountRequest {
     suspended: Option<bool>,
     /// The concurrency quota. 0 restores the cluster's default.
     concurrency: Option<u32>,
+    /// The requests per second at each gateway. 0 removes the limit.
+    request_rate: Option<u32>,
 }
 
 #[derive(Deserialize)]
@@ -117,6 +121,7 @@ async fn list_accounts(
             email: record.email,
             state: record.state,
             concurrency: record.concurrency,
+            request_rate: record.request_rate,
             deletion_error: record.deletion_error,
         });
     Ok(ListAccountsResponse {
@@ -133,6 +138,9 @@ async fn update_account(cx: &Context, input: UpdateAccountRequest) -> Result<(),
             Some(false) => AccountState::Active,
             None => record.state,
         };
+        if let Some(rate) = input.request_rate {
+            record.request_rate = (rate > 0).then_some(rate);
+        }
         if let Some(concurrency) = input.concurrency {
             record.concurrency = (concurrency > 0).then_some(concurrency);
         }

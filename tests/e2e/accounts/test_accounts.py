@@ -109,6 +109,21 @@ def test_an_account_has_its_own_concurrency_quota(cluster):
     until(lambda: codes() == ["", "TooManyRequestsException"], "the lower quota applies")
 
 
+def test_an_account_above_its_request_rate_is_throttled_by_every_kind_of_service(cluster, red):
+    limited = create_account(cluster, "limited", "--request-rate", 1).root
+    calls = [limited.sqs.list_queues, limited.lambda_.list_functions, limited.s3.list_buckets, limited.sns.list_topics]
+
+    def codes(call):
+        with ThreadPoolExecutor(6) as pool:
+            return {code for code, _ in pool.map(error_of, [call] * 6)} - {""}
+
+    for call in calls:
+        assert until(lambda call=call: codes(call), "a throttle") == {"TooManyRequestsException"}
+    assert not codes(red.root.sqs.list_queues)
+    assert "unlimited" in accounts(cluster, "update", "limited", "--request-rate", 0).stdout
+    assert not codes(calls[0])
+
+
 def test_buckets_belong_to_their_creator(cluster, red, blue):
     root = cluster.client(service="s3")
     root.create_bucket(Bucket="of-root")
