@@ -34,6 +34,7 @@ mod up;
 mod usage;
 
 use std::io::{self, Write};
+use std::os::unix::process::CommandExt as _;
 use std::process::ExitCode;
 
 use clap::Parser as _;
@@ -49,6 +50,11 @@ fn main() -> ExitCode {
         Command::ExecLinger { files } => return exec::linger(&files),
         command => command,
     };
+    if matches!(command, Command::Controller(_))
+        && let Err(error) = limit_malloc_arenas()
+    {
+        return fail(&anyhow::Error::new(error).context("restarting with MALLOC_ARENA_MAX"));
+    }
     keep_freed_memory();
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     if matches!(command, Command::Storage(_) | Command::UpStorage) {
@@ -65,6 +71,20 @@ fn main() -> ExitCode {
     // Flush the log again, because tasks may have logged after the node stopped.
     hearth_node::telemetry::flush_log();
     outcome.unwrap_or_else(|error| fail(&error))
+}
+
+/// Restarts this process with few malloc arenas, unless the operator has chosen their number. glibc
+/// has eight for each core, and a controller's many threads leave freed memory in all of them. It
+/// reads the variable only at the start of a process.
+fn limit_malloc_arenas() -> io::Result<()> {
+    const VARIABLE: &str = "MALLOC_ARENA_MAX";
+    if std::env::var_os(VARIABLE).is_some() {
+        return Ok(());
+    }
+    let mut args = std::env::args_os();
+    let mut command = std::process::Command::new(std::env::current_exe()?);
+    command.arg0(args.next().unwrap_or_default()).args(args);
+    Err(command.env(VARIABLE, "4").exec())
 }
 
 /// Lets glibc keep up to 32 MiB of freed memory in each arena, so that the next large payload needs
