@@ -1,11 +1,15 @@
-"""A deep queue: `depth.py [MESSAGES]` fills one queue with messages of 1 kB on three controllers.
+"""A deep queue: `depth.py [MESSAGES]` fills one queue with messages of 1 kB, and then grows the cluster from one controller
+to three while it serves. Three controllers on one machine would need twice as long for the filling.
 
-It prints the rates on that queue and on an empty one in a second cluster (in turns), the controllers' memory, the time
-of a restart, and the time that a new controller needs to catch up while the cluster serves."""
+It prints the time that each new controller needs to catch up, the rates on that queue and on an empty one in a second cluster
+of the same shape (in turns), the controllers' memory, and the time of a restart."""
 
 import concurrent.futures
+import contextlib
+import hmac
 import http.client
 import json
+import os
 import pathlib
 import re
 import statistics
@@ -29,8 +33,10 @@ from support.metrics import metric
 BATCH = 10
 CONNECTIONS = 32
 # The most messages of one measurement of rates.
-SAMPLE = 50_000
-ROUNDS = 3
+SAMPLE = 10_000
+ROUNDS = 5
+# With one node of each role, they would share a process.
+SHAPE = (1, 1, 2)
 
 
 class Queue:
@@ -106,7 +112,7 @@ def restart_seconds(cluster):
 
 def compare_rates(deep, sample):
     """Returns the table's rows for the median rates of an empty queue and of `deep`."""
-    with running(3, 1, 1) as other:
+    with running(*SHAPE) as other, new_controller(other, 2), new_controller(other, 3):
         queues = Queue(other, "empty"), deep
         rounds = [[(queue.send(sample), queue.receive(sample)) for queue in queues] for _ in range(ROUNDS)]
     rows = []
@@ -116,13 +122,18 @@ def compare_rates(deep, sample):
     return rows
 
 
-def catch_up(cluster):
-    """Adds a controller while another queue is in use, which must not fail. Returns the table's rows."""
+@contextlib.contextmanager
+def new_controller(cluster, id):
+    """Adds a controller while another queue is in use, which must not fail. Yields its pid and the table's row."""
     data, queue, slowest = cluster.data_dir / "data", Queue(cluster, "in-use"), 0
-    new = Joining(cluster.data_dir, 4, json.loads((data / "cluster.json").read_text())["cluster_id"], data)
+    secret = cluster.info["secret_access_key"].encode()
+    os.environ["HEARTH_SESSION_KEY"] = hmac.new(secret, b"hearth iam session key\n", "sha256").hexdigest()
+    new = Joining(cluster.data_dir, id, json.loads((data / "cluster.json").read_text())["cluster_id"], data)
+    del os.environ["HEARTH_SESSION_KEY"]
     try:
         begun = time.monotonic()
-        adding = subprocess.Popen([HEARTH, "controllers", "add", "4", new.addr, "--data-dir", data], stdout=sys.stderr)
+        command = [HEARTH, "controllers", "add", str(id), new.addr, "--data-dir", data]
+        adding = subprocess.Popen(command, stdout=sys.stderr)
         while adding.poll() is None:
             sent = time.monotonic()
             queue.send(BATCH)
@@ -131,30 +142,39 @@ def catch_up(cluster):
             time.sleep(0.1)
         assert adding.returncode == 0, "the controller was not added"
         seconds = time.monotonic() - begun
-        queued = metric(cluster.nodes("controller")[0], "hearth_events_queued")
-        node = {"admin_addr": new.admin, "role": "controller", "id": 4}
-        until(lambda: metric(node, "hearth_events_queued") >= queued * 0.99, "the new controller has the messages")
-        return [
-            ["a new controller votes after, s", f"{seconds:.0f}", ""],
-            ["meanwhile, the slowest send, receive and delete, s", f"{slowest:.2f}", "no error"],
-            ["peak memory meanwhile, MB", f"{peak_mb([new.process.pid, *controller_pids(cluster)]):.0f}", "512"],
-        ]
+        queued = metric(cluster.nodes("controller")[0], "hearth_events_queued") - BATCH
+        node = {"admin_addr": new.admin, "role": "controller", "id": id}
+        until(lambda: metric(node, "hearth_events_queued") >= queued, "the new controller has the messages")
+        name = f"controller {id} votes after, s; the slowest send, receive and delete meanwhile, s"
+        yield new.process.pid, [name, f"{seconds:.0f}; {slowest:.2f}", "no error"]
     finally:
         new.stop()
 
 
+def measure(cluster, queue, sample):
+    """Yields the table's rows for a queue that is filled."""
+    with contextlib.ExitStack() as stack:
+        added = []
+        for id in (2, 3):
+            pid, row = stack.enter_context(new_controller(cluster, id))
+            added.append(pid)
+            yield row
+        yield from compare_rates(queue, sample)
+        peaks = [f"{peak_mb([pid]):.0f}" for pid in controller_pids(cluster) + added]
+        yield ["peak memory of each controller, MB", ", ".join(peaks), "512"]
+        yield ["restart of a controller, s", f"{restart_seconds(cluster):.1f}", "15"]
+        yield ["its peak memory in the restart, MB", f"{peak_mb(controller_pids(cluster)):.0f}", "512"]
+
+
 def main(depth):
-    sample, rows = min(SAMPLE, depth // 10), []
-    with running(3, 1, 1) as cluster:
+    step, rows = depth // 100, []
+    with running(*SHAPE) as cluster:
         queue = Queue(cluster, "deep")
-        for sent in range(0, depth, sample):
-            rate, peak = queue.send(sample), peak_mb(controller_pids(cluster))
-            print(f"{sent + sample:,} messages, {rate:,.0f} a second, {peak:.0f} MB", file=sys.stderr)
+        for sent in range(0, depth, step):
+            rate, peak = queue.send(step), peak_mb(controller_pids(cluster))
+            print(f"{sent + step:,} messages, {rate:,.0f} a second, {peak:.0f} MB", file=sys.stderr)
         try:
-            rows += compare_rates(queue, sample)
-            rows.append(["peak memory of a controller, MB", f"{peak_mb(controller_pids(cluster)):.0f}", "512"])
-            rows.append(["restart of a controller, s", f"{restart_seconds(cluster):.1f}", "15"])
-            rows += catch_up(cluster)
+            rows.extend(measure(cluster, queue, min(SAMPLE, step)))
         finally:
             print(report.table([f"{depth:,} messages", "measured", "required"], rows))
 
