@@ -1,6 +1,5 @@
 """Rules, schedules and pipes reach the same kinds of targets, each with a role that trusts only that service."""
 
-import datetime
 import json
 
 import pytest
@@ -86,7 +85,6 @@ def test_each_source_reaches_each_kind_of_target(cluster, root, name):
     roles = {source: create_role(cluster, source, allow()) for source in SOURCES}
     body = lambda source: json.dumps({"from": f"via-{source}"})
     root("events").put_rule(Name=name, EventPattern=json.dumps({"source": [name]}))
-    at = datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=3)
     for kind, (arn, _) in targets.items():
         role = {"RoleArn": roles["events"]} if kind in ("bus", "firehose", "kinesis") else {}
         assert (
@@ -98,7 +96,8 @@ def test_each_source_reaches_each_kind_of_target(cluster, root, name):
         }
         root("scheduler").create_schedule(
             Name=f"{name}-{kind}",
-            ScheduleExpression=f"at({at:%Y-%m-%dT%H:%M:%S})",
+            # A rate starts at once. A fixed time could pass before the schedule exists.
+            ScheduleExpression="rate(1 day)",
             FlexibleTimeWindow={"Mode": "OFF"},
             Target={"Arn": arn, "RoleArn": roles["scheduler"], "Input": body("scheduler"), **parameters.get(kind, {})},
         )
@@ -113,6 +112,7 @@ def test_each_source_reaches_each_kind_of_target(cluster, root, name):
         for source in SOURCES:
             until(lambda: f"via-{source}" in read(), f"{source} reaches the {kind}")
         root("pipes").delete_pipe(Name=f"{name}-{kind}")
+        root("scheduler").delete_schedule(Name=f"{name}-{kind}")
 
 
 def test_a_function_does_not_read_a_queue_with_a_role_that_trusts_only_pipes(cluster, client, root, name):
