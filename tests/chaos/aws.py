@@ -163,8 +163,11 @@ def billed(endpoint):
 
 
 def json_call(endpoint, service, target, members):
-    headers = {"Content-Type": "application/x-amz-json-1.1", "X-Amz-Target": target}
-    return call(endpoint, "POST", "/", json.dumps(members).encode(), headers, service=service).json()
+    version = "1.0" if service == "monitoring" else "1.1"
+    headers = {"Content-Type": f"application/x-amz-json-{version}", "X-Amz-Target": target}
+    response = call(endpoint, "POST", "/", json.dumps(members).encode(), headers, service=service)
+    assert response.status == 200, (target, response.kind, response.body[:200])
+    return response.json()
 
 
 def logged(endpoint, name):
