@@ -178,8 +178,8 @@ impl AdminService {
             return Ok(());
         }
         Err(Status::deadline_exceeded(
-            "the controllers have changed, but the message log has not followed yet. It will while most of its former controllers \
-             run: stop none of them before this command, given again, succeeds",
+            "waiting for the message log to move to the new set of controllers, which takes longer with long queues. \
+             Keep all controllers running until this command succeeds. If it exits before that, run it again",
         ))
     }
 

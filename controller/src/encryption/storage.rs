@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::cipher::Cipher;
 use crate::raft::storage::{
     Files, LogChange, LogEngine, LogKey, LogValues, StateChange, StateEngine, StateEntries,
-    StateView, Storage,
+    StateScan, StateView, Storage,
 };
 
 /// The encryption context for all files. It does not include the file name, because files are
@@ -101,6 +101,15 @@ impl StateEngine for EncryptionLayer<dyn StateEngine> {
     fn view(&self) -> Arc<dyn StateView> {
         let (inner, cipher) = (self.inner.view(), Arc::clone(&self.cipher));
         Arc::new(EncryptionLayer::<dyn StateView> { inner, cipher })
+    }
+
+    fn scan(&self) -> StateScan {
+        let cipher = Arc::clone(&self.cipher);
+        Box::new(self.inner.scan().map(move |entry| {
+            let (key, value) = entry?;
+            let value = cipher.decrypt(&key, value)?;
+            Ok((key, value))
+        }))
     }
 
     fn write(&self, mut changes: Vec<StateChange>) -> io::Result<()> {

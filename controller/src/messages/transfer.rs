@@ -6,12 +6,13 @@
 //! A stream is written to a new database, which replaces the current one when it is complete.
 
 use std::io::{self, Read, Write};
+use std::iter::Fuse;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::store::applied_index;
-use crate::raft::storage::{StateEngine, StateView, Storage};
+use crate::raft::storage::{StateEngine, StateScan, Storage};
 
 /// The size at which a frame is complete, bytes. Its last value may add a payload to that.
 const FRAME_BYTES: usize = 256 * 1024;
@@ -135,9 +136,8 @@ impl Generation {
 
 /// The frames of a state, as it was when the export began. Reading them blocks.
 pub(crate) struct StateExport {
-    view: Arc<dyn StateView>,
-    /// The key at which the next frame starts. `None` after the last frame.
-    from: Option<Vec<u8>>,
+    /// The remaining entries. `None` after the last frame or an error.
+    entries: Option<Fuse<StateScan>>,
     frames: u32,
     /// Keeps the database's files, and shows that an export is running.
     _generation: Arc<Generation>,
@@ -146,29 +146,22 @@ pub(crate) struct StateExport {
 impl StateExport {
     pub(super) fn new(generation: Arc<Generation>) -> Self {
         Self {
-            view: generation.engine.view(),
-            from: Some(vec![0]),
+            entries: Some(generation.engine.scan().fuse()),
             frames: 0,
             _generation: generation,
         }
     }
 
-    fn frame(&mut self, mut from: Vec<u8>) -> io::Result<Vec<u8>> {
+    fn frame(&mut self, mut entries: Fuse<StateScan>) -> io::Result<Vec<u8>> {
         let mut frame = [[0; 4], self.frames.to_be_bytes()].concat();
         self.frames = self.frames.wrapping_add(1);
-        'tables: while let Some(table) = from.first().and_then(|table| table.checked_add(1)) {
-            for entry in self.view.range(&from, &[table]) {
-                let (key, value) = entry?;
-                if frame.len() >= FRAME_BYTES {
-                    from = key;
-                    break 'tables;
-                }
-                write_field(&mut frame, &key)?;
-                write_field(&mut frame, &value)?;
-            }
-            from = vec![table];
+        while frame.len() < FRAME_BYTES
+            && let Some((key, value)) = entries.next().transpose()?
+        {
+            write_field(&mut frame, &key)?;
+            write_field(&mut frame, &value)?;
         }
-        self.from = (frame.len() > HEADER_BYTES).then_some(from);
+        self.entries = (frame.len() > HEADER_BYTES).then_some(entries);
         let crc = crc32fast::hash(&frame[4..]);
         frame[..4].copy_from_slice(&crc.to_be_bytes());
         Ok(frame)
@@ -184,8 +177,8 @@ impl Iterator for StateExport {
     type Item = io::Result<Vec<u8>>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let from = self.from.take()?;
-        Some(self.frame(from))
+        let entries = self.entries.take()?;
+        Some(self.frame(entries))
     }
 }
 

@@ -26,12 +26,22 @@ pub type LogValues<'a> = Box<dyn DoubleEndedIterator<Item = io::Result<(LogKey, 
 pub type StateChange = (Vec<u8>, Option<Vec<u8>>);
 /// Keys of a state on disk with their values, in order.
 pub type StateEntries<'a> = Box<dyn Iterator<Item = io::Result<(Vec<u8>, Vec<u8>)>> + 'a>;
+/// All keys of a state on disk with their values. Keys with the same first byte are in order.
+pub type StateScan = Box<dyn Iterator<Item = io::Result<(Vec<u8>, Vec<u8>)>> + Send>;
 
 /// The database of a state machine that is too large for memory. If the host crashes, unsynced
 /// writes may be lost, the newest first.
 pub trait StateEngine: Send + Sync + 'static {
     /// Returns a view of all written data. Later writes do not change it.
     fn view(&self) -> Arc<dyn StateView>;
+
+    /// Returns all written data, for a reader that may need hours. Later writes do not change it.
+    /// The default copies the data to memory, so a database on a real disk must override it.
+    fn scan(&self) -> StateScan {
+        let view = self.view();
+        let entries = (0..u8::MAX).flat_map(|table| view.range(&[table], &[table + 1]));
+        Box::new(entries.collect::<Vec<_>>().into_iter())
+    }
 
     /// Writes and deletes values in one atomic batch.
     fn write(&self, changes: Vec<StateChange>) -> io::Result<()>;

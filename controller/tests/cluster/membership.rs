@@ -30,7 +30,7 @@ async fn a_cluster_grows_to_three_and_survives_its_first_controller() {
     // the test.
     let reply = until("the removal", async || {
         match cluster.admin(follower).remove_controller(remove).await {
-            Err(status) if status.message().contains("message log has not followed") => None,
+            Err(status) if status.message().contains("waiting for the message log") => None,
             reply => Some(reply.unwrap()),
         }
     })
