@@ -16,6 +16,11 @@ pub trait Clock: Debug + Send + Sync + 'static {
     /// jump forward or back.
     fn unix_ms(&self) -> u64;
 
+    /// Returns the wall clock's time in microseconds, for traces.
+    fn unix_us(&self) -> u64 {
+        self.unix_ms() * 1000
+    }
+
     /// Returns the milliseconds since some fixed moment. This clock never goes back. It keeps
     /// running while the machine sleeps (CLOCK_BOOTTIME), so that a lease cannot outlive a
     /// suspended laptop.
@@ -50,16 +55,20 @@ impl SystemClock {
 }
 
 impl Clock for SystemClock {
+    fn unix_ms(&self) -> u64 {
+        self.unix_us() / 1000
+    }
+
     #[expect(
         clippy::disallowed_methods,
         reason = "this is the clock all other code uses"
     )]
-    fn unix_ms(&self) -> u64 {
+    fn unix_us(&self) -> u64 {
         // A wall clock that is set to before 1970 reads as 1970.
         let since = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
-        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
     }
 
     fn monotonic_ms(&self) -> u64 {

@@ -15,6 +15,7 @@ pub mod config;
 pub mod group;
 pub mod level;
 pub mod name;
+pub mod records;
 pub mod retention;
 mod violation;
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
+use super::records::RecordGroup;
 use super::violation::ConstraintViolation;
 use crate::error::{Error, ErrorCode};
 use crate::ids::{UnixMs, Version};
@@ -27,12 +28,12 @@ const FUNCTION_GROUP: &str = "/aws/lambda/";
 /// (underscore), '-' (hyphen), '/' (forward slash), '.' (period), and '#' (number sign)".
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct GroupName(Arc<str>);
+pub struct GroupName(pub(super) Arc<str>);
 
 /// Name of a log stream: "Don't use ':' (colon) or '*' (asterisk) characters."
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct StreamName(Arc<str>);
+pub struct StreamName(pub(super) Arc<str>);
 
 /// The error for a new group with a reserved name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -74,6 +75,11 @@ impl GroupName {
         configured: Option<&str>,
     ) -> Result<Self, ConstraintViolation> {
         configured.map_or_else(|| Ok(Self::for_function(name)), str::parse)
+    }
+
+    /// Parses a name from a disk or from another node, which may be that of a [`RecordGroup`].
+    pub fn from_stored(name: &str) -> Result<Self, ConstraintViolation> {
+        RecordGroup::from_name(name).map_or_else(|| name.parse(), |group| Ok(group.name()))
     }
 
     /// Rejects a reserved name for a new group: "Log group names can't start with the string aws/".
