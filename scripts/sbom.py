@@ -2,8 +2,9 @@
 
 Usage: sbom.py VERSION EXECUTABLE DPKG_STATUS PACK...
 
-The components are the crates that are linked into the executable, the Debian packages of the image's base, and the
-Debian, PyPI and npm packages of each runtime. `dependencies` says which part contains which.
+The components are the crates that are linked into the executable, the console's npm packages, the Debian packages of
+the image's base, and the Debian, PyPI and npm packages of each runtime.
+`dependencies` says which part contains which.
 """
 
 import datetime
@@ -53,6 +54,12 @@ def crates():
         yield crate
 
 
+def console_packages():
+    for path, fields in json.loads(pathlib.Path("console/package-lock.json").read_text())["packages"].items():
+        if path and not fields.get("dev"):
+            yield package("npm", path.rsplit("node_modules/", 1)[1], fields["version"])
+
+
 def base_packages(status):
     for paragraph in status.read_text().strip().split("\n\n"):
         fields = email.message_from_string(paragraph)
@@ -80,6 +87,7 @@ def main(version, executable, status, *packs):
         digest = hashlib.file_digest(file, "sha256").hexdigest()
     parts = [
         ({"type": "application", "name": "hearth-executable", "version": version, "hashes": sha256(digest)}, crates()),
+        ({"type": "application", "name": "hearth-console", "version": version}, console_packages()),
         ({"type": "container", "name": "hearth-image-base", "version": version}, base_packages(pathlib.Path(status))),
         *(({"type": "platform", "name": pack.name}, runtime_packages(pack)) for pack in map(pathlib.Path, packs)),
     ]

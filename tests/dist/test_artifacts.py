@@ -209,7 +209,7 @@ sys.exit(JsonStrictValidator(SchemaVersion.V1_5).validate_str(sys.stdin.read()))
 """
     run(ROOT / "target/sbom-venv/bin/python", "-c", validate, input=SBOM.read_text())
     _, contents = sbom_components()
-    assert contents["hearth"] == IMAGE_RUNTIMES | {"hearth-executable", "hearth-image-base"}
+    assert contents["hearth"] == IMAGE_RUNTIMES | {"hearth-executable", "hearth-console", "hearth-image-base"}
     assert {"openraft", "tokio", "libsqlite3-sys"} <= contents["hearth-executable"]
     assert not {"turmoil", "serde_derive", "cc", "windows-sys"} & contents["hearth-executable"]
     assert {"nftables", "libc6"} <= contents["hearth-image-base"]

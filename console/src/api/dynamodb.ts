@@ -1,0 +1,47 @@
+import * as sdk from "@aws-sdk/client-dynamodb";
+import { useQuery } from "@tanstack/react-query";
+import type { Item } from "@/model/items";
+import { useList } from "./queries";
+import { lazyClient } from "./sdk";
+
+const dynamoDb = lazyClient((options) => new sdk.DynamoDBClient(options));
+
+export const useTables = () =>
+  useList(["tables"], async (ExclusiveStartTableName) => {
+    const page = await dynamoDb().send(new sdk.ListTablesCommand({ ExclusiveStartTableName }));
+    return { items: page.TableNames, next: page.LastEvaluatedTableName };
+  });
+
+export const useTable = (TableName: string) =>
+  useQuery({
+    queryKey: ["table", TableName],
+    refetchInterval: false,
+    queryFn: async () => (await dynamoDb().send(new sdk.DescribeTableCommand({ TableName }))).Table,
+  });
+
+/** A binary key is written in base64. */
+function keyValue(type: string | undefined, text: string): sdk.AttributeValue {
+  if (type === "B") return { B: Uint8Array.from(atob(text), (character) => character.charCodeAt(0)) };
+  return type === "N" ? { N: text } : { S: text };
+}
+
+/** Reads a page of one partition, or of the whole table if `partition` is empty. */
+export const useItems = (table: sdk.TableDescription, partition: string, ExclusiveStartKey: Item | undefined) =>
+  useQuery({
+    queryKey: ["items", table.TableName, partition, ExclusiveStartKey],
+    refetchInterval: false,
+    queryFn: () => {
+      const page = { TableName: table.TableName, Limit: 50, ExclusiveStartKey };
+      if (!partition) return dynamoDb().send(new sdk.ScanCommand(page));
+      const key = table.KeySchema?.[0]?.AttributeName ?? "";
+      const type = table.AttributeDefinitions?.find((one) => one.AttributeName === key)?.AttributeType;
+      return dynamoDb().send(
+        new sdk.QueryCommand({
+          ...page,
+          KeyConditionExpression: "#key = :value",
+          ExpressionAttributeNames: { "#key": key },
+          ExpressionAttributeValues: { ":value": keyValue(type, partition) },
+        }),
+      );
+    },
+  });
