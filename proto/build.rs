@@ -34,6 +34,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out.join("hearth_v1.bin"), public.encode_to_vec())?;
     tonic_prost_build::configure()
         .bytes(".")
+        .boxed(".hearth.internal.v1.Response.report")
         .compile_fds(descriptors)?;
     Ok(())
 }

@@ -20,6 +20,7 @@ use tracing::info;
 
 use crate::StartError;
 use crate::app::App;
+use crate::http::console::Console;
 use crate::options::{DnsOptions, Options, OptionsError, parse_network};
 
 /// The names, certificates and trusted proxies of a gateway.
@@ -30,17 +31,21 @@ pub(crate) struct PublicEndpoint {
     pub(crate) trusted_proxies: Arc<[IpNet]>,
     /// The [`EndpointInfo`] as JSON, for workers and `hearth exec`.
     pub(crate) info: Bytes,
+    pub(crate) console: Option<Console>,
 }
 
 impl PublicEndpoint {
-    /// Derives the CA from `secret`, and reads the operator's certificate. `port` is the port that
-    /// the gateway has bound. Blocks.
+    /// Derives the CA from `secret`, and reads the operator's certificate. Blocks.
     pub(crate) fn new(
         options: &Options,
-        port: u16,
+        ports: &PublicPorts,
         secret: &str,
         node_env: &NodeEnv,
     ) -> Result<Self, StartError> {
+        let port = ports.addr.port();
+        let console = ports
+            .console_addr
+            .map(|addr| Console::new(&options.console, addr, ports.addr));
         let url = options.cluster_url(port);
         let names = ClusterNames {
             url: url.map_err(|error| StartError::Options(OptionsError::Domain(error)))?,
@@ -62,6 +67,7 @@ impl PublicEndpoint {
         let tls = ServerTls::new(ca, &options.client_tls, &node_env.clock);
         let proxies = options.trusted_proxies.iter();
         Ok(Self {
+            console: console.transpose().map_err(StartError::ConsoleArchive)?,
             names: Arc::new(names),
             tls: tls.map_err(StartError::ClientTls)?,
             trusted_proxies: proxies.filter_map(|text| parse_network(text)).collect(),
@@ -102,11 +108,18 @@ impl DnsOptions {
     }
 }
 
+/// An open port for the API or for the console.
+pub(crate) struct PublicListener {
+    pub(crate) socket: Box<dyn NetListener>,
+    pub(crate) is_console: bool,
+}
+
 /// The open ports of a gateway, besides the admin port.
 pub(crate) struct PublicPorts {
     /// The address of the first listener, with the port that was bound.
     pub(crate) addr: SocketAddr,
-    pub(crate) listeners: Vec<Box<dyn NetListener>>,
+    pub(crate) console_addr: Option<SocketAddr>,
+    pub(crate) listeners: Vec<PublicListener>,
     /// The DNS server, and the addresses that it returns for the cluster's names.
     dns: Option<(DnsServer, Vec<IpAddr>)>,
 }
@@ -115,13 +128,22 @@ impl PublicPorts {
     pub(crate) async fn open(options: &Options, node_env: &NodeEnv) -> Result<Self, StartError> {
         let mut listeners = Vec::new();
         for addr in std::iter::once(&options.listen).chain(&options.extra_listen) {
-            listeners.push(
-                node_env
-                    .net
-                    .listen(*addr)
-                    .await
-                    .map_err(StartError::Listen)?,
-            );
+            let socket = node_env.net.listen(*addr).await;
+            listeners.push(PublicListener {
+                socket: socket.map_err(StartError::Listen)?,
+                is_console: false,
+            });
+        }
+        let mut console_addr = None;
+        if let Some(addr) = options.console.address() {
+            let socket = node_env.net.listen(addr).await;
+            let socket = socket.map_err(StartError::ConsoleListen)?;
+            info!(addr = %socket.local_addr(), "the gateway serves the console");
+            console_addr = Some(socket.local_addr());
+            listeners.push(PublicListener {
+                socket,
+                is_console: true,
+            });
         }
         let dns = match options.dns.bind().await? {
             Some(server) => Some((
@@ -131,7 +153,8 @@ impl PublicPorts {
             None => None,
         };
         Ok(Self {
-            addr: listeners[0].local_addr(),
+            addr: listeners[0].socket.local_addr(),
+            console_addr,
             listeners,
             dns,
         })

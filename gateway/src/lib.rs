@@ -68,6 +68,8 @@ use tracing::{info, warn};
 use crate::app::{AdmissionControl, App};
 use crate::auth::Authenticator;
 use crate::endpoint::{PublicEndpoint, PublicPorts};
+pub use crate::http::console::options::{ConsoleOidcOptions, ConsoleOptions};
+pub use crate::http::console::sign_in::SIGN_IN_LINK_PATH;
 use crate::http::discovery::Discovery;
 use crate::http::metrics::Metrics;
 use crate::iam::Iam;
@@ -87,6 +89,12 @@ pub enum StartError {
     /// The public port cannot be opened.
     #[error("listen for clients")]
     Listen(#[source] ListenError),
+    /// The console's port cannot be opened.
+    #[error("listen for the console (console.listen)")]
+    ConsoleListen(#[source] ListenError),
+    /// The console's archive cannot be read.
+    #[error("the console's archive (console.archive or HEARTH_CONSOLE_ARCHIVE)")]
+    ConsoleArchive(#[source] std::io::Error),
     /// TLS between nodes cannot be set up.
     #[error("TLS between nodes cannot be set up")]
     Tls(#[source] TlsError),
@@ -180,12 +188,7 @@ pub async fn start(mut options: Options, node_env: NodeEnv) -> Result<Gateway, S
     let tls = init_tls(&options, &node_env)?;
     let mut ports = PublicPorts::open(&options, &node_env).await?;
     let key = iam_key(&options, &node_env);
-    let endpoint = Arc::new(PublicEndpoint::new(
-        &options,
-        ports.addr.port(),
-        &key,
-        &node_env,
-    )?);
+    let endpoint = Arc::new(PublicEndpoint::new(&options, &ports, &key, &node_env)?);
     let admin = node_env.net.listen(options.admin_listen).await;
     let admin = admin.map_err(StartError::AdminListen)?;
     let (addr, admin_addr) = (ports.addr, admin.local_addr());
@@ -215,7 +218,8 @@ pub async fn start(mut options: Options, node_env: NodeEnv) -> Result<Gateway, S
     .spawn(admin, &shutdown);
     let advertised = Some(options.advertise.clone()).filter(|address| !address.is_empty());
     let address = advertised.unwrap_or_else(|| addr.to_string());
-    web::OutboundClient::from_app(&app).set_address(address.clone(), [addr, admin_addr]);
+    let own = [addr, admin_addr].into_iter().chain(ports.console_addr);
+    web::OutboundClient::from_app(&app).set_address(address.clone(), own.collect());
     ports.spawn_tasks(&endpoint, &shutdown);
     routing.follow(address, endpoint.info.clone(), &health, &shutdown);
     development::follow(&options, &routing, &shutdown);
@@ -278,7 +282,8 @@ fn reserved_names(options: &Options) -> ClusterHostNames {
     let issuer = reqwest::Url::parse(&options.iam.issuer).ok();
     let issuer = issuer.and_then(|url| url.host_str().map(str::to_owned));
     let named = [&options.advertise, &options.domain, &options.url_domain].into_iter();
-    let named = named.chain(&issuer);
+    let console = options.console.url.as_ref().map(|url| &url.host);
+    let named = named.chain(&issuer).chain(console);
     let names = named.chain(&options.names).filter(|name| !name.is_empty());
     ClusterHostNames(names.cloned().collect())
 }
@@ -337,6 +342,9 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
         .with(Arc::clone(node.endpoint))
         .with(Arc::clone(&node.endpoint.names))
         .with(Arc::new(readers))
+        .with(Arc::clone(routing.functions.invoker.records()))
+        .with(Arc::new(routing.functions.clone()))
+        .with(Arc::clone(&controllers))
         .with(Arc::clone(&iam.vaults))
         .with(Arc::new(iam.directory.clone()))
         .with(Arc::clone(&routing.functions.metrics.counters))

@@ -19,6 +19,7 @@ use hearth_oci_registry::{RegistryOptions, RegistryOptionsError};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::ConsoleOptions;
 use crate::storage::StorageOptions;
 use crate::web::Network;
 
@@ -158,6 +159,8 @@ pub struct Options {
     pub client_tls: CertificateFiles,
     /// The DNS server for AWS's host names and the names under `domain`.
     pub dns: DnsOptions,
+    /// The web console.
+    pub console: ConsoleOptions,
     /// The options for IAM and STS.
     pub iam: IamOptions,
     /// The options for event invocations.
@@ -230,6 +233,7 @@ impl Default for Options {
             max_body_memory: HumanSize::from_mib(1_024),
             client_tls: CertificateFiles::default(),
             dns: DnsOptions::default(),
+            console: ConsoleOptions::default(),
             iam: IamOptions::default(),
             events: EventOptions::default(),
             endpoints: ServicesOptions::default(),
@@ -351,6 +355,19 @@ key = ""
 # The addresses that the names resolve to, such as those of all gateways or of a load balancer. Default: this gateway's.
 addresses = []
 
+# The web console. It has a port of its own, for HTTP and HTTPS.
+[console]
+# Whether the console is served, if it has an address. Default true.
+enabled = true
+# Its address. `hearth up`, `hearth init` and the Helm chart set it. Default: no console.
+# listen = "0.0.0.0:9190"
+# The URL in sign-in links, if a proxy is in front. Default: the API's scheme and host, with the console's port.
+# url = "https://console.example.com"
+# An archive of scripts/build-console, for development. Default: HEARTH_CONSOLE_ARCHIVE, else the embedded one.
+# archive = "console/dist.tar"
+# Single sign-on as a public client with PKCE. Only issuer and client_id are required. Default none.
+# oidc = { issuer = "https://login.example.com", client_id = "hearth", role_arn = "arn:aws:iam::000000000000:role/developer", scopes = "openid email profile", origins = [] }
+
 [iam]
 # The key that seals the secrets of access keys. It must be the same on all gateways. Default "":
 # the root credentials' secret.
@@ -459,6 +476,9 @@ pub enum OptionsError {
     /// An entry of `outbound_denied` is invalid.
     #[error("outbound_denied: {0:?} is not host:port")]
     Denied(String),
+    /// An option of the console is invalid.
+    #[error("console.{0}")]
+    Console(&'static str),
     /// `domain` is invalid.
     #[error("domain: {0}")]
     Domain(ClusterUrlError),
@@ -553,6 +573,10 @@ impl Options {
             return Err(OptionsError::Proxy(invalid.clone()));
         }
         self.cluster_url(443).map_err(OptionsError::Domain)?;
+        let url = self.cluster_url(self.listen.port()).ok().flatten();
+        self.console
+            .validate(url.as_ref())
+            .map_err(OptionsError::Console)?;
         if !self.storage.is_valid() {
             return Err(OptionsError::Storage(self.storage.address.clone()));
         }
@@ -560,7 +584,10 @@ impl Options {
         self.registries
             .validate()
             .map_err(OptionsError::Registries)?;
-        let mut addrs = std::iter::once(&self.listen).chain(&self.extra_listen);
+        let console = self.console.address();
+        let mut addrs = std::iter::once(&self.listen)
+            .chain(&self.extra_listen)
+            .chain(&console);
         match self.auth {
             Auth::Any if let Some(addr) = addrs.find(|addr| !addr.ip().is_loopback()) => {
                 Err(OptionsError::AnyOnNetwork(*addr))

@@ -24,6 +24,7 @@ use hearth_kit::{
     RequestInfo, ServiceCall, Signer, StreamedInvocation, Tags,
 };
 use hearth_lambda::invoke::{Invocation, InvokingPrincipal as Inviting, Trace, prepare, run};
+use hearth_records::Trigger;
 use hearth_routing::InvokeCall;
 use http::request::Parts as Head;
 use serde_json::{Map, Value};
@@ -186,7 +187,6 @@ impl App {
         caller: &dyn Inviting,
         target: Invoking<'_>,
         payload: Bytes,
-        trace: Trace<'_>,
     ) -> Result<InvokeCall> {
         let request = Invocation {
             caller,
@@ -197,11 +197,19 @@ impl App {
             client_context: String::new(),
             log_tail: false,
             tenant_id: target.tenant_id,
-            trace,
+            trace: Trace {
+                id: &target.request.trace_id,
+                parent: "",
+            },
         };
-        prepare(&self.lambda, request)
+        let mut call = prepare(&self.lambda, request)
             .await
-            .map_err(invocation_error)
+            .map_err(invocation_error)?;
+        call.origin.trigger = Trigger {
+            request_id: Some(target.request.id.clone()).filter(|id| !id.is_empty()),
+            ..Trigger::from_source(target.source_arn.to_owned())
+        };
+        Ok(call)
     }
 
     /// Prepares an invocation whose response is streamed to the client as the function writes it.
@@ -211,12 +219,9 @@ impl App {
         streamed: StreamedInvocation,
     ) -> Result<InvokeCall> {
         let (account, function_arn) = (cx.account(), &*streamed.function_arn);
-        let trace = Trace {
-            id: &cx.request.trace_id,
-            parent: "",
-        };
         let service = ResourceInvoker(Invoking {
             service: streamed.service,
+            request: &cx.request,
             account,
             source_arn: &streamed.source_arn,
             function_arn,
@@ -231,8 +236,7 @@ impl App {
         } else {
             &service
         };
-        self.prepare_call(caller, service.0, streamed.payload, trace)
-            .await
+        self.prepare_call(caller, service.0, streamed.payload).await
     }
 }
 
@@ -336,9 +340,7 @@ impl Platform for App {
 
     async fn invoke(&self, invocation: Invoking<'_>, payload: Bytes) -> Result<InvocationOutput> {
         let caller = ResourceInvoker(invocation);
-        let call = self
-            .prepare_call(&caller, invocation, payload, Trace::default())
-            .await?;
+        let call = self.prepare_call(&caller, invocation, payload).await?;
         let outcome = run(&self.lambda, call).await.map_err(invocation_error)?;
         Ok(InvocationOutput {
             payload: outcome.payload,

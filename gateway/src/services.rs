@@ -15,6 +15,7 @@ use hearth_kit::{
     BackgroundTaskFn, Caller, Mirror, NodeComponents, RequestInfo, Service, deliveries, timers,
 };
 use hearth_node::shutdown::Shutdown;
+use hearth_traces::Exporter;
 use http::Method;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
@@ -60,6 +61,7 @@ impl ServiceRegistry {
             // Lambda comes first, because the list is searched in order and most requests are for
             // Lambda.
             hearth_lambda::service(),
+            hearth_api::service(),
             hearth_apigateway::service(),
             hearth_ce::service(),
             hearth_cloudcontrol::service(),
@@ -85,6 +87,7 @@ impl ServiceRegistry {
             hearth_sqs::service(),
             hearth_ssm::service(),
             hearth_sts::service(),
+            hearth_xray::service(),
         ];
         let providers = all.iter().filter_map(Service::provider);
         let resource_types =
@@ -292,6 +295,7 @@ pub(crate) fn start_background_work(app: &Arc<App>, shutdown: &Shutdown) {
         "upkeep of services",
         run_scheduled_work(Arc::clone(app)).boxed(),
     );
+    start_span_export(app, shutdown);
     spawn("timers", rebuild_timers(Arc::clone(app)).boxed());
     spawn("deliveries", deliver(Arc::clone(app)).boxed());
     spawn(
@@ -305,6 +309,22 @@ pub(crate) fn start_background_work(app: &Arc<App>, shutdown: &Shutdown) {
             work(platform::context(app, &caller, RequestInfo::default())),
         );
     }
+}
+
+/// Starts the export of sampled records, if the operator has a collector.
+fn start_span_export(app: &Arc<App>, shutdown: &Shutdown) {
+    let url = app.options.telemetry.otlp_endpoint.as_deref();
+    let Some(exporter) = Exporter::new(url, &app.functions.catalog.region).map(Arc::new) else {
+        return;
+    };
+    let owner = Caller::anonymous(app.auth.root().clone());
+    let cx = platform::context(app, &owner, RequestInfo::default());
+    let (queue, token) = (Arc::clone(&exporter), shutdown.token());
+    cx.part::<hearth_records::RecordBuffer>()
+        .set_observer(move |account, record| queue.push(account, record));
+    shutdown.spawn("span export", async move {
+        exporter.run(token.cancelled()).await;
+    });
 }
 
 /// Rejects an operation while the mirror is not complete. A handler would treat a rule,
@@ -323,7 +343,8 @@ pub(crate) fn check_started(app: &App) -> Result<(), ApiError> {
 pub(crate) async fn flush_usage(app: Arc<App>) {
     let owner = Caller::anonymous(app.auth.root().clone());
     let cx = platform::context(&app, &owner, RequestInfo::default());
-    let records = futures::future::join(
+    let records = futures::future::join3(
+        hearth_logs::records::flush(&cx),
         hearth_cloudtrail::flush(&cx),
         hearth_iam::flush_last_use(&cx),
     );
@@ -417,13 +438,12 @@ pub fn check_template(
 ) -> Result<Vec<hearth_cloudformation::compatibility::Finding>, String> {
     // Besides the registry: servers behind the gateway, other names of its services, and actions
     // that generated roles have although their functions do not depend on them.
-    const OTHERS: [&str; 7] = [
+    const OTHERS: [&str; 6] = [
         "s3",
         "dynamodb",
         "kinesis",
         "cloudwatch",
         "execute-api",
-        "xray",
         "kafka",
     ];
     let registry = ServiceRegistry::all();

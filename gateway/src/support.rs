@@ -81,6 +81,7 @@ impl SourceSupport for OfGateway {
         let request = RequestInfo {
             id: app.node_env.random.uuid(),
             origin: format!("http://{}", app.address()),
+            on_behalf_of: None,
             trace_id: trace_id.to_owned(),
         };
         Some(platform::context(

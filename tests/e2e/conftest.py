@@ -26,3 +26,13 @@ def javascript():
         run(["npm", "ci", "--no-audit", "--no-fund"], BUILD_SECONDS, cwd=out)
         stamp.write_bytes(lock)
     return out
+
+
+@pytest.fixture(scope="module")
+def provider_folder(worker_id):
+    """The installed OpenID Connect provider. Each test process has its own, because `npm ci` empties the folder."""
+    needed("node", "npm")
+    folder = OUT / f"oidc-{worker_id}"
+    shutil.copytree(SOURCES / "oidc", folder, dirs_exist_ok=True)
+    run(["npm", "ci", "--no-audit", "--no-fund"], BUILD_SECONDS, cwd=folder)
+    return folder

@@ -158,8 +158,8 @@ def abstract_sockets(facts):
 @attempt("other tenants", "sockets of others in sight", "own")
 def sockets_in_sight(facts):
     listening = [line.split()[1] for line in open("/proc/net/tcp").read().splitlines()[1:] if line.split()[3] == "0A"]
-    # The Runtime API, the resolver, and AWS's APIs, on the sandbox's own loopback device.
-    own = {f"0100007F:{port:04X}" for port in (9001, 53, 80, 443, 9100, facts["gateway_port"])}
+    # The Runtime API, the resolver, OTLP, and AWS's APIs, on the sandbox's own loopback device.
+    own = {f"0100007F:{port:04X}" for port in (9001, 53, 4317, 4318, 80, 443, 9100, facts["gateway_port"])}
     return "own" if sorted(listening) == sorted(own) else str(listening)
 
 

@@ -26,6 +26,8 @@ PROFILE = os.environ.get("HEARTH_PROFILE", "debug")
 HEARTH = ROOT / "target" / PROFILE / "hearth"
 RUNTIMES = pathlib.Path(os.environ.get("HEARTH_RUNTIMES", ROOT / "target" / "runtimes"))
 BOOTSTRAP = ROOT / "target" / "examples" / "bootstrap"
+# boto3 finds the model of Hearth's own API here: `cluster.client(service="hearth")`.
+os.environ["AWS_DATA_PATH"] = str(ROOT / "tests" / "support" / "aws_models")
 ROLE = "arn:aws:iam::000000000000:role/demo"
 
 
@@ -176,6 +178,16 @@ class Cluster:
                 **{"retries": {"max_attempts": retries}, "read_timeout": 60, "connect_timeout": 5, **config}
             ),
         )
+
+    def console_url(self, gateway=0):
+        return self.info["consoles"][gateway]
+
+    def console_link(self, env=None):
+        """A link that signs in once: as the root user, or with the credentials in the variables `env`."""
+        command = [self.executable, "console"]
+        done = subprocess.run(command, env=self.env() | (env or {}), capture_output=True, text=True, timeout=60)
+        assert done.returncode == 0, done.stderr
+        return done.stdout.strip()
 
     def with_role(self):
         """Creates `ROLE`, with the permissions for all sources and destinations."""

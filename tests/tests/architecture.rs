@@ -18,13 +18,18 @@ mod architecture {
         ("crates/aws-client", "core node aws-protocol kit"),
         ("crates/kit", "core aws-protocol"),
         ("crates/logstore", "core node"),
+        ("crates/records", "core"),
+        ("crates/traces", "core kit records"),
         ("services/storage", "bounded node aws-protocol"),
         ("controller", "core proto node logstore"),
-        ("worker", "core proto node oci-registry logstore"),
-        ("crates/routing", "core proto node kit"),
+        (
+            "worker",
+            "core proto node oci-registry logstore records traces",
+        ),
+        ("crates/routing", "core proto node kit records"),
         (
             "gateway",
-            "core proto node routing oci-registry aws-protocol aws-client kit",
+            "core proto node routing oci-registry aws-protocol aws-client kit records traces api",
         ),
         (
             "crates/cli",
@@ -41,10 +46,11 @@ mod architecture {
     /// - services whose data is on the workers;
     /// - services that encrypt secrets;
     /// - KMS and Cognito, which generate keys on blocking threads;
+    /// - services that write trace segments;
     /// - the two versions of API Gateway;
     /// - Pipes, which uses Lambda's event sources and the targets of event buses.
     const MAY_ALSO: &[(&str, &str)] = &[
-        ("services/apigateway", "apigateway-shared"),
+        ("services/apigateway", "apigateway-shared records traces"),
         ("services/apigatewayv2", "apigateway-shared"),
         ("services/ce", "cloudwatch proto"),
         ("services/cloudcontrol", "cloudformation"),
@@ -52,16 +58,20 @@ mod architecture {
         ("services/cloudwatch", "logs node proto"),
         ("services/cognito-idp", "node"),
         ("services/ecr", "oci-registry"),
+        ("services/events", "traces"),
+        ("services/hearth", "logs node organizations records routing"),
         ("services/iam", "node"),
         ("services/kms", "node"),
         (
             "services/lambda",
-            "aws-client node oci-registry proto routing",
+            "aws-client node oci-registry proto records routing",
         ),
-        ("services/logs", "logstore node proto routing"),
+        ("services/logs", "logstore node proto records routing"),
         ("services/organizations", "iam node"),
         ("services/pipes", "events lambda"),
+        ("services/sns", "traces"),
         ("services/sts", "iam node"),
+        ("services/xray", "logs records traces"),
     ];
 
     fn root() -> PathBuf {

@@ -6,7 +6,8 @@ mod untrusted_input {
     use std::path::Path;
 
     /// The folders whose code reads the input of tenants and clients.
-    const FOLDERS: [&str; 4] = [
+    const FOLDERS: [&str; 5] = [
+        "crates/traces/src",
         "crates/kit/src",
         "crates/aws-protocol/src",
         "crates/core/src",

@@ -25,6 +25,7 @@ mod session;
 mod telemetry;
 #[cfg(test)]
 mod test_support;
+mod traces;
 mod upload;
 mod vpc;
 mod worker;

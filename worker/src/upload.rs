@@ -129,18 +129,21 @@ fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Returns the next events, as many as fill a segment. It is empty after the last event.
-fn next_segment(events: &mut NewEventsIter) -> Segment {
-    let (mut segment, mut bytes) = (Segment::default(), 0);
+/// Returns the next events by kind, as many as fill one segment. There are none after the last event.
+fn next_segments(events: &mut NewEventsIter) -> BTreeMap<SegmentKind, Segment> {
+    let (mut segments, mut bytes) = (BTreeMap::<_, Segment>::new(), 0);
     while bytes < FULL_BYTES
         && let Some((group, events)) = events.next()
     {
+        let segment = segments
+            .entry(SegmentKind::for_group(group.as_str()))
+            .or_default();
         for record in events.into_iter().map(SegmentRecord::from_event) {
             bytes += record.bytes(group.as_str());
             segment.add(group.as_str(), record);
         }
     }
-    segment
+    segments
 }
 
 impl Uploader {
@@ -337,12 +340,21 @@ impl Uploader {
         let mut events = store.new_events_of_account(&account, after);
         let until = events.until();
         loop {
-            let read = blocking::run(move || (next_segment(&mut events), events));
-            let (segment, rest) = read.await.map_err(internal)?;
-            if segment.is_empty() {
+            let read = blocking::run(move || (next_segments(&mut events), events));
+            let (segments, rest) = read.await.map_err(internal)?;
+            if segments.is_empty() {
                 break;
             }
-            self.upload(&account, SegmentKind::Logs, segment).await?;
+            for (kind, segment) in segments {
+                match self.upload(&account, kind, segment).await {
+                    // Invocation records above their limit must not hold up the logs. They stay
+                    // readable on this worker.
+                    Err(status)
+                        if kind != SegmentKind::Logs
+                            && status.code() == Code::ResourceExhausted => {}
+                    result => result?,
+                }
+            }
             events = rest;
         }
         locked(&self.cursors).insert(account, until);

@@ -291,7 +291,10 @@ async fn open_logs(
             source: std::io::Error::other(ended),
         }))
     };
-    opened.await.unwrap_or_else(ended)
+    let (mut logs, writer) = opened.await.unwrap_or_else(ended)?;
+    let collector = options.telemetry.otlp_endpoint.as_deref();
+    logs.span_exporter = hearth_traces::Exporter::new(collector, &options.region).map(Arc::new);
+    Ok((logs, writer))
 }
 
 async fn listen(net: &SharedNet, addr: &str) -> Result<Box<dyn NetListener>, StartError> {

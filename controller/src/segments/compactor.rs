@@ -58,6 +58,9 @@ impl Retention {
         };
         let cutoff = match self.kind {
             SegmentKind::Logs => Cutoff::for_stream(self.groups.get(key), label, self.now_ms),
+            SegmentKind::Failures | SegmentKind::Records => {
+                Cutoff::for_records(&self.groups, label, self.now_ms)
+            }
             SegmentKind::Metrics => older_than(self.metrics_ms),
             SegmentKind::Usage => {
                 let mut steps = USAGE_STEPS.into_iter();
@@ -71,11 +74,18 @@ impl Retention {
     /// Whether a segment's index must be read to find out if it has records to delete.
     fn may_apply_to(&self, info: &SegmentInfo) -> bool {
         match self.kind {
-            SegmentKind::Logs => self.groups.values().any(|group| {
-                let cutoff = Cutoff::for_stream(Some(group), "", self.now_ms);
-                let has_deletions = cutoff.deleted_ms > 0 || !group.deleted_streams.is_empty();
-                has_deletions || info.first_ms < cutoff.expired_ms
-            }),
+            SegmentKind::Failures | SegmentKind::Records
+                if info.first_ms < self.cutoff("", "").expired_ms =>
+            {
+                true
+            }
+            SegmentKind::Logs | SegmentKind::Failures | SegmentKind::Records => {
+                self.groups.values().any(|group| {
+                    let cutoff = Cutoff::for_stream(Some(group), "", self.now_ms);
+                    let has_deletions = cutoff.deleted_ms > 0 || !group.deleted_streams.is_empty();
+                    has_deletions || info.first_ms < cutoff.expired_ms
+                })
+            }
             SegmentKind::Metrics => info.first_ms < self.cutoff("", "").expired_ms,
             SegmentKind::Usage => true,
         }
@@ -160,7 +170,9 @@ impl Compactor {
     }
 
     fn retention(&self, account: &AccountId, kind: SegmentKind) -> Retention {
-        let groups = (kind == SegmentKind::Logs).then(|| self.store.log_groups(account, ""));
+        let groups = kind
+            .has_events()
+            .then(|| self.store.log_groups(account, ""));
         Retention {
             kind,
             now_ms: self.store.clock.unix_ms(),
@@ -257,7 +269,10 @@ impl Compactor {
     fn measure(&self) -> Vec<Surplus> {
         let (store, mut all) = (&self.store, Vec::new());
         for account in store.accounts() {
-            for kind in [SegmentKind::Logs, SegmentKind::Metrics] {
+            for kind in SegmentKind::ALL
+                .into_iter()
+                .filter(|kind| *kind != SegmentKind::Usage)
+            {
                 let segments = store.list(&account, kind);
                 all.push(Surplus {
                     account: account.clone(),

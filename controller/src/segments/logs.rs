@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt as _};
 use hearth_core::ids::AccountId;
+use hearth_logstore::TextSearch;
 use hearth_logstore::page::EventPosition;
 use hearth_logstore::segment::{IndexEntry, Segment, SegmentKind, SegmentRecord};
 use hearth_logstore::size::counted_bytes;
@@ -141,7 +142,7 @@ pub(super) fn read(
         position.map_err(|_| Status::invalid_argument("a position has 18 bytes"))
     };
     let bounds = position(&request.from)?..position(&request.to)?;
-    let mut unread = store.list(account, SegmentKind::Logs);
+    let mut unread = store.list(account, SegmentKind::for_group(&request.group));
     if request.descending {
         unread.sort_by_key(|info| info.last_ms);
     } else {
@@ -239,10 +240,12 @@ impl EventReader {
         }
         let content = self.store.content(info).await?;
         let decode = move || {
+            let search = TextSearch::new(&request.any_of);
             let wants = |_: &str, record: &SegmentRecord| {
                 bounds.contains(&record.position())
                     && record.ingested_ms() >= request.ingested_from_ms
                     && selects(&request, &record.label)
+                    && search.matches(&record.value)
             };
             let mut found = Segment::default();
             found.add_encoded(&content, |group| group == request.group, wants)?;

@@ -108,6 +108,8 @@ fn document_kind(kind: SegmentKind) -> &'static str {
         SegmentKind::Usage => KINDS[0],
         SegmentKind::Metrics => KINDS[1],
         SegmentKind::Logs => KINDS[2],
+        SegmentKind::Failures => KINDS[3],
+        SegmentKind::Records => KINDS[4],
     }
 }
 
@@ -271,9 +273,10 @@ impl SegmentStore {
             bytes: entries().fold(0, |sum, one| one.bytes.saturating_add(sum)),
             first_ms: entries().map(|one| one.first_ms).min().unwrap_or(0),
             last_ms: entries().map(|one| one.last_ms).max().unwrap_or(0),
-            sources: match kind {
-                SegmentKind::Logs => Vec::new(),
-                SegmentKind::Metrics | SegmentKind::Usage => index.sources,
+            sources: if kind.has_events() {
+                Vec::new()
+            } else {
+                index.sources
             },
         };
         let put = tokio::time::timeout(PUT_TIMEOUT, self.blobs.put(digest, content)).await;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use hearth_core::ids::UnixMs;
 use hearth_core::logs::LogGroup;
+use hearth_core::logs::records::RecordStream;
 use hearth_logstore::segment::{FULL_BYTES, IndexEntry, SegmentRecord};
 
 use crate::state::segments::SegmentInfo;
@@ -84,6 +85,19 @@ impl Cutoff {
         Self {
             expired_ms: expired.map_or(0, |at| at.0),
             deleted_ms: group.deleted.max(of_stream).map_or(0, |at| at.0),
+        }
+    }
+
+    /// Returns the cutoff for a stream of invocation records, which is that of their function's logs.
+    pub(super) fn for_records(
+        groups: &BTreeMap<String, LogGroup>,
+        stream: &str,
+        now_ms: u64,
+    ) -> Self {
+        let group = RecordStream::log_group(stream).and_then(|name| groups.get(name));
+        Self {
+            expired_ms: RecordStream::expiry_cutoff(stream, group, UnixMs(now_ms)).0,
+            deleted_ms: group.and_then(|group| group.deleted).map_or(0, |at| at.0),
         }
     }
 

@@ -6,8 +6,14 @@ use serde::{Deserialize, Serialize};
 
 use super::State;
 
-/// The document kinds of usage, metrics and logs.
-pub(crate) const KINDS: [&str; 3] = [USAGE_KIND, "segments/metrics", "segments/logs"];
+/// The document kinds of usage, metrics, logs and the records of invocations.
+pub(crate) const KINDS: [&str; 5] = [
+    USAGE_KIND,
+    "segments/metrics",
+    "segments/logs",
+    "segments/failures",
+    "segments/records",
+];
 
 /// The body of a segment's document. The document lists the blob with a size of 0, so that the blob
 /// is retained and does not count as code storage.

@@ -30,6 +30,8 @@ First steps, as root:
   hearth up                             starts a cluster on this machine
   hearth check template.yaml            shows how an application will differ from AWS
   hearth exec -- sam deploy --guided    runs a tool against the cluster
+  hearth console                        prints a link to the web console
+  hearth why                            explains the latest failed invocation
   hearth init                           creates a production cluster, which other machines join
 
 `hearth COMMAND --help` explains the options of a command.";
@@ -86,6 +88,18 @@ pub(crate) enum Command {
     Exec(ExecArgs),
     /// Show what Hearth would reject, ignore or run differently in a template. It needs no cluster.
     Check(crate::check::CheckArgs),
+    /// Print a link that signs in to the web console.
+    ///
+    /// The link works once, within 15 minutes. Its session has the permissions of this command's
+    /// credentials. It lasts 12 hours, or until those credentials expire.
+    Console(crate::inspect::console::ConsoleArgs),
+    /// Explain why an invocation failed or was slow.
+    ///
+    /// It shows the outcome, advice, where the time went, the function's calls with any missing
+    /// permission, retries, the trace and the log. Functions need no set-up for this.
+    Why(crate::inspect::why::WhyArgs),
+    /// Watch the nodes, the busiest functions and the latest failures, until Ctrl-C.
+    Top(crate::inspect::top::TopArgs),
     /// Run a deployed function from a local directory, with each saved change.
     Dev(crate::development::DevArgs),
     /// Run a deployed Python, Node.js or Java function under a debugger, without timeouts.

@@ -14,6 +14,7 @@ mod doctor;
 mod encrypted_keys;
 mod events;
 mod exec;
+mod inspect;
 mod kubernetes;
 mod layers;
 mod login;
@@ -98,6 +99,9 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
     let outcome = match command {
         Command::Exec(args) => return Box::pin(exec::run(args)).await,
         Command::Check(args) => return check::run(&args),
+        Command::Console(args) => Box::pin(inspect::console::run(args)).await,
+        Command::Why(args) => Box::pin(inspect::why::run(args)).await,
+        Command::Top(args) => Box::pin(inspect::top::run(args)).await,
         Command::Dev(args) => development::dev(args).await,
         Command::Debug(args) => development::debug(args).await,
         Command::Layers { command } => layers::run(command).await,

@@ -38,6 +38,11 @@ pub(crate) struct Target {
 }
 
 impl TargetArgs {
+    /// Whether the user has named a cluster.
+    pub(crate) fn is_given(&self) -> bool {
+        self.endpoint.is_some() || self.data_dir.is_some()
+    }
+
     /// Finds the gateway, and asks it for the cluster's names and CA.
     pub(crate) async fn connect(&self) -> anyhow::Result<Target> {
         let from_env = std::env::var("AWS_ENDPOINT_URL")

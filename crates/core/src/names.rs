@@ -25,7 +25,7 @@ pub const FUNCTION_URL_PATH: &str = "/_hearth/url/";
 const SERVICE_LABELS: &str = "apigateway auth ce cloudcontrolapi cloudformation cognito-idp \
     control-kinesis data-kinesis ddb dynamodb ec2 ecr events execute-api firehose iam kinesis kms \
     lambda lambda-url logs monitoring pipes queue s3 scheduler secretsmanager sns sqs ssm \
-    stream-logs streaming-logs sts";
+    stream-logs streaming-logs sts xray";
 
 /// Whether a host name is `domain` itself or a name below it. Both are in lower case.
 pub fn is_under(host: &str, domain: &str) -> bool {

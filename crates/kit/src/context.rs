@@ -32,6 +32,8 @@ pub struct RequestInfo {
     pub origin: String,
     /// The trace that the request belongs to, in the form of the header `X-Amzn-Trace-Id`.
     pub trace_id: String,
+    /// The ARN of the resource for which a service has assumed the caller's role.
+    pub on_behalf_of: Option<String>,
 }
 
 /// The context that a handler gets with each request: the caller, its permissions, and access to

@@ -475,6 +475,7 @@ mod tests {
     fn send_to_receiver<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
         Box::pin(async move {
             let invocation = Invocation {
+                request: &cx.request,
                 service: "test.amazonaws.com",
                 account: cx.account(),
                 source_arn: "",

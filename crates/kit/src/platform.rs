@@ -161,6 +161,8 @@ pub struct Invocation<'a> {
     pub function_arn: &'a str,
     /// The tenant, for a function with tenant isolation.
     pub tenant_id: Option<&'a str>,
+    /// The request that the service is handling. The invocation continues its trace.
+    pub request: &'a crate::RequestInfo,
 }
 
 /// A function's response.

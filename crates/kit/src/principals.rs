@@ -67,7 +67,9 @@ impl Context {
             let text = format!("The role {role} does not exist or does not trust {service}.");
             CallError::new("AccessDeniedException", text, 403)
         })?;
-        Ok(self.with_identity(caller, permissions))
+        let mut session = self.with_identity(caller, permissions);
+        session.request.on_behalf_of = Some(source_arn.to_owned());
+        Ok(session)
     }
 
     /// Restores the context of the caller who started a long-running operation, after the request

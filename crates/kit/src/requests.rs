@@ -127,6 +127,10 @@ requests! {
     "logs" in "camelCase" {
         CreateLogGroup { log_group_name: &'a str } -> IgnoredAny;
         CreateLogStream { log_group_name: &'a str, log_stream_name: &'a str } -> IgnoredAny;
+        GetLogEvents {
+            log_group_name: &'a str, log_stream_name: &'a str, start_time: u64, end_time: u64,
+            next_token: Option<String>,
+        } -> LogEventPage;
         PutLogEvents {
             log_group_name: &'a str, log_stream_name: &'a str, log_events: &'a [LogEvent],
         } -> IgnoredAny;
@@ -310,8 +314,16 @@ pub enum InvocationType {
     DryRun,
 }
 
-/// A line for a log stream.
-#[derive(Clone, Debug, Serialize)]
+/// The last events of a time range, and the token for those before them.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct LogEventPage {
+    pub events: Vec<LogEvent>,
+    pub next_backward_token: String,
+}
+
+/// A line of a log stream.
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LogEvent {
     /// Milliseconds since 1970.
     pub timestamp: u64,

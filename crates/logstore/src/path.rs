@@ -59,7 +59,7 @@ pub(crate) fn name_of(folders: &[String]) -> Option<GroupName> {
     encoded.push_str(last);
     let name = percent_decode_str(&encoded).decode_utf8().ok()?;
     (utf8_percent_encode(&name, ESCAPED).to_string() == encoded)
-        .then(|| name.parse().ok())
+        .then(|| GroupName::from_stored(&name).ok())
         .flatten()
 }
 

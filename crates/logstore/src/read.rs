@@ -22,6 +22,7 @@ use crate::event::{StoredEvent, number_ms};
 use crate::index::SegmentExtent;
 use crate::page::EventPosition;
 use crate::record::{Record, Scanner};
+use crate::search::TextSearch;
 use crate::select::EventSelection;
 use crate::selection::StreamSelection;
 
@@ -80,6 +81,7 @@ impl PartialOrd for MergeHead {
 pub struct EventReader {
     sources: Vec<SegmentSource>,
     heads: BinaryHeap<MergeHead>,
+    search: TextSearch,
     streams: StreamSelection,
     ingested_from_ms: u64,
     node: u32,
@@ -132,6 +134,7 @@ impl EventReader {
         let mut events = Self {
             sources: segments.into_iter().map(source).collect(),
             heads: BinaryHeap::new(),
+            search: TextSearch::default(),
             streams: reading.streams,
             ingested_from_ms: reading.ingested_from_ms,
             node: reading.node,
@@ -149,6 +152,12 @@ impl EventReader {
             events.push_head(source, at);
         }
         events
+    }
+
+    /// Skips the events that a search does not accept. Call this before the first step.
+    #[must_use]
+    pub fn matching(self, search: TextSearch) -> Self {
+        Self { search, ..self }
     }
 
     /// Whether some events could not be read so far, because they are damaged or were deleted in
@@ -224,7 +233,9 @@ impl EventReader {
             EventSelection::new(bounds.clone(), self.is_ascending, events, self.part_bytes);
         let from = &self.sources[source];
         let ingested_from_ms = self.ingested_from_ms;
-        let is_meant = |ingested| number_ms(ingested) >= ingested_from_ms;
+        let is_meant = |ingested, message: &[u8]| {
+            number_ms(ingested) >= ingested_from_ms && self.search.matches(message)
+        };
         match select(from, selection, &self.streams, is_meant, self.node) {
             Ok((selection, is_whole)) => {
                 let (part, left) = selection.finish(&bounds);
@@ -263,7 +274,7 @@ fn select(
     source: &SegmentSource,
     mut selection: EventSelection,
     streams: &StreamSelection,
-    is_meant: impl Fn(u64) -> bool,
+    is_meant: impl Fn(u64, &[u8]) -> bool,
     node: u32,
 ) -> io::Result<(EventSelection, bool)> {
     let input = BufReader::with_capacity(64 * 1024, File::open(&source.path)?);
@@ -287,8 +298,8 @@ fn select(
                 let at = EventPosition::new(timestamp_ms, ingested, node);
                 let name = usize::try_from(stream).ok().and_then(|n| names.get(n));
                 if let Some(Some(name)) = name
-                    && is_meant(ingested)
                     && selection.wants(at)
+                    && is_meant(ingested, message)
                 {
                     selection.add(StoredEvent {
                         at,

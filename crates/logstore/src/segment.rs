@@ -17,6 +17,7 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::read::ZlibDecoder;
 use flate2::write::ZlibEncoder;
+use hearth_core::logs::records::RecordGroup;
 use hearth_core::metrics::Stats;
 use hearth_core::usage::{DAY_S, HOUR_S, KEEP_HOURS_S};
 use prost::Message;
@@ -45,11 +46,35 @@ pub enum SegmentKind {
     Metrics,
     /// The key is the aggregation period in seconds, and the label has the item and the resource.
     Usage,
+    /// The events of [`RecordGroup::Failures`], in the form of logs.
+    Failures,
+    /// The events of the other internal groups, in the form of logs.
+    Records,
 }
 
 impl SegmentKind {
     /// All kinds, the most important first.
-    pub const ALL: [Self; 3] = [Self::Usage, Self::Metrics, Self::Logs];
+    pub const ALL: [Self; 5] = [
+        Self::Usage,
+        Self::Metrics,
+        Self::Logs,
+        Self::Failures,
+        Self::Records,
+    ];
+
+    /// Returns the kind of the segments that have the events of a log group.
+    pub fn for_group(group: &str) -> Self {
+        match RecordGroup::from_name(group) {
+            None => Self::Logs,
+            Some(RecordGroup::Failures) => Self::Failures,
+            Some(_) => Self::Records,
+        }
+    }
+
+    /// Whether the records are log events, and not running totals.
+    pub fn has_events(self) -> bool {
+        matches!(self, Self::Logs | Self::Failures | Self::Records)
+    }
 
     /// Returns the name in requests.
     pub fn name(self) -> &'static str {
@@ -57,6 +82,8 @@ impl SegmentKind {
             Self::Logs => "logs",
             Self::Metrics => "metrics",
             Self::Usage => "usage",
+            Self::Failures => "failures",
+            Self::Records => "records",
         }
     }
 }

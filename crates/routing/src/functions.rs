@@ -40,7 +40,7 @@ impl FunctionContext {
     /// Generates a trace id for an invocation that was not caused by a request.
     pub fn new_trace_id(&self) -> String {
         let random = &self.node_env.random;
-        let chance = [random.u64(), random.u64(), random.u64()];
+        let chance = [random.u64(), random.u64()];
         lineage::new_trace_id(UnixMs(self.unix_ms()), chance)
     }
 }

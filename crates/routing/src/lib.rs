@@ -40,7 +40,11 @@ pub use channel::{Dialer, MESSAGE_MAX_BYTES};
 pub use controllers::ControllerClient;
 pub use drain::DrainHandle;
 pub use functions::FunctionContext;
-pub use invoke::{InvokeCall, InvokeError, InvokeOutcome, Invoker, parts, payload_or_empty_object};
+pub use invoke::queue::counts::SandboxCounts;
+pub use invoke::{
+    InvocationOrigin, InvokeCall, InvokeError, InvokeOutcome, Invoker, VersionTelemetry, parts,
+    payload_or_empty_object,
+};
 pub use messages::MessageLog;
 pub use metrics::Metrics;
 pub use request_rates::RequestRates;

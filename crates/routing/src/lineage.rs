@@ -24,8 +24,9 @@ const QUOTED: [&str; 2] = ["%7C", "%7c"];
 const TRACE_ID_BYTES: usize = 74;
 
 /// Creates a new trace id in AWS's form: `Root=1-<seconds, hex>-<96 bits, hex>;Parent=<64 bits,
-/// hex>;Sampled=0`.
-pub fn new_trace_id(now: UnixMs, [a, b, parent]: [u64; 3]) -> String {
+/// hex>;Sampled=0`. The parent repeats the end of the root, which `hearth_records::TraceHeader` reads
+/// as a header without a sampling decision.
+pub fn new_trace_id(now: UnixMs, [a, b]: [u64; 2]) -> String {
     // Build the string by hand. Every request gets a trace id, and `format!` with padding took 2 %
     // of the gateway's time.
     let mut id = String::with_capacity(TRACE_ID_BYTES);
@@ -35,9 +36,9 @@ pub fn new_trace_id(now: UnixMs, [a, b, parent]: [u64; 3]) -> String {
         id.extend((0..digits).rev().map(digit).map(char::from));
     };
     put("Root=1-", now.0 / 1_000, 8);
-    put("-", a, 16);
-    put("", b >> 32, 8);
-    put(";Parent=", parent, 16);
+    put("-", a, 8);
+    put("", b, 16);
+    put(";Parent=", b, 16);
     id + ";Sampled=0"
 }
 
@@ -157,8 +158,8 @@ mod tests {
 
     #[test]
     fn a_new_trace_id_has_all_its_digits() {
-        let id = new_trace_id(UnixMs(0x0abc_def0 * 1_000), [0x12, 0x34 << 32, u64::MAX]);
-        let expected = "Root=1-0abcdef0-000000000000001200000034;Parent=ffffffffffffffff;Sampled=0";
+        let id = new_trace_id(UnixMs(0x0abc_def0 * 1_000), [0x12, 0x34]);
+        let expected = "Root=1-0abcdef0-000000120000000000000034;Parent=0000000000000034;Sampled=0";
         assert_eq!((id.as_str(), id.len()), (expected, TRACE_ID_BYTES));
     }
     use proptest::prelude::*;

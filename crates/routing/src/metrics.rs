@@ -24,6 +24,7 @@ pub struct Metrics {
     pub(crate) waiting: Gauge,
     pub(crate) queues: Gauge,
     pub(crate) functions: Gauge,
+    pub(crate) records_dropped: Counter,
     pub(crate) throttles: Arc<Throttles>,
     /// The counters for CloudWatch metrics.
     pub counters: Arc<Counters>,
@@ -59,6 +60,10 @@ impl Metrics {
                 "Function versions with waiting invocations",
             ),
             functions: metrics.register_gauge("gateway_functions", "Functions in the catalog"),
+            records_dropped: metrics.register_counter(
+                "gateway_records_dropped",
+                "Records of invocations, calls and spans that could not be stored",
+            ),
             throttles: Arc::new(Throttles::register(metrics)),
             counters: Arc::default(),
         }
@@ -93,7 +98,7 @@ impl Metrics {
                 entry.key.function.as_str(),
             )
         };
-        let keys = entry.throttles.get_or_init(build);
+        let keys = entry.telemetry.throttles.get_or_init(build);
         self.counters.add(keys, unix_ms, 1.0);
     }
 

@@ -82,6 +82,7 @@ impl Routing {
         let catalog = Arc::new(Catalog::new(setup.region));
         let lookups = Arc::new(FunctionLookup::new(&catalog, &controllers, &node_env.clock));
         let invoker = Arc::new(Invoker::new(InvokerDeps {
+            records: Arc::default(),
             node_id: setup.node_id,
             node_env: node_env.clone(),
             dialer: setup.to_workers,
@@ -150,6 +151,8 @@ async fn sweep(functions: FunctionContext, token: CancellationToken) {
             () = tokio::time::sleep(SWEEP_EVERY) => {}
         }
         functions.invoker.sweep();
+        let dropped = functions.invoker.records().take_dropped();
+        functions.metrics.records_dropped.inc_by(dropped);
         functions.metrics.throttles.publish(functions.now().0);
         let known = i64::try_from(functions.catalog.len()).unwrap_or(i64::MAX);
         functions.metrics.functions.set(known);

@@ -10,12 +10,14 @@ use hearth_cloudtrail::{ApiCall, AuditBuffer, CallOutcome, WebIdentityUser, is_d
 use hearth_core::iam::role_key_from_arn;
 use hearth_core::ids::AccountId;
 use hearth_iam::{LastUseTracker, OidcProvider};
-use hearth_kit::{Caller, Identity, InputMembers, SerializedOutput, Service};
+use hearth_kit::{Caller, Context, Identity, InputMembers, SerializedOutput, Service};
 use hearth_sts::IdentityToken;
 use http::header::USER_AGENT;
 use http::request::Parts;
 use tracing::info;
 
+use super::function_calls::FunctionCall;
+use super::invoke::VerifiedInvocation;
 use super::signed::Signer;
 use super::url;
 use crate::app::App;
@@ -37,6 +39,8 @@ pub(crate) struct AuditRecord {
     pub(crate) call: Option<Box<ApiCall>>,
     /// A call with a web identity that is not verified yet.
     web_call: Option<Box<ApiCall>>,
+    /// The call for the record of an invocation, if the caller is a function.
+    pub(super) function_call: Option<Box<FunctionCall>>,
 }
 
 impl AuditRecord {
@@ -44,6 +48,22 @@ impl AuditRecord {
     pub(crate) fn set_caller(&mut self, caller: &Caller) {
         if self.is_written() {
             self.caller = Some(caller.arn());
+        }
+    }
+
+    /// Records the call for its invocation, if the context's caller is a function.
+    pub(super) fn observe(&mut self, app: &App, cx: &mut Context, parts: &Parts) {
+        self.function_call = FunctionCall::begin(app, &cx.caller, parts);
+        if let Some(call) = &self.function_call {
+            call.observe(cx);
+        }
+    }
+
+    /// Records an invocation for the invocation that requests it, if the caller is a function.
+    pub(super) fn observe_invocation(&mut self, app: &App, request: &VerifiedInvocation<'_>) {
+        self.function_call = FunctionCall::begin(app, &request.caller, request.parts);
+        if let (Some(call), [(_, name)]) = (&self.function_call, request.route.labels.as_slice()) {
+            call.set_resource("lambda:InvokeFunction", name);
         }
     }
 
@@ -95,6 +115,9 @@ impl AuditRecord {
 
     /// Records the error of the call.
     pub(super) fn set_error(&mut self, error: &ApiError) {
+        if let Some(call) = &mut self.function_call {
+            call.set_error(error);
+        }
         // STS denies a web identity only after it has verified the token.
         let denied = self
             .web_call

@@ -68,7 +68,12 @@ async fn streamed(app: &Arc<App>, cx: &Context, response: Response<Bytes>) -> Ha
     let Some(streamed) = parts.extensions.remove::<StreamedInvocation>() else {
         return handled_response(Response::from_parts(parts, full(body)));
     };
-    let call = app.streamed_call(cx, streamed).await;
+    let mut cx = cx.clone();
+    // A frontend that traces the request has changed its trace header.
+    if let Some(request) = parts.extensions.remove::<RequestInfo>() {
+        cx.request = request;
+    }
+    let call = app.streamed_call(&cx, streamed).await;
     let written = match call {
         Ok(call) => url::streamed(app, call).await.ok().flatten(),
         Err(_) => None,
@@ -130,6 +135,7 @@ pub(super) async fn handle(
     let request_info = RequestInfo {
         id: request_id.to_owned(),
         origin: origin::request_origin(&parts),
+        on_behalf_of: None,
         trace_id: invoke::trace(&parts.headers).id.to_owned(),
     };
     let mut owner = Caller::anonymous(owner);

@@ -1,4 +1,4 @@
-//! The only public port, for HTTP/1.1 and HTTP/2, with AWS's REST API and gRPC.
+//! The public ports, for HTTP/1.1 and HTTP/2, with AWS's REST API and gRPC.
 //! - `server` accepts connections, with or without TLS. `source` finds the client behind proxies.
 //! - `stack` has the layers that a request passes, in their order. `router` finds its destination.
 //! - The handlers of the destinations share the types in `handler`. They are `services` (AWS's API),
@@ -6,6 +6,7 @@
 //!   `code` (downloads), `s3_events` (an S3 server's notifications) and `grpc`.
 //! - `in_process` sends the requests that gRPC calls become to `services`.
 //! - `public` has the unsigned requests to S3: public objects, upload forms and websites.
+//! - `console` has the console's port: its files, its sign-in, and the requests that it accepts.
 //! - `domains` decides which requests a custom domain receives.
 //! - `sockets` has the WebSockets at these endpoints.
 //! - `authorization_cache` has the invocations that policies have allowed.
@@ -20,11 +21,13 @@ pub(crate) mod audit;
 pub(crate) mod authorization_cache;
 mod body;
 mod code;
+pub(crate) mod console;
 mod cors;
 pub(crate) mod discovery;
 mod domains;
 mod exchanges;
 mod frontends;
+mod function_calls;
 mod grpc;
 mod handler;
 mod header_timeout;
@@ -33,6 +36,7 @@ pub(crate) mod invoke;
 mod invoke_stream;
 pub(crate) mod metrics;
 mod origin;
+mod otlp;
 mod outgoing_body;
 mod proxy;
 mod public;

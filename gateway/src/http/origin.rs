@@ -4,8 +4,15 @@
 use hearth_aws_protocol::proxy::request::FORWARDED_PROTO;
 use http::request::Parts;
 
+/// The origin of the API's port, which replaces that of a request to the console's port.
+#[derive(Clone, Debug)]
+pub(super) struct ApiOrigin(pub(super) String);
+
 /// Returns the scheme and host to which the client sent a request. `source` has set the scheme.
 pub(super) fn request_origin(request: &Parts) -> String {
+    if let Some(ApiOrigin(origin)) = request.extensions.get() {
+        return origin.clone();
+    }
     let header = |name: &'static str| {
         let value = request.headers.get(name);
         value.and_then(|value| value.to_str().ok())

@@ -54,6 +54,9 @@ pub(super) struct ProxyTarget {
     protocol: UnmodeledService,
 }
 
+/// The name of all proxied operations in metrics and the audit log.
+pub(super) const OPERATION: &str = "PassedOn";
+
 /// Returns the external server for a signed request.
 ///
 /// # Errors
@@ -159,7 +162,7 @@ pub(super) async fn handle(
         service,
         protocol,
     } = target;
-    (audit.service, audit.operation) = (name, Some("PassedOn"));
+    (audit.service, audit.operation) = (name, Some(OPERATION));
     let passed = if service == Service::S3 {
         forward_s3_request(app, client, parts, body, request_id, audit).await
     } else {
@@ -168,7 +171,8 @@ pub(super) async fn handle(
             Ok((signer, sent)) => {
                 audit.set_caller(&signer.caller);
                 begin_json_call(audit, &signer, &parts, &sent);
-                let cx = platform::context(app, &signer.caller, RequestInfo::default());
+                let mut cx = platform::context(app, &signer.caller, RequestInfo::default());
+                audit.observe(app, &mut cx, &parts);
                 let reply = json::send(app, &cx, service, parts, sent).await;
                 reply.map_err(|error| reject(error, false))
             }
@@ -222,6 +226,7 @@ async fn forward_s3_request(
     let request_info = RequestInfo {
         id: request_id.to_owned(),
         origin: origin::request_origin(&parts),
+        on_behalf_of: None,
         trace_id: trace(&parts.headers).id.to_owned(),
     };
     if let Some(mut response) = Box::pin(browser_request(
@@ -322,7 +327,8 @@ async fn prepare(
     audit.set_caller(&caller);
     app.record_use(&caller, &access_key_id, "s3");
     app.pace(&caller.account, 0).await?;
-    let cx = platform::context(app, &caller, request);
+    let mut cx = platform::context(app, &caller, request);
+    audit.observe(app, &mut cx, parts);
     if let Some(operation) = address.management_operation(&parts.method) {
         audit.begin_call(
             &Signer {

@@ -12,6 +12,7 @@ use hearth_lambda::links;
 use http::Response;
 use http::request::Parts;
 
+use super::console::sign_in::{SIGN_IN_LINK_PATH, SignInStep};
 use super::proxy::{self, ProxyTarget};
 use super::{cors, frontends, origin, public, s3_events, url};
 use crate::app::App;
@@ -32,6 +33,10 @@ pub(super) enum Destination {
     S3Events,
     /// A public document: the cluster's names and CA, or the keys of its identity tokens.
     Discovery(Response<Bytes>),
+    /// A sign-in link of the console.
+    SignIn(SignInStep),
+    /// A file of the console, or the rejection of a request to its port.
+    Console(Response<Bytes>),
     /// A browser's preflight for Lambda's API. Preflights are not signed.
     Preflight(Response<Bytes>),
     /// The API of one of Hearth's services.
@@ -68,6 +73,9 @@ pub(super) fn route(app: &App, parts: &mut Parts) -> Destination {
     let endpoint = || PublicEndpoint::from_app(app).respond(parts);
     if let Some(document) = app.iam.discovery.respond(parts).or_else(endpoint) {
         return Destination::Discovery(document);
+    }
+    if parts.uri.path() == SIGN_IN_LINK_PATH && parts.method == http::Method::POST {
+        return Destination::SignIn(SignInStep::CreateLink);
     }
     if let Some(preflight) = cors::preflight(parts) {
         return Destination::Preflight(preflight);

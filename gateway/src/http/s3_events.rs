@@ -86,6 +86,7 @@ async fn respond(
     let request = RequestInfo {
         id: request_id.to_owned(),
         origin: origin::request_origin(parts),
+        on_behalf_of: None,
         trace_id: String::new(),
     };
     let cx = platform::context(app, &Caller::anonymous(app.auth.root().clone()), request);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use hearth_kit::RequestSource;
-use hearth_node::net::{NetListener, NetStream};
+use hearth_node::net::NetStream;
 use hearth_routing::DrainHandle;
 use http::{Request, StatusCode, Version};
 use hyper::body::Incoming;
@@ -25,7 +25,7 @@ use super::header_timeout::{HeaderTimeout, RequestProgress};
 use super::source;
 use super::stack::{ClientRequest, Connection, Next as _, stack};
 use crate::app::App;
-use crate::endpoint::PublicEndpoint;
+use crate::endpoint::{PublicEndpoint, PublicListener};
 
 /// The pause after a failed accept, which prevents a busy loop. The usual cause is a lack of file
 /// descriptors.
@@ -53,7 +53,7 @@ const HEAD_MAX_BYTES: usize = 64 << 10;
 pub(crate) async fn run(
     app: Arc<App>,
     grpc: Routes,
-    mut listeners: Vec<Box<dyn NetListener>>,
+    mut listeners: Vec<PublicListener>,
     token: CancellationToken,
 ) {
     let places = Arc::new(Semaphore::new(app.options.max_connections as usize));
@@ -68,7 +68,7 @@ pub(crate) async fn run(
             () = token.cancelled() => break,
             accepted = accept(&mut listeners, &places) => accepted,
         };
-        let (stream, place) = match accepted {
+        let (stream, is_console, place) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
                 debug!(%error, "a connection could not be accepted");
@@ -87,7 +87,7 @@ pub(crate) async fn run(
         connections.spawn(async move {
             let (_place, _open) = (place, app.admission.drain.open());
             let accepted = token
-                .run_until_cancelled(handshake(app, grpc, stream))
+                .run_until_cancelled(handshake(app, grpc, stream, is_console))
                 .await;
             if let Some((connection, stream)) = accepted.flatten() {
                 serve(connection, &builder, stream, token).await;
@@ -100,19 +100,23 @@ pub(crate) async fn run(
     connections.wait().await;
 }
 
+/// Returns the next connection, whether it is to the console's port, and its permit.
 async fn accept(
-    listeners: &mut [Box<dyn NetListener>],
+    listeners: &mut [PublicListener],
     places: &Arc<Semaphore>,
-) -> std::io::Result<(NetStream, tokio::sync::OwnedSemaphorePermit)> {
+) -> std::io::Result<(NetStream, bool, tokio::sync::OwnedSemaphorePermit)> {
     let place = Arc::clone(places)
         .acquire_owned()
         .await
         .expect("the semaphore is never closed");
-    let accepting = listeners.iter_mut().map(|listener| listener.accept());
+    let accepting = listeners
+        .iter_mut()
+        .map(|listener| listener.socket.accept());
     let (accepted, ready, _) = futures::future::select_all(accepting).await;
+    let is_console = listeners[ready].is_console;
     // The listener that was ready goes last, so that a busy port does not starve the others.
     listeners.rotate_left(ready + 1);
-    Ok((accepted?, place))
+    Ok((accepted?, is_console, place))
 }
 
 /// Waits for the client's first bytes, and performs the handshake if they start TLS.
@@ -120,6 +124,7 @@ async fn handshake(
     app: Arc<App>,
     grpc: Routes,
     stream: NetStream,
+    is_console: bool,
 ) -> Option<(Connection, NetStream)> {
     let ip = stream.peer().ip().to_canonical();
     let endpoint = PublicEndpoint::from_app(&app);
@@ -136,6 +141,7 @@ async fn handshake(
         } else {
             Arc::clone(&endpoint.trusted_proxies)
         },
+        is_console,
         peer: RequestSource { ip, tls_version },
         app,
         grpc,

@@ -90,6 +90,7 @@ pub(super) async fn handle(
                     parts: &parts,
                     body,
                 };
+                audit.observe_invocation(app, &call);
                 return invoke::dispatch(app, &call).await;
             }
             route => route,
@@ -151,6 +152,7 @@ fn request_info(request_id: &str, parts: &Parts) -> RequestInfo {
     RequestInfo {
         id: request_id.to_owned(),
         origin: origin::request_origin(parts),
+        on_behalf_of: None,
         // Pass on the trace id, so that messages sent to queues and topics continue the request's
         // trace.
         trace_id: invoke::trace(&parts.headers).id.to_owned(),
@@ -200,12 +202,13 @@ async fn respond(
     app: &Arc<App>,
     service: &Arc<Service>,
     route: Route,
-    cx: Context,
+    mut cx: Context,
     parts: &Parts,
     body: &Bytes,
     audit: &mut AuditRecord,
 ) -> Result<Response<ResponseBody>, ApiError> {
     let operation = route.operation;
+    audit.observe(app, &mut cx, parts);
     let members = service.model.members(&route, parts, body)?;
     audit.set_input(service, operation, &members);
     check_started(app)?;

@@ -123,7 +123,7 @@ fn expects_continue(parts: &Parts) -> bool {
 }
 
 /// Reads a body within its size limit and the gateway's time limits.
-async fn read_body(
+pub(super) async fn read_body(
     app: &App,
     client: Client<'_>,
     parts: &Parts,

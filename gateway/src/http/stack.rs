@@ -22,13 +22,15 @@ use tracing::field::Empty;
 use tracing::{Instrument as _, Span, debug_span, info_span};
 
 use super::audit::{AuditLine, is_unaudited};
+use super::console::{self, sign_in};
 use super::exchanges::Exchange;
 use super::handler::{Client, HandledResponse, full};
 use super::outgoing_body::OutgoingBody;
 use super::router::{self, Destination};
 use super::tracking::TrackedRequest;
-use super::{body, code, cors, frontends, grpc, proxy, s3_events, services, trace, url};
+use super::{body, code, cors, frontends, grpc, otlp, proxy, s3_events, services, trace, url};
 use crate::app::App;
+use crate::endpoint::PublicEndpoint;
 use crate::services::ServiceNameSource;
 
 /// The approximate memory that a request uses in addition to its bytes, until its response is
@@ -54,6 +56,8 @@ pub(super) struct Connection {
     /// The other end of the connection, which may be a proxy.
     pub(super) peer: RequestSource,
     pub(super) trusted_proxies: Arc<[IpNet]>,
+    /// Whether the client connected to the console's port.
+    pub(super) is_console: bool,
 }
 
 /// A request as it arrives, with an unread body.
@@ -97,7 +101,10 @@ async fn serve_grpc(
     let is_grpc = headers
         .get(CONTENT_TYPE)
         .is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
-    if is_grpc && url::target(&request.connection.app, uri, headers).is_none() {
+    if is_grpc
+        && !request.connection.is_console
+        && url::target(&request.connection.app, uri, headers).is_none()
+    {
         return Box::pin(grpc::serve(request)).await;
     }
     next.run(request).await
@@ -114,7 +121,13 @@ fn route(request: ClientRequest) -> PendingRequest {
     let app = &connection.app;
     let id = app.node_env.random.uuid();
     let (mut parts, body) = http.into_parts();
-    let destination = router::route(app, &mut parts);
+    let destination = if connection.is_console
+        && let Some(console) = &PublicEndpoint::from_app(app).console
+    {
+        console.route(app, &mut parts)
+    } else {
+        router::route(app, &mut parts)
+    };
     trace::ensure_trace_id(&mut parts.headers, &app.node_env);
     let admission = &app.admission;
     let unauthenticated = || {
@@ -131,6 +144,7 @@ fn route(request: ClientRequest) -> PendingRequest {
         Destination::Frontend(..) | Destination::Service(_, ServiceNameSource::InForm) => {
             unauthenticated()
         }
+        Destination::Console(_) | Destination::SignIn(_) => unauthenticated(),
         Destination::CodeDownload => Arc::clone(&admission.code_memory),
         _ => admission.body_memory_shares.for_request(exchange.memory()),
     };
@@ -186,15 +200,20 @@ async fn close_connection(
     handled
 }
 
-/// Adds CORS headers, so that web pages can read the responses of Lambda's API.
+/// Adds CORS headers, so that web pages can read the responses of Lambda's API. The console's port
+/// gets its security headers instead.
 async fn allow_browsers(
     request: Box<RoutedRequest>,
     next: impl Next<Box<RoutedRequest>, HandledResponse>,
 ) -> HandledResponse {
     let is_allowed = request.parts.headers.contains_key(ORIGIN)
         && matches!(&request.destination, Destination::Service(service, _) if service.model.name == "lambda");
+    let is_console = request.connection.is_console;
+    let is_own = matches!(request.destination, Destination::Console(_));
     let mut handled = next.run(request).await;
-    if is_allowed {
+    if is_console {
+        console::add_security_headers(handled.response.headers_mut(), is_own);
+    } else if is_allowed {
         cors::add_cors_headers(handled.response.headers_mut());
     }
     handled
@@ -252,9 +271,19 @@ async fn dispatch(request: Box<RoutedRequest>) -> Result<HandledResponse, Infall
                 audit.service = "discovery";
                 HandledResponse::complete(document)
             }
+            Destination::SignIn(step) => {
+                Box::pin(sign_in::handle(app, step, client, &parts, &mut body, audit)).await
+            }
+            Destination::Console(response) => {
+                (audit.service, audit.operation) = ("console", Some("ConsoleFile"));
+                HandledResponse::complete(response)
+            }
             Destination::Preflight(response) => {
                 (audit.service, audit.operation) = ("lambda", Some("Preflight"));
                 HandledResponse::complete(response)
+            }
+            Destination::Service(service, _) if otlp::is_export(&service, &parts) => {
+                Box::pin(otlp::handle(app, &service, client, parts, body, id, audit)).await
             }
             Destination::Service(service, source) => {
                 let request = Request::from_parts(parts, body);

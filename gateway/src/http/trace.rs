@@ -48,7 +48,7 @@ pub(crate) fn ensure_trace_id(headers: &mut HeaderMap, node_env: &NodeEnv) {
     let id = sent.and_then(from_w3c);
     let new_id = || {
         let random = &node_env.random;
-        let random_bits = [random.u64(), random.u64(), random.u64()];
+        let random_bits = [random.u64(), random.u64()];
         new_trace_id(UnixMs(node_env.clock.unix_ms()), random_bits)
     };
     if let Ok(value) = HeaderValue::try_from(id.unwrap_or_else(new_id)) {

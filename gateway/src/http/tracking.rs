@@ -4,8 +4,6 @@
 
 use std::time::Duration;
 
-use hearth_core::ids::MonotonicMs;
-
 use super::audit::AuditLine;
 use super::metrics::RequestLabels;
 use crate::app::App;
@@ -15,7 +13,7 @@ use crate::app::App;
 pub(crate) struct TrackedRequest<'a> {
     pub(crate) line: AuditLine,
     app: &'a App,
-    started: MonotonicMs,
+    started_us: u64,
 }
 
 impl<'a> TrackedRequest<'a> {
@@ -23,7 +21,7 @@ impl<'a> TrackedRequest<'a> {
         Self {
             line,
             app,
-            started: app.now(),
+            started_us: app.node_env.clock.monotonic_us(),
         }
     }
 }
@@ -34,13 +32,17 @@ impl Drop for TrackedRequest<'_> {
             self.app
                 .record_call(call, &self.line.request_id, self.line.status);
         }
+        if let Some(call) = self.line.record.function_call.take() {
+            call.finish(self.app, &self.line, self.started_us);
+        }
         let metrics = &self.app.admission.metrics;
         let labels = RequestLabels {
             operation: self.line.record.operation.unwrap_or("unknown"),
             status: self.line.status,
         };
         metrics.requests.get_or_create(&labels).inc();
-        let took = Duration::from_millis(self.app.now().since(self.started));
+        let now_us = self.app.node_env.clock.monotonic_us();
+        let took = Duration::from_micros(now_us.saturating_sub(self.started_us));
         metrics.request_seconds.observe(took.as_secs_f64());
     }
 }

@@ -280,7 +280,9 @@ impl UrlRequest<'_> {
             tenant_id: None,
             trace: invoke::trace(&self.parts.headers),
         };
-        prepare(&self.app.lambda, invocation).await
+        let mut call = prepare(&self.app.lambda, invocation).await?;
+        call.origin.trigger = hearth_records::Trigger::of_kind("url");
+        Ok(call)
     }
 }
 

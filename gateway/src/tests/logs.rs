@@ -87,6 +87,13 @@ impl FunctionLogs for FakeLogs {
         Err(Status::unimplemented("not scripted"))
     }
 
+    async fn append_records(
+        &self,
+        _: Request<pb::AppendRecordsRequest>,
+    ) -> Result<Response<pb::AppendLogEventsReply>, Status> {
+        Err(Status::unimplemented("this worker stores no records"))
+    }
+
     async fn append(
         &self,
         _request: Request<pb::AppendLogEventsRequest>,

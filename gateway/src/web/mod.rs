@@ -60,7 +60,7 @@ pub(crate) struct OutboundClient {
     /// The client for other gateways.
     relay_client: OnceLock<Client>,
     /// The address by which other gateways reach this one, and the ports that this one listens on.
-    listener: OnceLock<(String, [SocketAddr; 2])>,
+    listener: OnceLock<(String, Vec<SocketAddr>)>,
     /// The budget that limits concurrent requests from this gateway to itself.
     own_requests: OnceLock<Arc<Budget>>,
 }
@@ -97,7 +97,8 @@ impl OutboundClient {
     }
 
     /// Records the address by which other gateways reach this one, and the ports that it listens on.
-    pub(crate) fn set_address(&self, address: String, ports: [SocketAddr; 2]) {
+    /// The first one is the client port.
+    pub(crate) fn set_address(&self, address: String, ports: Vec<SocketAddr>) {
         // A second call can be ignored, because the gateway's addresses never change.
         let _ = self.listener.set((address, ports));
     }
@@ -110,12 +111,7 @@ impl OutboundClient {
     }
 
     fn set_internal(&self, mut internal: Vec<SocketAddr>) {
-        internal.extend(
-            self.listener
-                .get()
-                .into_iter()
-                .flat_map(|(_, ports)| *ports),
-        );
+        internal.extend(self.listener.get().into_iter().flat_map(|(_, ports)| ports));
         lock(&self.filter).internal = internal;
     }
 
@@ -252,7 +248,7 @@ impl OutboundClient {
         let listener = self
             .listener
             .get()
-            .map(|(_, [client_port, _])| *client_port);
+            .and_then(|(_, ports)| ports.first().copied());
         let permit = self
             .own_requests
             .get_or_init(|| Budget::new(OWN_REQUESTS_MAX))

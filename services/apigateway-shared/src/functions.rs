@@ -45,6 +45,7 @@ impl FunctionTarget<'_> {
     ) -> Result<InvocationOutput, CallError> {
         let Some(role) = self.role else {
             let invocation = Invocation {
+                request: &cx.request,
                 service: PRINCIPAL,
                 account: cx.account(),
                 source_arn: self.source_arn,

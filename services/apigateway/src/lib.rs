@@ -60,6 +60,7 @@ pub fn service() -> Service {
         .with_component::<frontend::RateLimiters>()
         .with_component::<frontend::AuthorizerCache>()
         .with_component::<frontend::ResponseCache>()
+        .with_component::<frontend::StageSamplers>()
         .with_component::<IssuerKeyCache>()
         .with_component::<AccessLogs>()
         .with_component::<usage::Counts>()

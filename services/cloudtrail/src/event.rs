@@ -13,7 +13,7 @@ use time::format_description::well_known::Rfc3339;
 use crate::parameters;
 
 /// The operations that move data. AWS's event history does not have them either.
-const DATA_EVENTS: [(&str, &[&str]); 10] = [
+const DATA_EVENTS: [(&str, &[&str]); 12] = [
     (
         "dynamodb",
         &[
@@ -32,6 +32,10 @@ const DATA_EVENTS: [(&str, &[&str]); 10] = [
     ),
     ("events", &["PutEvents"]),
     ("firehose", &["PutRecord"]),
+    (
+        "hearth",
+        &["GetCluster", "ListInvocations", "ListSandboxes"],
+    ),
     (
         "kinesis",
         &[
@@ -61,6 +65,17 @@ const DATA_EVENTS: [(&str, &[&str]); 10] = [
             "DeleteMessage",
             "ReceiveMessage",
             "SendMessage",
+        ],
+    ),
+    (
+        "xray",
+        &[
+            "BatchGet",
+            "GetSampling",
+            "GetServiceGraph",
+            "GetTrace",
+            "PutTelemetry",
+            "PutTrace",
         ],
     ),
 ];

@@ -75,6 +75,7 @@ impl PoolContext {
         });
         let source_arn = self.arn();
         let invocation = Invocation {
+            request: &self.cx.request,
             service: SERVICE,
             account: self.cx.account(),
             source_arn: &source_arn,

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use hearth_kit::{Context, Error, pattern};
+use hearth_traces::ServiceSegment;
 use serde_json::Value;
 
 use crate::documents::{Bus, RuleView};
 use crate::event::{self, Event};
 use crate::input::{MatchedRule, input};
 use crate::model::{KinesisParameters, Target};
-use crate::names::{DEFAULT, rule_arn};
+use crate::names::{DEFAULT, bus_arn, rule_arn};
 use crate::routes::RuleCache;
 use crate::{archives, deliver, metrics, paths};
 
@@ -41,6 +42,21 @@ pub(crate) async fn publish(
     {
         return Ok(());
     }
+    let segment = ServiceSegment::if_sampled(home);
+    let home = segment.as_ref().map_or(home, |segment| &segment.cx);
+    let routed = route(home, bus, event, way).await;
+    if let Some(segment) = &segment {
+        segment.finish_for_resource(&bus_arn(home, bus), &routed);
+    }
+    routed
+}
+
+async fn route(
+    home: &Context,
+    bus: &str,
+    event: &Event,
+    way: &EventProvenance,
+) -> Result<(), Error> {
     let text = event.text();
     let value: Value = hearth_core::json::from_str(&text).unwrap_or_default();
     let form = pattern::NormalizedEvent::from(&value);

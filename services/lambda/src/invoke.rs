@@ -16,7 +16,8 @@ use hearth_core::limits::{
 };
 use hearth_core::tenant::{self, TenantId};
 use hearth_kit::authority::ConditionContext;
-use hearth_kit::{AccessQuery, Context};
+use hearth_kit::{AccessQuery, Context, Identity};
+use hearth_records::Trigger;
 use hearth_routing::{
     FunctionRecord, InvokeCall, InvokeOutcome, VersionEntry, lineage, not_found,
     payload_or_empty_object,
@@ -65,7 +66,10 @@ impl InvokingPrincipal for Context {
         self.caller.arn()
     }
     fn source(&self) -> String {
-        self.caller.source()
+        match (&self.caller.identity, &self.request.on_behalf_of) {
+            (Identity::Role { .. }, Some(resource)) if !resource.is_empty() => resource.clone(),
+            _ => self.caller.source(),
+        }
     }
     fn is_let(&self, question: &AccessQuery<'_>) -> bool {
         self.permissions.resource_policy_allows(question)
@@ -292,6 +296,7 @@ pub async fn prepare(
             None => entry.arn.clone(),
         },
         parts: None,
+        origin: Box::new(Trigger::from_source(caller.source()).into()),
         tenant,
         trace_id: match invocation.trace.id {
             // Start a new trace if the caller is a service that is not part of a request chain.
@@ -330,7 +335,13 @@ pub async fn run(
     lambda: &LambdaComponents,
     mut call: InvokeCall,
 ) -> Result<InvokeOutcome, ApiError> {
-    add_to_request_chain(&mut call)?;
+    if let Err(error) = add_to_request_chain(&mut call) {
+        lambda
+            .functions
+            .invoker
+            .record_throttle(call, error.code().name);
+        return Err(error);
+    }
     let arn = call.invoked_arn.clone();
     let started = lambda.now();
     let outcome = lambda

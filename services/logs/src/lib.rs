@@ -10,6 +10,7 @@
 //!   for them, `filtering` and `measure` evaluate them, and `deliver` sends events to subscribers.
 //! - `queries` and `definitions` handle the Insights requests, `searches` runs its queries, and
 //!   `insights` implements its language.
+//! - `records`: the storage of the records of invocations and traces.
 //! - `destinations` and `vended`: receivers of logs from other accounts and services.
 
 mod arn;
@@ -33,6 +34,7 @@ pub mod pattern;
 mod policies;
 mod put;
 mod queries;
+pub mod records;
 mod resources;
 mod searches;
 mod sessions;
@@ -48,7 +50,7 @@ mod workers;
 
 use std::sync::LazyLock;
 
-use futures::future::join;
+use futures::future::join3;
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::{Model, Operation};
 use hearth_core::logs::GroupName;
@@ -186,7 +188,12 @@ fn with_unsupported(service: Service) -> Service {
 /// Runs each gateway's background tasks, which never exit.
 fn work(cx: Context) -> BackgroundTaskFuture {
     Box::pin(async move {
-        join(follow::work(cx.clone()), searches::work(cx)).await;
+        join3(
+            records::work(cx.clone()),
+            follow::work(cx.clone()),
+            searches::work(cx),
+        )
+        .await;
     })
 }
 

@@ -192,6 +192,7 @@ fn next(heads: impl Iterator<Item = Option<EventPosition>>, is_ascending: bool) 
 pub(super) async fn read(
     readers: &LogReaders,
     selection: &EventSelection<'_>,
+    any_of: &[String],
 ) -> Result<EventBatch, ApiError> {
     let request = pb::ReadLogEventsRequest {
         account: selection.account.to_string(),
@@ -202,6 +203,7 @@ pub(super) async fn read(
         descending: !selection.is_ascending,
         max_events: u32::try_from(selection.count).unwrap_or(u32::MAX),
         ingested_from_ms: selection.ingested_from_ms,
+        any_of: any_of.to_vec(),
     };
     let mut found = EventBatch::default();
     if selection.bounds.start >= selection.bounds.end {

@@ -367,8 +367,17 @@ impl LogReaders {
         &self,
         requested: &EventSelection<'_>,
     ) -> Result<EventBatch, ApiError> {
+        self.search(requested, &[]).await
+    }
+
+    /// Returns the events that contain one of some texts. The nodes that store them do the search.
+    pub(super) async fn search(
+        &self,
+        requested: &EventSelection<'_>,
+        any_of: &[String],
+    ) -> Result<EventBatch, ApiError> {
         let _permit = self.permit().await?;
-        merge::read(self, requested).await
+        merge::read(self, requested, any_of).await
     }
 
     async fn permit(&self) -> Result<SemaphorePermit<'_>, ApiError> {

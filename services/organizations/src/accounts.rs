@@ -42,7 +42,7 @@ async fn find(cx: &Context, id: &AccountId) -> Result<Option<AccountRecord>, Err
 }
 
 /// Returns all accounts that are not deleted, by their ids.
-pub(crate) async fn all(cx: &Context) -> Result<Vec<(AccountId, AccountRecord)>, Error> {
+pub async fn all(cx: &Context) -> Result<Vec<(AccountId, AccountRecord)>, Error> {
     let members = cx
         .platform
         .mirror()

@@ -10,6 +10,7 @@ mod operator;
 
 use std::sync::LazyLock;
 
+pub use accounts::all as all_accounts;
 use hearth_aws_protocol::model::{Model, Operation};
 use hearth_core::account::{AccountRecord, AccountState, ORGANIZATION_ID};
 use hearth_core::ids::AccountId;

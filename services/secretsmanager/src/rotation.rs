@@ -167,6 +167,7 @@ async fn run(
     };
     let secret_arn = arn(cx, secret);
     let invocation = Invocation {
+        request: &cx.request,
         service: PRINCIPAL,
         account: cx.account(),
         source_arn: &secret_arn,

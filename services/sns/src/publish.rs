@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use hearth_kit::deliveries::{DeliveryAttempt, DeliveryOutcome};
 use hearth_kit::{Context, Error, StoredDocument};
+use hearth_traces::ServiceSegment;
 use sha2::{Digest as _, Sha256};
 
 use crate::arn::TopicArn;
@@ -150,7 +151,11 @@ impl PublishTarget {
 
     /// Delivers a message to all matching subscribers.
     async fn publish(&self, entry: &PublishedMessage) -> Result<PublishResponse, Error> {
-        let notice = self.notice(entry);
+        let mut notice = self.notice(entry);
+        let segment = ServiceSegment::if_sampled(&self.home);
+        if let Some(segment) = &segment {
+            notice.trace_id.clone_from(&segment.cx.request.trace_id);
+        }
         let requested = self.matching_subscribers(entry);
         let bytes = f64::from(u32::try_from(entry.text.len()).unwrap_or(u32::MAX));
         let published = [
@@ -172,7 +177,11 @@ impl PublishTarget {
             sending.push(Box::pin(self.send(&notice, name, subscription, payload)));
         }
         let sent = stream::iter(sending).buffer_unordered(AT_A_TIME);
-        sent.try_collect::<()>().await?;
+        let sent = sent.try_collect::<()>().await;
+        if let Some(segment) = segment {
+            segment.finish_for_resource(&self.topic_arn, &sent);
+        }
+        sent?;
         Ok(PublishResponse {
             message_id: Some(notice.id),
             sequence_number: notice.fifo.map(|fifo| fifo.sequence_number),

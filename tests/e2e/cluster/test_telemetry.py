@@ -9,13 +9,10 @@ import shutil
 import signal
 import urllib.error
 import urllib.request
-from concurrent import futures
 
-import grpc
 import pytest
-from opentelemetry.proto.collector.trace.v1 import trace_service_pb2 as otlp
-from opentelemetry.proto.collector.trace.v1 import trace_service_pb2_grpc as otlp_grpc
 
+from support import traces
 from support.harness import RUNTIMES, Cluster, active, create, invoke, until
 
 GATEWAY_PHASES = {"request", "auth", "route", "queue", "send", "function"}
@@ -140,23 +137,7 @@ def test_metrics_and_health_tell_the_truth(tmp_path):
         cluster.stop()
 
 
-class Collector(otlp_grpc.TraceServiceServicer):
-    """Takes spans as an OTLP collector does; `spans` are (service, span)."""
-
-    def __init__(self):
-        self.spans = []
-        self.server = grpc.server(futures.ThreadPoolExecutor(4))
-        otlp_grpc.add_TraceServiceServicer_to_server(self, self.server)
-        self.endpoint = f"http://127.0.0.1:{self.server.add_insecure_port('127.0.0.1:0')}"
-        self.server.start()
-
-    def Export(self, request, context):  # the name gRPC gives it
-        for resource in request.resource_spans:
-            names = {a.key: a.value.string_value for a in resource.resource.attributes}
-            for scope in resource.scope_spans:
-                self.spans += [(names["service.name"], span) for span in scope.spans]
-        return otlp.ExportTraceServiceResponse()
-
+class Collector(traces.Collector):
     def of_invocation(self, request_id):
         """Every span of the trace the request is in."""
 

@@ -71,13 +71,13 @@ def memory_path(tmp_path):
 def test_a_terminal_shows_progress_and_next_steps(memory_path, workers):
     """The log goes to a file. Only its warnings are on the screen too, and this start has none."""
     with Terminal(memory_path, workers=workers) as terminal:
-        lines = [line.strip() for line in terminal.read("Full log: ").splitlines()]
+        lines = [line.strip() for line in terminal.read("/#signin=").splitlines()]
         assert lines[0].startswith("Starting 1 controller, "), terminal.text
         assert len([line for line in lines if line.endswith(" is ready")]) == 2 + workers, terminal.text
         assert any(line.startswith("export AWS_ENDPOINT_URL=http://127.0.0.1:") for line in lines), terminal.text
         assert any(line.startswith("aws --endpoint-url ") for line in lines), terminal.text
         assert not any(word in terminal.text for word in ("INFO", "WARN", "ERROR")), terminal.text
-        assert len(lines) < 25, terminal.text
+        assert len(lines) < 29, terminal.text
 
         os.write(terminal.screen, b"\x03")
         last = terminal.read().splitlines()[-1]

@@ -39,6 +39,8 @@ REJECTIONS = (
     "The operation is not supported.",
     "Hearth does not support resource policies",
 )
+# GetInvocation does not reveal that a denied function has the request. `create_resources` checks that it exists.
+HIDDEN = "No invocation with this request id is recorded."
 # AWS needs no permission for these. The other unsigned operations are marked in their models.
 PUBLIC = {("sts", "GetCallerIdentity"), ("sts", "GetSessionToken"), ("sns", "ConfirmSubscription")}
 NAME, TAGS, TAG_LIST = "swept", {"team": "a"}, [{"Key": "team", "Value": "a"}]
@@ -93,6 +95,7 @@ def create_resources(cluster, account):
     )["OpenIDConnectProviderArn"]
     create(root("lambda"), NAME, {"app.py": REVEAL}, role=role, Tags=TAGS)
     function = arn("lambda", f"function:{NAME}")
+    request = root("lambda").invoke(FunctionName=NAME)["ResponseMetadata"]["RequestId"]
     queue = root("sqs").create_queue(QueueName=NAME, tags=TAGS)["QueueUrl"]
     topic = root("sns").create_topic(Name=NAME, Tags=TAG_LIST)["TopicArn"]
     key = root("kms").create_key(Tags=[{"TagKey": "team", "TagValue": "a"}])["KeyMetadata"]["KeyId"]
@@ -143,6 +146,7 @@ def create_resources(cluster, account):
     rest = root("apigateway").create_rest_api(name=NAME, tags=TAGS)["id"]
     http = root("apigatewayv2").create_api(Name=NAME, ProtocolType="HTTP", Tags=TAGS)["ApiId"]
     api = f"arn:aws:apigateway:{cluster.info['region']}::"
+    until(lambda: root("hearth").get_invocation(RequestId=request)["Invocation"], "the record", every=0.2)
     return {
         **storage_members(root),
         "apigateway": {"restApiId": rest, "resourceArn": f"{api}/restapis/{rest}"},
@@ -162,6 +166,7 @@ def create_resources(cluster, account):
             "Entries": [{"EventBusName": NAME}],
         },
         "firehose": {"DeliveryStreamName": NAME},
+        "hearth": {"FunctionName": NAME, "FunctionNames": [NAME], "RequestId": request},
         "iam": {
             "RoleName": NAME,
             "UserName": NAME,
@@ -278,7 +283,7 @@ def not_denied(errors):
     return {
         operation: error
         for operation, error in errors.items()
-        if not (error[0].startswith(DENIALS) or error[1].startswith(REJECTIONS))
+        if not (error[0].startswith(DENIALS) or error[1].startswith((*REJECTIONS, HIDDEN)))
     }
 
 
@@ -363,6 +368,8 @@ def is_about_resource(reference, service, operation, named):
     if service in STORAGE:
         # The reference names many of these operations differently. The others here are lists of the account.
         return bool(named) and operation not in ("ListBackups", "ListContributorInsights")
+    if service == "hearth":
+        return bool(named)
     if service.startswith("apigateway"):
         # The resource of a mapping is its domain.
         return bool(named) and "Mapping" not in operation
@@ -401,7 +408,7 @@ def test_an_allow_by_tag_admits_every_read_of_a_tagged_resource(cluster, members
         return re.match("Get|List|Describe", operation) and is_about_resource(reference, service, operation, named)
 
     errors = sweep(create_user(cluster, allow(Condition=HAS_TAG)), members, is_tagged_read)
-    assert len(errors) > 100
+    assert len(errors) > 100 and errors["hearth:GetInvocation"] == ("", "")
     assert_none({operation: error for operation, error in errors.items() if error[0].startswith(DENIALS)})
 
 
@@ -460,7 +467,7 @@ def is_read(service, operation, named):
 # Reads whose response differs each time, or shows the whole cluster to the management account.
 UNSTABLE = re.compile(
     "sts:|ce:|organizations:|cloudtrail:|.*:(GetShardIterator|GetRecords|GetRandomPassword|GetAuthorizationToken)"
-    "|cloudwatch:(GetMetric|ListMetrics)|lambda:GetFunction$"
+    "|cloudwatch:(GetMetric|ListMetrics)|lambda:GetFunction$|hearth:GetCluster"
 )
 
 

@@ -1,14 +1,12 @@
 """Single sign-on with an independent OpenID Connect provider (npm `oidc-provider`), and the audit log."""
 
 import base64
-import contextlib
 import hashlib
 import html
 import http.cookiejar
 import json
 import os
 import re
-import shutil
 import subprocess
 import types
 import urllib.parse
@@ -19,47 +17,11 @@ import boto3
 import botocore.config
 import pytest
 
-from support.access import ACCOUNT, allow, as_somebody, document, refused
+from support.access import ACCOUNT, as_somebody, document, refused
 from support.accounts import create_account
 from support.harness import HEARTH, Cluster, until
-from support.sdks import BUILD_SECONDS, OUT, SOURCES, needed, run
-
-
-@pytest.fixture(scope="module")
-def provider_folder():
-    needed("node", "npm")
-    folder = OUT / "oidc"
-    shutil.copytree(SOURCES / "oidc", folder, dirs_exist_ok=True)
-    run(["npm", "ci", "--no-audit", "--no-fund"], BUILD_SECONDS, cwd=folder)
-    return folder
-
-
-@contextlib.contextmanager
-def started(command, **options):
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, **options) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
-
-
-def first_url(lines):
-    return next(line.strip() for line in lines if line.strip().startswith("http://"))
-
-
-def trust_provider(account, issuer):
-    """Registers a provider, and creates a role that alice may assume with a token for the client `hearth`."""
-    iam, name = account.client(service="iam"), f"sso-{uuid.uuid4().hex[:8]}"
-    arn = iam.create_open_id_connect_provider(Url=issuer, ClientIDList=["hearth"])["OpenIDConnectProviderArn"]
-    statement = {
-        "Effect": "Allow",
-        "Action": "sts:AssumeRoleWithWebIdentity",
-        "Principal": {"Federated": arn},
-        "Condition": {"StringEquals": {f"{issuer.removeprefix('http://')}:sub": "alice"}},
-    }
-    role = iam.create_role(RoleName=name, AssumeRolePolicyDocument=document(statement))["Role"]["Arn"]
-    iam.put_role_policy(RoleName=name, PolicyName="p", PolicyDocument=document(allow("lambda:ListFunctions")))
-    return types.SimpleNamespace(issuer=issuer, arn=arn, role=role, role_name=name)
+from support.oidc import first_url, started, trust_provider
+from support.sdks import needed
 
 
 @pytest.fixture

@@ -214,7 +214,7 @@ def test_event_context_and_log_arrive(client, what, function):
     assert (got["name"], got["version"], got["memory"]) == (function, version, what.memory)
     assert got["arn"].endswith(f":function:{function}:{version}")
     assert got["custom"] == custom["custom"]
-    assert re.fullmatch(re.escape(TRACE) + ";Lineage=[0-9a-f]{8}:1", got["trace"])
+    assert re.fullmatch(re.sub("Parent=[^;]+", "Parent=[0-9a-f]{16}", TRACE) + ";Lineage=[0-9a-f]{8}:1", got["trace"])
     assert got["group"] == f"/aws/lambda/{function}"
     assert "a line from the function é\n" in response["Log"]
 

@@ -37,6 +37,10 @@ mod partiql;
 mod targets;
 #[path = "../../../services/apigateway-shared/src/vtl/mod.rs"]
 mod vtl;
+#[path = "../../../services/xray/src/filter.rs"]
+mod xray_filter;
+#[path = "../../../services/xray/src/trace.rs"]
+mod xray_trace;
 
 /// A function that runs one input.
 pub type FuzzTarget = fn(&[u8]);
@@ -55,6 +59,7 @@ pub const TARGETS: &[(&str, FuzzTarget)] = &[
     ("regex", targets::regex),
     ("schedule", targets::schedule),
     ("schema", targets::schema),
+    ("traces", targets::traces),
     ("vtl", targets::vtl),
     ("wildcard", targets::wildcard),
     ("yaml", targets::yaml),

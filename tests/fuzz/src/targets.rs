@@ -314,3 +314,26 @@ pub(crate) fn dynamodb(input: &[u8]) {
         let _ = statement.map(|statement| DATABASE.execute_statement(statement));
     }
 }
+
+/// A datagram for the X-Ray daemon, an OTLP request in either encoding, or a filter expression.
+pub(crate) fn traces(data: &[u8]) {
+    use hearth_traces::otlp::{self, Encoding};
+    const NOW_MS: u64 = 1_700_000_000_000;
+    drop(crate::xray_filter::parse(&String::from_utf8_lossy(data)));
+    let parsed = hearth_traces::parse_datagram(data, NOW_MS)
+        .or_else(|_| otlp::parse(data, Encoding::Json, NOW_MS))
+        .or_else(|_| otlp::parse(data, Encoding::Protobuf, NOW_MS));
+    let spans = parsed.unwrap_or_default().spans.into_iter().map(Box::new);
+    let records: Vec<_> = spans.map(hearth_records::Record::Span).collect();
+    let scope = hearth_kit::ArnScope {
+        region: "us-east-1",
+        account: &hearth_core::ids::AccountId::platform(),
+    };
+    for record in &records {
+        drop(hearth_traces::to_otlp(record, scope));
+    }
+    let trace = crate::xray_trace::Trace::assemble(&Vec::from_iter(&records), scope);
+    for segment in trace.segments() {
+        drop(segment.document());
+    }
+}

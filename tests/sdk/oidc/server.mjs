@@ -12,11 +12,12 @@ const client = (id) => ({
   client_id: id,
   application_type: "native",
   token_endpoint_auth_method: "none",
-  redirect_uris: ["http://127.0.0.1/callback"],
+  redirect_uris: ["http://127.0.0.1/callback", "http://127.0.0.1/ui/callback"],
   grant_types: ["authorization_code", "refresh_token", "urn:ietf:params:oauth:grant-type:device_code"],
 });
 const provider = new Provider(issuer, {
   clients: [client("hearth"), client("other")],
+  clientBasedCORS: () => true,
   jwks: { keys: [privateKey.export({ format: "jwk" })] },
   features: { deviceFlow: { enabled: true }, revocation: { enabled: true } },
 });

@@ -241,6 +241,7 @@ impl FrameReader {
         let invocation = Invocation {
             span,
             request_id: invoke.request_id,
+            received_us: self.engine.node_env.clock.monotonic_us(),
             version: key,
             invoked_arn: invoke.invoked_arn,
             trace_id: invoke.trace_id,

@@ -47,6 +47,7 @@ pub(crate) struct InvocationOutcome {
     pub(crate) log_tail: Bytes,
     /// The billed duration of the invocation.
     pub(crate) billed_ms: u32,
+    pub(crate) report: Option<Box<pb::RunReport>>,
     /// The free sandboxes when the invocation completed.
     pub(crate) free: IdleReport,
 }
@@ -281,6 +282,7 @@ impl Outbox {
             rest_bytes: u32::try_from(rest.len()).unwrap_or_default(),
             log_tail: outcome.log_tail,
             billed_ms: outcome.billed_ms,
+            report: outcome.report,
             idle: free.idle,
             received,
             payload,

@@ -20,7 +20,7 @@ pub(super) fn account(text: &str) -> Result<AccountId, Status> {
 }
 
 pub(super) fn group(field: &'static str, text: &str) -> Result<GroupName, Status> {
-    text.parse().map_err(|error| malformed(field, error))
+    GroupName::from_stored(text).map_err(|error| malformed(field, error))
 }
 
 pub(super) fn stream(field: &'static str, text: &str) -> Result<StreamName, Status> {

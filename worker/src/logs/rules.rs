@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use hearth_core::ids::AccountId;
-use hearth_core::logs::{GroupName, LogGroupRule};
+use hearth_core::logs::records::RecordGroup;
+use hearth_core::logs::{GroupName, LogGroupRule, RetentionDays};
 use hearth_logstore::LogStore;
 use hearth_node::NodeEnv;
 use hearth_node::clock::SharedClock;
@@ -117,7 +118,16 @@ async fn fetch_rules(
     controllers: &Controllers,
     node_env: &NodeEnv,
 ) -> Result<(), Status> {
-    for groups in store.groups_all().chunks(PART) {
+    let is_internal =
+        |key: &(AccountId, GroupName)| RecordGroup::from_name(key.1.as_str()).is_some();
+    let (internal, others): (Vec<_>, Vec<_>) =
+        store.groups_all().into_iter().partition(is_internal);
+    // An internal group mixes the records of many log groups, so a worker keeps it for the shortest
+    // retention that any can have. The uploaded copy follows the retention of each.
+    for (account, group) in &internal {
+        store.set_retention(account, group, RetentionDays::try_from(1_u32).ok());
+    }
+    for groups in others.chunks(PART) {
         let reply = request_part(groups, controllers, node_env).await?;
         for (account, group, rule) in merge(groups, &reply) {
             let retention = rule.as_ref().and_then(|rule| rule.retention);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::Stream;
 use hearth_core::ids::AccountId;
 use hearth_core::logs::GroupName;
-use hearth_logstore::{LogStore, StreamSummary, Subscription, TailMessage};
+use hearth_logstore::{LogStore, StreamSummary, Subscription, TailMessage, TextSearch};
 use hearth_node::blocking;
 use hearth_node::grpc::ServerOptions;
 use hearth_proto::internal::v1 as pb;
@@ -264,7 +264,8 @@ impl FunctionLogs for LogService {
         );
         Ok(self.send(|sender| async move {
             let _reader = reader;
-            let events = store.events(&account, &group, query);
+            let search = TextSearch::new(&request.any_of);
+            let events = store.events(&account, &group, query).matching(search);
             read(events, permits, clock, sender).await;
         }))
     }
@@ -339,6 +340,27 @@ impl FunctionLogs for LogService {
         let kept = request.events.iter().take(accepted);
         let measured = self.engine.measured();
         kept.for_each(|event| measured.add_embedded(&account, &event.message));
+        store.flushed().await;
+        self.engine.upload_if_draining().await;
+        Ok(Response::new(pb::AppendLogEventsReply {
+            accepted: u32::try_from(accepted).unwrap_or(u32::MAX),
+        }))
+    }
+
+    async fn append_records(
+        &self,
+        request: Request<pb::AppendRecordsRequest>,
+    ) -> Result<Response<pb::AppendLogEventsReply>, Status> {
+        let store = self.engine.logs.store();
+        let store = store.ok_or_else(|| Status::unavailable("this worker keeps no logs"))?;
+        let mut accepted = 0;
+        for sent in request.into_inner().streams {
+            let account = convert::account(&sent.account)?;
+            let group = convert::group("group", &sent.group)?;
+            let stream = convert::stream("stream", &sent.stream)?;
+            let events: Vec<_> = sent.events.iter().map(convert::new_event).collect();
+            accepted += store.append(&account, &group, &stream, &events).accepted;
+        }
         store.flushed().await;
         self.engine.upload_if_draining().await;
         Ok(Response::new(pb::AppendLogEventsReply {

@@ -30,6 +30,8 @@ pub(crate) struct Logs {
     /// The counters for invocations and for metrics in log lines.
     pub(crate) measured: Arc<MetricsRecorder>,
     pub(crate) uploads: Arc<UploadStatus>,
+    /// The queue of spans for the operator's collector, if there is one.
+    pub(crate) span_exporter: Option<Arc<hearth_traces::Exporter>>,
 }
 
 impl Logs {
@@ -48,6 +50,7 @@ impl Logs {
                 clock,
                 measured,
                 uploads: Arc::default(),
+                span_exporter: None,
             };
             return Ok((logs, None));
         }
@@ -64,6 +67,7 @@ impl Logs {
             clock,
             measured,
             uploads: Arc::default(),
+            span_exporter: None,
         };
         Ok((logs, Some(writer)))
     }

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use hearth_proto::internal::v1::refused::Reason;
+use hearth_proto::internal::v1::run_report::Failure;
 use tracing::debug;
 
 use super::invocation::Invocation;
@@ -26,6 +27,18 @@ struct InvocationResult {
     payload: Bytes,
     status: EndStatus,
     ended: OutcomeLabel,
+}
+
+impl InvocationResult {
+    fn failure(&self) -> Failure {
+        match (&self.status, self.ended) {
+            (EndStatus::Error(name), _) if name == fault::OUT_OF_MEMORY => Failure::OutOfMemory,
+            (_, OutcomeLabel::Timeout) => Failure::Timeout,
+            (_, OutcomeLabel::Exit) => Failure::Crash,
+            (_, OutcomeLabel::InitError) => Failure::InitError,
+            _ => Failure::Unspecified,
+        }
+    }
 }
 
 /// The input for the log lines of a completed invocation.
@@ -55,10 +68,7 @@ impl PostedResult {
 impl Sandbox {
     /// Writes the END and REPORT lines, updates the metrics and sends the response.
     pub(super) fn finish(&self, current: CurrentInvocation, ending: CompletionCause) {
-        let CurrentInvocation {
-            invocation,
-            taken_us,
-        } = current;
+        let (invocation, taken_us) = (&current.invocation, current.taken_us);
         let now = self.clock.monotonic_us();
         let produced_bytes = match &ending {
             CompletionCause::Posted(posted) => posted.produced_bytes(),
@@ -67,7 +77,7 @@ impl Sandbox {
         let resolved = self.resolve(&invocation.request_id, ending);
         let duration_us = self.duration_us(now.saturating_sub(taken_us), &resolved.status);
         if let Some(hub) = self.log.hub() {
-            hub.runtime_failed(&invocation, &resolved.status, duration_us);
+            hub.runtime_failed(invocation, &resolved.status, duration_us);
         }
         let lines = EndLinesInput {
             request_id: &invocation.request_id,
@@ -80,7 +90,7 @@ impl Sandbox {
         };
         self.push_lines(lines, now);
         let log_tail = self.log.take_tail();
-        self.respond(invocation, resolved, duration_us, log_tail);
+        self.respond(current, resolved, duration_us, log_tail);
         self.log.finish_end_lines();
     }
 
@@ -99,7 +109,7 @@ impl Sandbox {
     pub(super) fn respond_early(&self, current: CurrentInvocation, ending: CompletionCause) {
         let duration_us = self.clock.monotonic_us().saturating_sub(current.taken_us);
         let resolved = self.resolve(&current.invocation.request_id, ending);
-        self.respond(current.invocation, resolved, duration_us, Vec::new());
+        self.respond(current, resolved, duration_us, Vec::new());
     }
 
     /// Completes an invocation whose runtime has already responded, once its extensions are done or
@@ -133,7 +143,7 @@ impl Sandbox {
         drop(post.permit);
         if let Some((current, posted)) = post.held {
             let resolved = self.resolve(&post.request_id, CompletionCause::Posted(posted));
-            self.respond(current.invocation, resolved, duration_us, log_tail);
+            self.respond(current, resolved, duration_us, log_tail);
         }
         self.log.finish_end_lines();
     }
@@ -199,12 +209,14 @@ impl Sandbox {
 
     fn respond(
         &self,
-        invocation: Invocation,
+        current: CurrentInvocation,
         resolved: InvocationResult,
         duration_us: u64,
         log_tail: Vec<u8>,
     ) {
-        let InvocationResult { payload, ended, .. } = resolved;
+        let mut report = Box::new(self.run_report(&current, duration_us));
+        report.set_failure(resolved.failure());
+        let (invocation, InvocationResult { payload, ended, .. }) = (current.invocation, resolved);
         let wanted = invocation.log_tail;
         self.metrics.times.invoke.observe(seconds(duration_us));
         self.metrics.in_flight.dec();
@@ -240,6 +252,7 @@ impl Sandbox {
                 Bytes::new()
             },
             billed_ms: u32::try_from(billed_ms(duration_us)).unwrap_or(u32::MAX),
+            report: Some(report),
             free,
         });
     }
@@ -302,7 +315,8 @@ impl Sandbox {
             spans: over.overhead_us.map(span).into_iter().collect(),
             trace_id: over.trace_id,
         });
-        self.log
-            .write_platform(LinePosition::AtEnd, &record, || report.line());
+        self.log.write_platform(LinePosition::AtEnd, &record, || {
+            report.line_with_trace(over.trace_id)
+        });
     }
 }

@@ -22,6 +22,8 @@ pub(crate) struct Invocation {
     pub(crate) span: Span,
     /// The request id, as sent in the `x-amzn-RequestId` header.
     pub(crate) request_id: String,
+    /// The time at which the whole event had arrived, in microseconds of the worker's clock.
+    pub(crate) received_us: u64,
     /// The invoked version.
     pub(crate) version: VersionKey,
     /// The function ARN that the caller used to invoke the function.

@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::logs::sink::LinePosition;
-use futures::StreamExt as _;
-use futures::future::join;
+use futures::future::{join, join3};
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use hearth_core::architecture::{ARM64, NATIVE};
 use hearth_core::function::{ENVIRONMENT_IS_ENCRYPTED, FunctionConfig, PackageType};
 use hearth_core::ids::MonotonicMs;
@@ -462,6 +462,7 @@ async fn keep(
         runtime_api,
         endpoint,
         dns,
+        traces,
         output,
         control,
         extensions,
@@ -475,7 +476,8 @@ async fn keep(
     let api = runtime_api::serve(runtime_api, weak.clone(), random);
     let calls = Arc::clone(&engine.sources.endpoint).serve(endpoint);
     // The listeners are polled only when one of them is ready, not with each invocation.
-    let endpoint = join(calls, engine.sources.endpoint.serve_dns(dns));
+    let spans = crate::traces::serve(engine, sandbox, traces, extensions.is_some());
+    let endpoint = join3(calls, engine.sources.endpoint.serve_dns(dns), spans);
     let endpoint = FuturesUnordered::from_iter([endpoint]).count();
     let mut api = std::pin::pin!(join(api, endpoint));
     let mut beside = std::pin::pin!(extensions::keep(sandbox, extensions));
@@ -523,13 +525,15 @@ async fn keep(
         debug!("the output of a sandbox is still open after its end");
     }
     sandbox.on_exited(report);
+    // The last spans of a function that crashed may still be in their socket.
+    if !api_ended {
+        api.now_or_never();
+    }
     drop(held);
 }
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt as _;
-
     use super::*;
     use crate::pool::tests::new_sandbox;
     use crate::worker::tests::lone_worker;

@@ -525,6 +525,7 @@ mod tests {
         Invocation {
             span: Span::none(),
             request_id: format!("r{id}"),
+            received_us: 0,
             version: key.clone(),
             invoked_arn: String::new(),
             trace_id: String::new(),

@@ -7,6 +7,7 @@ mod finishing;
 mod freeze;
 mod init;
 mod inner;
+mod report;
 mod response;
 mod shutdown;
 mod termination;
@@ -84,6 +85,8 @@ pub(crate) struct LaunchResources {
     pub(crate) is_outdated: AtomicBool,
     /// Whether the sandbox runs under a debugger.
     pub(crate) is_debugged: AtomicBool,
+    /// Notified once, when the init phase has succeeded.
+    pub(crate) initialized: Notify,
     pub(crate) control: OnceLock<Box<dyn SandboxControl>>,
     /// The control handle for the individual processes of a sandbox. It is set only if the sandbox
     /// has external extensions.
@@ -141,7 +144,8 @@ impl Sandbox {
         pending: Option<Invocation>,
         is_provisioned: bool,
     ) -> Arc<Self> {
-        let life = SandboxInner::new(memory, pending);
+        let mut life = SandboxInner::new(memory, pending);
+        life.times.reports.created_us = log.clock().monotonic_us();
         metrics.sandboxes.inc();
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
@@ -241,10 +245,12 @@ impl Sandbox {
             // phase. That is not the case for provisioned concurrency, or if the phase ran within
             // an invocation.
             life.times.init_us = (!self.is_provisioned && !is_within).then_some(init_us);
+            self.start_reports(life, now);
             life.start_slot = None;
             life.init_span = Span::none();
             self.metrics.times.init.observe(seconds(init_us));
             todo.cold_start_us = Some(init_us);
+            self.launched.initialized.notify_one();
             life.times.boost_until_us = Some(now + BOOST_US);
             self.wake.notify_one();
             todo.pool.idle = true;

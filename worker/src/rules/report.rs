@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::fmt;
 
 use hearth_core::limits::LOG_TAIL_BYTES;
+use hearth_records::TraceHeader;
 
 use crate::rules::metering::billed_ms;
 
@@ -76,6 +77,27 @@ impl Report<'_> {
     /// Compute Blog).
     pub(crate) fn billed_us(&self) -> u64 {
         self.duration_us.saturating_add(self.init_us.unwrap_or(0))
+    }
+
+    /// Returns the REPORT line, and after it the XRAY line if the trace header is sampled.
+    pub(crate) fn line_with_trace(&self, header: &str) -> String {
+        let mut line = self.line();
+        if header.contains("Sampled=1")
+            && let TraceHeader {
+                root: Some(root),
+                parent: Some(segment),
+                ..
+            } = TraceHeader::parse(header)
+        {
+            line.extend([
+                "XRAY TraceId: ",
+                root,
+                "\tSegmentId: ",
+                segment,
+                "\tSampled: true\t\n",
+            ]);
+        }
+        line
     }
 
     /// Returns the REPORT line. It ends in a tab and a newline, as AWS's line does. If a status is

@@ -14,6 +14,9 @@ use crate::sandbox::driver::ExitStatus;
 const TIMESTAMP: &[BorrowedFormatItem<'_>] =
     format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
 
+/// The error type of a process that the kernel killed at the memory limit.
+pub(crate) const OUT_OF_MEMORY: &str = "Runtime.OutOfMemory";
+
 /// A failed invocation or init phase without an error document from the runtime.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum FunctionFailure {
@@ -57,7 +60,7 @@ impl FunctionFailure {
     pub(crate) fn error_type(&self) -> &str {
         match self {
             Self::InitError { error_type, .. } => error_type,
-            Self::Exited(ExitStatus::OutOfMemory) => "Runtime.OutOfMemory",
+            Self::Exited(ExitStatus::OutOfMemory) => OUT_OF_MEMORY,
             Self::Exited(_) => "Runtime.ExitError",
             Self::InvalidEntrypoint(_) => "Runtime.InvalidEntrypoint",
             Self::InvalidWorkingDir(_) => "Runtime.InvalidWorkingDir",

@@ -48,8 +48,6 @@ impl SandboxOrigin<'_> {
         // Without this setting, programs that use AWS's X-Ray SDK would fail when there is no trace
         // segment.
         put("AWS_XRAY_CONTEXT_MISSING", "LOG_ERROR");
-        // No X-Ray daemon listens at this address. That is harmless, because the X-Ray SDK does not
-        // wait for one.
         put("AWS_XRAY_DAEMON_ADDRESS", "127.0.0.1:2000");
         put("_AWS_XRAY_DAEMON_ADDRESS", "127.0.0.1");
         put("_AWS_XRAY_DAEMON_PORT", "2000");

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::private::{PrivateInterface, PrivateNetworks, SandboxNetwork};
+use super::trace_ports::TracePorts;
 
 /// The address that the Runtime API listens on inside every sandbox.
 ///
@@ -206,6 +207,8 @@ pub struct StartedSandbox {
     pub endpoint: Box<dyn RuntimeApiListener>,
     /// The server at [`DNS_ADDRESS`]. It forwards through the sandbox's own network.
     pub dns: Option<DnsServer>,
+    /// The sockets for the spans of tracing SDKs.
+    pub traces: Option<TracePorts>,
     /// Standard output and standard error, interleaved as written. The stream ends when no process
     /// inside holds it any more.
     pub output: Box<dyn OutputStream>,
@@ -282,6 +285,14 @@ pub trait RuntimeApiListener: Send + Debug {
     async fn accept(&mut self) -> io::Result<Box<dyn RuntimeApiStream>>;
 }
 
+/// The CPU use of a sandbox, in microseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CpuUsage {
+    pub used_us: u64,
+    /// The time in which the CPU quota paused the sandbox.
+    pub throttled_us: u64,
+}
+
 /// Controls one sandbox. All methods are safe to call after the sandbox has exited, and then do
 /// nothing.
 #[async_trait]
@@ -304,6 +315,11 @@ pub trait SandboxControl: Send + Sync + Debug {
 
     /// Returns the peak memory use so far in bytes, or `None` without cgroups.
     fn memory_peak_bytes(&self) -> Option<u64>;
+
+    /// Returns the CPU use so far, or `None` without cgroups and after the exit.
+    fn cpu_usage(&self) -> Option<CpuUsage> {
+        None
+    }
 
     /// Freezes every process inside, between invocations. Returns immediately. The last process
     /// stops a moment later.

@@ -219,6 +219,7 @@ impl Driver for FakeDriver {
             runtime_api: api_listener,
             endpoint: endpoint_listener,
             dns: None,
+            traces: None,
             output: Box::new(output_reader),
             control: Box::new(FakeControl {
                 kill,

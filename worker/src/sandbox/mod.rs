@@ -23,3 +23,4 @@ pub mod redirect;
     reason = "system calls without a safe wrapper; see the SAFETY comments"
 )]
 mod sys;
+pub mod trace_ports;

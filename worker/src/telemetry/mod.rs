@@ -510,6 +510,7 @@ pub(crate) mod tests {
         let outbox = Arc::new(Outbox::default());
         let received = outbox.received(&key);
         Invocation {
+            received_us: 0,
             span: tracing::Span::none(),
             request_id: "r1".to_owned(),
             version: key,

@@ -33,6 +33,12 @@ impl Worker {
                 }
             }
         });
+        if let Some(exporter) = self.engine.logs.span_exporter.clone() {
+            // The session ends after the last sandbox has exited.
+            let token = self.session.clone();
+            let exporting = async move { exporter.run(token.cancelled()).await };
+            self.shutdown.spawn("span export", exporting);
+        }
         let runtimes = Arc::clone(&self.engine.sources.runtimes);
         let watching = runtimes.watch(self.streams.clone());
         self.shutdown.spawn("runtimes", watching);

@@ -59,6 +59,13 @@ pub(crate) struct UpArgs {
     /// Address of the first gateway, for AWS clients. Port 0 picks a free port.
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:9100")]
     pub(crate) listen: SocketAddr,
+    /// Port of the web console, at the IP address of --listen. [default: as before, else 9190 if
+    /// --listen has port 9100, else a free one]
+    #[arg(long, value_name = "PORT")]
+    pub(crate) console_port: Option<std::num::NonZeroU16>,
+    /// Do not serve the web console.
+    #[arg(long, conflicts_with = "console_port")]
+    pub(crate) no_console: bool,
     /// Directory of the runtimes. A missing one is installed there on first use.
     #[arg(long, value_name = "DIR", default_value = DEFAULT_RUNTIMES_DIR)]
     pub(crate) runtimes_dir: PathBuf,

@@ -18,9 +18,12 @@ use hearth_core::names::ClusterUrl;
 use hearth_node::NodeEnv;
 use serde_json::json;
 
+pub(crate) use self::profile::exists;
 use self::profile::{LoginSettings, Profile, ProfileFile, Tokens};
 use self::provider::IdentityProvider;
 use self::sts::RoleCredentials;
+use crate::aws_client::AwsClient;
+use crate::credentials::Credentials;
 use crate::show;
 use crate::target::TargetArgs;
 
@@ -205,6 +208,24 @@ pub(crate) async fn login(args: LoginArgs) -> anyhow::Result<()> {
     ProfileFile::lock(name).await?.write(&profile)?;
     text += &profile::configure_aws(name, &profile.settings, !args.no_aws_config)?;
     Ok(show(std::io::stdout(), &text)?)
+}
+
+/// Returns a client with the cluster and the current credentials of a profile.
+pub(crate) async fn client(name: &str) -> anyhow::Result<AwsClient> {
+    let session = current_credentials(name).await?;
+    let profile = ProfileFile::lock(name).await?.read()?;
+    let settings = profile.context("the profile was deleted")?.settings;
+    let key = Credentials {
+        access_key_id: session.access_key_id,
+        secret_access_key: session.secret_access_key,
+    };
+    let ca_bundle = settings.ca_bundle.as_deref();
+    AwsClient::at(
+        &settings.endpoint,
+        key,
+        Some(session.session_token),
+        ca_bundle,
+    )
 }
 
 /// Returns the stored credentials, or new ones if those expire soon.

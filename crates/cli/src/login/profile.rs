@@ -51,6 +51,11 @@ pub(super) struct ProfileFile {
     _lock: File,
 }
 
+/// Whether `hearth login` has created a profile with this name.
+pub(crate) fn exists(name: &str) -> bool {
+    user_dir().is_some_and(|dir| dir.join(format!("logins/{name}.json")).exists())
+}
+
 fn open_private(path: &Path) -> anyhow::Result<File> {
     let open = || {
         if let Some(dir) = path.parent() {

@@ -141,6 +141,8 @@ fn gateway_options(cluster: &ClusterSettings, machine: &Machine) -> Table {
         advertise = (SocketAddr::new(machine.address, cluster.port).to_string())
         domain = (cluster.domain.as_deref().unwrap_or_default())
         shutdown_timeout = "15m"
+        [console]
+        listen = (SocketAddr::new(any, hearth_gateway::ConsoleOptions::PORT).to_string())
     };
     if let Some(address) = cluster.storage.as_deref() {
         options.insert("storage".to_owned(), toml! { address = address }.into());

@@ -289,6 +289,7 @@ async fn print_summary(machine: &Machine, store: &OperatorStore) -> anyhow::Resu
     println!("\n`hearth token create` prints such a line for any further machine.");
     if machine.has(NodeRole::Gateway) {
         println!("Deploy an application with `hearth exec -- sam deploy --guided`.");
+        println!("`hearth console` prints a link to the web console.");
     }
     Ok(())
 }

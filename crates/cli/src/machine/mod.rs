@@ -73,6 +73,8 @@ pub(crate) struct LocalNode {
     pub(crate) id: u64,
     pub(crate) listen: SocketAddr,
     pub(crate) admin_listen: SocketAddr,
+    /// The address of a gateway's console.
+    pub(crate) console_listen: Option<SocketAddr>,
     pub(crate) data_dir: PathBuf,
     /// The directory of its certificate.
     pub(crate) tls_dir: PathBuf,
@@ -143,6 +145,7 @@ impl LocalNode {
             node_id: u64,
             listen: SocketAddr,
             admin_listen: SocketAddr,
+            console: Option<hearth_gateway::ConsoleOptions>,
             data_dir: Option<PathBuf>,
             runtimes_dir: Option<PathBuf>,
             tls: hearth_node::tls::TlsOptions,
@@ -154,6 +157,7 @@ impl LocalNode {
             id: common.node_id,
             listen: common.listen,
             admin_listen: common.admin_listen,
+            console_listen: common.console.and_then(|console| console.address()),
             tls_dir: common.tls.own_dir(Some(&data_dir)).unwrap_or_default(),
             data_dir,
             runtimes_dir: common.runtimes_dir,

@@ -133,15 +133,17 @@ impl Membership {
             let options =
                 configs::node_options(role, &self.cluster, &self.machine, overrides, memory)?;
             let node = LocalNode::from_options(role, options.clone())?;
-            for port in [node.listen.port(), node.admin_listen.port()] {
+            let mut addrs = [node.listen, node.admin_listen]
+                .into_iter()
+                .chain(node.console_listen);
+            for port in addrs.clone().map(|addr| addr.port()) {
                 ensure!(
                     ports.insert(port),
                     "two nodes would need the port {port}: choose another"
                 );
             }
             if self.machine.has(role) {
-                host::check_port(node.listen)?;
-                host::check_port(node.admin_listen)?;
+                addrs.try_for_each(host::check_port)?;
                 nodes.push((node, options));
             }
         }

@@ -175,6 +175,7 @@ pub(crate) fn gateway(
     credentials: Option<&Credentials>,
 ) -> anyhow::Result<hearth_gateway::Options> {
     let ports = cluster.nodes.iter().flat_map(|n| [n.addr, n.admin_addr]);
+    let ports = ports.chain(cluster.nodes.iter().filter_map(PlannedNode::console_addr));
     let mut options = hearth_gateway::Options {
         node_id: node.id,
         cluster_id: cluster.cluster_id.clone(),
@@ -208,6 +209,7 @@ pub(crate) fn gateway(
         .unwrap_or(node.addr);
     options.extra_listen.clone_from(&args.extra_listen);
     options.dns.listen = args.dns;
+    (options.console.enabled, options.console.listen) = (!args.no_console, node.console_addr());
     options
         .runtime_substitutes
         .0
@@ -243,6 +245,9 @@ pub(crate) fn gateway(
         .unwrap_or_default();
     if node.addr != first {
         (options.extra_listen, options.dns.listen) = (Vec::new(), None);
+        if let Some((listen, port)) = options.console.listen.as_mut().zip(node.console_port) {
+            listen.set_port(port);
+        }
     }
     Ok(options)
 }

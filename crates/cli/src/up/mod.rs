@@ -173,9 +173,15 @@ fn plan_cluster(args: &UpArgs, node_env: &NodeEnv) -> anyhow::Result<ClusterPlan
         region: args.region.clone(),
         account_id: args.account_id.clone(),
     };
-    let cluster = plan::plan(
+    let mut cluster = plan::plan(
         &desired,
         existing.clone(),
+        |addr| is_free(addr).is_ok(),
+        || node_env.random.u64(),
+    )?;
+    plan::assign_console_ports(
+        &mut cluster,
+        args.console_port.map(u16::from),
         |addr| is_free(addr).is_ok(),
         || node_env.random.u64(),
     )?;
@@ -295,6 +301,9 @@ async fn check_gateway(
         .extra_listen
         .iter()
         .try_for_each(|addr| is_free(*addr))?;
+    if let Some(addr) = options.console.address() {
+        is_free(addr).context("the console needs another --console-port")?;
+    }
     options.dns.bind().await?;
     Ok(())
 }
@@ -392,6 +401,7 @@ mod tests {
             id: 101,
             addr,
             admin_addr: addr,
+            console_port: None,
         };
         for (is_moved_by_listen, helps) in [(false, "cluster.json"), (true, "--listen")] {
             let error = ListenError::InUse {

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use hearth_gateway::ConsoleOptions;
 use hearth_node::tls::NodeRole;
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +52,15 @@ pub(crate) struct PlannedNode {
     pub(crate) id: u64,
     pub(crate) addr: SocketAddr,
     pub(crate) admin_addr: SocketAddr,
+    /// The port of a gateway's console.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) console_port: Option<u16>,
+}
+
+impl PlannedNode {
+    pub(crate) fn console_addr(&self) -> Option<SocketAddr> {
+        Some(SocketAddr::new(self.addr.ip(), self.console_port?))
+    }
 }
 
 /// A cluster on one machine, as `cluster.json` stores it.
@@ -104,6 +114,8 @@ pub(crate) enum PlanError {
     },
     #[error("no free port found between 15000 and 32000")]
     NoPort,
+    #[error("--console-port {0}: a node has this port, and the console needs its own")]
+    ConsolePort(u16),
     #[error("cluster.json has format {0}, this build reads format {FORMAT}")]
     Format(u32),
     #[error("--account-id {0}: an account id has 12 digits, and is not the platform's")]
@@ -175,6 +187,7 @@ pub(crate) fn plan(
                         id,
                         addr: pick()?,
                         admin_addr: pick()?,
+                        console_port: None,
                     }
                 }
             };
@@ -190,6 +203,32 @@ pub(crate) fn plan(
     }
     cluster.nodes = nodes;
     Ok(cluster)
+}
+
+/// Gives each gateway a port for its console. The first one gets `requested`. Otherwise a gateway
+/// keeps its port while that is free, so the console never prevents a start.
+pub(crate) fn assign_console_ports(
+    cluster: &mut ClusterPlan,
+    mut requested: Option<u16>,
+    mut free_port: impl FnMut(SocketAddr) -> bool,
+    mut draw: impl FnMut() -> u64,
+) -> Result<(), PlanError> {
+    let usual_api_port = hearth_gateway::Options::default().listen.port();
+    let addrs = cluster.nodes.iter().flat_map(|n| [n.addr, n.admin_addr]);
+    let mut taken: BTreeSet<u16> = addrs.map(|addr| addr.port()).collect();
+    for node in cluster.nodes.iter_mut().filter(|n| n.role == Role::Gateway) {
+        let usual = (node.addr.port() == usual_api_port).then_some(ConsoleOptions::PORT);
+        let mut preferred = node.console_port.into_iter().chain(usual);
+        let is_usable =
+            |port: &u16| !taken.contains(port) && free_port(SocketAddr::new(node.addr.ip(), *port));
+        let port = match requested.take().or_else(|| preferred.find(is_usable)) {
+            Some(port) if taken.insert(port) => port,
+            Some(port) => return Err(PlanError::ConsolePort(port)),
+            None => pick_port(node.addr, &mut taken, &mut free_port, &mut draw)?.port(),
+        };
+        node.console_port = Some(port);
+    }
+    Ok(())
 }
 
 /// Returns the node with its IP address replaced by `here` if the stored address no longer belongs
@@ -311,6 +350,20 @@ mod tests {
     }
 
     #[test]
+    fn a_console_keeps_its_port_while_that_is_free() {
+        let mut cluster = build(&desired(), None).unwrap();
+        let mut port = |requested, taken| {
+            assign_console_ports(&mut cluster, requested, |addr| addr.port() != taken, || 100)?;
+            Ok(cluster.nodes[2].console_port.unwrap())
+        };
+        assert_eq!(port(None, 1), Ok(9190));
+        assert_eq!(port(None, 9190), Ok(15_100));
+        assert_eq!(port(Some(80), 1), Ok(80));
+        assert_eq!(port(None, 1), Ok(80));
+        assert_eq!(port(Some(9100), 1), Err(PlanError::ConsolePort(9100)));
+    }
+
+    #[test]
     fn every_port_is_used_once() {
         let cluster = build(
             &ClusterSpec {
@@ -353,6 +406,7 @@ mod tests {
             id: 1,
             addr: "127.0.0.1:15002".parse().unwrap(),
             admin_addr: "127.0.0.1:15003".parse().unwrap(),
+            console_port: None,
         };
         assert_eq!((read.format, &read.nodes), (FORMAT, &vec![node]));
         assert_eq!(serde_json::to_string_pretty(&read).unwrap(), golden);

@@ -66,6 +66,7 @@ struct ReadyFileState {
 struct ReadyFile<'a> {
     endpoint: String,
     endpoints: Vec<String>,
+    consoles: Vec<String>,
     access_key_id: &'a str,
     secret_access_key: &'a str,
     region: &'a str,
@@ -88,7 +89,8 @@ impl ReadinessReporter<'_> {
     pub(crate) async fn when_ready(&self, pids: &Pids, node_env: &NodeEnv) -> anyhow::Result<()> {
         let seen = self.first_ready(pids, node_env).await?;
         self.write_ready_file(&seen)?;
-        if let Err(error) = show(std::io::stdout(), &screen::next_steps(self)) {
+        let text = screen::next_steps(self) + &Box::pin(screen::console(self)).await;
+        if let Err(error) = show(std::io::stdout(), &text) {
             // Standard output may be a file on a full disk. That is no reason to stop the cluster,
             // so only warn.
             warn!(%error, "the cluster is ready, but standard output cannot be written");
@@ -201,6 +203,7 @@ impl ReadinessReporter<'_> {
                 .cloned()
                 .context("a cluster has a gateway")?,
             endpoints,
+            consoles: self.consoles(),
             access_key_id: &self.credentials.access_key_id,
             secret_access_key: &self.credentials.secret_access_key,
             region: &self.cluster.region,
@@ -209,6 +212,20 @@ impl ReadinessReporter<'_> {
         };
         let bytes = serde_json::to_vec_pretty(&file).context("encoding the ready file")?;
         write_atomic(path, &bytes, 0o600).with_context(|| format!("writing {}", path.display()))
+    }
+
+    /// Returns the URLs of the gateways' consoles.
+    pub(super) fn consoles(&self) -> Vec<String> {
+        let gateways = self
+            .cluster
+            .nodes
+            .iter()
+            .filter(|n| n.role == Role::Gateway);
+        let urls = gateways.filter_map(|node| {
+            let options = super::configs::gateway(self.args, self.cluster, node, None).ok()?;
+            Some(format!("http://{}", options.console.address()?))
+        });
+        urls.collect()
     }
 
     /// Returns the path to show for the logs: the single log file if the cluster runs in one
@@ -315,6 +332,7 @@ mod tests {
             id,
             addr: SocketAddr::from(([127, 0, 0, 1], 1)),
             admin_addr: SocketAddr::from(([127, 0, 0, 1], 2)),
+            console_port: None,
         };
         ClusterPlan {
             format: 1,

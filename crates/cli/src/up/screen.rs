@@ -9,6 +9,7 @@ use hearth_worker::runtimes;
 use super::plan::{ClusterPlan, Role};
 use super::ready::ReadinessReporter;
 use crate::cli::{AuthMode, DEFAULT_RUNTIMES_DIR, UpArgs};
+use crate::inspect::console::root_link;
 use crate::show;
 
 /// Whether a person watches the start on a terminal. If so, the terminal shows progress, and the
@@ -112,6 +113,22 @@ pub(super) fn next_steps(announcement: &ReadinessReporter<'_>) -> String {
     text
 }
 
+/// Returns the paragraph about the console. A script's output gets no link, because it is a log.
+pub(super) async fn console(announcement: &ReadinessReporter<'_>) -> String {
+    let gateway = super::addresses(announcement.cluster, Role::Gateway).next();
+    let Some((gateway, url)) = gateway.zip(announcement.consoles().into_iter().next()) else {
+        return String::new();
+    };
+    let is_script = announcement.args.ready_file.is_some() && !std::io::stdout().is_terminal();
+    if !is_script && let Ok(link) = root_link(gateway, announcement.credentials).await {
+        format!(
+            "\nOpen the console. This link signs in once, and `hearth console` prints a new one:\n\n  {link}\n"
+        )
+    } else {
+        format!("\nThe console is at {url}. `hearth console` prints a link that signs in.\n")
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
@@ -126,6 +143,7 @@ mod tests {
             id,
             addr,
             admin_addr: addr,
+            console_port: None,
         };
         ClusterPlan {
             format: FORMAT,

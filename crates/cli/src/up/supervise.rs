@@ -315,6 +315,7 @@ mod tests {
                     id: 101,
                     addr,
                     admin_addr: addr,
+                    console_port: None,
                 },
                 config: dir.path().join("worker.toml"),
                 log: dir.path().join("worker.log"),

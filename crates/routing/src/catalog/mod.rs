@@ -10,13 +10,12 @@ mod urls;
 mod watch;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use hearth_core::attached::{EventInvokeFields, LATEST, UrlConfig};
 use hearth_core::error::{Error, ErrorCode};
 use hearth_core::function::{Function, FunctionVersion, State};
 use hearth_core::ids::{AccountId, Version, VersionKey};
-use hearth_core::metrics;
 use hearth_core::name::{FunctionName, FunctionRef, Qualifier, function_arn};
 use hearth_core::policy::{self, Policy};
 use hearth_core::versions::Alias;
@@ -27,7 +26,7 @@ pub use urls::FunctionUrlEntry;
 pub(crate) use watch::{CatalogWatcher, run as watch};
 
 use crate::durable::DurableLimits;
-use crate::invoke::{Quotas, VersionSettings};
+use crate::invoke::{Quotas, VersionSettings, VersionTelemetry};
 use crate::lineage::LineageId;
 use crate::sharded::ShardedMap;
 
@@ -74,9 +73,7 @@ pub struct VersionEntry {
     pub mark: LineageId,
     /// Whether the function may continue a recursive loop.
     pub may_loop: bool,
-    /// The cached series keys of the CloudWatch metric `Throttles`. They are computed at the first
-    /// throttle.
-    pub(crate) throttles: OnceLock<Vec<metrics::SeriesKey>>,
+    pub telemetry: VersionTelemetry,
     state: State,
 }
 
@@ -111,7 +108,7 @@ impl VersionEntry {
             timeout_s: version.config.timeout_s,
             mark: LineageId::from_arn(&arn),
             may_loop: function.attached.allows_recursion,
-            throttles: OnceLock::new(),
+            telemetry: VersionTelemetry::new(function, &version.config),
             arn,
             role: version.config.role.clone(),
             dead_letter: version.config.dead_letter(),
@@ -191,6 +188,12 @@ impl FunctionRecord {
     /// distributed random value, picks one of its versions.
     pub fn find(&self, qualifier: Option<&Qualifier>, chance: u64) -> Option<Arc<VersionEntry>> {
         self.entry(qualifier, chance).cloned()
+    }
+
+    /// Returns a version that has an execution role, preferably `$LATEST`.
+    pub fn version_with_role(&self, role_arn: &str) -> Option<Arc<VersionEntry>> {
+        let mut versions = std::iter::once(&self.latest).chain(self.published.values());
+        versions.find(|version| version.role == role_arn).cloned()
     }
 
     fn entry(&self, qualifier: Option<&Qualifier>, chance: u64) -> Option<&Arc<VersionEntry>> {
@@ -309,6 +312,17 @@ impl Catalog {
             }
         });
         accounts
+    }
+
+    /// Returns the names of an account's functions.
+    pub fn function_names(&self, account: &AccountId) -> Vec<FunctionName> {
+        let mut names = Vec::new();
+        self.functions.for_each(|key, known| {
+            if key.account == *account && matches!(known, CatalogSlot::Live(_)) {
+                names.push(key.name.clone());
+            }
+        });
+        names
     }
 
     /// Returns the number of known functions.

@@ -9,6 +9,7 @@
 //! - `holders`: the workers that hold permits of each pool;
 //! - `capacity`: requests to the leader for permits;
 //! - `quota`: rates of requests and of new sandboxes;
+//! - `recording`: the record and the trace span of each invocation;
 //! - `queue_task`: the task that manages a queue while invocations wait in it.
 
 mod capacity;
@@ -16,9 +17,10 @@ mod health;
 mod holders;
 mod outbox;
 pub mod parts;
-mod queue;
+pub(crate) mod queue;
 mod queue_task;
 mod quota;
+mod recording;
 mod stream;
 mod tables;
 mod worker;
@@ -39,10 +41,13 @@ use hearth_node::NodeEnv;
 use hearth_node::health::Health;
 use hearth_node::shutdown::Shutdown;
 use hearth_proto::internal::v1 as pb;
+use hearth_records::RecordBuffer;
 use holders::PermitHolders;
 pub(crate) use queue::VersionSettings;
 use queue::{AcquireResult, SandboxSlot, VersionQueue};
 pub(crate) use quota::Quotas;
+use recording::{Dispatch, Recording};
+pub use recording::{InvocationOrigin, VersionTelemetry};
 use tracing::{Instrument, debug, debug_span};
 use worker::{SendContext, Worker, WorkerReply};
 pub(crate) use workers::WorkerAddress;
@@ -94,6 +99,7 @@ pub struct InvokeCall {
     /// The sink for the parts of a streamed response. Without a sink, the response is returned
     /// whole.
     pub parts: Option<parts::PartSender>,
+    pub origin: Box<InvocationOrigin>,
 }
 
 /// The outcome of an invocation that ran.
@@ -105,6 +111,8 @@ pub struct InvokeOutcome {
     pub function_error: String,
     /// The log tail, if it was requested.
     pub log_tail: Bytes,
+    /// The trace header that the function received, if a single invocation ran.
+    pub trace_id: Option<String>,
     /// The version that ran.
     pub executed_version: Version,
 }
@@ -188,12 +196,18 @@ pub(crate) struct InvokerDeps {
     pub(crate) capacity: CapacityClient,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) lookups: Arc<FunctionLookup>,
+    pub(crate) records: Arc<RecordBuffer>,
 }
 
 impl Invoker {
     /// Returns the id of this gateway.
     pub fn node_id(&self) -> NodeId {
         self.parts.node_id
+    }
+
+    /// Returns the records that this gateway has not stored yet.
+    pub fn records(&self) -> &Arc<RecordBuffer> {
+        &self.parts.records
     }
 
     pub(crate) fn new(parts: InvokerDeps) -> Self {
@@ -261,7 +275,31 @@ impl Invoker {
     /// durable.
     pub async fn invoke_once(
         self: &Arc<Self>,
-        mut call: InvokeCall,
+        call: InvokeCall,
+    ) -> Result<InvokeOutcome, InvokeError> {
+        let mut recording = Recording::begin(&self.parts, call);
+        let result = self
+            .admit(&mut recording.call, &mut recording.dispatch)
+            .await;
+        recording.finish(Some(&result));
+        let trace_id = Some(std::mem::take(&mut recording.call.trace_id));
+        result.map(|outcome| InvokeOutcome {
+            trace_id,
+            ..outcome
+        })
+    }
+
+    /// Records an invocation that a limit stopped before it reached the invoker.
+    pub fn record_throttle(&self, call: InvokeCall, reason: &str) {
+        let reason = reason.to_owned();
+        Recording::begin(&self.parts, call).finish(Some(&Err(InvokeError::Throttled { reason })));
+    }
+
+    /// Applies the rate limits, and runs an invocation on the version that serves now.
+    async fn admit(
+        self: &Arc<Self>,
+        call: &mut InvokeCall,
+        dispatch: &mut Option<Dispatch>,
     ) -> Result<InvokeOutcome, InvokeError> {
         let deadline = self.now().plus(
             u64::try_from(self.timeout(self.parts.queue_timeout).as_millis()).unwrap_or(u64::MAX),
@@ -269,12 +307,12 @@ impl Invoker {
         let quota = Arc::clone(&call.entry.terms.quota);
         let throttles = &self.parts.metrics.throttles;
         if let Err(error) = quota.admit(self.now()) {
-            self.count_throttle(&call);
+            self.count_throttle(call);
             throttles.record(&call.entry.key, &error);
             return Err(error);
         }
         for _ in 0..MOVES_MAX {
-            match self.invoke_version(&call, deadline).await {
+            match self.invoke_version(call, deadline, dispatch).await {
                 Err(InvokeError::Superseded) => {
                     let serving = self.parts.catalog.serving(&call.entry.key);
                     call.entry = serving.ok_or(InvokeError::Deleted)?;
@@ -283,7 +321,7 @@ impl Invoker {
                     use InvokeError::{Limited, Throttled};
                     if matches!(outcome, Err(Throttled { .. } | Limited { .. })) {
                         quota.refund();
-                        self.count_throttle(&call);
+                        self.count_throttle(call);
                     }
                     if let Err(error) = &outcome {
                         throttles.record(&call.entry.key, error);
@@ -305,6 +343,7 @@ impl Invoker {
         self: &Arc<Self>,
         call: &InvokeCall,
         deadline: MonotonicMs,
+        dispatch: &mut Option<Dispatch>,
     ) -> Result<InvokeOutcome, InvokeError> {
         let queue = self.queue_of(call);
         let mut attempts = AttemptCounts::default();
@@ -312,8 +351,16 @@ impl Invoker {
         let mut slot = self.acquire(&queue, call, false, deadline).await?;
         loop {
             let worker = slot.worker.id;
+            let sent = dispatch.insert(Dispatch {
+                worker,
+                sent_us: self.parts.node_env.clock.monotonic_us(),
+                report: None,
+            });
             let failure = match self.attempt(&queue, slot, call).await? {
-                Ok(reply) => return Ok(outcome(reply, call)),
+                Ok(mut reply) => {
+                    sent.report = reply.report.take();
+                    return Ok(outcome(reply, call));
+                }
                 Err(failure) => failure,
             };
             debug!(%worker, ?failure, request_id = call.request_id, "an attempt failed");
@@ -325,7 +372,10 @@ impl Invoker {
                 attempts.leader_requests = NEED_CAPACITY_MAX;
             }
             let other = queue.acquire_elsewhere(&tried, self.now(), self.draws());
-            match after_failure(failure, attempts, other.is_some()) {
+            let decision = after_failure(failure, attempts, other.is_some());
+            // Only an attempt in which the function may have run belongs in the record.
+            dispatch.take_if(|_| !matches!(decision, RetryDecision::Report));
+            match decision {
                 RetryDecision::NextCandidate => match other {
                     Some(next) => slot = next,
                     None => return Err(InvokeError::NoWorker),
@@ -460,6 +510,7 @@ fn outcome(reply: WorkerReply, call: &InvokeCall) -> InvokeOutcome {
         payload: reply.payload,
         function_error: reply.function_error,
         log_tail: reply.log_tail,
+        trace_id: None,
         executed_version: call.entry.key.version,
     }
 }

@@ -32,6 +32,7 @@ pub(crate) struct WorkerReply {
     pub(crate) payload: Bytes,
     pub(crate) function_error: String,
     pub(crate) log_tail: Bytes,
+    pub(crate) report: Option<Box<pb::RunReport>>,
 }
 
 /// The context of an invocation to send.
@@ -423,6 +424,7 @@ fn reply(head: pb::Response, payload: Bytes) -> WorkerReply {
         payload,
         function_error: head.function_error,
         log_tail: head.log_tail,
+        report: head.report,
     }
 }
 

@@ -216,6 +216,7 @@ mod tests {
         let lookups = FunctionLookup::new(&catalog, &controllers, &node_env.clock);
         let capacity = CapacityClient::new(controllers, Arc::clone(&node_env.clock));
         Arc::new(Invoker::new(InvokerDeps {
+            records: Arc::default(),
             node_id: NodeId(9),
             node_env,
             dialer,

@@ -94,7 +94,6 @@ fn row(code: &str, shape: &Shape, protocol: &str) -> anyhow::Result<String> {
         }
         return Ok(out);
     }
-    ensure!(shape.error.is_some(), "{code} has no status");
     ensure!(message.is_some(), "{code} has no message");
     for (method, applies) in [
         ("with_type", members.contains(&"Type")),

@@ -7,7 +7,7 @@ use hearth_aws_protocol::model::source::ModelFile;
 
 /// The words with inner capitals that do not start a new word.
 const WORDS: [(&str, &str); 3] = [("GiB", "Gib"), ("VCpu", "Vcpu"), ("IPv", "Ipv")];
-const KEYWORDS: [&str; 5] = ["type", "move", "match", "ref", "return"];
+const KEYWORDS: [&str; 6] = ["async", "type", "move", "match", "ref", "return"];
 
 /// Returns the name of a field: `KMSKeyArn` -> `kms_key_arn`, `S3Bucket` -> `s3_bucket`. A keyword
 /// gets an underscore at its end.

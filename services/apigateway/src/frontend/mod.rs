@@ -24,6 +24,7 @@ mod rejection;
 mod reply;
 mod routes;
 mod schema;
+mod segment;
 mod test_invocation;
 mod test_log;
 mod usage;
@@ -41,6 +42,7 @@ use hearth_core::usage::items::REST_REQUESTS;
 use hearth_kit::{Context, FrontendFuture, HttpFrontend};
 use http::{HeaderValue, Request, Response, StatusCode};
 pub(crate) use program::check_patterns;
+pub(crate) use segment::StageSamplers;
 use serde_json::{Value, json};
 pub(crate) use test_invocation::test_invoke_method;
 pub(crate) use usage::RateLimiters;
@@ -112,12 +114,20 @@ async fn serve(cx: &Context, request: Request<Bytes>) -> Response<Bytes> {
     if address.of_domain.is_none() && chosen.program.api.is("disableExecuteApiEndpoint") {
         return forbidden();
     }
+    let traced = segment::start(cx, &address, &chosen.stage);
+    let cx = traced.as_ref().map_or(cx, |traced| &traced.cx);
     let mut exchange = Exchange::new(cx, head, body, address, chosen);
+    if let Some(traced) = &traced {
+        segment::propagate(traced, &mut exchange);
+    }
     let result = handle_request(&mut exchange).await;
     let rejected = result.as_ref().err().cloned();
     let mut response = result.unwrap_or_else(|rejection| rejection.response(&exchange));
     log(&exchange, rejected.as_ref(), &response);
     count(&exchange, rejected.as_ref(), response.status());
+    if let Some(traced) = &traced {
+        segment::finish(traced, &exchange, &mut response);
+    }
     let headers = response.headers_mut();
     for (name, value) in [
         ("x-amzn-requestid", &exchange.context["requestId"]),

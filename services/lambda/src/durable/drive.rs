@@ -189,7 +189,7 @@ async fn run_once(
             parent: "",
         },
     };
-    let call = match prepare(lambda, invocation).await {
+    let mut call = match prepare(lambda, invocation).await {
         Ok(call) => call,
         Err(rejected) if is_final(rejected.status().as_u16()) => {
             let kind = rejected.code().name.to_owned();
@@ -197,6 +197,7 @@ async fn run_once(
         }
         Err(_) => return DurableInvocationResult::Busy,
     };
+    call.origin.trigger = hearth_records::Trigger::of_kind("durable");
     match lambda.functions.invoker.invoke_once(call).await {
         Ok(outcome) if outcome.function_error.is_empty() => {
             DurableInvocationResult::read(&outcome.payload)
@@ -266,6 +267,7 @@ pub(super) fn outcome(head: &ExecutionRecord, state: &State) -> InvokeOutcome {
             String::new()
         },
         log_tail: Bytes::new(),
+        trace_id: None,
         executed_version: head
             .facts
             .version

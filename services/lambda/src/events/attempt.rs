@@ -7,7 +7,8 @@ use hearth_core::events::Event;
 use hearth_core::ids::UnixMs;
 use hearth_core::messages::{MessageChange, MessageStep};
 use hearth_core::name::FunctionRef;
-use hearth_routing::InvokeOutcome;
+use hearth_records::Trigger;
+use hearth_routing::{InvocationOrigin, InvokeOutcome};
 use tracing::debug;
 
 use super::EventRunner;
@@ -81,6 +82,7 @@ async fn settle(
         let ending = EventCompletion {
             at: UnixMs(events.functions.unix_ms()),
             event: &event,
+            trace_id: outcome.as_ref().and_then(|one| one.trace_id.clone()),
             condition,
             mark: found.version.mark,
             attempts: event
@@ -113,5 +115,18 @@ fn run_of(event: &LeasedEvent) -> RunParams {
         tenant: entry.details.tenant.clone(),
         trace_id: entry.details.trace_id.clone(),
         payload: event.payload.clone(),
+        origin: InvocationOrigin {
+            trigger: Trigger {
+                is_async: true,
+                attempt: Some(entry.progress.attempts),
+                ..Trigger::from_source(entry.details.source.clone())
+            },
+            queued: entry
+                .tried
+                .last()
+                .map(|attempt| attempt.at)
+                .max(Some(entry.progress.counted_from)),
+            trace_ids: Vec::new(),
+        },
     }
 }

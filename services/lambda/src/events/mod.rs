@@ -229,6 +229,7 @@ impl EventRunner {
             phase: MessagePhase::Queued { due: accepted },
         };
         let ending = EventCompletion {
+            trace_id: None,
             at: UnixMs(self.functions.unix_ms()),
             event: &LeasedEvent {
                 lease: LeaseId {

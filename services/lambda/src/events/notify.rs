@@ -42,6 +42,8 @@ const MESSAGE_MAX_BYTES: usize = 1_024 * 1_024;
 pub(super) struct EventCompletion<'a> {
     pub(super) at: UnixMs,
     pub(super) event: &'a LeasedEvent,
+    /// The trace header that the function received in its last attempt.
+    pub(super) trace_id: Option<String>,
     pub(super) condition: CompletionCondition,
     /// The id by which recursive loop detection identifies the event's function in a chain of
     /// requests.
@@ -275,6 +277,9 @@ async fn send(
 
 /// Returns the trace that the event's function would have propagated.
 fn propagated_trace_id(ending: &EventCompletion<'_>) -> String {
+    if let Some(trace_id) = &ending.trace_id {
+        return trace_id.clone();
+    }
     let mut trace_id = ending.event.entry.details.trace_id.clone();
     // Count the function in the request chain even if it did not run, so that a loop of
     // notifications is also detected and stopped.

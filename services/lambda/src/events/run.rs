@@ -8,8 +8,8 @@ use hearth_core::error::ErrorCode;
 use hearth_core::name::{FunctionRef, Qualifier};
 use hearth_core::tenant::{self, TenantId};
 use hearth_routing::{
-    FunctionRecord, InvokeCall, InvokeError, InvokeOutcome, VersionEntry, lineage,
-    payload_or_empty_object,
+    FunctionRecord, InvocationOrigin, InvokeCall, InvokeError, InvokeOutcome, VersionEntry,
+    lineage, payload_or_empty_object,
 };
 use tracing::{Instrument as _, info_span};
 
@@ -34,6 +34,7 @@ pub(crate) struct RunParams {
     /// The X-Amzn-Trace-Id of the event or message that caused the run.
     pub(crate) trace_id: String,
     pub(crate) payload: Bytes,
+    pub(crate) origin: InvocationOrigin,
 }
 
 /// Finds the function of a run. An alias is resolved each time.
@@ -61,25 +62,7 @@ pub(crate) async fn run(
     found: &ResolvedFunction,
 ) -> (AttemptOutcome, Option<InvokeOutcome>) {
     let version = &found.version;
-    if version.is_stopped() {
-        return (AttemptOutcome::ZeroConcurrency, None);
-    }
-    if version.check_invocable().is_err() {
-        // The function is pending, or its creation failed.
-        return (AttemptOutcome::SystemError, None);
-    }
-    if tenant::check(version.isolates_tenants, run.tenant.as_ref()).is_err() {
-        // The event's tenant does not fit the function's tenant isolation. So the original function
-        // was deleted, and a different function now has its name.
-        return (AttemptOutcome::FunctionDeleted, None);
-    }
-    let mut trace_id = run.trace_id;
-    if lineage::enter(&mut trace_id, version.mark, version.may_loop).is_err() {
-        return (AttemptOutcome::RecursiveLoop, None);
-    }
-    events.metrics.attempts.inc();
-    let span = info_span!("event", request_id = run.request_id);
-    let call = InvokeCall {
+    let mut call = InvokeCall {
         request_id: run.request_id,
         payload: payload_or_empty_object(run.payload),
         client_context: String::new(),
@@ -89,11 +72,38 @@ pub(crate) async fn run(
             None => version.arn.clone(),
         },
         parts: None,
+        origin: Box::new(run.origin),
         tenant: run.tenant,
-        trace_id,
-        traceparent: hearth_node::telemetry::traceparent(&span).unwrap_or_default(),
+        trace_id: run.trace_id,
+        traceparent: String::new(),
         entry: Arc::clone(version),
     };
+    if version.is_stopped() {
+        events
+            .functions
+            .invoker
+            .record_throttle(call, version.throttle_reason());
+        return (AttemptOutcome::ZeroConcurrency, None);
+    }
+    if version.check_invocable().is_err() {
+        // The function is pending, or its creation failed.
+        return (AttemptOutcome::SystemError, None);
+    }
+    if tenant::check(version.isolates_tenants, call.tenant.as_ref()).is_err() {
+        // The event's tenant does not fit the function's tenant isolation. So the original function
+        // was deleted, and a different function now has its name.
+        return (AttemptOutcome::FunctionDeleted, None);
+    }
+    if lineage::enter(&mut call.trace_id, version.mark, version.may_loop).is_err() {
+        events
+            .functions
+            .invoker
+            .record_throttle(call, crate::codes::RECURSIVE_INVOCATION.name);
+        return (AttemptOutcome::RecursiveLoop, None);
+    }
+    events.metrics.attempts.inc();
+    let span = info_span!("event", request_id = call.request_id);
+    call.traceparent = hearth_node::telemetry::traceparent(&span).unwrap_or_default();
     match events.functions.invoker.invoke(call).instrument(span).await {
         Ok(outcome) if outcome.function_error.is_empty() => {
             (AttemptOutcome::Succeeded, Some(outcome))

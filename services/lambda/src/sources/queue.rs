@@ -17,10 +17,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use hearth_aws_client::ServiceError;
 use hearth_core::events::FunctionKey;
+use hearth_core::ids::UnixMs;
 use hearth_core::ids::{AccountId, MonotonicMs};
 use hearth_core::limits::TRACE_ID_MAX_BYTES;
 use hearth_kit::requests::QueueMessage;
 use hearth_node::clock::SharedClock;
+use hearth_records::TraceHeader;
+use hearth_routing::InvocationOrigin;
 use hearth_routing::lineage;
 use hearth_routing::lineage::LineageId;
 use tokio::task::JoinSet;
@@ -51,6 +54,8 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 const VISIBILITY_DEFAULT: Duration = Duration::from_secs(30);
 /// The name of the message attribute that holds the sender's trace header.
 const TRACE: &str = "AWSTraceHeader";
+/// The number of a batch's traces that its record links to.
+const LINKED_TRACES_MAX: usize = 100;
 
 /// Reads an SQS queue for one event source mapping.
 #[derive(Debug)]
@@ -368,6 +373,7 @@ impl Reader {
                 request_id: self.events.functions.node_env.random.uuid(),
                 trace_id: trace_id.clone(),
                 event: event.clone(),
+                origin: origin(&self.receiver, messages),
             };
             // Resolve the function again, because its alias may point to another version than when
             // the messages were received.
@@ -482,12 +488,37 @@ async fn next_slot_of(run_slot: &mut RunSlot, pause: Duration) {
     run_slot.wait().await;
 }
 
+/// Returns the cause of a batch's invocation. Only a first delivery has a known waiting time.
+fn origin(receiver: &EventReceiver, messages: &[QueueMessage]) -> InvocationOrigin {
+    let values = |name| {
+        messages
+            .iter()
+            .filter_map(move |one| one.attributes.get(name))
+    };
+    let attempt = values("ApproximateReceiveCount")
+        .filter_map(|n| n.parse().ok())
+        .max();
+    let sent_ms = values("SentTimestamp")
+        .filter_map(|ms| ms.parse().ok())
+        .min();
+    let mut origin = receiver.origin(sent_ms.filter(|_| attempt == Some(1)).map(UnixMs));
+    let traces = values(TRACE).filter_map(|header| TraceHeader::parse(header).root);
+    origin.trace_ids = traces.take(LINKED_TRACES_MAX).map(str::to_owned).collect();
+    origin.trace_ids.dedup();
+    origin.trigger.attempt = attempt;
+    origin
+}
+
 /// Returns the trace that a batch continues: among the traces of its messages, the one in which the
-/// function has run most often. A trace that is too long for a header is ignored.
+/// function has run most often, and among those a sampled one. A trace that is too long for a header
+/// is ignored.
 fn trace(messages: &[QueueMessage], function: LineageId) -> Option<&String> {
     let traces = messages.iter().filter_map(|m| m.attributes.get(TRACE));
     let traces = traces.filter(|trace| trace.len() <= TRACE_ID_MAX_BYTES);
-    traces.max_by_key(|trace| lineage::invocation_count(trace, function))
+    traces.max_by_key(|trace| {
+        let is_sampled = TraceHeader::parse(trace).sampled == Some(true);
+        (lineage::invocation_count(trace, function), is_sampled)
+    })
 }
 
 #[cfg(test)]

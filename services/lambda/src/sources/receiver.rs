@@ -5,10 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hearth_aws_client::Sender;
 use hearth_core::events::FunctionKey;
-use hearth_core::ids::{AccountId, Version};
+use hearth_core::ids::{AccountId, UnixMs, Version};
 use hearth_core::name::FunctionRef;
-use hearth_routing::InvokeOutcome;
+use hearth_records::Trigger;
 use hearth_routing::lineage::LineageId;
+use hearth_routing::{InvocationOrigin, InvokeOutcome};
 
 use super::{EventSource, MirroredMapping, MirroredPipe};
 use crate::events::EventRunner;
@@ -31,6 +32,7 @@ pub(super) struct EventReceiver {
     pub(super) key: FunctionKey,
     function: FunctionRef,
     pipe: Option<Arc<Pipe>>,
+    trigger: Trigger,
 }
 
 /// The function or pipe that receives a source's events, as looked up at this moment.
@@ -47,11 +49,13 @@ pub(super) struct OutgoingEvent {
     pub(super) request_id: String,
     pub(super) trace_id: String,
     pub(super) event: Bytes,
+    pub(super) origin: InvocationOrigin,
 }
 
 impl EventReceiver {
     pub(super) fn new(account: AccountId, source: &EventSource) -> Self {
         let mapping = &source.mapping;
+        let source_arn = mapping.source_arn.clone();
         Self {
             key: FunctionKey {
                 account: account.clone(),
@@ -63,6 +67,18 @@ impl EventReceiver {
                 qualifier: mapping.qualifier.clone(),
             },
             pipe: source.pipe.clone(),
+            trigger: Trigger {
+                is_async: true,
+                ..source_arn.map_or_else(|| Trigger::of_kind("kafka"), Trigger::from_source)
+            },
+        }
+    }
+
+    /// Returns the cause of an invocation whose batch has waited since a time.
+    pub(super) fn origin(&self, queued: Option<UnixMs>) -> InvocationOrigin {
+        InvocationOrigin {
+            queued,
+            ..self.trigger.clone().into()
         }
     }
 
@@ -122,6 +138,7 @@ impl EventReceiver {
                     tenant: None,
                     trace_id: sent.trace_id,
                     payload: sent.event,
+                    origin: sent.origin,
                 };
                 return run::run(events, run, found).await;
             }
@@ -140,6 +157,7 @@ impl EventReceiver {
             payload,
             function_error: error.to_owned(),
             log_tail: Bytes::new(),
+            trace_id: None,
             executed_version: Version::Latest,
         };
         match support.pass(batch).await {

@@ -9,6 +9,7 @@ use tracing::Span;
 use super::extensions::ExtensionState;
 use super::finishing::FinishTracker;
 use super::freeze::FreezeTimer;
+use super::report::ReportState;
 use crate::pool::gates::HeldPermit;
 use crate::pool::invocation::{Invocation, RuntimeEvent};
 use crate::pool::launch::StartSlot;
@@ -71,6 +72,7 @@ pub(crate) struct SandboxTimes {
     pub(super) started_us: u64,
     /// The duration of the init phase. It is kept only until the first REPORT line has reported it.
     pub(crate) init_us: Option<u64>,
+    pub(super) reports: ReportState,
 }
 
 /// The largest measured memory use, and the time of the last measurement.

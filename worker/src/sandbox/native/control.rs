@@ -18,7 +18,7 @@ use super::cgroup::{Cgroup, Limits};
 use super::cleaner::{OwnedGroup, OwnedScratch};
 use super::owners::user_namespace_of_pidfd;
 use super::wire::ProgramExit;
-use crate::sandbox::driver::{ExitReport, ExitStatus, RuntimeApiStream, SandboxControl};
+use crate::sandbox::driver::{CpuUsage, ExitReport, ExitStatus, RuntimeApiStream, SandboxControl};
 use crate::sandbox::sys;
 
 const SIGKILL: i32 = libc::SIGKILL;
@@ -221,6 +221,10 @@ impl SandboxControl for LinuxControl {
     fn set_cpu(&self, share_millis: u32, quota_millis: u32) -> io::Result<()> {
         let set = |group: &dyn Cgroup| group.set_cpu(share_millis, quota_millis);
         self.0.with_group(Ok(()), set)
+    }
+
+    fn cpu_usage(&self) -> Option<CpuUsage> {
+        self.0.with_group(None, |group| group.cpu_usage())
     }
 
     fn memory_peak_bytes(&self) -> Option<u64> {

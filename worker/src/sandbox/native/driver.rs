@@ -376,6 +376,7 @@ impl Driver for NativeDriver {
             runtime_api: Box::new(listeners.runtime_api),
             endpoint: Box::new(listeners.endpoint),
             dns: Some(listeners.dns),
+            traces: Some(listeners.traces),
             output: Box::new(output),
             control: Box::new(control),
             extensions: supervision.map(ExtensionChannels::into_started),

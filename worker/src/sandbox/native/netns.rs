@@ -19,6 +19,7 @@ use crate::sandbox::driver::{
 };
 use crate::sandbox::private::SandboxNetwork;
 use crate::sandbox::sys;
+use crate::sandbox::trace_ports::TracePorts;
 
 /// An unused network namespace. It lives as long as the descriptor, a listener or a process in it.
 #[derive(Debug)]
@@ -36,6 +37,7 @@ pub(crate) struct BoundListeners {
     spare: Socket,
     dns_udp: std::net::UdpSocket,
     dns_tcp: TcpListener,
+    traces: TracePorts,
 }
 
 /// The listeners of a sandbox.
@@ -44,6 +46,7 @@ pub(crate) struct Listeners {
     pub(crate) runtime_api: NetnsListener,
     pub(crate) endpoint: EndpointListener,
     pub(crate) dns: DnsServer,
+    pub(crate) traces: TracePorts,
     spare: Option<Socket>,
 }
 
@@ -73,6 +76,7 @@ impl Netns {
                     namespace: Some(Arc::clone(&namespace)),
                 },
             },
+            traces: bound.traces,
             spare: Some(bound.spare),
         };
         Ok((listeners, namespace))
@@ -140,11 +144,12 @@ pub(in crate::sandbox) fn create() -> io::Result<Netns> {
             spare,
             dns_udp: dns_udp.into(),
             dns_tcp: tcp(DNS_ADDRESS)?,
+            traces: TracePorts::create()?,
         },
     })
 }
 
-fn listen(socket: Socket, address: SocketAddrV4) -> io::Result<TcpListener> {
+pub(in crate::sandbox) fn listen(socket: Socket, address: SocketAddrV4) -> io::Result<TcpListener> {
     socket.bind(&address.into())?;
     socket.listen(128)?;
     Ok(socket.into())
@@ -202,9 +207,9 @@ impl RuntimeApiListener for NetnsListener {
     }
 }
 
-/// The listeners of the functions' AWS endpoint in one sandbox, one for each of its addresses.
+/// The listeners of an endpoint in one sandbox, one for each of its addresses.
 #[derive(Debug)]
-pub(crate) struct EndpointListener(Vec<tokio::net::TcpListener>);
+pub(crate) struct EndpointListener(pub(in crate::sandbox) Vec<tokio::net::TcpListener>);
 
 #[async_trait]
 impl RuntimeApiListener for EndpointListener {

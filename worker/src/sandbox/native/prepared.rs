@@ -172,6 +172,7 @@ impl PreparedSandbox for NativePreparedSandbox {
             runtime_api: Box::new(self.listeners.runtime_api),
             endpoint: Box::new(self.listeners.endpoint),
             dns: Some(self.listeners.dns),
+            traces: Some(self.listeners.traces),
             output: Box::new(self.output),
             control: Box::new(self.control),
             extensions: None,

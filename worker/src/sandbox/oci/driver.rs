@@ -153,6 +153,7 @@ impl OciDriver {
             runtime_api: Box::new(listeners.runtime_api),
             endpoint: Box::new(listeners.endpoint),
             dns: Some(listeners.dns),
+            traces: Some(listeners.traces),
             output: Box::new(output),
             control: Box::new(control),
             // An OCI runtime cannot start extensions, so the function's runtime runs alone.

@@ -3,6 +3,7 @@
 //! await. `crate::rules` decides which worker is chosen and how many sandboxes are started. This
 //! module keeps their tables and applies their decisions.
 
+pub(crate) mod counts;
 mod limits;
 mod row;
 mod slot;

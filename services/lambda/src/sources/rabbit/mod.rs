@@ -297,6 +297,7 @@ impl Reader {
                     request_id: self.events.functions.node_env.random.uuid(),
                     trace_id: self.events.functions.new_trace_id(),
                     event: event.clone(),
+                    origin: self.receiver.origin(None),
                 };
                 match self.receiver.run(&self.events, sent, &found).await {
                     (AttemptOutcome::Succeeded, Some(outcome)) => {

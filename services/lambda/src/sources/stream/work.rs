@@ -58,6 +58,9 @@ impl Stream {
             request_id: request_id.clone(),
             trace_id: self.events.functions.new_trace_id(),
             event: event.into(),
+            origin: self
+                .receiver
+                .origin(job.batch.records().map(|record| record.at).min()),
         };
         self.record_iterator_age(job, found);
         let (end, outcome) = self.receiver.run(&self.events, sent, found).await;

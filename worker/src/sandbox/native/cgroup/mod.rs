@@ -20,6 +20,8 @@ mod v2;
 
 use mountinfo::CgroupMounts;
 
+use crate::sandbox::driver::CpuUsage;
+
 /// The path in a sandbox at which programs read their cgroup limits.
 const SHOWN_AT: &str = "/sys/fs/cgroup";
 
@@ -124,6 +126,8 @@ pub trait Cgroup: Debug + Send + Sync {
     /// Returns the same time as
     /// [`SandboxControl::starved_us`](crate::sandbox::driver::SandboxControl::starved_us).
     fn starved_us(&self) -> i64;
+    /// Returns the CPU use so far.
+    fn cpu_usage(&self) -> Option<CpuUsage>;
     /// Returns the peak memory use in bytes, without the file cache. Once the limit was reached,
     /// the value includes the file cache.
     fn memory_peak_bytes(&self) -> Option<u64>;
@@ -205,7 +209,10 @@ fn read_number(path: &Path) -> Option<u64> {
 
 /// Returns the number after `key` in a file of `key number` lines.
 fn read_field(path: &Path, key: &str) -> Option<u64> {
-    let text = fs::read_to_string(path).ok()?;
+    field(&fs::read_to_string(path).ok()?, key)
+}
+
+fn field(text: &str, key: &str) -> Option<u64> {
     text.lines()
         .find_map(|line| line.strip_prefix(key)?.trim().parse().ok())
 }

@@ -7,8 +7,8 @@ use std::{fs, io};
 
 use super::v2::{CgroupV2, HierarchyV2};
 use super::{
-    CPU_PERIOD_US, Cgroup, CgroupHierarchy, INIT_SHARES, JoinDescriptors, Limits, SHOWN, SHOWN_AT,
-    StatNames, cgroup_path, cpu_quota_us, cpu_shares, create_directory, groups_in,
+    CPU_PERIOD_US, Cgroup, CgroupHierarchy, CpuUsage, INIT_SHARES, JoinDescriptors, Limits, SHOWN,
+    SHOWN_AT, StatNames, cgroup_path, cpu_quota_us, cpu_shares, create_directory, groups_in,
     peak_without_cache, read_field, read_number, remove_directory, sweep_group, unwritable, write,
 };
 
@@ -228,6 +228,14 @@ impl Cgroup for CgroupV1 {
         let throttled_ns = read_field(&self.cpu.join("cpu.stat"), "throttled_time ").unwrap_or(0);
         let starved_us = self.unified.as_ref().map_or(0, Cgroup::starved_us);
         starved_us.saturating_sub_unsigned(throttled_ns / 1_000)
+    }
+
+    fn cpu_usage(&self) -> Option<CpuUsage> {
+        // A v2 cgroup counts CPU time even without the CPU controller.
+        Some(CpuUsage {
+            throttled_us: read_field(&self.cpu.join("cpu.stat"), "throttled_time ")? / 1_000,
+            ..self.unified.as_ref()?.cpu_usage()?
+        })
     }
 
     fn memory_peak_bytes(&self) -> Option<u64> {

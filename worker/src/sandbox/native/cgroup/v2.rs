@@ -11,8 +11,8 @@ use std::sync::OnceLock;
 use nix::sched::{CloneFlags, unshare};
 
 use super::{
-    CPU_PERIOD_US, Cgroup, CgroupHierarchy, INIT_SHARES, JoinDescriptors, Limits, SHOWN_AT,
-    StatNames, cgroup_path, cpu_quota_us, cpu_shares, create_directory, groups_in,
+    CPU_PERIOD_US, Cgroup, CgroupHierarchy, CpuUsage, INIT_SHARES, JoinDescriptors, Limits,
+    SHOWN_AT, StatNames, cgroup_path, cpu_quota_us, cpu_shares, create_directory, field, groups_in,
     peak_without_cache, read_field, read_number, read_words, remove_directory, sweep_group, write,
 };
 use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOEXEC, ATTR_NOSUID, new_file_system};
@@ -252,6 +252,14 @@ impl Cgroup for CgroupV2 {
         // includes that time.
         let throttled_us = read_field(&self.path.join("cpu.stat"), "throttled_usec ");
         waited_us.saturating_sub_unsigned(throttled_us.unwrap_or(0))
+    }
+
+    fn cpu_usage(&self) -> Option<CpuUsage> {
+        let stat = fs::read_to_string(self.path.join("cpu.stat")).ok()?;
+        Some(CpuUsage {
+            used_us: field(&stat, "usage_usec ")?,
+            throttled_us: field(&stat, "throttled_usec ").unwrap_or(0),
+        })
     }
 
     fn memory_peak_bytes(&self) -> Option<u64> {

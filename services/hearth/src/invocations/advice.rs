@@ -1,0 +1,278 @@
+//! The rules that explain an invocation in words. They are pure functions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hearth_core::limits::MEMORY_PER_VCPU_MIB;
+use hearth_records::{CallRecord, Decision, ErrorSummary, InvocationRecord, Outcome};
+
+use crate::Advice;
+
+/// A phase is worth advice if it takes this long, and at least a quarter of the wall time.
+const NOTABLE_US: u64 = 50_000;
+/// The maximum number of different denials that are explained.
+const DENIALS_MAX: usize = 5;
+/// The number of equal calls from which a batch is suggested.
+const MANY_CALLS: usize = 10;
+
+fn advice(kind: &str, severity: &str, text: String) -> Advice {
+    Advice {
+        kind: Some(kind.to_owned()),
+        severity: Some(severity.to_owned()),
+        text: Some(text),
+    }
+}
+
+fn duration(us: u64) -> String {
+    match us / 1_000 {
+        ms @ 0..1_000 => format!("{ms} ms"),
+        ms @ ..120_000 => format!("{}.{} s", (ms + 50) / 1_000, (ms + 50) % 1_000 / 100),
+        ms => format!("{} min", ms / 60_000),
+    }
+}
+
+/// Returns the advice for an invocation and its calls, the most important first.
+pub(super) fn advise(record: &InvocationRecord, calls: &[CallRecord]) -> Vec<Advice> {
+    let mut actions = BTreeSet::new();
+    let denials = calls.iter().filter_map(|call| match &call.decision {
+        Decision::Denied { action } if actions.insert(action) => Some(denial(call, action)),
+        _ => None,
+    });
+    let mut all: Vec<_> = denials.take(DENIALS_MAX).collect();
+    let is_denial = |error: &ErrorSummary| error.message.contains("not authorized");
+    if all.is_empty() || !record.error.as_ref().is_some_and(is_denial) {
+        let kind = format!("{:?}", record.outcome);
+        all.extend(failure(record).map(|text| advice(&kind, "Error", text)));
+    }
+    all.extend(cpu_throttle(record));
+    all.extend(limits(record));
+    all.extend(waits(record));
+    all.extend(handler_time(record, calls));
+    all
+}
+
+/// Returns the notice for a trace that is too large to read.
+pub(super) fn truncated_trace() -> Advice {
+    let text = "The trace is too large. Only its last spans and the denied calls are shown.";
+    advice("TruncatedTrace", "Warning", text.to_owned())
+}
+
+fn denial(call: &CallRecord, action: &str) -> Advice {
+    let role = call.role_arn.rsplit('/').next().unwrap_or_default();
+    let resource = call.resource.as_deref().unwrap_or("*");
+    let message = call.error.as_ref().map_or("", |error| &error.message);
+    let remedy = match message.rsplit_once("with an explicit deny in ") {
+        Some((_, policy)) => format!("A Deny in {policy} applies, so another Allow will not help."),
+        None if message.contains("no permissions boundary") => {
+            "Allow it in the role's permissions boundary.".to_owned()
+        }
+        None if message.contains("no resource-based") => {
+            "Allow it in the resource's own policy.".to_owned()
+        }
+        None if action.starts_with("sts:Assume") => {
+            "Allow it in a policy of this role, and in the other role's trust policy.".to_owned()
+        }
+        None => "Allow it in a policy of the role.".to_owned(),
+    };
+    advice(
+        "AccessDenied",
+        "Error",
+        format!("The role {role} may not call {action} on {resource}. {remedy}"),
+    )
+}
+
+fn failure(record: &InvocationRecord) -> Option<String> {
+    let (function, error) = (&record.function, record.error.clone().unwrap_or_default());
+    let (kind, message) = (&error.kind, error.message.trim_end_matches('.'));
+    Some(match record.outcome {
+        Outcome::Success => return None,
+        Outcome::Error if kind == "BatchItemFailures" => format!("{message}. See the log for details."),
+        Outcome::Error if kind == "Function.ResponseSizeTooLarge" => {
+            format!("{message}. Stream the response, or store it in S3.")
+        }
+        Outcome::Error => match message.lines().next() {
+            Some(line) => format!("The handler failed with {kind}: {line}."),
+            None => format!("The handler failed with {kind}. See the log for details."),
+        },
+        Outcome::Timeout => format!(
+            "The function reached its timeout of {} s. Raise the timeout, or shorten the work.",
+            function.timeout_seconds
+        ),
+        Outcome::OutOfMemory => format!(
+            "The function needed more than its {} MB. Raise its memory size.",
+            function.memory_mb
+        ),
+        Outcome::Crash => format!("The process exited without a response: {message}."),
+        Outcome::InitError => format!(
+            "The function failed before its handler ran: {message}. Check the handler's name, \
+             the packaged dependencies and the code outside the handler."
+        ),
+        Outcome::Throttled if kind.starts_with("Recursive") => "The function was stopped in a recursive loop. Check whether it writes to its own trigger.".to_owned(),
+        Outcome::Throttled if kind.starts_with("Reserved") => {
+            "The function's reserved concurrency was used up. Raise or remove it.".to_owned()
+        }
+        Outcome::Throttled => format!(
+            "A limit of the account or the cluster was reached ({kind}). Reserve concurrency for \
+             this function, or ask the operator for more."
+        ),
+        Outcome::PlatformError => format!(
+            "The cluster failed, not the function: {message}. Operators can run hearth doctor."
+        ),
+        Outcome::Canceled => format!(
+            "The caller stopped waiting after {}. Compare its timeout with the function's {} s.",
+            duration(record.duration_us),
+            function.timeout_seconds
+        ),
+    })
+}
+
+fn is_notable(record: &InvocationRecord, us: u64) -> bool {
+    us >= NOTABLE_US && us >= (record.duration_us - record.phases.queue_us) / 4
+}
+
+fn cpu_throttle(record: &InvocationRecord) -> Option<Advice> {
+    let cpu_us = record.sandbox.as_ref()?.cpu_us?;
+    let memory_mb = record.function.memory_mb;
+    let text = format!(
+        "{} of CPU took {}: at {memory_mb} MB this function gets {} % of a core. More memory \
+         gives more CPU, and {MEMORY_PER_VCPU_MIB} MB is one core.",
+        duration(cpu_us),
+        duration(record.phases.handler_us()),
+        memory_mb * 100 / MEMORY_PER_VCPU_MIB,
+    );
+    is_notable(record, record.phases.cpu_throttle_us)
+        .then(|| advice("CpuThrottle", "Warning", text))
+}
+
+/// Warns about a success that was close to a limit.
+fn limits(record: &InvocationRecord) -> Vec<Advice> {
+    let (function, mut all) = (&record.function, Vec::new());
+    let Some(sandbox) = record
+        .sandbox
+        .as_ref()
+        .filter(|_| record.outcome == Outcome::Success)
+    else {
+        return all;
+    };
+    let (used_mb, memory_mb) = (sandbox.max_memory_used_mb, function.memory_mb);
+    if used_mb >= memory_mb * 9 / 10 {
+        let text =
+            format!("The sandbox has used {used_mb} of its {memory_mb} MB. Raise its memory size.");
+        all.push(advice("NearMemoryLimit", "Warning", text));
+    }
+    let (run_us, timeout_s) = (record.phases.handler_us(), function.timeout_seconds);
+    if run_us >= u64::from(timeout_s) * 800_000 {
+        let text = format!(
+            "The handler took {}, and its timeout is {timeout_s} s.",
+            duration(run_us)
+        );
+        all.push(advice("NearTimeout", "Warning", text));
+    }
+    all
+}
+
+/// Explains the long phases before the handler.
+fn waits(record: &InvocationRecord) -> impl Iterator<Item = Advice> {
+    let phases = &record.phases;
+    let queue = if record.trigger.attempt > Some(1) {
+        "was the delay before this retry."
+    } else {
+        "passed in the queue. A batching window, a delay or too little concurrency causes that."
+    };
+    let admission =
+        "passed before a sandbox was free. Check the concurrency limits and the workers' memory.";
+    let code = "went into fetching the code and creating the sandbox. A smaller package is faster.";
+    let init =
+        "went into the init phase of a cold start. Import less, or use provisioned concurrency.";
+    [
+        ("Queue", phases.queue_us, queue),
+        ("Admission", phases.admission_us, admission),
+        ("Code", phases.code_us, code),
+        ("ColdStart", phases.init_us, init),
+    ]
+    .into_iter()
+    .filter(|(_, us, _)| is_notable(record, *us))
+    .map(|(kind, us, text)| advice(kind, "Info", format!("{} {text}", duration(us))))
+}
+
+/// Explains a long run phase by its calls, by computing or by waiting.
+fn handler_time(record: &InvocationRecord, calls: &[CallRecord]) -> Option<Advice> {
+    let mut totals: BTreeMap<_, (u64, usize)> = BTreeMap::new();
+    for call in calls {
+        let total = totals.entry((&call.service, &call.operation)).or_default();
+        *total = (total.0 + call.duration_us, total.1 + 1);
+    }
+    if let Some(((service, operation), (us, count))) =
+        totals.iter().max_by_key(|(_, total)| **total)
+        && is_notable(record, *us)
+    {
+        let calls = if *count == 1 {
+            "One call".to_owned()
+        } else {
+            format!("{count} calls")
+        };
+        let hint = if *count >= MANY_CALLS {
+            " Batch them, or send them in parallel."
+        } else {
+            ""
+        };
+        let text = format!(
+            "{calls} of {service}:{operation} took {}.{hint}",
+            duration(*us)
+        );
+        return Some(advice("Calls", "Info", text));
+    }
+    let cpu_us = record.sandbox.as_ref()?.cpu_us?;
+    let calls_us: u64 = totals.values().map(|total| total.0).sum();
+    let waited_us = record.phases.run_us.saturating_sub(cpu_us + calls_us);
+    if is_notable(record, waited_us) && waited_us > cpu_us {
+        let text = format!(
+            "For {} the handler neither computed nor called an AWS service. It slept, waited for \
+             another server, or waited for a CPU of a busy worker.",
+            duration(waited_us)
+        );
+        return Some(advice("Waiting", "Info", text));
+    }
+    let text = format!("The handler computed for {}.", duration(cpu_us));
+    (is_notable(record, cpu_us) && cpu_throttle(record).is_none())
+        .then(|| advice("Cpu", "Info", text))
+}
+
+#[cfg(test)]
+mod tests {
+    use hearth_records::{Phases, SandboxInfo};
+
+    use super::*;
+
+    fn texts(phases: Phases, cpu_us: u64) -> Vec<String> {
+        let mut record = InvocationRecord {
+            duration_us: phases.total_us(),
+            phases,
+            sandbox: Some(SandboxInfo {
+                cpu_us: Some(cpu_us),
+                ..SandboxInfo::default()
+            }),
+            ..InvocationRecord::default()
+        };
+        (record.function.memory_mb, record.function.timeout_seconds) = (128, 30);
+        advise(&record, &[])
+            .into_iter()
+            .filter_map(|one| one.text)
+            .collect()
+    }
+
+    #[test]
+    fn throttling_and_waiting_are_told_apart() {
+        let run = |run_us, cpu_throttle_us| Phases {
+            run_us,
+            cpu_throttle_us,
+            ..Phases::default()
+        };
+        let [throttled] = texts(run(100_000, 2_000_000), 100_000).try_into().unwrap();
+        assert!(
+            throttled.starts_with("100 ms of CPU took 2.1 s: at 128 MB this function gets 7 %")
+        );
+        let [waiting] = texts(run(2_100_000, 0), 100_000).try_into().unwrap();
+        assert!(waiting.starts_with("For 2.0 s the handler neither"));
+        assert!(texts(run(30_000, 0), 1_000).is_empty());
+    }
+}
