@@ -123,7 +123,7 @@ GOOD = {
     "a load balancer with a certificate": {
         "domain": "https://hearth.example.com",
         "clientTls": {"secretName": "clients"},
-        "gateway": {"service": {"type": "LoadBalancer", "port": 443}},
+        "gateway": {"service": {"type": "LoadBalancer", "port": 443}, "console": {"enabled": False}},
     },
     "functions apart from Hearth": {
         "tls": {"enabled": False},
@@ -157,6 +157,7 @@ BAD = [
     ),
     ({"domain": "hearth.example.com"}, "domain"),
     ({"gateway": {"ingress": {"enabled": True}}}, "set domain"),
+    ({"domain": "http://h.io", "gateway": {"ingress": {"enabled": True}, "console": {"host": "h.io"}}}, "its own"),
     ({"domain": "http://10.0.0.1", "gateway": {"ingress": {"enabled": True}}}, "need a host name"),
     ({"domain": "https://hearth.example.com", "gateway": {"ingress": {"enabled": True}}}, "needs trustedProxies"),
     ({"clientTls": {"secretName": "a", "issuerRef": {"name": "b"}}}, "both secretName and issuerRef"),
@@ -452,6 +453,8 @@ def check_role(documents, role, ids=(), made=None):
             f"{pod}: listen and the ports differ",
         )
         expect(options["admin_listen"].endswith(f":{ports['admin']}"), f"{pod}: admin_listen and the ports differ")
+        console = options.get("console", {}).get("listen", "").rpartition(":")[2]
+        expect(console == str(ports.get("console", "")), f"{pod}: console.listen and the ports differ")
         expect(len(f"{options['cluster_id']}-{options['node_id']}") <= 64, f"{pod}: cluster_id is too long")
         if "advertise" in options:
             host = f"{pod}.{stateful['spec']['serviceName']}.faas.svc."

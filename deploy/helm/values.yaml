@@ -103,6 +103,10 @@ gateway:
     className: ""
     annotations: {}
     extraHosts: []            # custom domains of APIs
+  console:                    # single sign-on is in options.console.oidc
+    enabled: true
+    port: 9190                # in the pods and in the Service
+    host: ""                  # with an Ingress; default: console.DOMAIN
   resources:
     requests: {cpu: 100m, memory: 256Mi}
   nodeSelector: {}

@@ -98,3 +98,10 @@ app.kubernetes.io/component: {{ .role }}
 {{ .Values.clientTls.secretName }}
 {{- end -}}
 {{- end -}}
+
+{{- /* The console's host name at the Ingress, or nothing. */}}
+{{- define "hearth.consoleHost" -}}
+{{- if and .Values.gateway.console.enabled .Values.gateway.ingress.enabled -}}
+{{- .Values.gateway.console.host | default (printf "console.%s" (regexReplaceAll "^https?://|:[0-9]+$" .Values.domain "")) -}}
+{{- end -}}
+{{- end }}

@@ -14,6 +14,12 @@
       "shutdown_timeout" (printf "%ds" (int $values.shutdownSeconds))
       "tls" (include "hearth.tls" $role | fromJson)
       "telemetry" (include "hearth.telemetry" . | fromJson) }}
+{{- if $values.console.enabled }}
+{{- $_ := set $options "console" (dict "listen" (printf "%s:%d" .Values.listenHost (int $values.console.port))) }}
+{{- end }}
+{{- with include "hearth.consoleHost" . }}
+{{- $_ := set $options.console "url" (regexReplaceAll "//[^:]+" $.Values.domain (printf "//%s" .)) }}
+{{- end }}
 {{- $clientTls := include "hearth.clientTlsSecret" . }}
 {{- if $clientTls }}
 {{- $_ := set $options "client_tls" (dict "cert" "/etc/hearth/client-tls/tls.crt" "key" "/etc/hearth/client-tls/tls.key") }}
@@ -72,6 +78,9 @@ spec:
     {{- include "hearth.roleSelector" $role | nindent 4 }}
   ports:
     - {name: http, port: {{ $values.service.port }}, targetPort: http}
+    {{- if $values.console.enabled }}
+    - {name: console, port: {{ $values.console.port }}, targetPort: console}
+    {{- end }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -113,6 +122,9 @@ spec:
           ports:
             - {name: http, containerPort: 9100}
             - {name: admin, containerPort: 9101}
+            {{- if $values.console.enabled }}
+            - {name: console, containerPort: {{ $values.console.port }}}
+            {{- end }}
           resources:
             {{- toYaml $values.resources | nindent 12 }}
           securityContext:

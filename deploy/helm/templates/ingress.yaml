@@ -16,6 +16,18 @@
 {{- $hosts = append $hosts (printf "%s.%s" . $host) }}
 {{- end }}
 {{- $hosts = concat $hosts $ingress.extraHosts | uniq }}
+{{- $console := include "hearth.consoleHost" . }}
+{{- if has $console $hosts }}
+{{- fail "gateway.console.host is also a host of the API: the console needs its own" }}
+{{- end }}
+{{- /* Let's Encrypt rejects a certificate with a name that one of its wildcards covers. */}}
+{{- $names := $hosts }}
+{{- if $console }}
+{{- if not (has (regexReplaceAll "^[^.]+" $console "*") $hosts) }}
+{{- $names = append $names $console }}
+{{- end }}
+{{- $hosts = append $hosts $console }}
+{{- end }}
 {{- if $ingress.enabled }}
 {{- $isTls := hasPrefix "https:" .Values.domain }}
 {{- if and $isTls (not .Values.trustedProxies) }}
@@ -52,7 +64,7 @@ spec:
             backend:
               service:
                 name: {{ include "hearth.fullname" $ }}
-                port: {name: http}
+                port: {name: {{ eq . $console | ternary "console" "http" }}}
     {{- end }}
 {{- end }}
 {{- if $issuer }}
@@ -65,7 +77,7 @@ metadata:
     {{- include "hearth.roleLabels" $role | nindent 4 }}
 spec:
   secretName: {{ include "hearth.clientTlsSecret" . }}
-  dnsNames: {{ toJson $hosts }}
+  dnsNames: {{ toJson $names }}
   issuerRef: {{ toJson $issuer }}
 {{- end }}
 {{- end }}

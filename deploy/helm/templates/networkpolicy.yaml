@@ -21,6 +21,9 @@ spec:
   ingress:
     - ports:
         - {protocol: TCP, port: {{ index $ports 0 }}}
+        {{- if and (eq $role "gateway") $.Values.gateway.console.enabled }}
+        - {protocol: TCP, port: {{ $.Values.gateway.console.port }}}
+        {{- end }}
       {{- if ne $role "gateway" }}
       from:
         - podSelector:
