@@ -15,7 +15,7 @@ MAKEOVERRIDES :=
 
 help:
 	@echo "To try Hearth:"
-	@echo "  make demo      build, start a cluster, deploy and invoke a function, kill every node, invoke it again"
+	@echo "  make demo      build, start a cluster, deploy an application, kill every node, print the console's link"
 	@echo
 	@echo "Before you commit (.ci/run runs check and test):"
 	@echo "  make fix       format Rust and Python, and apply the fixes of clippy and ruff"

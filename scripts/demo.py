@@ -1,22 +1,32 @@
 """`make demo`: a cluster of three controllers, two workers and two gateways on this machine, a function deployed with
 boto3 and with the AWS CLI, invoked cold and warm, updated, and still there after every process was killed.
-Before the kill, the application in `examples/photo-album` is deployed and used."""
+Before the kill, the application in `examples/photo-album` is deployed and used. At the end it prints a link to
+the console. On a terminal, the cluster then stays up with light traffic until Ctrl-C."""
 
+import itertools
 import json
 import os
 import pathlib
+import random
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
 import time
+
+from botocore.exceptions import BotoCoreError, ClientError
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "tests"))
 
 os.environ.setdefault("HEARTH_PROFILE", "demo")
 from support import album  # noqa: E402
-from support.harness import Cluster, active, hearth, invoke, until, zipped  # noqa: E402
+from support.harness import HEARTH, Cluster, active, create, hearth, invoke, until, zipped  # noqa: E402
+from support.principals import allow, create_role  # noqa: E402
+
+# Orders that are slow, raise an exception, and lack a permission.
+PROBLEMS = [{"item": "lamp", "invoice": True}, {"item": "piano"}, {"item": "book", "coupon": "WINTER"}]
 
 
 def say(text):
@@ -34,8 +44,12 @@ def timed(client, payload):
 def main():
     data = pathlib.Path(tempfile.mkdtemp(prefix="hearth-demo-"))
     cluster = Cluster(data, controllers=3, workers=2, gateways=2)
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.default_int_handler)
     try:
         run(cluster, data)
+        explain_a_failure(cluster)
+        show_console(cluster)
     finally:
         cluster.stop()
         shutil.rmtree(data, ignore_errors=True)
@@ -116,8 +130,54 @@ def run(cluster, data):
 
     # The gateway that had it may have been sent it: its lease is 30 s.
     print(until(ended, "the event has run", timeout=60).strip())
+
+
+def explain_a_failure(cluster):
+    say("examples/functions/checkout has a bug, too little memory and a missing permission")
+    client = cluster.client()
+    cluster.client(service="ssm").put_parameter(Name="/coupons/WINTER", Value="5", Type="String")
+    role = create_role(cluster, "lambda", allow("logs:*"), name="checkout")
+    files = {"app.py": (ROOT / "examples/functions/checkout/app.py").read_text()}
+    create(client, "checkout", files, role=role, Timeout=30, Tags={"hearth:record-payloads": "all"})
+    for number, order in enumerate([{"item": "book"}] * 5 + PROBLEMS, 1):
+        response, _ = invoke(client, "checkout", {"order": number, **order})
+    for words in (["why", response["ResponseMetadata"]["RequestId"], "--lines", "4"], ["top", "--once"]):
+        print("\n$ hearth", *words, flush=True)
+        subprocess.run([HEARTH, *words], env=cluster.env(), check=True)
+
+
+def show_console(cluster):
+    executable = HEARTH.relative_to(ROOT)
     say("done. To run a cluster of your own:")
-    print("  sudo target/demo/hearth up")
+    print(f"  sudo {executable} up")
+    if not sys.stdout.isatty():
+        say("the console. This is no terminal, so the cluster stops now; on a terminal it stays up")
+        print(f"  {cluster.console_link()}")
+        return
+    say("this cluster stays up, with light traffic. Ctrl-C stops and deletes it. In another terminal, try:")
+    for command in ("top", "why", "console"):
+        print(f"  sudo {executable} {command} --data-dir {cluster.data_dir / 'data'}")
+    say("open the console. This link signs in once, within 15 minutes")
+    try:
+        print(f"  {cluster.console_link()}")
+        send_orders(cluster)
+    except KeyboardInterrupt:
+        say("stopping")
+
+
+def send_orders(cluster):
+    client = cluster.client()
+    for number in itertools.count(100):
+        time.sleep(random.uniform(0.5, 3))
+        if cluster.process.poll() is not None:
+            raise SystemExit(f"hearth up exited: {cluster.output()[-2000:]}")
+        order = random.choice([{"item": "book"}, {"item": "lamp"}] * 10 + PROBLEMS)
+        try:
+            invoke(client, "hello", {"name": f"customer {number}"})
+            invoke(client, "checkout", {"order": number, **order})
+        except (BotoCoreError, ClientError):
+            # The user may delete or throttle the functions, or kill a gateway.
+            continue
 
 
 if __name__ == "__main__":
