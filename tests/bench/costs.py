@@ -3,15 +3,18 @@
 
 import json
 import pathlib
+import statistics
 import sys
+import timeit
 from concurrent.futures import ThreadPoolExecutor
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
+import load
 import measure
 import report
 import servers
-from support.harness import create, until
+from support.harness import create, invoke, until
 from support.principals import allow, create_role, create_user, deny, is_denied
 
 # The promised cost of an invocation with many functions, as a multiple of the cost with one.
@@ -145,7 +148,50 @@ def authorization(started):
         print_costs(f"Callers, connections: {count}", cases, 30)
 
 
-BENCHMARKS = {one.__name__: one for one in (warm, executables, functions, apis, metering, rules, authorization)}
+def records(started, function_count=10_000, invocation_count=1_000_000):
+    """Queries of invocation records. The rare failures of one function are spread over all of the others."""
+    cluster = started.cluster()
+    client, api = cluster.client(retries=5), cluster.client(service="hearth")
+    # This many functions take turns, so that none reaches the rate at which its successes are sampled.
+    busy = servers.functions(cluster, "Hearth", 200)
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda n: create(client, f"idle-{n}", PAGE, wait=False), range(int(function_count) - len(busy))))
+    create(client, "failing", {"app.py": "def handler(event, context):\n    raise ValueError('no way')\n"})
+    invocations, failed = 0, []
+    while invocations < int(invocation_count) or len(failed) < 100:
+        failed += [invoke(client, "failing")[0]["ResponseMetadata"]["RequestId"] for _ in range(4)]
+        done = load.closed(busy[0], [server.request(measure.SMALL) for server in busy], 32, 5)
+        invocations += done["rate"] * (1 - done["refused"]) * 5
+        print(f"{invocations:,.0f} invocations", file=sys.stderr)
+
+    def explain(**members):
+        while "NextToken" in (found := api.get_invocation(**members)):
+            members["NextToken"] = found["NextToken"]
+        return found["Invocation"]
+
+    def page(**members):
+        found = api.list_invocations(**members)["Invocations"]
+        assert len(found) == 100 and not any("Skipped" in one for one in found), found
+
+    oldest = explain(RequestId=failed[0])
+    queries = {
+        "the newest 100 failures of a function": lambda: page(FunctionNames=["failing"], Outcome="Failed"),
+        "the newest 100 invocations of a function": lambda: page(FunctionNames=["many-0"]),
+        "the newest 100 invocations of the account": page,
+        "the newest failure, by its id": lambda: explain(RequestId=failed[-1]),
+        "the oldest failure, by its id and time": lambda: explain(
+            RequestId=failed[0], NearTimeUs=oldest["StartTimeUs"]
+        ),
+    }
+    print(f"\n{invocations:,.0f} invocations, with boto3\n\n| query | median, ms | slowest of 9 |\n|---|---|---|")
+    for name, query in queries.items():
+        times = timeit.repeat(query, number=1, repeat=9)
+        print(f"| {name} | {statistics.median(times) * 1e3:.0f} | {max(times) * 1e3:.0f} |", flush=True)
+
+
+BENCHMARKS = {
+    one.__name__: one for one in (warm, executables, functions, apis, metering, rules, authorization, records)
+}
 
 if __name__ == "__main__":
     with servers.Servers() as started:
