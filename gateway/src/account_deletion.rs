@@ -101,6 +101,7 @@ async fn delete_data(app: &App, cx: &Context) -> Result<(), CallError> {
         }
     }
     delete_documents(cx).await?;
+    hearth_logs::records::delete(cx).await;
     hearth_cloudtrail::delete_events(cx).await?;
     let purged = app.lambda.events.log.purge_account(cx.account()).await;
     Ok(purged.map_err(unavailable)?)

@@ -110,6 +110,16 @@ pub async fn read(cx: &Context, query: RecordQuery<'_>) -> Result<RecordPage, Ap
     })
 }
 
+/// Deletes the workers' copies of the account's records. On a worker that does not respond, they
+/// expire after a day.
+pub async fn delete(cx: &Context) {
+    use RecordGroup::{Failures, Payloads, Spans, Successes};
+    let now = UnixMs(cx.platform.unix_ms());
+    for group in [Failures, Successes, Spans, Payloads] {
+        workers(cx).delete(cx.account(), &group.name(), now).await;
+    }
+}
+
 /// Returns the invocations, calls and spans of traces, the newest first. `near_ms` is a time within
 /// the traces, if one is known.
 ///

@@ -49,6 +49,11 @@ pub async fn flush(cx: &Context) {
 
 /// Sends the records of an account to one worker, so that few workers upload segments for it.
 async fn store(cx: &Context, account: AccountId, records: Vec<BufferedRecord>) {
+    // Late records must not outlive the deletion of their account.
+    let owner = cx.platform.mirror().account(&account);
+    if owner.is_some_and(|owner| owner.state.is_deleted()) {
+        return;
+    }
     let (mut readers, gateway) = (workers(cx).readers(), cx.platform.address());
     readers.sort_by_key(|reader| {
         let mut hasher = DefaultHasher::new();
