@@ -15,7 +15,7 @@ const ORIGIN_MAX_BYTES: usize = 64;
 
 /// The role of a span that Hearth derives from another one.
 #[derive(Clone, Copy)]
-enum Derived {
+enum SpanRole {
     Service = 1,
     Init,
     Dwell,
@@ -23,7 +23,7 @@ enum Derived {
 }
 
 /// Returns an id that is the same in every response.
-fn derived_id(id: &str, role: Derived) -> String {
+fn derived_id(id: &str, role: SpanRole) -> String {
     let mask = 0x9e37_79b9_7f4a_7c15_u64.wrapping_mul(role as u64);
     format!(
         "{:016x}",
@@ -90,7 +90,7 @@ impl Span {
     }
 
     /// Returns a related span: `document`, completed with some members of this span.
-    fn derive(&self, role: Derived, mut document: Value, copied: &[&str]) -> Self {
+    fn derive(&self, role: SpanRole, mut document: Value, copied: &[&str]) -> Self {
         document["id"] = derived_id(self.id(), role).into();
         for name in copied.iter().chain(&["trace_id", "start_time", "end_time"]) {
             if document[name].is_null() && !self.0[name].is_null() {
@@ -224,18 +224,18 @@ impl Trace {
             "fault",
             "throttle",
         ];
-        let service = function.derive(Derived::Service, document, &copied);
+        let service = function.derive(SpanRole::Service, document, &copied);
         let (phases, at) = (&record.phases, |us| seconds(record.start_time_us + us));
         let subsegment = |name, parent: &Span, end_us| json!({ "name": name, "type": "subsegment", "parent_id": parent.id(), "end_time": at(end_us) });
         if phases.queue_us > 0 {
             let dwell = subsegment("Dwell Time", &service, phases.queue_us);
-            self.add(function.derive(Derived::Dwell, dwell, &[]));
+            self.add(function.derive(SpanRole::Dwell, dwell, &[]));
         }
         function.0["parent_id"] = service.id().into();
         function.0["start_time"] = at(phases.before_handler_us() - phases.init_us).into();
         if phases.init_us > 0 {
             let init = subsegment("Init", &function, phases.before_handler_us());
-            self.add(function.derive(Derived::Init, init, &[]));
+            self.add(function.derive(SpanRole::Init, init, &[]));
         }
         if record.outcome != Outcome::Throttled {
             self.add(function);
@@ -282,7 +282,7 @@ impl Trace {
             .map(|span| (key(self, span), span.id().to_owned()))
             .collect();
         for record in consumers {
-            let id = derived_id(&record.trace.span_id, Derived::Service);
+            let id = derived_id(&record.trace.span_id, SpanRole::Service);
             let Some(mut service) = self.0.remove(&id) else {
                 continue;
             };
@@ -290,7 +290,7 @@ impl Trace {
                 resource_document(&record.trigger.kind, record.trigger.source.as_deref());
             document["inferred"] = true.into();
             document["end_time"] = service.start().into();
-            let source = service.derive(Derived::Inferred, document, &["parent_id"]);
+            let source = service.derive(SpanRole::Inferred, document, &["parent_id"]);
             if let Some(call) = known.get(&key(self, &source)) {
                 service.0["parent_id"] = call.as_str().into();
             } else {
@@ -322,7 +322,7 @@ impl Trace {
                 "throttle",
                 "in_progress",
             ];
-            Some(span.derive(Derived::Inferred, document, &copied))
+            Some(span.derive(SpanRole::Inferred, document, &copied))
         };
         let calls = self
             .0
