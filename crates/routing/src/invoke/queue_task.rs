@@ -28,6 +28,10 @@ const WAKE_EVERY_MS: u64 = 5;
 const AFTER_GRANT: Duration = Duration::from_millis(20);
 const AFTER_NOTHING: Duration = Duration::from_millis(200);
 
+/// The time between two plans while busy sandboxes serve a queue. Their responses take the next
+/// invocations directly, so a plan for each arrival would only cost CPU time.
+const WHILE_SERVED: Duration = Duration::from_millis(4);
+
 /// The time limit for a controller's response about the state of a function.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -74,6 +78,10 @@ impl Invoker {
             {
                 need.add_unusable_workers(&self.workers.load_full(), self.now());
                 self.request_from_leader(queue, need);
+            }
+            if plan.is_served_soon {
+                tokio::time::sleep(WHILE_SERVED).await;
+                continue;
             }
             tokio::select! {
                 () = queue.changed.notified() => {}

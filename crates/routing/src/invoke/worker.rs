@@ -247,7 +247,9 @@ impl Worker {
                 let ran_ms = u64::from(response.billed_ms);
                 self.response_tracker().on_response(after_ms, ran_ms);
             }
-            pending.queue.on_response(self, free(&response), now);
+            pending
+                .queue
+                .on_response(self, free(&response), run_us(&response), now);
             let payload = std::mem::take(&mut response.payload);
             pending.respond(Ok(reply(response, payload)));
             return;
@@ -289,7 +291,9 @@ impl Worker {
             pending.respond(Err(AttemptFailure::LostAfterTaken));
             return;
         };
-        pending.queue.on_response(self, free(&head), now);
+        pending
+            .queue
+            .on_response(self, free(&head), run_us(&head), now);
         let body = std::mem::take(&mut pending.body).freeze();
         pending.respond(Ok(reply(head, body)));
     }
@@ -417,6 +421,11 @@ fn free(head: &pb::Response) -> FreeSandboxes {
         idle: head.idle,
         received: head.received,
     }
+}
+
+fn run_us(head: &pb::Response) -> u64 {
+    let billed_us = u64::from(head.billed_ms) * 1_000;
+    head.report.as_ref().map_or(billed_us, |run| run.run_us)
 }
 
 fn reply(head: pb::Response, payload: Bytes) -> WorkerReply {

@@ -1,6 +1,7 @@
 //! The decisions along the invoke path. The code here is pure, as `hearth_core` is: it has no IO,
 //! no async, no clock and no randomness.
 
+pub(crate) mod burst;
 pub(crate) mod choice;
 pub(crate) mod hedge;
 pub(crate) mod overload;

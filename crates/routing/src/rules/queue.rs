@@ -185,7 +185,7 @@ pub(crate) fn is_served_soon(waiting: usize, served_per_second: u64) -> bool {
 }
 
 /// The time that a worker needs to detect and report that a burst saturates its CPUs, milliseconds.
-const SATURATION_KNOWN_MS: u64 = 150;
+pub(super) const SATURATION_KNOWN_MS: u64 = 150;
 
 /// Whether a worker's CPUs must be assumed to be saturated. That is so if the worker reports it, or
 /// if the burst began only `busy_ms` ago, too recently for a report. Without the second case, each
@@ -196,7 +196,7 @@ pub(crate) fn may_be_saturated(saturated_cpus: u32, busy_ms: u64) -> bool {
 
 /// The maximum number of concurrent invocations of a version per CPU on a saturated worker, as long
 /// as the waiting ones are served soon. More would only compete for the CPU caches.
-const PER_SATURATED_CPU: u32 = 4;
+pub(crate) const PER_SATURATED_CPU: u32 = 4;
 
 /// Whether a worker that runs `busy` invocations of a version may get one more. `saturated_cpus` is
 /// the worker's CPU count if its CPUs are saturated, or 0 if they have idle time.

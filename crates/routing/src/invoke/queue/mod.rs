@@ -27,6 +27,7 @@ pub(crate) use self::slot::SandboxSlot;
 pub(crate) use self::terms::VersionSettings;
 use super::InvokeError;
 use super::worker::Worker;
+use crate::rules::burst::BurstTracker;
 use crate::rules::overload::ServiceRate;
 use crate::rules::queue::{SOON_MS, Ticket, WaitQueue};
 
@@ -75,8 +76,7 @@ struct State {
     served: ServiceRate,
     /// The completion rate over a short window, which gives a throughput estimate early in a burst.
     ended: ServiceRate<SOON_MS>,
-    /// The time since which the queue has not been empty.
-    queued_at: Option<MonotonicMs>,
+    burst: BurstTracker,
     /// The time at which this queue last triggered a lookup of the function at a controller.
     refreshed: Option<MonotonicMs>,
     /// The number of worker rows created so far. It gives each row a unique number.
@@ -103,6 +103,8 @@ pub(crate) enum AcquireResult {
 pub(crate) struct QueuePlan {
     pub(crate) starts: Vec<(Arc<Worker>, u32)>,
     pub(crate) need: Option<PermitRequest>,
+    /// Whether busy sandboxes will soon serve the invocations that get no new one.
+    pub(crate) is_served_soon: bool,
 }
 
 /// A request to the leader for more concurrency permits.
@@ -163,7 +165,7 @@ impl VersionQueue {
                 unplaceable: None,
                 served: ServiceRate::default(),
                 ended: ServiceRate::default(),
-                queued_at: None,
+                burst: BurstTracker::default(),
                 refreshed: None,
                 streams: 0,
             }),
@@ -202,9 +204,8 @@ impl VersionQueue {
         } else {
             return AcquireResult::Refused(state.too_many());
         };
-        if state.tickets.len() == 1 {
-            state.queued_at = Some(now);
-        }
+        let waiting = state.tickets.len();
+        state.burst.on_queued(waiting, now);
         let (sender, slot) = oneshot::channel();
         state.waiters.insert(ticket, sender);
         let start_task = !std::mem::replace(&mut state.has_task, true);
@@ -272,9 +273,11 @@ impl VersionQueue {
         self: &Arc<Self>,
         worker: &Arc<Worker>,
         free: FreeSandboxes,
+        run_us: u64,
         now: MonotonicMs,
     ) {
         let mut state = self.state();
+        state.burst.on_response(run_us, now);
         state.ended.on_served(now);
         state.on_completed(self, worker, free, now);
     }

@@ -11,7 +11,7 @@ use hearth_core::versions::Pools;
 use super::super::worker::Worker;
 use super::{PermitRequest, QueuePlan, START_REQUEST_TTL_MS, StartRejection, State, WorkerRow};
 use crate::rules::placement::{StartCapacity, place, stalled};
-use crate::rules::queue::{SandboxDemand, is_served_soon, may_be_saturated};
+use crate::rules::queue::{PER_SATURATED_CPU, SandboxDemand, is_served_soon, may_be_saturated};
 
 /// How long a version's invocations wait while no worker of its capacity provider is connected, in
 /// milliseconds. Then they are rejected. The time is enough for a worker to restart.
@@ -77,7 +77,7 @@ impl State {
         let requested = self.demand(&stalled).starts_needed();
         let mut requested = requested.min(self.sandboxes_left(now));
         let mut starts: Vec<(Arc<Worker>, u32)> = Vec::new();
-        let saturated = self.saturated(requested, now);
+        let saturated = self.saturated(now);
         let mut rooms = if requested > 0 {
             self.start_candidates(&pools, &[stalled.as_slice(), &saturated].concat(), now)
         } else {
@@ -94,11 +94,17 @@ impl State {
             }
         }
         self.record_saturation(requested, memory_mib, now);
-        // If workers have saturated CPUs, request no permits for the unplaced sandboxes, because
-        // the busy sandboxes will serve those invocations.
-        let unplaced = if saturated.is_empty() { requested } else { 0 };
-        let need = self.permit_request(&pools, &stalled, unplaced, now);
-        QueuePlan { starts, need }
+        // An invocation that waits for a busy sandbox needs a free permit too. Without one, the
+        // leader must decide whether it may wait at all.
+        let rows = saturated.iter().filter_map(|id| self.rows.get(id));
+        let permits = rows.map(|row| row.worker.tables.permits_free(&pools));
+        let unplaced = permits.fold(requested, u32::saturating_sub);
+        let exhausted = if unplaced > 0 { &saturated[..] } else { &[] };
+        QueuePlan {
+            starts,
+            need: self.permit_request(&pools, &stalled, exhausted, unplaced, now),
+            is_served_soon: !saturated.is_empty(),
+        }
     }
 
     /// Returns the workers whose disks stall, provided that other workers could start sandboxes
@@ -117,29 +123,24 @@ impl State {
         stalled(&rooms, memory_mib)
     }
 
-    /// Returns the workers that should get no new sandboxes, because their CPUs are saturated and
-    /// their busy sandboxes will soon serve the waiting invocations. The result is empty if these
-    /// workers lack permits, because the leader must then decide whether the invocations may wait
-    /// at all.
-    fn saturated(&mut self, requested: u32, now: MonotonicMs) -> Vec<NodeId> {
-        if !self.serves_soon(now) {
-            return Vec::new();
-        }
-        let busy_ms = self.served.busy_ms(now);
+    /// Returns the workers that should get no new sandboxes, because their CPUs may be saturated
+    /// and their busy sandboxes will soon serve the waiting invocations.
+    fn saturated(&mut self, now: MonotonicMs) -> Vec<NodeId> {
+        let (serves_soon, busy_ms) = (self.serves_soon(now), self.served.busy_ms(now));
+        let busy = self.demand(&[]).busy;
+        let is_absorbed = self.burst.is_absorbed(self.tickets.len(), busy, now);
         let is_saturated = |row: &&WorkerRow| {
-            row.busy > 0 && may_be_saturated(row.worker.tables.saturated_cpus(), busy_ms)
+            let cpus = row.worker.tables.saturated_cpus();
+            (serves_soon && may_be_saturated(cpus, busy_ms))
+                || (is_absorbed && row.sandboxes() >= PER_SATURATED_CPU)
         };
-        let rows = || self.rows.values().filter(is_saturated);
-        let permits = rows().map(|row| row.worker.tables.permits_free(&self.terms.pools));
-        if permits.fold(0, u32::saturating_add) < requested {
-            return Vec::new();
-        }
-        rows().map(|row| row.worker.id).collect()
+        let rows = self.rows.values().filter(|row| row.busy > 0);
+        rows.filter(is_saturated).map(|row| row.worker.id).collect()
     }
 
     /// Whether the busy sandboxes serve all waiting invocations soon.
     pub(super) fn serves_soon(&mut self, now: MonotonicMs) -> bool {
-        let waited_ms = self.queued_at.map_or(0, |at| now.since(at));
+        let waited_ms = self.burst.queued_ms(now);
         let expected = self.served.expected_per_second(now, waited_ms);
         is_served_soon(self.tickets.len(), expected.max(self.ended.per_second(now)))
     }
@@ -202,11 +203,13 @@ impl State {
     }
 
     /// Returns the request for permits of the on-demand pool. Provisioned permits need no request.
-    /// Permits are requested where sandboxes are idle, or could be started, but have no permit.
+    /// Permits are requested where sandboxes are idle, or could be started, but have no permit. The
+    /// free permits of the `exhausted` workers are all needed for waiting invocations.
     fn permit_request(
         &self,
         pools: &Pools,
         stalled: &[NodeId],
+        exhausted: &[NodeId],
         unplaced: u32,
         now: MonotonicMs,
     ) -> Option<PermitRequest> {
@@ -214,7 +217,7 @@ impl State {
         // A stalled disk matters only for starts, so a worker with a free sandbox does not count as
         // stalled.
         let is_stalled = |row: &WorkerRow| row.idle() == 0 && stalled.contains(&row.worker.id);
-        let lacks = |row: &&WorkerRow| !row.has_permit(pools);
+        let lacks = |row: &&WorkerRow| !row.has_permit(pools) || exhausted.contains(&row.worker.id);
         let has_room =
             |row: &WorkerRow| place(&[row.start_capacity(memory_mib)], memory_mib).is_some();
         let could = |row: &&WorkerRow| row.idle() > 0 || (!is_stalled(row) && has_room(row));

@@ -381,7 +381,7 @@ fn saturated_cpus_leave_the_limit_of_concurrency_as_it_is() {
     let (queue, _waiting) = busy(&a);
     let workers = [Arc::clone(&a)];
     let plan = queue.plan(&workers, &workers, NOW).unwrap();
-    assert_eq!(plan.starts.first().map(|(_, n)| *n), Some(5));
+    assert!(plan.starts.is_empty());
     assert_eq!(plan.need.map(|need| need.wanted), Some(15));
 }
 
@@ -403,7 +403,7 @@ fn a_free_sandbox_on_saturated_cpus_waits_while_others_serve_the_queue() {
 
 #[test]
 fn the_speed_of_a_burst_is_known_as_soon_as_invocations_end() {
-    let starts = |completed: u64| {
+    let starts = |completed: u64, run_us| {
         let (queue, a) = (queue(), worker(1, 99, 8_192));
         a.tables.set_saturated_cpus(2);
         for sent in 0..completed {
@@ -412,13 +412,14 @@ fn the_speed_of_a_burst_is_known_as_soon_as_invocations_end() {
                 AcquireResult::Slot(slot) => slot.mark_used(),
                 other => panic!("{other:?}"),
             }
-            queue.on_response(&a, free(1, sent + 1), NOW);
+            queue.on_response(&a, free(1, sent + 1), run_us, NOW);
         }
         queue.on_report(&a, free(0, completed), [0, 8], NOW);
         let _waiting: Vec<_> = (0..20).map(|_| wait(&queue)).collect();
         let workers = [a];
         queue.plan(&workers, &workers, NOW).unwrap().starts.len()
     };
-    assert_eq!(starts(19), 1, "more wait than have ended in 50 ms");
-    assert_eq!(starts(20), 0);
+    assert_eq!(starts(19, 20_000), 1, "more wait than have ended in 50 ms");
+    assert_eq!(starts(20, 20_000), 0);
+    assert_eq!(starts(1, 500), 0, "one short invocation shows the speed");
 }
