@@ -17,6 +17,7 @@ mod architecture {
         ("crates/aws-protocol", "bounded"),
         ("crates/aws-client", "core node aws-protocol kit"),
         ("crates/kit", "core aws-protocol"),
+        ("crates/link", "node proto"),
         ("crates/logstore", "core node"),
         ("crates/records", "core"),
         ("crates/traces", "core kit records"),
@@ -24,9 +25,9 @@ mod architecture {
         ("controller", "core proto node logstore"),
         (
             "worker",
-            "core proto node oci-registry logstore records traces",
+            "core proto node link oci-registry logstore records traces",
         ),
-        ("crates/routing", "core proto node kit records"),
+        ("crates/routing", "core proto node link kit records"),
         (
             "gateway",
             "core proto node routing oci-registry aws-protocol aws-client kit records traces api",

@@ -78,6 +78,9 @@ pub struct Options {
     /// Whether the worker runs on a host without cgroups. Memory and CPU limits are not enforced
     /// there, so this is for development. Default false.
     pub allow_no_cgroups: bool,
+    /// Whether a gateway on the same machine sends invocations through memory or a Unix socket,
+    /// after it has authenticated over the network. Default true.
+    pub local_links: bool,
     /// The value of `AWS_REGION` in functions. Default `us-east-1`.
     pub region: String,
     /// How long the worker keeps serving reserved concurrency without contact to a controller. It
@@ -135,6 +138,7 @@ impl Default for Options {
             init_timeout: HumanDuration::from_millis(INIT_TIMEOUT_MS),
             freeze_after: HumanDuration::from_millis(50),
             allow_no_cgroups: false,
+            local_links: true,
             region: "us-east-1".into(),
             lease: HumanDuration::from_millis(WORKER_LEASE_MS),
             drain_timeout: HumanDuration::from_secs(30),
@@ -193,6 +197,8 @@ init_timeout = "10s"
 freeze_after = "50ms"
 # Work on a host without cgroups, where limits of memory and CPU are not enforced: for development.
 allow_no_cgroups = false
+# A gateway on the same machine sends invocations through memory or a Unix socket. false: over TLS, like any other.
+local_links = true
 # The value of AWS_REGION in functions.
 region = "us-east-1"
 # Without a controller for so long, reserved concurrency is not served; the same on all nodes.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use hearth_core::function::Function;
 use hearth_core::ids::{Incarnation, NodeId};
+use hearth_link::{Acceptor, LinkListener};
 use hearth_logstore::{StoreError, Writer};
 use hearth_node::admin::AdminServer;
 use hearth_node::data_dir::{DataDir, DataDirError, DataDirOwner};
@@ -407,12 +408,16 @@ impl Worker {
     fn serve(&self, listener: Box<dyn NetListener>, options: &Options) {
         let identity = ClusterIdentity::known(&options.cluster_id)
             .expect("the options were checked with the same rule");
-        let service = InvocationService::server(
-            Arc::clone(&self.engine),
-            &options.server,
-            self.engine.work.tasks.clone(),
-            self.streams.clone(),
-        );
+        let (engine, token) = (Arc::clone(&self.engine), self.streams.clone());
+        let invocations = InvocationService::new(engine, &options.server, token);
+        let service = invocations.grpc(&options.server);
+        let acceptor = Acceptor {
+            cluster_id: options.cluster_id.clone(),
+            offers_local: options.local_links,
+            random: Arc::clone(&self.engine.node_env.random),
+        };
+        let on_link = move |link, peer| invocations.serve_link(link, peer);
+        let listener = Box::new(LinkListener::new(listener, acceptor, on_link));
         let (engine, token) = (Arc::clone(&self.engine), self.streams.clone());
         let logs = LogService::server(engine, &options.server, token);
         let metrics = MetricService::server(Arc::clone(&self.engine), &options.server);

@@ -1,6 +1,9 @@
 //! Connections of this gateway to other nodes of its cluster, with their settings and identity.
 //! `hearth_node::grpc` creates the channels. The messages on them are defined elsewhere.
 
+use std::io;
+
+use hearth_link::GatewayLink;
 use hearth_node::config::{HumanDuration, HumanSize};
 use hearth_node::grpc::{ChannelOptions, ClusterChannel, ClusterIdentity, channel};
 use hearth_node::net::SharedNet;
@@ -31,6 +34,13 @@ impl Dialer {
     /// Returns a channel that connects on first use and reconnects after a disconnect.
     pub(crate) fn channel(&self, addr: &str) -> Result<ClusterChannel, Status> {
         self.dial(addr, &ChannelOptions::default())
+    }
+
+    /// Opens a link to a worker. Returns `None` if the worker accepts only gRPC.
+    pub(crate) async fn link(&self, addr: &str) -> io::Result<Option<GatewayLink>> {
+        let limit = ChannelOptions::default().connect_timeout.0;
+        let stream = tokio::time::timeout(limit, self.net.connect(addr)).await??;
+        hearth_link::connect(stream, self.identity.get().unwrap_or_default()).await
     }
 
     /// Returns a channel to a controller, with short keep-alive timeouts. Requests to a partitioned

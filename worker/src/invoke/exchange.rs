@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures::TryStreamExt as _;
 use hearth_core::ids::VersionKey;
 use hearth_core::limits::SYNC_REQUEST_MAX_BYTES;
+use hearth_link::IncomingFrames;
 use hearth_node::grpc;
 use hearth_node::net::Peer;
 use hearth_node::telemetry::set_parent;
@@ -19,7 +21,7 @@ use pb::gateway_frame::Frame;
 use pb::refused::Reason;
 use pb::worker_frame::Frame as Say;
 use tokio::sync::Semaphore;
-use tonic::{Extensions, Streaming};
+use tonic::Extensions;
 use tracing::{debug, debug_span, warn};
 
 use super::heartbeat::HeartbeatLease;
@@ -70,7 +72,7 @@ struct FrameReader {
 pub(super) async fn run(
     engine: Arc<Engine>,
     caller: &Extensions,
-    mut frames: Streaming<pb::GatewayFrame>,
+    frames: &mut IncomingFrames<pb::GatewayFrame>,
     outbox: Arc<Outbox>,
     terms: Arc<HeartbeatLease>,
 ) {
@@ -85,12 +87,12 @@ pub(super) async fn run(
     };
     loop {
         reader.outbox.wait_for_capacity().await;
-        match frames.message().await {
+        match frames.try_next().await {
             Ok(Some(frame)) if matches_certificate(caller, &frame) => reader.on_frame(frame),
             Ok(Some(_)) => return,
             Ok(None) => return,
-            Err(status) => {
-                debug!(status = status.message(), "a gateway's stream closed");
+            Err(error) => {
+                debug!(%error, "a gateway's stream closed");
                 return;
             }
         }

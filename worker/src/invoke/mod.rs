@@ -14,92 +14,140 @@ pub(crate) mod parts;
 mod report_state;
 mod unacked;
 
+use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _};
-use futures::stream::{FuturesUnordered, StreamExt as _};
-use hearth_node::grpc::{BatchingStream, ServerOptions};
+use futures::stream::{BoxStream, FuturesUnordered, StreamExt as _, TryStreamExt as _};
+use hearth_link::{IncomingFrames, Transport, WorkerLink};
+use hearth_node::grpc::ServerOptions;
+use hearth_node::net::Peer;
 use hearth_proto::internal::v1 as pb;
 use outbox::{Outbox, OutboxStream};
 use pb::invocations_server::{Invocations, InvocationsServer};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Extensions, Request, Response, Status, Streaming};
+use tracing::{debug, warn};
 
 use crate::pool::Engine;
 
-/// The gRPC service through which gateways send invocations to this worker.
-#[derive(Debug)]
+/// The service through which gateways send invocations to this worker.
+#[derive(Clone, Debug)]
 pub(crate) struct InvocationService {
     engine: Arc<Engine>,
-    tasks: TaskTracker,
     /// The token that is cancelled when the worker has drained. The streams then close.
     token: CancellationToken,
+    /// The time without a frame after which a gateway counts as lost.
+    silence_max: Duration,
+    link_slots: Arc<Semaphore>,
 }
 
 impl InvocationService {
-    pub(crate) fn server(
+    pub(crate) fn new(
         engine: Arc<Engine>,
         options: &ServerOptions,
-        tasks: TaskTracker,
         token: CancellationToken,
-    ) -> InvocationsServer<Self> {
-        let largest = options.max_message_size.as_usize();
-        let service = Self {
+    ) -> Self {
+        let silence_max = options.keep_alive_interval.0 + options.keep_alive_timeout.0;
+        Self {
             engine,
-            tasks,
             token,
-        };
-        InvocationsServer::new(service)
+            silence_max: silence_max.max(hearth_link::SILENCE_MAX),
+            link_slots: Arc::new(Semaphore::new(options.max_connections as usize)),
+        }
+    }
+
+    /// Returns the gRPC service for gateways of an earlier release, which have no links.
+    pub(crate) fn grpc(&self, options: &ServerOptions) -> InvocationsServer<Self> {
+        let largest = options.max_message_size.as_usize();
+        InvocationsServer::new(self.clone())
             .max_decoding_message_size(largest)
             .max_encoding_message_size(largest)
+    }
+
+    /// Starts the task that serves a gateway's link.
+    pub(crate) fn serve_link(&self, link: WorkerLink, peer: Peer) {
+        let Ok(slot) = Arc::clone(&self.link_slots).try_acquire_owned() else {
+            return warn!(peer = %peer.addr, "a link was rejected: server.max_connections");
+        };
+        let (service, outbox) = (self.clone(), Arc::new(Outbox::default()));
+        let (transport, mut caller) = (link.transport(), Extensions::new());
+        caller.insert(peer);
+        let outgoing = OutboxStream(Arc::clone(&outbox)).boxed();
+        let (mut frames, writer) = link.start(outgoing, self.silence_max);
+        self.engine.work.tasks.spawn(async move {
+            let _slot = slot;
+            let reader = async {
+                service.serve(&caller, &mut frames, outbox, transport).await;
+                // Wait for the gateway to close, because TCP drops the last responses if a socket
+                // is closed with unread data.
+                let _ = tokio::time::timeout(service.silence_max, frames.count()).await;
+                Ok(())
+            };
+            if let Err(error) = tokio::try_join!(reader, writer) {
+                debug!(%error, "a gateway's link failed");
+            }
+        });
+    }
+
+    /// Handles a gateway's frames until they end or the worker has drained.
+    async fn serve(
+        &self,
+        caller: &Extensions,
+        frames: &mut IncomingFrames<pb::GatewayFrame>,
+        outbox: Arc<Outbox>,
+        transport: Transport,
+    ) {
+        let engine = Arc::clone(&self.engine);
+        let terms = Arc::new(heartbeat::HeartbeatLease::default());
+        let mut unasked = send_unsolicited(&engine, &outbox);
+        // Within one process, neither role can pause or fail alone.
+        if transport != Transport::InProcess {
+            // The heartbeat is sent first, so that its response arrives before the first invocation.
+            heartbeat::send_heartbeat(&engine, &outbox);
+            unasked.push(heartbeat::send(&engine, &outbox, &terms).boxed());
+        }
+        unasked.push(self.token.cancelled().boxed());
+        let (to, terms) = (Arc::clone(&outbox), Arc::clone(&terms));
+        tokio::select! {
+            () = exchange::run(Arc::clone(&engine), caller, frames, to, terms) => {}
+            _ = unasked.next() => {}
+        }
+        outbox.send_closing();
     }
 }
 
 #[tonic::async_trait]
 impl Invocations for InvocationService {
-    type ExchangeStream = BatchingStream<OutboxStream>;
+    type ExchangeStream = BoxStream<'static, Result<pb::WorkerFrame, Status>>;
 
     async fn exchange(
         &self,
         request: Request<Streaming<pb::GatewayFrame>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        let outbox = Arc::new(Outbox::default());
-        let caller = request.extensions().clone();
-        let frames = request.into_inner();
-        let engine = Arc::clone(&self.engine);
-        // The heartbeat is sent first, so that its response arrives before the first invocation.
-        heartbeat::send_heartbeat(&engine, &outbox);
-        let terms = Arc::new(heartbeat::HeartbeatLease::default());
-        let (token, to) = (self.token.clone(), Arc::clone(&outbox));
-        self.tasks.spawn(async move {
-            let mut unasked = send_unsolicited(&engine, &to, &terms);
-            tokio::select! {
-                () = token.cancelled() => {}
-                () = exchange::run(engine, &caller, frames, Arc::clone(&to), terms) => {}
-                _ = unasked.next() => {}
-            }
-            to.send_closing();
+        let (service, outbox) = (self.clone(), Arc::new(Outbox::default()));
+        let (_, caller, frames) = request.into_parts();
+        let mut frames = frames.map_err(io::Error::other).boxed();
+        let outgoing = OutboxStream(Arc::clone(&outbox));
+        self.engine.work.tasks.spawn(async move {
+            let transport = Transport::Network;
+            service.serve(&caller, &mut frames, outbox, transport).await;
         });
-        Ok(Response::new(BatchingStream::new(OutboxStream(outbox))))
+        Ok(Response::new(outgoing.map(Ok).boxed()))
     }
 }
 
 /// Sends unsolicited frames, for as long as the stream lives. Each kind has its own timer, so that
 /// an arriving frame does not trigger a check of all kinds.
-fn send_unsolicited(
-    engine: &Arc<Engine>,
-    to: &Arc<Outbox>,
-    terms: &Arc<heartbeat::HeartbeatLease>,
-) -> FuturesUnordered<BoxFuture<'static, ()>> {
-    let shared = || (Arc::clone(engine), Arc::clone(to));
-    let (engine, outbox) = shared();
-    let loads = load::report(engine, outbox).boxed();
-    let (engine, outbox) = shared();
-    let rejections = async move { load::report_failed_starts(&engine, &outbox).await }.boxed();
-    let ((engine, outbox), terms) = (shared(), Arc::clone(terms));
-    let heartbeats = async move { heartbeat::send(&engine, &outbox, &terms).await }.boxed();
-    let outbox = Arc::clone(to);
-    let taken = async move { outbox.ack_long_invocations().await }.boxed();
-    [loads, rejections, heartbeats, taken].into_iter().collect()
+fn send_unsolicited<'a>(
+    engine: &'a Arc<Engine>,
+    outbox: &'a Arc<Outbox>,
+) -> FuturesUnordered<BoxFuture<'a, ()>> {
+    FuturesUnordered::from_iter([
+        load::report(Arc::clone(engine), Arc::clone(outbox)).boxed(),
+        load::report_failed_starts(engine, outbox).boxed(),
+        outbox.ack_long_invocations().boxed(),
+    ])
 }

@@ -18,7 +18,6 @@ use hearth_core::worker_health::TAKEN_CHECK_MS;
 use hearth_proto::internal::v1 as pb;
 use pb::worker_frame::Frame;
 use tokio::sync::Notify;
-use tonic::Status;
 
 use super::gateway_view::GatewayView;
 use super::parts::SendWindow;
@@ -520,15 +519,15 @@ impl Outbox {
     }
 }
 
-/// The stream that tonic reads. The outbox closes when the gateway disconnects.
+/// The stream that the link reads. The outbox closes when the gateway disconnects.
 #[derive(Debug)]
 pub(crate) struct OutboxStream(pub(crate) Arc<Outbox>);
 
 impl Stream for OutboxStream {
-    type Item = Result<pb::WorkerFrame, Status>;
+    type Item = pb::WorkerFrame;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll(cx).map(|frame| frame.map(Ok))
+        self.0.poll(cx)
     }
 }
 
@@ -561,7 +560,7 @@ mod tests {
     fn drain(stream: &mut OutboxStream) -> Vec<(u64, usize, bool)> {
         let mut frames = Vec::new();
         while let Some(Some(frame)) = stream.next().now_or_never() {
-            frames.push(match frame.unwrap().frame.unwrap() {
+            frames.push(match frame.frame.unwrap() {
                 Frame::Response(r) => (r.id, r.payload.len(), r.last),
                 Frame::Chunk(c) => (c.id, c.payload.len(), c.last),
                 Frame::Refused(r) => (r.id, 0, true),
@@ -700,7 +699,7 @@ mod tests {
         };
         outbox.respond(1, InvocationOutcome { free, ..outcome(0) });
         let frames = std::iter::from_fn(|| stream.next().now_or_never().flatten());
-        let Some(Frame::Response(end)) = frames.last().unwrap().unwrap().frame else {
+        let Some(Frame::Response(end)) = frames.last().unwrap().frame else {
             panic!("its end is the last of it");
         };
         assert_eq!((end.idle, end.received), (1, 0));

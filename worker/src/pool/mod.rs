@@ -749,7 +749,7 @@ mod tests {
         let mut event = sandbox.on_next().unwrap();
         assert!(event.try_recv().is_err(), "the function does not get it");
         assert_eq!(sandbox.pool.free_count(), 1);
-        let output = OutboxStream(outbox).next().await.unwrap().unwrap();
+        let output = OutboxStream(outbox).next().await.unwrap();
         let Some(Frame::Refused(rejected)) = output.frame else {
             panic!("it is refused");
         };

@@ -190,7 +190,7 @@ fn cut_rest(id: u64, mut payload: Bytes, items: &mut VecDeque<OutboxItem>) -> Fr
     Frame::Chunk(Chunk { id, payload, last })
 }
 
-/// The frames as a stream for tonic. It ends when the outbox starts another stream or is closed.
+/// The frames as a stream for the link. It ends when the outbox starts another stream or is closed.
 #[derive(Debug)]
 pub(crate) struct OutboxStream {
     outbox: Arc<Outbox>,

@@ -1,15 +1,16 @@
-//! The task that keeps one Exchange stream to a worker open. It connects, applies the worker's
-//! frames to the worker's state tables, and reconnects after a disconnect. The HTTP/2 keep-alive
-//! detects a dead peer. `outbox` has the frames to send. `queue` and `worker` handle the meaning of
-//! the frames for waiting invocations.
+//! The task that keeps one link to a worker open. It connects, applies the worker's frames to the
+//! worker's state tables, and reconnects after a disconnect. `outbox` has the frames to send.
+//! `queue` and `worker` handle the meaning of the frames for waiting invocations.
 
 use std::collections::HashSet;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{StreamExt as _, TryStreamExt as _};
 use hearth_core::ids::{Incarnation, MonotonicMs, PoolKey, VersionKey};
 use hearth_core::worker_health::{HeartbeatInterval, ResponseStats};
-use hearth_node::grpc::BatchingStream;
+use hearth_link::{IncomingFrames, SILENCE_MAX, Transport};
 use hearth_node::shutdown::Shutdown;
 use hearth_proto::convert::required_version;
 use hearth_proto::internal::v1 as pb;
@@ -20,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use super::Invoker;
+use super::outbox::OutboxStream;
 use super::queue::{FreeSandboxes, StartRejection};
 use super::tables::WorkerLoadReport;
 use super::worker::Worker;
@@ -28,6 +30,10 @@ use crate::channel::MESSAGE_MAX_BYTES;
 /// Bounds of the pause between attempts to connect. The pause doubles after each failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
+
+/// The time for which frames are still read after a write has failed. They may be the last
+/// responses of a worker that has closed the link.
+const LAST_FRAMES: Duration = Duration::from_millis(250);
 
 /// Keeps the stream open until the worker is removed or the gateway shuts down.
 pub(super) async fn run(invoker: Arc<Invoker>, worker: Arc<Worker>, token: CancellationToken) {
@@ -39,8 +45,8 @@ pub(super) async fn run(invoker: Arc<Invoker>, worker: Arc<Worker>, token: Cance
         tokio::select! {
             () = token.cancelled() => break,
             end = exchange(&invoker, &worker) => {
-                if let Err(status) = end {
-                    debug!(worker = %worker.id, addr = worker.addr, %status, "the stream to a worker cannot be opened");
+                if let Err(error) = end {
+                    debug!(worker = %worker.id, addr = worker.addr, %error, "the stream to a worker failed");
                 }
             }
         }
@@ -82,25 +88,63 @@ pub(super) fn lost(invoker: &Arc<Invoker>, worker: &Arc<Worker>) {
     invoker.on_connections_changed();
 }
 
-async fn exchange(invoker: &Arc<Invoker>, worker: &Arc<Worker>) -> Result<(), tonic::Status> {
+async fn exchange(invoker: &Arc<Invoker>, worker: &Arc<Worker>) -> io::Result<()> {
+    let Some(link) = invoker.parts.dialer.link(&worker.addr).await? else {
+        let frames = open_grpc(invoker, worker).await.map_err(io::Error::other)?;
+        return read(invoker, worker, frames, None).await;
+    };
+    let transport = link.transport();
+    let outgoing = open_outbox(invoker, worker, transport).boxed();
+    let (frames, writer) = link.start(outgoing, SILENCE_MAX);
+    let writing = async {
+        let error = writer.await.err()?;
+        tokio::time::sleep(LAST_FRAMES).await;
+        Some(error)
+    };
+    tokio::select! {
+        end = read(invoker, worker, frames, Some(transport)) => end,
+        Some(error) = writing => Err(error),
+    }
+}
+
+/// Opens the stream to a worker of an earlier release, which has no links.
+async fn open_grpc(
+    invoker: &Invoker,
+    worker: &Worker,
+) -> Result<IncomingFrames<pb::WorkerFrame>, tonic::Status> {
     let channel = invoker.parts.dialer.channel(&worker.addr)?;
     let mut client = InvocationsClient::new(channel).max_decoding_message_size(MESSAGE_MAX_BYTES);
+    let outgoing = open_outbox(invoker, worker, Transport::Network);
+    let frames = client.exchange(outgoing).await?.into_inner();
+    Ok(frames.map_err(io::Error::other).boxed())
+}
+
+fn open_outbox(invoker: &Invoker, worker: &Worker, transport: Transport) -> OutboxStream {
     let (client_address, endpoint_info) =
         invoker.client_endpoint.get().cloned().unwrap_or_default();
-    let hello = Frame::Hello(pb::GatewayHello {
+    worker.set_local(transport != Transport::Network);
+    worker.outbox.open(Frame::Hello(pb::GatewayHello {
         gateway_id: invoker.parts.node_id.0,
-        answers_heartbeats: true,
+        answers_heartbeats: transport != Transport::InProcess,
         client_address,
         endpoint_info,
-    });
-    let outgoing = BatchingStream::new(worker.outbox.open(hello));
-    let mut frames = client.exchange(outgoing).await?.into_inner();
+    }))
+}
+
+/// Marks the worker as connected, and handles its frames until they end.
+async fn read(
+    invoker: &Arc<Invoker>,
+    worker: &Arc<Worker>,
+    mut frames: IncomingFrames<pb::WorkerFrame>,
+    transport: Option<Transport>,
+) -> io::Result<()> {
     *worker.response_tracker() = ResponseStats::new(invoker.now());
     worker.tables.set_connected(true, invoker.now());
     invoker.on_connections_changed();
-    info!(worker = %worker.id, addr = worker.addr, "the stream to a worker is open");
+    let transport = transport.map_or_else(|| "gRPC".to_owned(), |link| format!("{link:?}"));
+    info!(worker = %worker.id, addr = worker.addr, %transport, "the stream to a worker is open");
     let mut known = HashSet::new();
-    while let Some(frame) = frames.message().await? {
+    while let Some(frame) = frames.try_next().await? {
         if let Some(frame) = frame.frame {
             on_frame(invoker, worker, &mut known, frame);
         }

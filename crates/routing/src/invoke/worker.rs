@@ -93,6 +93,7 @@ pub(crate) struct Worker {
     response_stats: Mutex<ResponseStats>,
     /// Whether the worker has announced that it is closing this stream.
     is_closing: AtomicBool,
+    is_local: AtomicBool,
 }
 
 impl Worker {
@@ -109,12 +110,22 @@ impl Worker {
             next_id: AtomicU64::new(1),
             response_stats: Mutex::new(ResponseStats::new(MonotonicMs(0))),
             is_closing: AtomicBool::new(false),
+            is_local: AtomicBool::new(false),
         }
     }
 
     /// Returns the worker with these labels.
     pub(crate) fn with_labels(self, labels: Labels) -> Self {
         Self { labels, ..self }
+    }
+
+    /// Whether the link to the worker stays within this machine.
+    pub(super) fn is_local(&self) -> bool {
+        self.is_local.load(Relaxed)
+    }
+
+    pub(super) fn set_local(&self, is_local: bool) {
+        self.is_local.store(is_local, Relaxed);
     }
 
     /// Returns the incarnation that the catalog lists.

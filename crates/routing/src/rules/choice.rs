@@ -17,6 +17,8 @@ pub(crate) struct Candidate {
     pub(crate) reported_load: u32,
     /// Free permits of the pool, as reported.
     pub(crate) permits_free: u32,
+    /// Whether the worker is on this gateway's machine.
+    pub(crate) is_local: bool,
     /// Whether the worker is finishing its work and accepts no more.
     pub(crate) draining: bool,
     /// The worker's health.
@@ -52,7 +54,8 @@ impl Candidate {
 ///
 /// With up to two candidates, the best one is chosen. With more, the better of two random ones is
 /// chosen ("the power of two choices", Mitzenmacher 1996), so that many gateways with the same
-/// stale report do not all choose the same worker. `draws` are two uniform random numbers.
+/// stale report do not all choose the same worker. `draws` are two uniform random numbers. A local
+/// worker wins against a remote one unless it has more load.
 pub(crate) fn pick_warm(
     candidates: &[Candidate],
     now: MonotonicMs,
@@ -72,7 +75,9 @@ pub(crate) fn pick_warm(
     let better = std::cmp::min_by_key(usable[first], usable[second], |c| {
         (c.load(), std::cmp::Reverse(c.idle), c.worker)
     });
-    Some(better.worker)
+    let mut all = std::iter::once(better).chain(usable);
+    let local = all.find(|c| c.is_local && c.load() <= better.load());
+    Some(local.unwrap_or(better).worker)
 }
 
 /// Returns two different indices below `n`, which is at least 2.
@@ -99,6 +104,7 @@ mod tests {
             in_flight_local: 0,
             reported_load: load,
             permits_free: 1,
+            is_local: false,
             draining: false,
             health: WorkerHealth::Healthy,
             last_heard: MonotonicMs(1_000),
@@ -107,6 +113,17 @@ mod tests {
 
     fn pick(candidates: &[Candidate], draws: [u64; 2]) -> Option<u64> {
         pick_warm(candidates, MonotonicMs(2_000), STALE_AFTER_MS, draws).map(|w| w.0)
+    }
+
+    #[test]
+    fn the_local_worker_wins_unless_it_has_more_load() {
+        for draws in [[0, 0], [1, 1], [2, 2], [3, 0]] {
+            let mut all = [1, 2, 3, 4].map(|id| candidate(id, 5));
+            all[3].is_local = true;
+            assert_eq!(pick(&all, draws), Some(4));
+            all[3].reported_load = 6;
+            assert_ne!(pick(&all, draws), Some(4));
+        }
     }
 
     #[test]

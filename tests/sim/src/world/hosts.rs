@@ -185,6 +185,8 @@ pub(crate) async fn worker(host: Host, plan: Arc<RunPlan>, runtimes_dir: PathBuf
         memory_mib: Some(64 * 1_024),
         idle_timeout: ms(6_000),
         max_cold_starts: Some(16),
+        // The simulated hosts share a process, and must not bypass the simulated network.
+        local_links: false,
         lease: ms(plan.timing.lease_ms),
         // Function logs are disabled, because their writer uses real threads and a real disk, which
         // the simulation does not control.

@@ -138,6 +138,7 @@ impl WorkerRow {
             in_flight_local: tables.local_in_flight(),
             reported_load: tables.load(),
             permits_free: tables.permits_free(pools),
+            is_local: self.worker.is_local(),
             draining: tables.is_draining(),
             health: tables.health(),
             // Treat the worker as just heard from. It reports only when something changes, and the

@@ -1,0 +1,99 @@
+//! The handshake, which chooses a link's transport.
+//!
+//! 1. The gateway sends [`PREFACE`], a byte with the length of its cluster's id, and the id.
+//! 2. The worker sends [`PREFACE`] and a [`Ticket`], which is all zeros if it offers no local link.
+//! 3. The gateway tries the ticket, and sends the number of the [`Transport`] as a byte.
+
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use hearth_node::net::{NetStream, Peer};
+use hearth_node::random::SharedRandom;
+use hearth_node::tls::access;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::timeout;
+use tonic::transport::server::Connected as _;
+
+use crate::local::{self, LocalOffer, NO_TICKET, Ticket};
+use crate::{GatewayLink, Link, Transport, WorkerLink};
+
+/// The first bytes in both directions. They are as long as HTTP/2's preface, so a server that knows
+/// only gRPC rejects them at once.
+pub(crate) const PREFACE: &[u8; 24] = b"HEARTH-INVOCATIONS/1\r\n\r\n";
+/// The time limit of a handshake.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
+/// The gRPC method whose callers may open a link.
+const METHOD: &str = "/hearth.internal.v1.Invocations/Exchange";
+
+/// Opens a link on a new connection to a worker. Returns `None` if the worker does not accept it.
+/// The caller then uses gRPC, which an earlier release understands and which explains a rejection.
+///
+/// # Errors
+/// The connection failed, or the worker did not respond in time.
+pub async fn connect(mut stream: NetStream, cluster_id: &str) -> io::Result<Option<GatewayLink>> {
+    let handshake = async {
+        let length = u8::try_from(cluster_id.len()).map_err(io::Error::other)?;
+        send(&mut stream, &[PREFACE, &[length], cluster_id.as_bytes()]).await?;
+        if read_preface(&mut stream).await.is_err() {
+            return Ok(None);
+        }
+        let mut ticket: Ticket = NO_TICKET;
+        stream.read_exact(ticket.as_flattened_mut()).await?;
+        let local = local::connect(&ticket).await;
+        let transport = local.as_ref().map_or(Transport::Network, Link::transport);
+        send(&mut stream, &[&[transport as u8]]).await?;
+        Ok(local.or_else(|| Some(Link::socket(transport, stream))))
+    };
+    timeout(TIMEOUT, handshake).await?
+}
+
+/// A worker's settings for handshakes.
+#[derive(Clone, Debug)]
+pub struct Acceptor {
+    /// The worker's cluster. A gateway that names another one is rejected.
+    pub cluster_id: String,
+    /// Whether a gateway on the same machine may bypass the network.
+    pub offers_local: bool,
+    /// The source of tickets.
+    pub random: SharedRandom,
+}
+
+impl Acceptor {
+    /// Returns the link with the gateway's address and identity. The caller sets the deadline.
+    pub(crate) async fn accept(&self, mut stream: NetStream) -> io::Result<(WorkerLink, Peer)> {
+        let denied = |reason| io::Error::new(ErrorKind::PermissionDenied, reason);
+        let peer = stream.connect_info();
+        access::check(&peer.caller, METHOD).map_err(denied)?;
+        read_preface(&mut stream).await?;
+        let mut cluster_id = vec![0; stream.read_u8().await?.into()];
+        stream.read_exact(&mut cluster_id).await?;
+        // As in gRPC, a gateway without a configured cluster id passes.
+        if !cluster_id.is_empty() && cluster_id != self.cluster_id.as_bytes() {
+            return Err(denied("the caller belongs to another cluster".to_owned()));
+        }
+        let offer = self.offers_local.then(|| LocalOffer::new(&self.random));
+        let ticket = offer.as_ref().map_or(NO_TICKET, |offer| offer.ticket);
+        send(&mut stream, &[PREFACE, ticket.as_flattened()]).await?;
+        let link = match stream.read_u8().await? {
+            n if n == Transport::Network as u8 => Some(Link::socket(Transport::Network, stream)),
+            n if n == Transport::UnixSocket as u8 => offer.and_then(LocalOffer::accept_socket),
+            n if n == Transport::InProcess as u8 => offer.and_then(LocalOffer::accept_in_process),
+            _ => None,
+        };
+        Ok((link.ok_or(ErrorKind::InvalidData)?, peer))
+    }
+}
+
+async fn send(stream: &mut NetStream, parts: &[&[u8]]) -> io::Result<()> {
+    stream.write_all(&parts.concat()).await?;
+    stream.flush().await
+}
+
+async fn read_preface(stream: &mut NetStream) -> io::Result<()> {
+    let mut preface = [0; PREFACE.len()];
+    stream.read_exact(&mut preface).await?;
+    if preface != *PREFACE {
+        return Err(ErrorKind::InvalidData.into());
+    }
+    Ok(())
+}
