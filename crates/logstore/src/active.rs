@@ -1,17 +1,25 @@
 //! Active segments: the segments that events are still appended to. Each log group has at most one.
-//! Only some active segments keep their file open, because the number of open files is limited.
+//! Their files are open only during a write, because most writes go to the journal.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use hearth_core::logs::StreamName;
 
+use crate::event::GroupKey;
 use crate::files;
-use crate::record::{HEADER_BYTES, Header, Record, event_bytes, stream_bytes};
+use crate::journal::Journal;
+use crate::record::{HEADER_BYTES, Header, Record, SegmentId, event_bytes, stream_bytes};
+use crate::store::SharedStoreState;
 use crate::table::{StreamRow, StreamTable};
+
+/// The maximum bytes of a segment that are only in the journal and in memory. More are worth a write
+/// to the segment's own file, and a flood must not fill the journal.
+const BUFFER_BYTES: u64 = 64 * 1024;
 
 /// An event with its ingestion number.
 #[derive(Clone, Debug)]
@@ -28,7 +36,8 @@ pub(crate) struct ActiveSegment {
     pub(crate) seq: u64,
     pub(crate) header: Header,
     path: PathBuf,
-    file: Option<File>,
+    /// The offset at which the records in the file end.
+    file_end: u64,
     /// The offset at which the written records end.
     end: u64,
     /// The summary of each log stream in the segment, including events that are not flushed yet.
@@ -36,11 +45,10 @@ pub(crate) struct ActiveSegment {
     pending: BytesMut,
     /// The per-stream summaries of the events added since the last flush.
     rows: Vec<(StreamName, StreamRow)>,
-    /// Whether there is written data that is not durable yet.
+    /// Whether the segment waits for a sync of its file.
     pub(crate) is_dirty: bool,
-    /// The value of the writer's use counter when this segment was last used. It identifies the
-    /// least recently used file.
-    pub(crate) used: u64,
+    /// Whether some records are durable only through the journal.
+    pub(crate) needs_journal: bool,
 }
 
 impl ActiveSegment {
@@ -58,18 +66,14 @@ impl ActiveSegment {
             seq,
             header,
             path,
-            file: Some(file),
+            file_end: HEADER_BYTES,
             end: HEADER_BYTES,
             table: StreamTable::default(),
             pending: BytesMut::new(),
             rows: Vec::new(),
             is_dirty: true,
-            used: 0,
+            needs_journal: false,
         })
-    }
-
-    pub(crate) fn has_file(&self) -> bool {
-        self.file.is_some()
     }
 
     /// Returns the offset at which the records will end after the next flush.
@@ -130,76 +134,63 @@ impl ActiveSegment {
         }
     }
 
-    fn file(&mut self) -> io::Result<&File> {
-        let file = match self.file.take() {
-            Some(file) => file,
-            None => files::reopen(&self.path)?,
-        };
-        Ok(self.file.insert(file))
-    }
-
-    /// Writes the pending events. Returns the new end of the records, and the changes of the
-    /// streams.
-    pub(crate) fn flush(&mut self) -> io::Result<(u64, Vec<(StreamName, StreamRow)>)> {
-        let (pending, end) = (std::mem::take(&mut self.pending), self.end);
-        self.file()?.write_all_at(&pending, end)?;
-        self.end += pending.len() as u64;
-        self.is_dirty = true;
-        Ok((self.end, std::mem::take(&mut self.rows)))
-    }
-
-    /// Cleans up after a failed flush: drops the pending events, and resets the stream table to
-    /// `table`, which describes the written events.
-    ///
-    /// The next flush overwrites any partial data past the end. The file is closed here and
-    /// reopened by that flush, because it may not be counted against the limit of open files.
-    pub(crate) fn roll_back(&mut self, table: StreamTable) {
-        self.drop_file();
-        self.pending.clear();
-        self.rows.clear();
-        self.table = table;
-    }
-
-    /// Makes the written data durable.
-    pub(crate) fn sync(&mut self) -> io::Result<()> {
-        if self.is_dirty {
-            self.file()?.sync_data()?;
-            self.is_dirty = false;
+    /// Writes the pending events to the journal, or else to the file, and updates the index. After a
+    /// failure the pending events are dropped, and the next write overwrites any part of them.
+    pub(crate) fn flush(
+        &mut self,
+        key: &GroupKey,
+        shared: &SharedStoreState,
+        journal: &mut Journal,
+    ) -> io::Result<()> {
+        let (seq, salt, end) = (self.seq, self.header.salt, self.put_end());
+        let pending = std::mem::take(&mut self.pending);
+        let rows = std::mem::take(&mut self.rows);
+        let is_journaled = end - self.file_end <= BUFFER_BYTES
+            && journal.append(SegmentId { seq, salt }, self.end, &pending);
+        if is_journaled {
+            self.needs_journal = true;
+        } else if let Err(error) = self.write_file(key, shared, &pending) {
+            let known = shared.index().segment(key, seq).map(|s| s.table.clone());
+            self.table = known.unwrap_or_default();
+            return Err(error);
         }
+        self.end = end;
+        let journaled = is_journaled.then_some(&pending[..]);
+        shared.index().grow(key, seq, end, &rows, journaled);
         Ok(())
     }
 
-    /// Closes the file descriptor. The segment stays active, and events can still be appended to
-    /// it.
-    pub(crate) fn drop_file(&mut self) {
-        self.file = None;
+    /// Writes the records that the index buffers to the file, and `more` after them.
+    fn write_file(
+        &mut self,
+        key: &GroupKey,
+        shared: &SharedStoreState,
+        more: &[u8],
+    ) -> io::Result<File> {
+        let buffer = (shared.index().segment(key, self.seq)).map(|s| Arc::clone(&s.buffer));
+        let file = files::reopen(&self.path)?;
+        file.write_all_at(&buffer.unwrap_or_default(), self.file_end)?;
+        file.write_all_at(more, self.end)?;
+        (self.file_end, self.is_dirty) = (self.end + more.len() as u64, true);
+        Ok(file)
+    }
+
+    /// Makes all flushed records durable in the file.
+    pub(crate) fn sync(&mut self, key: &GroupKey, shared: &SharedStoreState) -> io::Result<()> {
+        let file = self.write_file(key, shared, &[])?;
+        shared.index().grow(key, self.seq, self.end, &[], None);
+        file.sync_data()?;
+        (self.is_dirty, self.needs_journal) = (false, false);
+        Ok(())
     }
 
     /// Writes the footer. Nothing is appended afterwards.
-    pub(crate) fn seal(mut self) -> io::Result<()> {
-        let (salt, end) = (self.header.salt, self.end);
-        let path = self.path.clone();
-        self.file()?;
-        let file = self.file.as_ref().expect("it was opened");
-        files::seal(file, &path, salt, end, &self.table)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_file_stays_open_after_a_failure_and_the_next_flush_opens_it() {
-        let dir = tempfile::tempdir().unwrap();
-        let header = Header {
-            opened_ms: 1,
-            salt: 2,
-        };
-        let mut active = ActiveSegment::create(dir.path().join("segment"), 1, header).unwrap();
-        active.roll_back(StreamTable::default());
-        assert!(!active.has_file());
-        active.flush().unwrap();
-        assert!(active.has_file());
+    pub(crate) fn seal(mut self, key: &GroupKey, shared: &SharedStoreState) -> io::Result<()> {
+        // Recovery trusts a footer, and does not consult the journal then.
+        if self.needs_journal {
+            self.sync(key, shared)?;
+        }
+        let file = files::reopen(&self.path)?;
+        files::seal(&file, &self.path, self.header.salt, self.end, &self.table)
     }
 }

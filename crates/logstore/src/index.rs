@@ -1,8 +1,9 @@
 //! The in-memory index of the data on disk: the segments of each group, and the streams of each
-//! segment. The events themselves are only on disk.
+//! segment. It has only those events that are in the journal and not yet in their segment's file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::sync::Arc;
 
 use hearth_core::ids::AccountId;
 use hearth_core::logs::{GroupName, RetentionDays, StreamName};
@@ -11,6 +12,7 @@ use crate::event::{GroupKey, number_ms};
 use crate::new_events::SegmentCheckpoint;
 use crate::page::{DescribeEntry, EventPosition};
 use crate::plan::{GroupInfo, LimitExcess, SegmentInfo};
+use crate::record::Header;
 use crate::selection::StreamSelection;
 use crate::table::{StreamRow, StreamTable};
 
@@ -19,16 +21,33 @@ use crate::table::{StreamRow, StreamTable};
 pub(crate) struct Segment {
     /// The offset at which the written records end.
     pub(crate) end: u64,
-    pub(crate) opened_ms: u64,
+    /// The last bytes before `end`, which the segment's file does not have yet.
+    pub(crate) buffer: Arc<Vec<u8>>,
+    pub(crate) header: Header,
     /// Whether events may still be appended.
     pub(crate) is_active: bool,
     pub(crate) table: StreamTable,
     /// Checkpoints at some record boundaries, which let readers of new events skip ahead. A segment
     /// that was written before the store was opened has none.
     pub(crate) marks: Vec<SegmentCheckpoint>,
+    /// Checkpoints of the last seconds with events, so that polling a quiet group reads little.
+    pub(crate) recent_marks: VecDeque<SegmentCheckpoint>,
 }
 
 impl Segment {
+    /// Returns the entry of a closed segment.
+    pub(crate) fn new(header: Header, end: u64, table: StreamTable) -> Self {
+        Self {
+            end,
+            buffer: Arc::default(),
+            header,
+            is_active: false,
+            table,
+            marks: Vec::new(),
+            recent_marks: VecDeque::new(),
+        }
+    }
+
     /// Returns the size of the segment's file, with its current or future footer.
     fn file_bytes(&self) -> u64 {
         self.end + self.table.footer_bytes()
@@ -89,8 +108,6 @@ impl DescribeEntry for StreamSummary {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentExtent {
     pub(crate) seq: u64,
-    /// The offset at which the records ended when the reader was created.
-    pub(crate) end: u64,
     /// The times of the first and the last event in this segment that belong to the streams being
     /// read.
     pub(crate) first_ms: u64,
@@ -142,18 +159,24 @@ impl StoreIndex {
     }
 
     /// Records a write to a segment: the new end of its records, and the changes of its streams.
+    /// `journaled` has the new bytes if they went to the journal. Otherwise the file has all bytes.
     pub(crate) fn grow(
         &mut self,
         key: &GroupKey,
         seq: u64,
         end: u64,
         rows: &[(StreamName, StreamRow)],
+        journaled: Option<&[u8]>,
     ) {
         let found = self.groups.get_mut(key).and_then(|s| s.get_mut(&seq));
         let Some(segment) = found else { return };
         let before = (segment.file_bytes(), segment.table.memory_bytes());
         segment.mark();
         segment.end = end;
+        match journaled {
+            Some(bytes) => Arc::make_mut(&mut segment.buffer).extend_from_slice(bytes),
+            None => segment.buffer = Arc::default(),
+        }
         for (stream, row) in rows {
             segment.table.add(stream, row);
         }
@@ -165,6 +188,11 @@ impl StoreIndex {
     pub(crate) fn close(&mut self, key: &GroupKey, seq: u64) {
         if let Some(segment) = self.groups.get_mut(key).and_then(|s| s.get_mut(&seq)) {
             segment.is_active = false;
+            segment.recent_marks = VecDeque::new();
+            // Bytes remain only if the file cannot be written. They must not accumulate in memory.
+            let lost = std::mem::take(&mut segment.buffer).len() as u64;
+            segment.end -= lost;
+            self.bytes -= lost;
         }
     }
 
@@ -172,11 +200,17 @@ impl StoreIndex {
         self.groups.get(key)?.get(&seq)
     }
 
-    pub(crate) fn set_retention(&mut self, key: GroupKey, retention: Option<RetentionDays>) {
-        match retention {
+    /// Returns whether the retention has changed.
+    pub(crate) fn set_retention(
+        &mut self,
+        key: GroupKey,
+        retention: Option<RetentionDays>,
+    ) -> bool {
+        let before = match retention {
             Some(days) => self.retention.insert(key, days),
             None => self.retention.remove(&key),
         };
+        before != retention
     }
 
     /// Sets a group's deletion horizon, so that readers no longer get the events ingested before
@@ -235,6 +269,12 @@ impl StoreIndex {
     /// Returns the groups of all accounts.
     pub(crate) fn keys(&self) -> Vec<GroupKey> {
         self.groups.keys().cloned().collect()
+    }
+
+    pub(crate) fn accounts(&self) -> Vec<AccountId> {
+        let mut all: Vec<_> = self.groups.keys().map(|key| &key.account).collect();
+        all.dedup();
+        all.into_iter().cloned().collect()
     }
 
     /// Returns the groups of one account.
@@ -301,7 +341,7 @@ impl StoreIndex {
                 .reduce(sum)?;
             let opened = self
                 .visible_segments(key)
-                .map(|(_, segment)| segment.opened_ms)
+                .map(|(_, segment)| segment.header.opened_ms)
                 .min();
             Some(GroupSummary {
                 name: key.group.clone(),
@@ -355,7 +395,6 @@ impl StoreIndex {
                 && EventPosition::new(last_ms, u64::MAX, u32::MAX) >= bounds.start;
             is_within.then_some(SegmentExtent {
                 seq,
-                end: segment.end,
                 first_ms,
                 last_ms,
             })

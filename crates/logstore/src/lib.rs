@@ -8,10 +8,11 @@
 //!   [`Writer`] takes them from it. Events that do not fit are dropped and counted, and a line in
 //!   the stream reports the number of missing events. So a flood of output loses only the flooding
 //!   function's own output, and never slows an invocation.
-//! - **A power cut loses the last second**, or the time that the disk needs to make all groups
-//!   durable. Events are written as they arrive. Every second each changed group is made durable
-//!   ([`StoreOptions::sync_interval_ms`]). A segment is made durable when it is closed. If only the
-//!   process exits, the events in the queue are lost.
+//! - **A power cut loses the last second**, or the time that the disk needs for its syncs. Events
+//!   are written as they arrive: those of all quiet groups to one journal, and large amounts to
+//!   their group's segment. Every second each changed file is made durable
+//!   ([`StoreOptions::sync_interval_ms`]). If only the process exits, the events in the queue are
+//!   lost.
 //! - **Old events make room for new ones.** A segment is closed when it is large or old. Only whole
 //!   segments are deleted. That happens when all their events have expired. It also happens when
 //!   there are too many bytes, and then the largest groups lose segments.
@@ -51,6 +52,7 @@ mod error;
 mod event;
 mod files;
 mod index;
+mod journal;
 mod new_events;
 mod options;
 pub mod page;
@@ -73,6 +75,7 @@ mod tail;
 #[cfg(test)]
 mod tests;
 mod unsynced;
+mod view;
 mod write_hook;
 mod writer;
 

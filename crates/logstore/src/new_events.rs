@@ -4,8 +4,7 @@
 //! All groups of a store share one sequence of ingestion numbers, so a single number is the
 //! reader's cursor for all its groups.
 
-use std::fs::File;
-use std::io::{self, BufReader, ErrorKind};
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::vec::IntoIter;
 
@@ -16,10 +15,14 @@ use tracing::warn;
 use crate::event::{GroupKey, StoredEvent, first_number, number_ms};
 use crate::index::{Segment, StoreIndex};
 use crate::page::EventPosition;
-use crate::record::{HEADER_BYTES, Record, Scanner};
+use crate::record::{HEADER_BYTES, Record};
+use crate::view::SegmentView;
 
 /// The distance between two checkpoints of a segment, in bytes.
 const MARK_BYTES: u64 = 64 * 1024;
+/// The number of recent checkpoints, and the minimum time between two. They span several polls.
+const RECENT_MARKS: usize = 16;
+const RECENT_MARK_MS: u64 = 500;
 /// The target size of the records in one response to a poll. The response ends at a checkpoint, so
 /// it may be somewhat larger.
 const NEWS_BYTES: u64 = 8 << 20;
@@ -33,12 +36,20 @@ pub(crate) struct SegmentCheckpoint {
 }
 
 impl Segment {
-    /// Adds a checkpoint at the current end of the segment, if enough bytes were written since the
-    /// last checkpoint.
+    /// Adds a checkpoint at the current end of the segment, if enough bytes were written or enough
+    /// time has passed since the last checkpoint.
     pub(crate) fn mark(&mut self) {
         let last = self.marks.last().map_or(HEADER_BYTES, |mark| mark.offset);
         if self.end >= last + MARK_BYTES {
             self.marks.push(self.last_mark());
+        }
+        let (mark, recent) = (self.last_mark(), &mut self.recent_marks);
+        let last_ms = recent.back().map_or(0, |last| number_ms(last.ingested));
+        if number_ms(mark.ingested) >= last_ms + RECENT_MARK_MS {
+            if recent.len() == RECENT_MARKS {
+                recent.pop_front();
+            }
+            recent.push_back(mark);
         }
     }
 
@@ -53,16 +64,16 @@ impl Segment {
     /// ingestion number above `after`. Each part is given as its last ingestion number and its size
     /// in bytes.
     fn parts(&self, after: u64) -> Vec<(u64, u64)> {
-        if self.marks.is_empty() {
-            let from = first_number(self.opened_ms).max(after);
+        if self.marks.is_empty() && self.recent_marks.is_empty() {
+            let from = first_number(self.header.opened_ms).max(after);
             return even_parts(from, self.last_mark());
         }
-        let (mut parts, mut begin) = (Vec::new(), HEADER_BYTES);
+        let (mut parts, mut begin) = (Vec::new(), self.offset_after(after));
         for mark in self.marks.iter().copied().chain([self.last_mark()]) {
             if mark.ingested > after {
-                parts.push((mark.ingested, mark.offset - begin));
+                parts.push((mark.ingested, mark.offset.saturating_sub(begin)));
+                begin = mark.offset;
             }
-            begin = mark.offset;
         }
         parts
     }
@@ -70,8 +81,9 @@ impl Segment {
     /// Returns a file offset from which a scan finds all events with an ingestion number above
     /// `after`.
     fn offset_after(&self, after: u64) -> u64 {
-        let known = self.marks.iter().take_while(|mark| mark.ingested <= after);
-        known.last().map_or(HEADER_BYTES, |mark| mark.offset)
+        let marks = self.marks.iter().chain(&self.recent_marks);
+        let known = marks.filter(|mark| mark.ingested <= after);
+        known.map(|mark| mark.offset).max().unwrap_or(HEADER_BYTES)
     }
 
     /// Returns the names of the segment's log streams, indexed by stream number.
@@ -113,9 +125,8 @@ fn until(mut parts: Vec<(u64, u64)>, settled: u64) -> u64 {
 #[derive(Debug)]
 struct UnreadExtent {
     group: GroupName,
-    path: PathBuf,
+    view: SegmentView,
     from: u64,
-    end: u64,
     streams: Vec<Option<StreamName>>,
     /// The group's deletion horizon: events that arrived before this time count as deleted.
     horizon: u64,
@@ -154,9 +165,8 @@ impl NewEventsIter {
         let until = until(parts, settled);
         let unread = found.into_iter().map(|(key, seq, segment)| UnreadExtent {
             group: key.group.clone(),
-            path: path_of(key, seq),
+            view: SegmentView::new(path_of(key, seq), segment),
             from: segment.offset_after(after),
-            end: segment.end,
             streams: segment.streams(),
             horizon: index.horizon(key),
         });
@@ -176,11 +186,7 @@ impl NewEventsIter {
 
     fn read(&self, unread: &UnreadExtent) -> io::Result<Vec<StoredEvent>> {
         let mut events = Vec::new();
-        let input = BufReader::with_capacity(64 * 1024, File::open(&unread.path)?);
-        let Some(mut scanner) = Scanner::new(input, unread.end)? else {
-            return Ok(events);
-        };
-        scanner.go_to(unread.from)?;
+        let mut scanner = unread.view.scan(unread.from)?;
         while let Some(record) = scanner.next()? {
             let Record::Event {
                 timestamp_ms,
@@ -219,7 +225,7 @@ impl Iterator for NewEventsIter {
         let unread = self.unread.next()?;
         let events = self.read(&unread).unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
-                let path = unread.path.display();
+                let path = unread.view.path.display();
                 warn!(%path, %error, "a log segment cannot be read");
             }
             Vec::new()

@@ -23,9 +23,6 @@ pub struct StoreOptions {
     /// The maximum estimated bytes of memory for the index of segments and their streams. Default
     /// 64 MiB.
     pub index_bytes: u64,
-    /// The maximum number of files that the writer keeps open. Default 64. A reader has one file
-    /// open at a time.
-    pub open_files: usize,
     /// The interval at which written data is synced to disk. A power cut loses the data written
     /// since the last sync. The real interval is longer if the disk needs more time to sync all
     /// groups. Default 1 second.
@@ -41,7 +38,6 @@ impl Default for StoreOptions {
             segment_age_ms: 12 * 3_600_000,
             queue_bytes: 16 << 20,
             index_bytes: 64 << 20,
-            open_files: 64,
             sync_interval_ms: 1_000,
         }
     }
@@ -72,7 +68,6 @@ impl StoreOptions {
             ("segment_bytes", self.segment_bytes),
             ("queue_bytes", self.queue_bytes as u64),
             ("index_bytes", self.index_bytes),
-            ("open_files", self.open_files as u64),
         ];
         if let Some((name, _)) = sizes.iter().find(|(_, size)| *size == 0) {
             return Err(StoreOptionsError::Zero(name));
@@ -83,6 +78,12 @@ impl StoreOptions {
             return Err(StoreOptionsError::Small { least });
         }
         Ok(())
+    }
+
+    /// Returns the part of `max_bytes` that is for the journal. It also bounds the records that
+    /// segments buffer in memory.
+    pub(crate) fn journal_bytes(&self) -> u64 {
+        (self.max_bytes / 64).min(16 << 20)
     }
 
     /// Returns the maximum size of a segment's stream table. A segment that reaches it is closed

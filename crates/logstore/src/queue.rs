@@ -230,6 +230,11 @@ impl Queue {
         self.hurry.notify_one();
     }
 
+    /// Wakes an idle writer.
+    pub(crate) fn wake(&self) {
+        self.wake.notify_one();
+    }
+
     /// Wakes the writer, so that the waiting events are written now.
     pub(crate) fn hurry(&self) {
         self.hurry.notify_one();

@@ -8,10 +8,8 @@
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
-use std::fs::File;
-use std::io::{self, BufReader, ErrorKind};
+use std::io::{self, ErrorKind};
 use std::ops::Range;
-use std::path::PathBuf;
 use std::vec::IntoIter;
 
 use bytes::Bytes;
@@ -21,10 +19,11 @@ use tracing::warn;
 use crate::event::{StoredEvent, number_ms};
 use crate::index::SegmentExtent;
 use crate::page::EventPosition;
-use crate::record::{Record, Scanner};
+use crate::record::{HEADER_BYTES, Record};
 use crate::search::TextSearch;
 use crate::select::EventSelection;
 use crate::selection::StreamSelection;
+use crate::view::SegmentView;
 
 /// The total bytes of events that a reader buffers. The amount is divided among segments whose time
 /// ranges overlap.
@@ -38,8 +37,7 @@ const PART_EVENTS: usize = 8_192;
 
 /// A segment to read from.
 struct SegmentSource {
-    path: PathBuf,
-    end: u64,
+    view: SegmentView,
     /// The events that were read and not returned yet.
     part: IntoIter<StoredEvent>,
     /// The range of positions that have not been read from the segment yet, or `None` if it has no
@@ -123,11 +121,10 @@ pub(crate) struct ReadOptions {
 }
 
 impl EventReader {
-    pub(crate) fn new(segments: Vec<(PathBuf, SegmentExtent)>, reading: ReadOptions) -> Self {
+    pub(crate) fn new(segments: Vec<(SegmentView, SegmentExtent)>, reading: ReadOptions) -> Self {
         let extents: Vec<SegmentExtent> = segments.iter().map(|(_, extent)| *extent).collect();
-        let source = |(path, extent): (PathBuf, SegmentExtent)| SegmentSource {
-            path,
-            end: extent.end,
+        let source = |(view, _): (SegmentView, SegmentExtent)| SegmentSource {
+            view,
             part: Vec::new().into_iter(),
             left: Some(reading.bounds.clone()),
         };
@@ -246,7 +243,7 @@ impl EventReader {
             Err(error) => {
                 self.is_incomplete = true;
                 if error.kind() != ErrorKind::NotFound {
-                    let path = self.sources[source].path.display();
+                    let path = self.sources[source].view.path.display();
                     warn!(%path, %error, "a log segment cannot be read");
                 }
             }
@@ -277,10 +274,7 @@ fn select(
     is_meant: impl Fn(u64, &[u8]) -> bool,
     node: u32,
 ) -> io::Result<(EventSelection, bool)> {
-    let input = BufReader::with_capacity(64 * 1024, File::open(&source.path)?);
-    let Some(mut scanner) = Scanner::new(input, source.end)? else {
-        return Ok((selection, false));
-    };
+    let mut scanner = source.view.scan(HEADER_BYTES)?;
     // The names of the streams by number. Streams that are not requested have `None`.
     let mut names: Vec<Option<StreamName>> = Vec::new();
     while let Some(record) = scanner.next()? {
@@ -310,7 +304,7 @@ fn select(
                 }
             }
             // The footer is after the last event.
-            Record::Footer(_) => break,
+            Record::Footer(_) | Record::Append { .. } => break,
         }
     }
     Ok((selection, scanner.is_at_end()))
@@ -345,7 +339,6 @@ mod tests {
     fn parts_are_smaller_where_many_segments_overlap() {
         let extent = |first_ms, last_ms| SegmentExtent {
             seq: 0,
-            end: 0,
             first_ms,
             last_ms,
         };

@@ -1,5 +1,6 @@
 //! The recovery of a store when it is opened. For a closed segment only the footer is read. An open
-//! segment is read in full, truncated after its last complete record, and closed.
+//! segment gets its records from the journal. It is then read in full, truncated after its last
+//! complete record, and closed.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader};
@@ -13,8 +14,9 @@ use crate::error::StoreError;
 use crate::event::GroupKey;
 use crate::files;
 use crate::index::{Segment, StoreIndex};
+use crate::journal::{self, JournalWrites};
 use crate::path::{CONTINUED, name_of, seq_of};
-use crate::record::{HEADER_BYTES, Record, Scanner};
+use crate::record::{HEADER_BYTES, Header, Record, Scanner, SegmentId};
 use crate::table::{StreamRow, StreamTable};
 
 /// The maximum folder depth that recovery searches. Deeper folders cannot belong to the store,
@@ -27,6 +29,7 @@ pub(crate) struct RecoveredStore {
     pub(crate) index: StoreIndex,
     /// The largest segment number found, including those of segments that could not be read.
     pub(crate) last_seq: u64,
+    journal: JournalWrites,
 }
 
 fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
@@ -59,6 +62,9 @@ fn entries(folder: &Path) -> Result<Vec<(String, PathBuf, bool)>, StoreError> {
 pub(crate) fn recover(root: &Path) -> Result<RecoveredStore, StoreError> {
     files::create_folder(root).map_err(failed("make", root))?;
     let mut found = RecoveredStore::default();
+    if let Err(error) = found.journal.load(root) {
+        warn!(%error, "the journal of the log store cannot be read; its events are lost");
+    }
     for (name, path, is_folder) in entries(root)? {
         match name.parse::<AccountId>() {
             Ok(account) if is_folder => {
@@ -67,8 +73,12 @@ pub(crate) fn recover(root: &Path) -> Result<RecoveredStore, StoreError> {
                     read_group(&GroupKey { account, group }, &folder, &mut found)?;
                 }
             }
+            _ if name == journal::FILE => {}
             _ => warn!(path = %path.display(), "an unknown file in the log store is ignored"),
         }
+    }
+    if let Err(error) = journal::delete(root) {
+        warn!(%error, "the journal of the log store cannot be deleted");
     }
     Ok(found)
 }
@@ -101,7 +111,7 @@ fn read_group(key: &GroupKey, folder: &Path, found: &mut RecoveredStore) -> Resu
             continue;
         };
         found.last_seq = found.last_seq.max(seq);
-        match read_segment(&path) {
+        match read_segment(&path, seq, &found.journal) {
             Ok(Some(segment)) => found.index.insert(key, seq, segment),
             Ok(None) => {}
             // One damaged file must not prevent the store from opening.
@@ -114,34 +124,28 @@ fn read_group(key: &GroupKey, folder: &Path, found: &mut RecoveredStore) -> Resu
 }
 
 /// Reads a segment. Returns `None` if it has no events.
-fn read_segment(path: &Path) -> io::Result<Option<Segment>> {
+fn read_segment(path: &Path, seq: u64, journal: &JournalWrites) -> io::Result<Option<Segment>> {
     let file = files::reopen(path)?;
     let length = file.metadata()?.len();
     let Some(mut scanner) = Scanner::new(BufReader::new(file.try_clone()?), length)? else {
         return without_header(path, length);
     };
-    let opened_ms = scanner.header().opened_ms;
+    let header @ Header { salt, .. } = scanner.header();
     if let Some((end, table)) = scanner.footer()?
         && let Some(table) = StreamTable::decode(table)
     {
-        return Ok(Some(Segment {
-            end,
-            opened_ms,
-            is_active: false,
-            table,
-            marks: Vec::new(),
-        }));
+        return Ok(Some(Segment::new(header, end, table)));
     }
+    if let Err(error) = journal.replay(SegmentId { seq, salt }, &file) {
+        warn!(path = %path.display(), %error, "the newest events of a log segment are lost");
+    }
+    let length = file.metadata()?.len();
+    let Some(mut scanner) = Scanner::new(BufReader::new(file.try_clone()?), length)? else {
+        return Ok(None);
+    };
     let (end, table) = scan(&mut scanner)?;
-    close(path, &file, scanner.header().salt, end, length, table).map(|table| {
-        table.map(|table| Segment {
-            end,
-            opened_ms,
-            is_active: false,
-            table,
-            marks: Vec::new(),
-        })
-    })
+    let table = close(path, &file, salt, end, length, table)?;
+    Ok(table.map(|table| Segment::new(header, end, table)))
 }
 
 /// Deletes a file if its header was never completely written. A file with an unknown header stays,
@@ -206,7 +210,7 @@ fn scan(scanner: &mut Scanner<BufReader<File>>) -> io::Result<(u64, StreamTable)
                 table.add(name, &row);
             }
             // The file lost its trailer, but has a complete footer.
-            Record::Footer(_) => break,
+            Record::Footer(_) | Record::Append { .. } => break,
         }
         end = scanner.offset();
     }

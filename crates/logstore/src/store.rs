@@ -14,7 +14,7 @@ use tokio::sync::{broadcast, watch};
 
 use crate::error::StoreError;
 use crate::event::{GroupKey, NewEvent, first_number};
-use crate::index::{GroupSummary, StoreIndex, StreamSummary};
+use crate::index::{GroupSummary, SegmentExtent, StoreIndex, StreamSummary};
 use crate::new_events::NewEventsIter;
 use crate::options::StoreOptions;
 use crate::page::EventPosition;
@@ -24,6 +24,7 @@ use crate::read::{EventReader, ReadOptions};
 use crate::recover::recover;
 use crate::selection::StreamSelection;
 use crate::tail::{Chunk, RING, Subscription};
+use crate::view::SegmentView;
 use crate::write_hook::BeforeWriteHook;
 use crate::writer::Writer;
 
@@ -175,8 +176,10 @@ impl LogStore {
         group: &GroupName,
         retention: Option<RetentionDays>,
     ) {
-        let mut index = self.shared().index();
-        index.set_retention(key(account, group), retention);
+        let is_new = (self.shared().index()).set_retention(key(account, group), retention);
+        if is_new {
+            self.shared().queue.wake();
+        }
     }
 
     /// Deletes the events of a group that were ingested before a time, in milliseconds since the
@@ -204,6 +207,11 @@ impl LogStore {
         keys.into_iter().map(|k| (k.account, k.group)).collect()
     }
 
+    /// Returns the accounts that have groups.
+    pub fn accounts(&self) -> Vec<AccountId> {
+        self.shared().index().accounts()
+    }
+
     /// Returns a counter that increases whenever a log group gets its first events, including the
     /// groups found when the store was opened. If it has changed, [`LogStore::groups_all`] may have
     /// a new group.
@@ -215,6 +223,9 @@ impl LogStore {
     pub async fn flushed(&self) {
         let appended = self.shared().queue.appended();
         let mut written = self.shared().written.subscribe();
+        if *written.borrow() >= appended {
+            return;
+        }
         self.shared().queue.hurry();
         let done = written.wait_for(|written| *written >= appended);
         // A timeout is not an error: the reader then sees only the events written so far.
@@ -234,14 +245,16 @@ impl LogStore {
     /// Returns the events of a group that have been written so far. The iterator blocks.
     pub fn events(&self, account: &AccountId, group: &GroupName, query: ReadQuery) -> EventReader {
         let (shared, key) = (self.shared(), key(account, group));
-        let (extents, horizon) = {
+        let (segments, horizon) = {
             let index = shared.index();
+            let with_view = |extent: SegmentExtent| {
+                let path = path::segment(&shared.dir, &key, extent.seq);
+                let view = SegmentView::new(path, index.segment(&key, extent.seq)?);
+                Some((view, extent))
+            };
             let extents = index.extents(&key, &query.streams, &query.bounds);
-            (extents, index.horizon(&key))
-        };
-        let with_path = |extent: crate::index::SegmentExtent| {
-            let path = path::segment(&shared.dir, &key, extent.seq);
-            (path, extent)
+            let segments = extents.into_iter().filter_map(with_view).collect();
+            (segments, index.horizon(&key))
         };
         let reading = ReadOptions {
             streams: query.streams,
@@ -251,7 +264,7 @@ impl LogStore {
             ingested_from_ms: query.ingested_from_ms.max(horizon),
             node: shared.options.source,
         };
-        EventReader::new(extents.into_iter().map(with_path).collect(), reading)
+        EventReader::new(segments, reading)
     }
 
     /// Returns the events of the given groups that have an ingestion number above `after` and did

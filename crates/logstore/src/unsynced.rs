@@ -34,6 +34,10 @@ impl UnsyncedGroups {
         self.waiting.pop_front()
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
     /// Whether the current round still has groups to sync.
     pub(crate) fn is_behind(&self) -> bool {
         self.due > 0

@@ -1,5 +1,5 @@
-//! The writer of the store. It drains the event queue, writes each group's events with one call,
-//! and updates the index. Then it sends the events to the listeners.
+//! The writer of the store. It drains the event queue, writes the events to the journal or to their
+//! segments, and updates the index. Then it sends the events to the listeners.
 //!
 //! It also maintains the files: it syncs them to disk, closes segments, and deletes old or surplus
 //! segments. No caller waits for the writer. Events that it cannot write are counted as dropped and
@@ -20,6 +20,7 @@ use tracing::{debug, error, warn};
 use crate::active::{ActiveSegment, NumberedEvent};
 use crate::event::{GroupKey, lost_line, next_number};
 use crate::index::Segment;
+use crate::journal::{self, Journal};
 use crate::options::StoreOptions;
 use crate::plan::{self, LimitExcess, SegmentPosition};
 use crate::queue::DrainedEvents;
@@ -35,6 +36,8 @@ const FLUSH_BYTES: u64 = 1 << 20;
 /// The time between two checks for expired events. A minute is precise enough, because retention is
 /// counted in days.
 const SWEEP_MS: u64 = 60_000;
+/// The time between two such checks while nothing else happens.
+const IDLE_SWEEP_MS: u64 = 3_600_000;
 /// The time that one writer step may spend on syncing segments and closing aged ones. The writer
 /// must then return to the queue, which holds only a few hundred milliseconds of heavy output. A
 /// slow disk may need a good part of that for each segment.
@@ -52,15 +55,17 @@ pub struct Writer {
     shared: Arc<SharedStoreState>,
     tail: broadcast::Sender<Chunk>,
     active: BTreeMap<GroupKey, ActiveSegment>,
-    /// The active segments with an open file, by their last use.
-    open: BTreeMap<u64, GroupKey>,
-    uses: u64,
+    journal: Journal,
+    /// Whether the last step had events.
+    had_events: bool,
     unsynced: UnsyncedGroups,
     last_seq: u64,
     last_ingested: u64,
     /// The time at which the last round of syncing groups to disk started.
     synced_ms: u64,
     swept_ms: u64,
+    /// Whether the last step has checked for expired events.
+    is_swept: bool,
     /// The time of the last message about a failed write.
     logged_ms: Option<u64>,
     /// The time of the last message about a full index.
@@ -84,16 +89,17 @@ impl Writer {
         let now_ms = shared.clock.monotonic_ms();
         let last_ingested = shared.index().last_ingested();
         Self {
+            journal: new_journal(&shared),
             shared,
             tail,
             active: BTreeMap::new(),
-            open: BTreeMap::new(),
-            uses: 0,
+            had_events: false,
             unsynced: UnsyncedGroups::default(),
             last_seq,
             last_ingested,
             synced_ms: now_ms,
             swept_ms: now_ms,
+            is_swept: true,
             logged_ms: None,
             index_logged_ms: None,
         }
@@ -103,11 +109,8 @@ impl Writer {
     /// function returns.
     pub async fn run(self) {
         let mut writer = self;
-        let period = Duration::from_millis(writer.shared.options.sync_interval_ms.max(1));
         loop {
-            let is_behind = writer.unsynced.is_behind();
-            let max = if is_behind { Duration::ZERO } else { period };
-            writer.shared.queue.wait(max).await;
+            writer.shared.queue.wait(writer.pause()).await;
             let stepped = blocking::run(move || {
                 let is_closed = writer.step();
                 (writer, is_closed)
@@ -123,6 +126,21 @@ impl Writer {
         }
     }
 
+    /// Returns the time until the next step, if no events arrive.
+    pub(crate) fn pause(&self) -> Duration {
+        // The hook may have data of its own to sync after a write.
+        let needs_sync = self.had_events || self.journal.is_dirty() || !self.unsynced.is_empty();
+        Duration::from_millis(if self.unsynced.is_behind() {
+            0
+        } else if needs_sync {
+            self.shared.options.sync_interval_ms
+        } else if self.is_swept {
+            IDLE_SWEEP_MS
+        } else {
+            SWEEP_MS
+        })
+    }
+
     /// Writes the pending events and maintains the files. This function blocks. It returns true if
     /// the store was closed: then everything is written, and no more events arrive.
     pub fn step(&mut self) -> bool {
@@ -134,6 +152,7 @@ impl Writer {
         let deleted = std::mem::take(&mut taken.deleted);
         deleted.iter().for_each(|key| self.purge_deleted(key));
         let mut groups = self.number(taken);
+        self.had_events = !groups.is_empty();
         self.free_space(&groups);
         for (key, events) in &mut groups {
             if let Err((written, error)) = self.write(key, events) {
@@ -142,6 +161,9 @@ impl Writer {
                 events.truncate(written);
                 self.log_failure("write", &error);
             }
+        }
+        if let Err(error) = self.journal.flush() {
+            self.log_failure("write the journal", &error);
         }
         self.shared
             .settled
@@ -155,6 +177,7 @@ impl Writer {
         }
         if is_closed {
             self.close_where(u64::MAX, |_| true);
+            self.replace_journal();
         } else {
             self.maintain();
         }
@@ -196,94 +219,46 @@ impl Writer {
         key: &GroupKey,
         events: &[NumberedEvent],
     ) -> Result<(), (usize, io::Error)> {
-        let shared = Arc::clone(&self.shared);
         let mut written = 0;
         while written < events.len() {
-            let active = self.active_of(key).map_err(|error| (written, error))?;
-            let put = put_some(active, &events[written..], &shared.options);
-            self.flush(key).map_err(|error| (written, error))?;
-            written += put;
+            let Some(active) = self.active.get_mut(key) else {
+                self.start_segment(key).map_err(|error| (written, error))?;
+                continue;
+            };
+            let put = put_some(active, &events[written..], &self.shared.options);
             if put == 0 {
                 // The segment is full, so close it. The loop makes progress, because a new segment
                 // has room for at least one event.
                 self.close(key);
+                continue;
             }
+            let was_dirty = active.is_dirty;
+            let flushed = active.flush(key, &self.shared, &mut self.journal);
+            flushed.map_err(|error| (written, error))?;
+            if active.is_dirty && !was_dirty {
+                self.unsynced.add(key.clone(), active.seq);
+            }
+            written += put;
         }
-        self.touch(key);
         Ok(())
     }
 
-    /// Returns the group's segment, and creates a new one if there is none.
-    fn active_of(&mut self, key: &GroupKey) -> io::Result<&mut ActiveSegment> {
-        if !self.active.contains_key(key) {
-            let seq = self.last_seq + 1;
-            let opened_ms = self.shared.clock.unix_ms();
-            let header = Header {
-                opened_ms,
-                salt: self.shared.random.u64(),
-            };
-            let path = path::segment(&self.shared.dir, key, seq);
-            // Consume the segment number before creating the file, so that it is not reused if the
-            // creation fails.
-            self.last_seq = seq;
-            let active = ActiveSegment::create(path, seq, header)?;
-            let segment = Segment {
-                end: HEADER_BYTES,
-                opened_ms,
-                is_active: true,
-                table: StreamTable::default(),
-                marks: Vec::new(),
-            };
-            self.shared.index().insert(key, seq, segment);
-            self.active.insert(key.clone(), active);
-            self.unsynced.add(key.clone(), seq);
-            self.touch(key);
-        }
-        Ok(self
-            .active
-            .get_mut(key)
-            .expect("it is there or was inserted"))
-    }
-
-    /// Records the use of a group's file. If too many files are open, the least recently used one
-    /// is closed.
-    fn touch(&mut self, key: &GroupKey) {
-        let Some(active) = self.active.get_mut(key) else {
-            return;
+    /// Creates a group's active segment. Its file is synced soon, because recovery replays the journal
+    /// only into existing files. That is also why a deleted segment never returns.
+    fn start_segment(&mut self, key: &GroupKey) -> io::Result<()> {
+        // The number is not reused if the creation fails.
+        self.last_seq += 1;
+        let (seq, header) = (self.last_seq, new_header(&self.shared));
+        let path = path::segment(&self.shared.dir, key, seq);
+        let active = ActiveSegment::create(path, seq, header)?;
+        let segment = Segment {
+            is_active: true,
+            ..Segment::new(header, HEADER_BYTES, StreamTable::default())
         };
-        self.open.remove(&active.used);
-        self.uses += 1;
-        active.used = self.uses;
-        self.open.insert(self.uses, key.clone());
-        if self.open.len() > self.shared.options.open_files
-            && let Some((_, oldest)) = self.open.pop_first()
-            && let Some(active) = self.active.get_mut(&oldest)
-        {
-            active.drop_file();
-        }
-    }
-
-    /// Writes the collected events to a group's segment, and updates the index.
-    fn flush(&mut self, key: &GroupKey) -> io::Result<()> {
-        let Some(active) = self.active.get_mut(key) else {
-            return Ok(());
-        };
-        let was_durable = !active.is_dirty;
-        match active.flush() {
-            Ok((end, rows)) => {
-                self.shared.index().grow(key, active.seq, end, &rows);
-                if was_durable {
-                    self.unsynced.add(key.clone(), active.seq);
-                }
-                Ok(())
-            }
-            Err(error) => {
-                let index = self.shared.index();
-                let known = index.segment(key, active.seq);
-                active.roll_back(known.map(|known| known.table.clone()).unwrap_or_default());
-                Err(error)
-            }
-        }
+        self.shared.index().insert(key, seq, segment);
+        self.active.insert(key.clone(), active);
+        self.unsynced.add(key.clone(), seq);
+        Ok(())
     }
 
     /// Closes a group's segment. The next event starts a new one.
@@ -291,13 +266,14 @@ impl Writer {
         let Some(active) = self.active.remove(key) else {
             return;
         };
-        self.open.remove(&active.used);
         if active.table().total().events == 0 {
             self.delete(key, active.seq);
             return;
         }
-        self.shared.index().close(key, active.seq);
-        if let Err(error) = active.seal() {
+        let seq = active.seq;
+        let sealed = active.seal(key, &self.shared);
+        self.shared.index().close(key, seq);
+        if let Err(error) = sealed {
             // The segment is readable without its footer, and recovery closes it at the next start.
             self.log_failure("close", &error);
         }
@@ -323,14 +299,17 @@ impl Writer {
         let monotonic_ms = shared.clock.monotonic_ms();
         if monotonic_ms.saturating_sub(self.synced_ms) >= options.sync_interval_ms {
             self.synced_ms = monotonic_ms;
+            if let Err(error) = self.journal.sync() {
+                self.log_failure("sync the journal", &error);
+            }
             let until_ms = monotonic_ms.saturating_add(TEND_MS);
             let is_aged =
                 |active: &ActiveSegment| plan::is_aged(active.header.opened_ms, now, options);
             self.close_where(until_ms, is_aged);
             self.unsynced.begin();
         }
-        self.sync();
-        if monotonic_ms.saturating_sub(self.swept_ms) >= SWEEP_MS {
+        self.is_swept = monotonic_ms.saturating_sub(self.swept_ms) >= SWEEP_MS;
+        if self.is_swept {
             self.swept_ms = monotonic_ms;
             let (keys, facts) = shared.index().group_infos();
             for (group, segment) in plan::expired(&facts, now) {
@@ -340,6 +319,33 @@ impl Writer {
             // can get an ingestion time before the deletion horizon.
             let deleted = shared.index().with_horizons();
             deleted.iter().for_each(|key| self.purge_deleted(key));
+        }
+        if self.journal.is_closed {
+            self.drain_journal();
+        } else {
+            self.sync();
+        }
+    }
+
+    /// Syncs the segments that depend on the closed journal, and then replaces it. That may take many
+    /// steps, in which new events go to their segments' files.
+    fn drain_journal(&mut self) {
+        for (key, active) in &mut self.active {
+            if active.needs_journal && !std::mem::replace(&mut active.is_dirty, true) {
+                self.unsynced.add(key.clone(), active.seq);
+                self.unsynced.begin();
+            }
+        }
+        self.sync();
+        if !self.active.values().any(|active| active.needs_journal) {
+            self.replace_journal();
+        }
+    }
+
+    fn replace_journal(&mut self) {
+        match journal::delete(&self.shared.dir) {
+            Ok(()) => self.journal = new_journal(&self.shared),
+            Err(error) => self.log_failure("delete the journal", &error),
         }
     }
 
@@ -370,12 +376,7 @@ impl Writer {
                 // The group's next segment is tracked separately.
                 continue;
             };
-            let is_counted = active.has_file();
-            let synced = active.sync();
-            if !is_counted {
-                active.drop_file();
-            }
-            if let Err(error) = synced {
+            if let Err(error) = active.sync(&key, &self.shared) {
                 self.unsynced.add(key, seq);
                 self.log_failure("sync", &error);
             }
@@ -390,7 +391,7 @@ impl Writer {
         let options = &self.shared.options;
         let more = space_estimate::max_growth(groups, options);
         let limits = LimitExcess {
-            bytes: options.max_bytes,
+            bytes: options.max_bytes - options.journal_bytes(),
             index_bytes: options.index_bytes,
         };
         let (excess, keys, facts, places): (_, _, _, Vec<SegmentPosition>) = {
@@ -418,11 +419,10 @@ impl Writer {
     /// Deletes a segment. It is removed from the index first, so that readers no longer find it,
     /// and then its file is deleted.
     fn delete(&mut self, key: &GroupKey, seq: u64) {
-        if self.active.get(key).is_some_and(|active| active.seq == seq)
-            && let Some(active) = self.active.remove(key)
-        {
-            self.open.remove(&active.used);
+        if self.active.get(key).is_some_and(|active| active.seq == seq) {
+            self.active.remove(key);
         }
+        self.journal.on_deleted(seq);
         self.shared.index().remove(key, seq);
         let path = path::segment(&self.shared.dir, key, seq);
         if let Err(error) = files::delete(&self.shared.dir, &path) {
@@ -464,6 +464,18 @@ impl Writer {
     pub(crate) fn index_logged_ms(&self) -> Option<u64> {
         self.index_logged_ms
     }
+}
+
+fn new_header(shared: &SharedStoreState) -> Header {
+    Header {
+        opened_ms: shared.clock.unix_ms(),
+        salt: shared.random.u64(),
+    }
+}
+
+fn new_journal(shared: &SharedStoreState) -> Journal {
+    let max_bytes = shared.options.journal_bytes();
+    Journal::new(&shared.dir, new_header(shared), max_bytes)
 }
 
 /// Rate-limits a log message: returns whether `every_ms` has passed since `logged_ms`, and if so

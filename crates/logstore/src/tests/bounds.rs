@@ -59,7 +59,8 @@ fn the_store_is_never_larger_than_it_may_be() {
             fixture.writer.step();
             let stats = fixture.store.stats();
             assert!(fixture.bytes_on_disk() <= stats.bytes);
-            assert!(stats.bytes <= 60_000, "{}", stats.bytes);
+            let journal = fixture.journal().metadata().map_or(0, |file| file.len());
+            assert!(stats.bytes + journal <= 60_000, "{}", stats.bytes);
         }
     }
     fixture.writer.step();
@@ -148,7 +149,7 @@ fn the_index_of_many_streams_is_limited() {
 }
 
 #[test]
-fn more_groups_than_open_files_are_written() {
+fn many_groups_keep_one_file_open() {
     let mut fixture = Fixture::new(small());
     let in_use = || {
         let descriptors = std::fs::read_dir("/proc/self/fd").unwrap();
@@ -167,7 +168,7 @@ fn more_groups_than_open_files_are_written() {
         let ours = ours
             .filter(|path| path.starts_with(fixture.dir.path()))
             .count();
-        assert!(ours <= fixture.options.open_files, "{ours}");
+        assert_eq!(ours, 1);
     }
     for n in 0..20 {
         assert_eq!(fixture.all(&format!("g{n}")).len(), 3);
@@ -228,11 +229,13 @@ fn a_slow_disk_makes_a_few_groups_durable_in_each_step() {
     let dir = tempfile::tempdir().unwrap();
     let clock = Arc::new(FastClock(AtomicU64::new(0)));
     let random = SystemRandom::shared();
-    let (store, mut writer) = LogStore::open(dir.path(), small(), clock.clone(), random).unwrap();
+    let (store, mut writer) =
+        LogStore::open(dir.path(), StoreOptions::default(), clock.clone(), random).unwrap();
     let append = |name: &str| {
         let event = NewEvent {
             timestamp_ms: 1,
-            message: b"x",
+            // Smaller events would go to the journal.
+            message: &vec![b'x'; 70_000],
         };
         store.append(&account(), &group(name), &"s".parse().unwrap(), &[event]);
     };

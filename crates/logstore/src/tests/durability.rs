@@ -99,7 +99,7 @@ fn whole_before(path: &Path, cut: u64) -> Vec<u64> {
         let time = match scanner.next().unwrap() {
             Some(Record::Event { timestamp_ms, .. }) => Some(timestamp_ms),
             Some(Record::Stream { .. }) => None,
-            Some(Record::Footer(_)) | None => return times,
+            Some(Record::Footer(_) | Record::Append { .. }) | None => return times,
         };
         if scanner.offset() > cut {
             return times;
@@ -115,6 +115,8 @@ enum StoreAction {
     /// of their messages.
     Append(usize, usize, usize, usize),
     Write,
+    /// A write after which the files are synced.
+    Sync,
     Reopen {
         is_crash: bool,
     },
@@ -126,6 +128,7 @@ fn step() -> impl Strategy<Value = StoreAction> {
     prop_oneof![
         8 => (0..3_usize, 0..4_usize, 1..6_usize, 0..700_usize).prop_map(|(g, s, n, l)| StoreAction::Append(g, s, n, l)),
         5 => Just(StoreAction::Write),
+        1 => Just(StoreAction::Sync),
         1 => any::<bool>().prop_map(|is_crash| StoreAction::Reopen { is_crash }),
         1 => (0.0..1.0_f64).prop_map(StoreAction::Tear),
     ]
@@ -230,10 +233,10 @@ proptest! {
         let mut fixture = Fixture::new(small());
         let mut model = Model::default();
         for step in steps {
-            fixture.clock.advance_ms(1);
+            fixture.clock.advance_ms(if matches!(step, StoreAction::Sync) { 1_000 } else { 1 });
             match step {
                 StoreAction::Append(group, stream, events, length) => model.append(&fixture, group, stream, events, length),
-                StoreAction::Write => {
+                StoreAction::Write | StoreAction::Sync => {
                     fixture.writer.step();
                     model.write();
                 }
@@ -248,6 +251,8 @@ proptest! {
                 }
                 StoreAction::Tear(part) => {
                     model.waiting.clear();
+                    // The journal would repair the file, so it is replayed first.
+                    fixture.reopen(true);
                     model.tear(&fixture, part);
                     fixture.reopen(true);
                 }

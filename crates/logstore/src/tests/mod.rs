@@ -4,6 +4,7 @@
 mod bounds;
 mod deleting;
 mod durability;
+mod journal;
 mod new_events;
 mod reading;
 
@@ -30,7 +31,6 @@ fn small() -> StoreOptions {
         max_bytes: 4 << 20,
         segment_bytes: 2_000,
         queue_bytes: 1 << 20,
-        open_files: 3,
         ..StoreOptions::default()
     }
 }
@@ -124,13 +124,17 @@ impl Fixture {
                 let path = entry.unwrap().path();
                 if path.is_dir() {
                     folders.push(path);
-                } else {
+                } else if path != self.journal() {
                     found.push(path);
                 }
             }
         }
         found.sort();
         found
+    }
+
+    fn journal(&self) -> PathBuf {
+        self.dir.path().join(crate::journal::FILE)
     }
 
     fn bytes_on_disk(&self) -> u64 {
