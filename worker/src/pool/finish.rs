@@ -262,7 +262,8 @@ impl Sandbox {
             let life = self.life();
             let is_old = now.saturating_sub(life.peak.read_us) > PEAK_EVERY_US;
             let is_unknown = life.peak.read_us == 0;
-            over.is_wanted || is_unknown || (is_old && self.pool.shared.memory.may_read_peak(now))
+            let memory = &self.pool.shared.memory;
+            over.is_wanted || is_unknown || (is_old && memory.may_read_peak(now, over.duration_us))
         };
         let peak = read_peak
             .then(|| {

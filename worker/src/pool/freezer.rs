@@ -14,9 +14,11 @@ use tokio::sync::Notify;
 
 use super::sandbox::WeakSandbox;
 
-/// The window in which due sandboxes are frozen together. The value is Hearth-specific, and short
-/// compared with the time until a freeze.
-const TOGETHER: Duration = Duration::from_millis(1);
+/// Due sandboxes are frozen together, within this fraction of the time until a freeze.
+const TOGETHER_DIVISOR: u64 = 5;
+/// The bounds of that window, in microseconds.
+const TOGETHER_MIN_US: u64 = 1_000;
+const TOGETHER_MAX_US: u64 = 10_000;
 
 /// The number of freezes before yielding to other tasks. Each freeze is a write to the kernel.
 const AT_A_TIME: usize = 16;
@@ -46,14 +48,15 @@ impl Freezer {
     }
 
     /// Freezes the sandboxes that are due. Never returns.
-    pub(crate) async fn run(&self, clock: &SharedClock) {
+    pub(crate) async fn run(&self, clock: &SharedClock, after_us: u64) {
+        let together_us = (after_us / TOGETHER_DIVISOR).clamp(TOGETHER_MIN_US, TOGETHER_MAX_US);
         loop {
             let Some(at_us) = self.list().front().map(|(at_us, _)| *at_us) else {
                 self.first.notified().await;
                 continue;
             };
             let wait = at_us.saturating_sub(clock.monotonic_us());
-            tokio::time::sleep(Duration::from_micros(wait) + TOGETHER).await;
+            tokio::time::sleep(Duration::from_micros(wait.saturating_add(together_us))).await;
             self.freeze_due(clock).await;
         }
     }

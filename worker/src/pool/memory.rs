@@ -20,6 +20,9 @@ pub(crate) struct MemoryBudget {
 /// waits for the value. Reads are rate-limited because the kernel must sum the value over all CPUs.
 /// With many functions, that would cost more than any other part of an invocation.
 const PEAK_EVERY_US: u64 = 10_000;
+/// The same interval after an invocation that was too short to touch much memory.
+const SHORT_PEAK_EVERY_US: u64 = 200_000;
+const SHORT_INVOCATION_US: u64 = 10_000;
 
 /// The memory of one sandbox. Dropping this value releases it.
 #[derive(Debug)]
@@ -56,9 +59,14 @@ impl MemoryBudget {
 
     /// Whether a sandbox may read its memory use from the kernel now. Returns true at most once per
     /// `PEAK_EVERY_US` on the whole worker.
-    pub(super) fn may_read_peak(&self, now_us: u64) -> bool {
+    pub(super) fn may_read_peak(&self, now_us: u64, duration_us: u64) -> bool {
+        let every_us = if duration_us < SHORT_INVOCATION_US {
+            SHORT_PEAK_EVERY_US
+        } else {
+            PEAK_EVERY_US
+        };
         let last = self.peak_read_us.load(Ordering::Relaxed);
-        now_us.saturating_sub(last) >= PEAK_EVERY_US
+        now_us.saturating_sub(last) >= every_us
             && self
                 .peak_read_us
                 .compare_exchange(last, now_us, Ordering::Relaxed, Ordering::Relaxed)
@@ -94,10 +102,12 @@ mod tests {
 
     #[test]
     fn use_is_read_seldom_however_many_sandboxes_there_are() {
-        let memory = MemoryBudget::new(256);
-        let reads = (1_000_000..1_100_000).step_by(100);
-        let read = reads.filter(|now| memory.may_read_peak(*now)).count();
-        assert_eq!(read, 10);
+        for (duration_us, expected) in [(50_000, 100), (1_000, 5)] {
+            let memory = MemoryBudget::new(256);
+            let times = (1_000_000..2_000_000).step_by(100);
+            let reads = times.filter(|now| memory.may_read_peak(*now, duration_us));
+            assert_eq!(reads.count(), expected);
+        }
     }
 
     #[test]

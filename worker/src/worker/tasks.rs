@@ -52,9 +52,10 @@ impl Worker {
         self.shutdown.spawn("metrics", keeping);
         let (engine, token) = (Arc::clone(&self.engine), self.streams.clone());
         self.shutdown.spawn("freezer", async move {
+            let after_us = engine.settings.freeze_after_us;
             tokio::select! {
                 () = token.cancelled() => {}
-                () = engine.shared.freezer.run(&engine.node_env.clock) => {}
+                () = engine.shared.freezer.run(&engine.node_env.clock, after_us) => {}
             }
         });
         let (engine, token) = (Arc::clone(&self.engine), self.streams.clone());

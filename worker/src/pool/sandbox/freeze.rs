@@ -7,6 +7,8 @@
 //! `FreezeTimer` is pure, and the `Sandbox` methods at the end of this file apply its decisions.
 //! They hold the sandbox's lock around all calls, so that a thaw never overtakes a freeze.
 
+use std::sync::atomic::Ordering;
+
 use tracing::warn;
 
 use super::{Sandbox, SandboxInner};
@@ -73,6 +75,10 @@ impl FreezeTimer {
 impl Sandbox {
     /// Schedules the freeze, because the runtime waits for an event that has not arrived yet.
     pub(super) fn freeze_soon(&self, life: &mut SandboxInner, now_us: u64) {
+        // A debugged sandbox is not frozen. Its distant time would hold up the freezer's whole list.
+        if self.launched.is_debugged.load(Ordering::Relaxed) {
+            return;
+        }
         if let Some(at_us) = life.freeze.on_idle(now_us) {
             self.pool.shared.freezer.push(at_us, self.this.clone());
         }
