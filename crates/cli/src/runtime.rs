@@ -135,23 +135,23 @@ fn list(runtimes_dir: &Path) -> anyhow::Result<()> {
     let mut text = String::new();
     let installed = runtimes::installed(runtimes_dir);
     let source = |name: &str| image::source(runtimes_dir, name);
-    for recipe in runtimes::recipe::all() {
+    let recipes = runtimes::recipe::all();
+    for recipe in &recipes {
         let state = if !installed.contains(&recipe.name) {
             "not installed"
         } else if source(&recipe.name).is_some() {
             continue;
-        } else if runtimes::is_current(runtimes_dir, &recipe) {
+        } else if runtimes::is_current(runtimes_dir, recipe) {
             "installed"
         } else {
             "outdated"
         };
         writeln!(text, "{:<18} {state:<14} {}", recipe.name, recipe.about)?;
     }
-    let known = runtimes::recipe::known();
     for name in &installed {
         let about = match source(name) {
             Some(source) => format!("{} ({})", source.reference, source.digest),
-            None if known.contains(name) => continue,
+            None if recipes.iter().any(|recipe| recipe.name == *name) => continue,
             None => "no recipe of this build".to_owned(),
         };
         writeln!(text, "{name:<18} {:<14} {about}", "installed")?;

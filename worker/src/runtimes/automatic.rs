@@ -99,7 +99,8 @@ impl AutomaticInstaller {
 
     /// Whether this worker builds the runtime on first use.
     pub(crate) fn can_build(&self, name: &str) -> bool {
-        self.on_demand.iter().any(|known| known == name)
+        let is_tool = name == recipe::CRIU && !self.on_demand.is_empty();
+        is_tool || self.on_demand.iter().any(|known| known == name)
     }
 
     /// Builds a runtime on first use. Does nothing if it is installed, or if this worker does not

@@ -302,7 +302,8 @@ mod tests {
     #[test]
     fn every_runtime_has_the_variables_that_it_has_on_aws() {
         let (key, mut version) = version("f", 1);
-        for recipe in crate::runtimes::recipe::all() {
+        for name in crate::runtimes::recipe::known() {
+            let recipe = crate::runtimes::recipe::find(&name).unwrap();
             version.config.runtime = Some(recipe.name.clone());
             version.config.handler = None;
             let facts = EnvironmentInputs {

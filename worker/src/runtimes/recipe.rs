@@ -46,6 +46,13 @@ const RECIPES: [&str; 29] = [
     include_str!("../../recipes/ruby4.0.toml"),
 ];
 
+/// The name of the pack with CRIU. It is built and distributed like a runtime, but no function can
+/// use it.
+pub const CRIU: &str = "criu";
+
+/// The recipes of packs that are not runtimes.
+const TOOLS: [&str; 1] = [include_str!("../../recipes/criu.toml")];
+
 /// The recipe fragments that several recipes extend. They are not runtimes by themselves.
 const PARTS: [&str; 2] = [
     include_str!("../../recipes/parts/aws-sdk-js.toml"),
@@ -339,7 +346,7 @@ pub fn known() -> Vec<String> {
 #[must_use]
 pub fn all() -> Vec<Recipe> {
     let read = |table| parse(table).expect("a test parses every recipe of this build");
-    built_in().map(read).collect()
+    built_in().chain(tables(&TOOLS)).map(read).collect()
 }
 
 /// Returns the recipe of a runtime, or the recipe in a file when `name` ends in `.toml`.
@@ -355,7 +362,9 @@ pub fn find(name: &str) -> Result<Recipe, RecipeError> {
         let text = fs::read_to_string(name).map_err(|e| invalid(e.to_string()))?;
         return parse(table(&text).map_err(invalid)?).map_err(invalid);
     }
-    let found = built_in().find(|table| name_of(table) == name);
+    let found = built_in()
+        .chain(tables(&TOOLS))
+        .find(|table| name_of(table) == name);
     let table = found.ok_or_else(|| RecipeError::Unknown {
         name: name.to_owned(),
     })?;
