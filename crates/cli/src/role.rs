@@ -321,6 +321,10 @@ pub(crate) async fn start_worker(
     native.uid_base += u32::try_from(options.node_id % 30).unwrap_or(0) * UID_STRIDE;
     native.sandboxes_max = SANDBOXES_MAX;
     native.scratch_dir = Some(options.data_dir.join("scratch"));
+    let criu = options
+        .runtimes_dir
+        .join(hearth_worker::runtimes::recipe::CRIU);
+    native.criu_root = Some(criu.join("root"));
     native.allow_no_cgroups = options.allow_no_cgroups;
     native.network = options.network.native();
     let state_dir = native.state_dir.join("oci");

@@ -44,7 +44,9 @@ pub(super) fn classify_driver_error(error: &DriverError) -> LaunchError {
             )))
         }
         DriverError::TooManySandboxes { .. } => platform(Reason::NoMemory),
-        DriverError::InvalidSpec(_) | DriverError::Unsupported(_) => platform(Reason::NotRunnable),
+        DriverError::InvalidSpec(_) | DriverError::Unsupported(_) | DriverError::Snapshot(_) => {
+            platform(Reason::NotRunnable)
+        }
         DriverError::Setup { source, .. } => {
             // The full error names paths on the worker, so it is only logged. The function's
             // callers get just its cause.

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use super::driver::{Diagnosis, Driver, DriverError, PreparedSandbox, SandboxSpec, StartedSandbox};
+use super::driver::{
+    Checkpointer, Diagnosis, Driver, DriverError, PreparedSandbox, SandboxSpec, StartedSandbox,
+};
 use super::native::NativeDriver;
 use super::oci::OciDriver;
 use super::private::PrivateNetworks;
@@ -87,6 +89,11 @@ impl Driver for DriverSet {
 
     fn private_networks(&self) -> Option<&dyn PrivateNetworks> {
         self.native.private_networks()
+    }
+
+    fn checkpointer(&self, driver: Option<&str>) -> Option<&dyn Checkpointer> {
+        let is_native = driver.unwrap_or(&self.default) == NATIVE;
+        self.native.checkpointer(driver).filter(|_| is_native)
     }
 
     fn diagnose(&self) -> Vec<Diagnosis> {

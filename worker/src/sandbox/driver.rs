@@ -10,7 +10,8 @@
 use std::fmt::Debug;
 use std::io;
 use std::net::SocketAddrV4;
-use std::path::PathBuf;
+use std::os::fd::BorrowedFd;
+use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use hearth_node::dns::DnsServer;
@@ -96,12 +97,71 @@ pub trait Driver: Send + Sync + Debug {
         None
     }
 
+    /// Returns the component that takes and restores snapshots, if the driver of this name has one
+    /// (see [`SandboxSpec::driver`]).
+    fn checkpointer(&self, driver: Option<&str>) -> Option<&dyn Checkpointer> {
+        let _ = driver;
+        None
+    }
+
     /// Returns the features that this host lacks, one line each. The list is empty when nothing is
     /// missing.
     fn diagnose(&self) -> Vec<Diagnosis>;
 
     /// Kills every sandbox and releases the driver's resources. `start` fails from then on.
     async fn shutdown(&self);
+}
+
+/// Takes snapshots of running sandboxes, and starts sandboxes from them (ADR 56).
+///
+/// A snapshot is a flat directory of regular files. It holds the program with its descendants, and
+/// the contents of `/tmp` and `/dev/shm`. It is not encrypted, so it belongs on a tmpfs, in a
+/// parent directory that only root can enter. The directory itself needs mode 0755, its files 0644.
+#[async_trait]
+pub trait Checkpointer: Send + Sync + Debug {
+    /// Returns a text that changes whenever this host can no longer restore its earlier snapshots.
+    /// It does not cover the [`SandboxSpec`], or the files that it names.
+    ///
+    /// # Errors
+    /// [`DriverError::Snapshot`] with the reason why this host cannot take snapshots now.
+    async fn fingerprint(&self) -> Result<String, DriverError>;
+
+    /// Does the same as [`Driver::start`] for a sandbox of which a snapshot will be taken. It must
+    /// serve no invocations.
+    ///
+    /// # Errors
+    /// The errors of [`Driver::start`].
+    async fn start_template(&self, spec: SandboxSpec) -> Result<StartedSandbox, DriverError>;
+
+    /// Writes a snapshot of at most `bytes_max` into the empty `directory`, and kills the sandbox,
+    /// also on failure. The sandbox must come from [`Checkpointer::start_template`], and must have
+    /// no extensions. It must have exactly one connection to the Runtime API.
+    ///
+    /// # Errors
+    /// [`DriverError::Snapshot`] with the reason. The caller removes the directory.
+    async fn checkpoint(
+        &self,
+        sandbox: &dyn SandboxControl,
+        directory: &Path,
+        bytes_max: u64,
+    ) -> Result<(), DriverError>;
+
+    /// Creates a sandbox as [`Driver::start`] does, but continues the snapshot's processes instead
+    /// of starting `spec.argv`. The root and the mounts must have the same contents as at the
+    /// checkpoint. `directory` is only read, and only until this returns.
+    ///
+    /// The connection to the Runtime API is replaced by a new one, on which `request` arrives as if
+    /// the program had sent it again. The program finds its other TCP connections closed.
+    ///
+    /// # Errors
+    /// The errors of [`Driver::start`], and [`DriverError::Snapshot`]. No code of the function has
+    /// run then, and nothing is left behind.
+    async fn restore(
+        &self,
+        spec: SandboxSpec,
+        directory: &Path,
+        request: &str,
+    ) -> Result<StartedSandbox, DriverError>;
 }
 
 /// A sandbox that is not yet assigned to a function. Everything but the function's code is in
@@ -362,6 +422,12 @@ pub trait SandboxControl: Send + Sync + Debug {
         0
     }
 
+    /// Returns the process descriptor of Hearth's own init, and the directory of the cgroup that
+    /// freezes the sandbox, if it has both.
+    fn init_and_freezer(&self) -> Option<(BorrowedFd<'_>, PathBuf)> {
+        None
+    }
+
     /// Connects to a listener on the sandbox's loopback device.
     ///
     /// # Errors
@@ -437,6 +503,9 @@ pub enum DriverError {
     /// This host cannot run sandboxes. The text is a [`Diagnosis`].
     #[error("this host cannot run sandboxes: {0}")]
     Unsupported(String),
+    /// A snapshot could not be taken or restored. A normal start may still succeed.
+    #[error("{0}")]
+    Snapshot(String),
     /// The driver's helper process exited during the start, or the driver was shut down.
     #[error("the sandbox driver is shut down or lost its spawner process")]
     Closed,

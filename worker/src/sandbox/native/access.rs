@@ -24,7 +24,7 @@ use super::step::StepError;
 const WRITTEN_FOR: ABI = ABI::V7;
 
 /// The directories in which a sandbox can create any file but device files.
-const WRITABLE: [&str; 2] = ["/tmp", "/dev/shm"];
+pub(super) const WRITABLE: [&str; 2] = ["/tmp", "/dev/shm"];
 
 /// Returns all access rights except those for writing.
 fn read_rights() -> BitFlags<AccessFs> {
@@ -48,17 +48,30 @@ pub(super) fn is_available() -> bool {
 
 /// Confines the calling thread and all its later children. `writable` has the writable mounts of
 /// the sandbox besides the usual ones. Returns false on a kernel without Landlock.
-pub(super) fn confine<'a>(writable: impl Iterator<Item = &'a Path>) -> Result<bool, StepError> {
-    restrict(writable).map_err(|error| StepError {
+///
+/// The template of a snapshot must reach CRIU's abstract socket. Its own network namespace still
+/// separates it from all others.
+pub(super) fn confine<'a>(
+    writable: impl Iterator<Item = &'a Path>,
+    is_template: bool,
+) -> Result<bool, StepError> {
+    let mut scopes = Scope::from_all(WRITTEN_FOR);
+    if is_template {
+        scopes.remove(Scope::AbstractUnixSocket);
+    }
+    restrict(writable, scopes).map_err(|error| StepError {
         step: format!("confine by Landlock: {error}"),
         errno: Errno::EIO as i32,
     })
 }
 
-fn restrict<'a>(writable: impl Iterator<Item = &'a Path>) -> Result<bool, ConfineError> {
+fn restrict<'a>(
+    writable: impl Iterator<Item = &'a Path>,
+    scopes: BitFlags<Scope>,
+) -> Result<bool, ConfineError> {
     let mut rules = Ruleset::default()
         .handle_access(AccessFs::from_all(WRITTEN_FOR))?
-        .scope(Scope::from_all(WRITTEN_FOR))?
+        .scope(scopes)?
         .create()?
         .add_rule(PathBeneath::new(PathFd::new("/")?, read_rights()))?
         // Allow writing to `/dev/null` and similar devices. There is deliberately no such rule for

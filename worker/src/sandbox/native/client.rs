@@ -179,6 +179,7 @@ impl SpawnerClient {
                 step,
                 source: io::Error::from_raw_os_error(errno),
             }),
+            Ok(Ok(Err(StartFailure::Restore { reason }))) => Err(DriverError::Snapshot(reason)),
             Ok(Err(_)) => Err(DriverError::Closed),
             Err(_) => Err(DriverError::Setup {
                 step: "wait for the start".to_owned(),

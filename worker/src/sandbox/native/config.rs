@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use super::network::NetworkConfig;
-use super::wire::{MountRequest, StartRequest};
+use super::wire::{MountRequest, SnapshotRole, StartRequest};
 use crate::sandbox::driver::{DriverError, SandboxSpec};
 
 /// The command that starts the spawner. The `main` of the program must call
@@ -64,6 +64,9 @@ pub struct NativeConfig {
     /// Whether the driver runs without memory, process and CPU limits on a host without cgroups.
     /// For development only. Default false.
     pub allow_no_cgroups: bool,
+    /// The root of the pack with CRIU, which may be installed later. Without it there are no
+    /// snapshots. Default `None`.
+    pub criu_root: Option<PathBuf>,
 }
 
 impl NativeConfig {
@@ -82,6 +85,7 @@ impl NativeConfig {
             scratch_dir: Some(Path::new("/var/lib/hearth").join(worker_id).join("scratch")),
             scratch_pool: 4,
             allow_no_cgroups: false,
+            criu_root: None,
         }
     }
 
@@ -234,6 +238,7 @@ pub(crate) fn request_with_optional_program(
         extensions: spec.extensions.programs.clone(),
         extension_env: assignments(&spec.extensions.env),
         held: false,
+        snapshot: SnapshotRole::None,
     })
 }
 

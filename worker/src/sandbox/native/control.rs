@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -256,6 +257,11 @@ impl SandboxControl for LinuxControl {
 
     fn starved_us(&self) -> i64 {
         self.0.with_group(0, |group| group.starved_us())
+    }
+
+    fn init_and_freezer(&self) -> Option<(BorrowedFd<'_>, PathBuf)> {
+        let (file, _) = self.0.with_group(None, |group| group.thaw())?;
+        Some((self.0.killer.get()?.init()?, file.parent()?.to_owned()))
     }
 
     async fn connect(&self, port: u16) -> io::Result<Box<dyn RuntimeApiStream>> {

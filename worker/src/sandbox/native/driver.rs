@@ -27,11 +27,11 @@ use super::prebuilt::PrebuiltPool;
 use super::processes::{ExtensionChannels, output_pipe};
 use super::scratch::ScratchPool;
 use super::slots::{Slot, SlotPool};
-use super::wire::StartRequest;
+use super::wire::{SnapshotRole, StartRequest};
 use crate::endpoint::connections_max;
 use crate::options::host_memory_mib;
 use crate::sandbox::driver::{
-    Diagnosis, Driver, DriverError, PreparedSandbox, SandboxSpec, StartedSandbox,
+    Checkpointer, Diagnosis, Driver, DriverError, PreparedSandbox, SandboxSpec, StartedSandbox,
 };
 use crate::sandbox::private::{PrivateInterface, PrivateNetworks};
 
@@ -46,7 +46,7 @@ const DESCRIPTORS_OTHER: u64 = 512;
 /// The native driver of this host.
 #[derive(Debug)]
 pub struct NativeDriver {
-    config: NativeConfig,
+    pub(super) config: NativeConfig,
     slots: SlotPool,
     diagnoses: Vec<Diagnosis>,
     /// The pools of prebuilt sandbox parts. `None` after shutdown.
@@ -325,11 +325,14 @@ impl NativeDriver {
             output_write,
         })
     }
-}
 
-#[async_trait]
-impl Driver for NativeDriver {
-    async fn start(&self, spec: SandboxSpec) -> Result<StartedSandbox, DriverError> {
+    /// Starts a sandbox. `trees` are the mounts that its `role` needs.
+    pub(super) async fn start_as(
+        &self,
+        spec: SandboxSpec,
+        role: SnapshotRole,
+        trees: &[OwnedFd],
+    ) -> Result<StartedSandbox, DriverError> {
         let client = self.client().await?;
         let SandboxParts {
             mut request,
@@ -370,6 +373,8 @@ impl Driver for NativeDriver {
         if let Some(supervision) = &supervision {
             descriptors.extend([supervision.write.as_fd(), supervision.inside.as_fd()]);
         }
+        request.snapshot = role;
+        descriptors.extend(trees.iter().map(AsFd::as_fd));
         let sandbox = Sandbox::new(group, scratch);
         let control = client.start(request, &descriptors, sandbox, slot).await?;
         Ok(StartedSandbox {
@@ -381,6 +386,17 @@ impl Driver for NativeDriver {
             control: Box::new(control),
             extensions: supervision.map(ExtensionChannels::into_started),
         })
+    }
+}
+
+#[async_trait]
+impl Driver for NativeDriver {
+    async fn start(&self, spec: SandboxSpec) -> Result<StartedSandbox, DriverError> {
+        self.start_as(spec, SnapshotRole::None, &[]).await
+    }
+
+    fn checkpointer(&self, _driver: Option<&str>) -> Option<&dyn Checkpointer> {
+        Some(self)
     }
 
     async fn prepare(&self, spec: SandboxSpec) -> Result<Box<dyn PreparedSandbox>, DriverError> {

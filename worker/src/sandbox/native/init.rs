@@ -33,6 +33,7 @@ use nix::unistd::{
 
 use super::config::CORE_BYTES;
 use super::rootfs::{self, MountTrees};
+use super::snapshot::restore::{self, RestorePlan};
 use super::step::{StepContext, StepError};
 use super::supervise::{self, SupervisionPlan};
 use super::wire::{InitReport, ProgramExit, StartFailure, encode};
@@ -73,6 +74,10 @@ pub(crate) struct InitPlan {
     pub(crate) supervised: Option<SupervisionPlan>,
     /// For a prepared sandbox, the socket on which the worker later assigns a function to it.
     pub(crate) held: Option<OwnedFd>,
+    /// Whether a snapshot of the sandbox will be taken.
+    pub(crate) is_template: bool,
+    /// The snapshot that replaces the program, if there is one.
+    pub(crate) restore: Option<RestorePlan>,
 }
 
 /// Runs init. `socket` leads to the spawner.
@@ -82,6 +87,9 @@ pub(crate) fn run(mut plan: InitPlan, socket: OwnedFd) -> ! {
     }
     if let Some(worker) = plan.held.take() {
         standby::run(&plan, worker, socket)
+    }
+    if let Some(snapshot) = plan.restore.take() {
+        restore::run(&plan, snapshot, socket)
     }
     if let Some(supervised) = plan.supervised.take() {
         supervise::run(&plan, supervised, socket)
@@ -161,7 +169,17 @@ fn build(plan: &InitPlan, socket: &OwnedFd) -> Result<(), StepError> {
 
 /// Drops every privilege that a function must not have.
 pub(super) fn drop_privileges(plan: &InitPlan, socket: &OwnedFd) -> Result<(), StepError> {
-    access::confine(plan.trees.writable())?;
+    restrict_files(plan)?;
+    become_unprivileged(socket)
+}
+
+/// Applies Landlock to this process and all its later descendants.
+pub(super) fn restrict_files(plan: &InitPlan) -> Result<(), StepError> {
+    access::confine(plan.trees.writable(), plan.is_template).map(drop)
+}
+
+/// Takes on the function's resource limits and user.
+pub(super) fn become_unprivileged(socket: &OwnedFd) -> Result<(), StepError> {
     // The resource limits are applied only now, because a spawner with many sandboxes passes on
     // more descriptors than a function's limit allows.
     for (resource, max) in LIMITS {
@@ -176,7 +194,7 @@ pub(super) fn drop_privileges(plan: &InitPlan, socket: &OwnedFd) -> Result<(), S
 }
 
 /// Sets a limit, but never above the worker's own hard limit.
-fn limit(resource: Resource, max: u64) -> nix::Result<()> {
+pub(super) fn limit(resource: Resource, max: u64) -> nix::Result<()> {
     let (_, hard) = getrlimit(resource)?;
     let max = max.min(hard);
     setrlimit(resource, max, max)
@@ -190,7 +208,7 @@ fn await_maps(socket: &OwnedFd) -> Result<(), StepError> {
     }
 }
 
-fn become_user(uid: u32, gid: u32) -> Result<(), StepError> {
+pub(super) fn become_user(uid: u32, gid: u32) -> Result<(), StepError> {
     let (uid, gid) = (Uid::from_raw(uid), Gid::from_raw(gid));
     setgroups(&[]).step(|| "drop groups".to_owned())?;
     setresgid(gid, gid, gid).step(|| "set the group".to_owned())?;

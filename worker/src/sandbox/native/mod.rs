@@ -32,6 +32,7 @@ pub(in crate::sandbox) mod rootfs;
 pub(in crate::sandbox) mod scratch;
 pub(in crate::sandbox) mod seccomp;
 pub(in crate::sandbox) mod slots;
+mod snapshot;
 pub mod spawner;
 mod standby;
 pub(in crate::sandbox) mod step;

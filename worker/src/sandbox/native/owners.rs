@@ -51,10 +51,15 @@ pub(super) fn user_namespace_of(process: Pid) -> io::Result<File> {
 
 /// Opens the user namespace of the process behind a pidfd.
 pub(super) fn user_namespace_of_pidfd(process: BorrowedFd<'_>) -> io::Result<File> {
+    user_namespace_of(pid_of(process)?)
+}
+
+/// Returns the id of the process behind a pidfd.
+pub(super) fn pid_of(process: BorrowedFd<'_>) -> io::Result<Pid> {
     let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", process.as_raw_fd()))?;
     let pid = info.lines().find_map(|line| line.strip_prefix("Pid:"));
     let pid = pid.and_then(|pid| pid.trim().parse().ok());
-    user_namespace_of(Pid::from_raw(pid.ok_or(io::ErrorKind::InvalidData)?))
+    Ok(Pid::from_raw(pid.ok_or(io::ErrorKind::InvalidData)?))
 }
 
 /// Makes a detached mount idmapped through the user namespace `users`. If the kernel does not

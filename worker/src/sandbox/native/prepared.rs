@@ -186,6 +186,7 @@ fn error(failure: StartFailure, spec: &SandboxSpec) -> DriverError {
             program: spec.argv.first().cloned().unwrap_or_default(),
             source: io::Error::from_raw_os_error(errno),
         },
+        StartFailure::Restore { reason } => DriverError::Snapshot(reason),
         StartFailure::Setup { step, errno } => DriverError::Setup {
             step,
             source: io::Error::from_raw_os_error(errno),

@@ -101,8 +101,7 @@ fn verdict_of_each_listed_call() -> BTreeMap<u32, Verdict> {
 
 /// Returns the runs of call numbers with the same verdict. Each entry applies from its number up to
 /// the next entry's.
-fn ranges() -> Vec<(u32, Verdict)> {
-    let listed = verdict_of_each_listed_call();
+fn ranges(listed: &BTreeMap<u32, Verdict>) -> Vec<(u32, Verdict)> {
     let mut ranges: Vec<(u32, Verdict)> = Vec::new();
     for number in 0..=LAST_KNOWN + 1 {
         let unknown = Verdict::Reject(libc::ENOSYS);
@@ -185,13 +184,26 @@ fn tree(ranges: &[(u32, Verdict)]) -> Vec<sock_filter> {
 
 /// Returns the whole filter.
 pub(crate) fn program() -> Vec<sock_filter> {
+    compile(&verdict_of_each_listed_call())
+}
+
+/// Returns the filter for the template of a snapshot, and so for its copies. It lacks `rseq`, which
+/// C libraries do not need. With that call a function could make the kernel jump from CRIU's code
+/// to its own, at a time when no filter applies.
+pub(crate) fn template_program() -> Vec<sock_filter> {
+    let mut listed = verdict_of_each_listed_call();
+    listed.retain(|call, _| libc::c_long::from(*call) != libc::SYS_rseq);
+    compile(&listed)
+}
+
+fn compile(listed: &BTreeMap<u32, Verdict>) -> Vec<sock_filter> {
     let mut program = vec![
         statement(LOAD, ARCH),
         branch(JUMP_IF_EQUAL, ARCHITECTURE, 1, 0),
         statement(RETURN, KILL_PROCESS),
         statement(LOAD, NUMBER),
     ];
-    program.extend(tree(&ranges()));
+    program.extend(tree(&ranges(listed)));
     program
 }
 
@@ -249,6 +261,15 @@ mod tests {
                 "call {number}"
             );
         }
+    }
+
+    #[test]
+    fn a_template_differs_only_in_rseq() {
+        let (usual, template) = (program(), template_program());
+        let call = |program, number| run(program, ARCHITECTURE, number, [2, 0, 0]);
+        let differing =
+            (0..2000).filter(|number| call(&usual, *number) != call(&template, *number));
+        assert!(differing.map(libc::c_long::from).eq([libc::SYS_rseq]));
     }
 
     #[test]

@@ -33,11 +33,12 @@ use super::clone::clone_init;
 use super::config::CORE_BYTES;
 use super::init::{self, InitPlan};
 use super::rootfs::{self, MountTrees, SharedMountDirs, c_string};
+use super::snapshot::restore::RestorePlan;
 use super::step::{StepContext, StepError};
 use super::supervise::SupervisionPlan;
 use super::wire::{
-    INIT_REPORT_MAX, InitReport, MESSAGE_MAX, ProgramExit, Reply, Request, StartFailure,
-    StartRequest, encode,
+    INIT_REPORT_MAX, InitReport, MESSAGE_MAX, ProgramExit, Reply, Request, SnapshotRole,
+    StartFailure, StartRequest, encode,
 };
 use super::{owners, seccomp};
 use crate::sandbox::driver::{SANDBOX_GID, SANDBOX_UID};
@@ -372,11 +373,20 @@ impl Spawner {
         } else {
             None
         };
+        let restore = match &request.snapshot {
+            SnapshotRole::None | SnapshotRole::Template => None,
+            SnapshotRole::Restore { request } => Some(RestorePlan {
+                tools: descriptors.next().ok_or_else(missing)?,
+                snapshot: descriptors.next().ok_or_else(missing)?,
+                request: request.clone(),
+            }),
+        };
         let strings = |list: &[String]| {
             list.iter()
                 .map(|text| c_string(text))
                 .collect::<Result<Vec<_>, StepError>>()
         };
+        let is_template = request.snapshot == SnapshotRole::Template;
         let plan = InitPlan {
             trees: rootfs::prepare(&self.places, request, scratch)?,
             tasks,
@@ -386,8 +396,14 @@ impl Spawner {
             argv: strings(&request.argv)?,
             env: strings(&request.env)?,
             is_protected: self.is_protected,
-            filter: Rc::clone(&self.filter),
+            filter: if is_template {
+                Rc::new(seccomp::template_program())
+            } else {
+                Rc::clone(&self.filter)
+            },
             held,
+            is_template,
+            restore,
             supervised: match supervised {
                 None => None,
                 Some((output, worker)) => Some(SupervisionPlan {

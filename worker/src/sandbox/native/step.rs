@@ -12,6 +12,12 @@ pub(crate) struct StepError {
     pub(crate) errno: i32,
 }
 
+impl From<StepError> for io::Error {
+    fn from(error: StepError) -> Self {
+        Self::other(error)
+    }
+}
+
 /// An extension trait that adds the name of the failed step to an error.
 pub(crate) trait StepContext<T> {
     /// Names the step. The text is built only on failure.

@@ -28,6 +28,7 @@ pub(crate) enum Request {
     /// - if `scratch`: the mount for `/tmp`
     /// - if there are `extensions`: the pipe for their output, and the socket for [`InitCommand`]s
     /// - if `held`: the socket for the [`AssignOrder`]
+    /// - for [`SnapshotRole::Restore`]: the mounts of CRIU's pack and of the snapshot
     Start(Box<StartRequest>),
 }
 
@@ -62,6 +63,19 @@ pub(crate) struct StartRequest {
     /// Whether this is a prepared sandbox, which waits for an [`AssignOrder`]. `argv`, if any, is
     /// then the program that waits in it.
     pub(crate) held: bool,
+    pub(crate) snapshot: SnapshotRole,
+}
+
+/// The relation of a sandbox to a snapshot.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum SnapshotRole {
+    None,
+    /// A snapshot of the sandbox will be taken.
+    Template,
+    /// The sandbox continues a snapshot, whose program waits for the response to `request`.
+    Restore {
+        request: String,
+    },
 }
 
 /// The message that assigns a function to a prepared sandbox. The worker sends it directly, not
@@ -125,6 +139,8 @@ pub(crate) enum StartFailure {
     Exec { errno: i32 },
     /// A step before the execution failed.
     Setup { step: String, errno: i32 },
+    /// The snapshot could not be restored.
+    Restore { reason: String },
 }
 
 /// How the program exited.

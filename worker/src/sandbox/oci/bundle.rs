@@ -233,6 +233,7 @@ mod tests {
                 extensions: Vec::new(),
                 extension_env: Vec::new(),
                 held: false,
+                snapshot: crate::sandbox::native::wire::SnapshotRole::None,
             },
         }
     }

@@ -231,7 +231,9 @@ impl ShimSandbox {
             Ok(Ok(Some(InitReport::Failed(StartFailure::Setup { step, errno })))) => {
                 Err(setup(&step)(io::Error::from_raw_os_error(errno)))
             }
-            Ok(Ok(Some(InitReport::Ended(_)) | None)) => Err(DriverError::Closed),
+            Ok(Ok(Some(InitReport::Ended(_) | InitReport::Failed(_)) | None)) => {
+                Err(DriverError::Closed)
+            }
             Ok(Err(source)) => Err(setup("hear the shim")(source)),
             Err(_) => Err(setup("wait for the shim")(io::ErrorKind::TimedOut.into())),
         }

@@ -7,9 +7,13 @@
 use std::ffi::{CString, c_char};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd, RawFd};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
 use std::sync::atomic::{AtomicI32, Ordering};
 
-use nix::unistd::Pid;
+use nix::sched::{CloneFlags, setns};
+use nix::sys::prctl;
+use nix::unistd::{Gid, Pid, Uid, setgid, setgroups, setuid};
 
 /// The `clone3` flag that starts the child inside a cgroup. It is defined here because the type of
 /// libc's constant is too narrow for its value.
@@ -246,6 +250,10 @@ pub(crate) fn signal_process(pidfd: impl AsFd, signal: i32) -> io::Result<()> {
 /// Makes the permitted capabilities effective again. A process loses them when its effective user
 /// is no longer root. This needs no privilege.
 pub(crate) fn regain_capabilities() -> io::Result<()> {
+    change_capabilities(|sets| (sets[0], sets[3]) = (sets[1], sets[4]))
+}
+
+fn change_capabilities(change: impl FnOnce(&mut [u32; 6])) -> io::Result<()> {
     /// `_LINUX_CAPABILITY_VERSION_3`
     const VERSION: u32 = 0x2008_0522;
     // The header for `capget`: the API version, and the process id 0, which means the calling
@@ -257,9 +265,46 @@ pub(crate) fn regain_capabilities() -> io::Result<()> {
     // SAFETY: both have the size and layout that the kernel knows by this version, and outlive the
     // call.
     check(unsafe { libc::syscall(libc::SYS_capget, header.as_mut_ptr(), sets.as_mut_ptr()) })?;
-    (sets[0], sets[3]) = (sets[1], sets[4]);
+    change(&mut sets);
     // SAFETY: as above; the kernel only reads the sets.
     check(unsafe { libc::syscall(libc::SYS_capset, header.as_mut_ptr(), sets.as_ptr()) }).map(drop)
+}
+
+/// A capability, with its number in `linux/capability.h`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Capability {
+    DacOverride = 1,
+    DacReadSearch = 2,
+    SetGid = 6,
+    SetUid = 7,
+    NetAdmin = 12,
+    SysChroot = 18,
+    SysPtrace = 19,
+    SysAdmin = 21,
+}
+
+/// Makes a command run in the network and UTS namespaces of the process behind a pidfd, with `id`
+/// as its user and group, and with only these capabilities.
+pub(crate) fn run_beside(command: &mut Command, pidfd: OwnedFd, id: u32, kept: &[Capability]) {
+    let set = kept.iter().fold(0_u32, |set, one| set | 1 << *one as u32);
+    let enter = move || {
+        setns(&pidfd, CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWUTS)?;
+        prctl::set_keepcaps(true)?;
+        setgroups(&[])?;
+        setgid(Gid::from_raw(id))?;
+        setuid(Uid::from_raw(id))?;
+        change_capabilities(|sets| *sets = [set, set, set, 0, 0, 0])?;
+        let raise = libc::c_long::from(libc::PR_CAP_AMBIENT_RAISE);
+        for number in (0..32_u64).filter(|number| (set >> number) & 1 == 1) {
+            // SAFETY: PR_CAP_AMBIENT takes integers only.
+            let raised = unsafe { libc::prctl(libc::PR_CAP_AMBIENT, raise, number, 0_u64, 0_u64) };
+            check(raised.into())?;
+        }
+        Ok(prctl::set_no_new_privs()?)
+    };
+    // SAFETY: the closure only makes system calls, and allocates nothing. The standard library
+    // changes the user and groups after a fork with the same functions.
+    unsafe { command.pre_exec(enter) };
 }
 
 /// Removes every capability from the bounding set. Needs `CAP_SETPCAP`.
