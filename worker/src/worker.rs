@@ -371,6 +371,7 @@ fn engine(
             catalog: Catalog::new(clock()),
             tokens: TokenFiles::new(in_memory_dir(options).join("identity")),
             compiling: CompileQueue::default(),
+            start_caches: Default::default(),
             endpoint,
             interfaces,
         },

@@ -3,6 +3,7 @@
 //! [`fetch`], and container images are in [`image`].
 
 mod cleanup;
+mod derived;
 mod error;
 pub(crate) mod fetch;
 pub(crate) mod image;

@@ -25,8 +25,9 @@ use super::Engine;
 use super::package::{LAYERS_TARGET, Package, package_mounts};
 use crate::code::CodeDir;
 use crate::code::unpack::sync_tree;
+use crate::runtimes::Pack;
 use crate::runtimes::environment::pack_environment;
-use crate::sandbox::driver::{OutputStream, SandboxSpec};
+use crate::sandbox::driver::{Mount, OutputStream, SandboxSpec};
 use crate::sandbox::private::SandboxNetwork;
 
 /// The time limit for one compiler run. It allows for the largest packages, which have a few
@@ -155,6 +156,36 @@ impl Engine {
         true
     }
 
+    /// Returns the sandbox for a program of the pack that processes untrusted code.
+    pub(super) fn tool_spec(
+        &self,
+        pack: &Pack,
+        argv: Vec<String>,
+        mounts: Vec<Mount>,
+    ) -> SandboxSpec {
+        let serial = self
+            .starts
+            .next_id
+            .fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        SandboxSpec {
+            id: format!("{}-compile-{serial}", self.settings.incarnation),
+            root: pack.root.clone(),
+            mounts,
+            argv,
+            env: pack_environment(&pack.manifest),
+            cwd: PathBuf::from("/"),
+            memory_mib: MEMORY_MIB,
+            pids_max: PIDS_MAX,
+            tmp_mib: TMP_MIB,
+            hostname: crate::sandbox::hosts::HOST_NAME.into(),
+            network: SandboxNetwork::Isolated,
+            root_overrides: Vec::new(),
+            endpoint_address: None,
+            driver: None,
+            extensions: Default::default(),
+        }
+    }
+
     async fn compile(&self, key: &TreeKey, tree: &CodeDir) -> io::Result<usize> {
         let (runtime, _, role) = key;
         let pack = self
@@ -169,27 +200,7 @@ impl Engine {
             TreeRole::Code => pack.manifest.code_target.clone(),
             TreeRole::Layers => PathBuf::from(LAYERS_TARGET),
         };
-        let serial = self
-            .starts
-            .next_id
-            .fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        let spec = SandboxSpec {
-            id: format!("{}-compile-{serial}", self.settings.incarnation),
-            root: pack.root.clone(),
-            mounts: package_mounts(tree, None, &target),
-            argv,
-            env: pack_environment(&pack.manifest),
-            cwd: PathBuf::from("/"),
-            memory_mib: MEMORY_MIB,
-            pids_max: PIDS_MAX,
-            tmp_mib: TMP_MIB,
-            hostname: crate::sandbox::hosts::HOST_NAME.into(),
-            network: SandboxNetwork::Isolated,
-            root_overrides: Vec::new(),
-            endpoint_address: None,
-            driver: None,
-            extensions: Default::default(),
-        };
+        let spec = self.tool_spec(&pack, argv, package_mounts(tree, None, &target));
         let started = self
             .sources
             .driver
@@ -200,7 +211,8 @@ impl Engine {
         // The files are collected outside the timed future, because the output of a run that timed
         // out is still useful.
         let mut files = Vec::new();
-        let read = tokio::time::timeout(DEADLINE, read(started.output, &mut files)).await;
+        let read =
+            tokio::time::timeout(DEADLINE, read(started.output, BYTES_MAX, &mut files)).await;
         started.control.kill();
         started.control.wait().await;
         let (path, making) = (tree.path.clone(), self.sources.code.new_file());
@@ -221,13 +233,17 @@ impl Engine {
 }
 
 /// A file's path inside the sandbox, and its contents.
-type CompiledFile = (PathBuf, Vec<u8>);
+pub(super) type CompiledFile = (PathBuf, Vec<u8>);
 
 /// Reads the compiler's output. Each file is a line `LENGTH PATH`, followed by that number of
 /// bytes.
-async fn read(output: Box<dyn OutputStream>, files: &mut Vec<CompiledFile>) -> io::Result<()> {
+pub(super) async fn read(
+    output: Box<dyn OutputStream>,
+    bytes_max: u64,
+    files: &mut Vec<CompiledFile>,
+) -> io::Result<()> {
     let mut output = BufReader::new(output);
-    let mut left = BYTES_MAX;
+    let mut left = bytes_max;
     while files.len() < FILES_MAX {
         let mut line = Vec::new();
         (&mut output)
@@ -505,7 +521,7 @@ mod tests {
     async fn invalid_output_of_a_compiler_is_rejected() {
         let mut files = Vec::new();
         let output = |text: &'static [u8]| Box::new(text);
-        read(output(b"3 /a\nxyz0 /b c\n"), &mut files)
+        read(output(b"3 /a\nxyz0 /b c\n"), BYTES_MAX, &mut files)
             .await
             .unwrap();
         assert_eq!(
@@ -530,7 +546,9 @@ mod tests {
             b"\xff\n",
         ] {
             let mut files = Vec::new();
-            read(Box::new(bad), &mut files).await.unwrap_err();
+            read(Box::new(bad), BYTES_MAX, &mut files)
+                .await
+                .unwrap_err();
             assert!(files.is_empty());
         }
     }

@@ -156,7 +156,9 @@ async fn create(
         sandbox.set_pack(&base.pack);
     }
     let is_debugged = engine.sources.development.add_debugger(sandbox, &mut spec);
-    let prepared = engine.prepared_for(&spec, base.as_ref().filter(|_| !is_debugged));
+    let usable = base.as_ref().filter(|_| !is_debugged);
+    let has_cache = usable.is_some_and(|base| engine.add_start_cache(sandbox, base, &mut spec));
+    let prepared = engine.prepared_for(&spec, usable, has_cache);
     if prepared.is_some() {
         // A prepared sandbox starts quickly. Report it as free now, so that a gateway can send the
         // waiting invocation while it starts.

@@ -22,6 +22,7 @@ pub(crate) mod prepared_pool;
 pub(crate) mod provisioned;
 mod recent;
 pub(crate) mod sandbox;
+pub(crate) mod start_cache;
 pub(crate) mod version;
 
 use std::collections::HashSet;

@@ -55,6 +55,7 @@ pub(crate) struct SandboxSources {
     pub(crate) catalog: Catalog,
     pub(crate) tokens: TokenFiles,
     pub(crate) compiling: CompileQueue,
+    pub(crate) start_caches: super::start_cache::StartCacheQueues,
     pub(crate) endpoint: Arc<Endpoint>,
     pub(crate) interfaces: VpcInterfaces,
 }

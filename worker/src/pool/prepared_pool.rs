@@ -9,9 +9,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use hearth_core::function::FunctionConfig;
 use hearth_core::ids::MonotonicMs;
 use hearth_core::limits::SANDBOX_PIDS;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
@@ -24,6 +26,7 @@ use crate::rules::prepared_pool::{
     Demand, KindState, PreparedLimits, may_become, plan, plan_shrink,
 };
 use crate::runtimes::environment::pack_environment;
+use crate::runtimes::start_cache::SdkStem;
 use crate::runtimes::{Manifest, Pack};
 use crate::sandbox::choice::NATIVE;
 use crate::sandbox::driver::{DriverError, PreparedSandbox, SandboxSpec, StartedSandbox};
@@ -71,6 +74,12 @@ struct PreparedKindId {
     interface: Option<usize>,
 }
 
+impl PreparedKindId {
+    fn is_sdk_stem(&self, pack: &Pack) -> bool {
+        sdk_stem(pack, 0).is_some_and(|(sdk, _)| self.argv.ends_with(&sdk.args))
+    }
+}
+
 /// An interface in a private network, if it still exists.
 type WeakInterface = Weak<dyn PrivateInterface>;
 
@@ -91,6 +100,8 @@ struct PreparedGroup {
     demand: Demand,
     is_always_retained: bool,
     ready: VecDeque<Box<dyn PreparedSandbox>>,
+    /// The number of sandboxes that are being created.
+    creating: u32,
     failures: u32,
     not_before: MonotonicMs,
 }
@@ -166,6 +177,25 @@ impl PreparedPool {
         taken
     }
 
+    /// Keeps an SDK stem cell for a function that imports the SDK, also without recent starts. A
+    /// worker without such functions has none.
+    pub(super) fn keep_sdk_stem(&self, pack: &Arc<Pack>, config: &FunctionConfig) {
+        let Some((sdk, argv)) = sdk_stem(pack, config.memory_mib) else {
+            return;
+        };
+        let id = PreparedKindId {
+            runtime: config.effective_runtime().unwrap_or_default().to_owned(),
+            argv,
+            interface: None,
+        };
+        let mut groups = self.groups();
+        if groups.len() < KINDS_MAX || groups.contains_key(&id) {
+            let new = || PreparedGroup::new(Arc::clone(pack), sdk.memory_mib);
+            groups.entry(id).or_insert_with(new).is_always_retained = true;
+            self.wake();
+        }
+    }
+
     /// Signals that there may be work to do.
     pub(crate) fn wake(&self) {
         self.taken.notify_one();
@@ -211,6 +241,7 @@ impl PreparedGroup {
             demand: Demand::default(),
             is_always_retained: false,
             ready: VecDeque::new(),
+            creating: 0,
             failures: 0,
             not_before: MonotonicMs(0),
         }
@@ -259,6 +290,14 @@ fn kinds(
     kinds.collect()
 }
 
+/// Returns a pack's SDK stem cell, and its command line for functions with this memory.
+fn sdk_stem(pack: &Pack, memory_mib: u32) -> Option<(&SdkStem, Vec<String>)> {
+    let sdk = pack.start_cache.as_ref()?.stem.as_ref()?;
+    let mut argv = pack.manifest.stem.as_ref()?.argv(memory_mib);
+    argv.extend_from_slice(&sdk.args);
+    Some((sdk, argv))
+}
+
 /// Returns the environment with which a stem cell starts.
 fn stem_environment(manifest: &Manifest, trust: &TrustStores) -> Vec<(String, String)> {
     let mut env = pack_environment(manifest);
@@ -297,11 +336,12 @@ impl Engine {
         self.sources.driver.start(spec).await
     }
 
-    /// Returns the best available sandbox: one with a stem cell, or else an empty one.
+    /// Returns the best available sandbox: an SDK stem cell, a plain one, or an empty sandbox.
     pub(super) fn prepared_for(
         &self,
         spec: &SandboxSpec,
         base: Option<&SandboxBase>,
+        has_start_cache: bool,
     ) -> Option<(StartKind, Box<dyn PreparedSandbox>)> {
         let base = base.filter(|_| self.sources.driver.can_prepare() && can_use_prepared(spec))?;
         let now = MonotonicMs(self.node_env.clock.monotonic_ms());
@@ -323,18 +363,20 @@ impl Engine {
         // A function with an exec wrapper cannot use a stem cell, because the wrapper must start
         // the runtime itself and the stem cell has already started it.
         let is_wrapped = wrapper(&base.runtime, &spec.env).is_some();
-        let stem = manifest
+        let taken = manifest
             .stem
             .as_ref()
             .filter(|_| !is_wrapped)
-            .filter(|stem| {
-                may_become(
-                    &stem.early,
-                    &stem_environment(manifest, &base.trust),
-                    &spec.env,
-                )
+            .and_then(|stem| {
+                let env = stem_environment(manifest, &base.trust);
+                let fits = |late: &[String]| may_become(&stem.early, late, &env, &spec.env);
+                let sdk = sdk_stem(&base.pack, spec.memory_mib)
+                    .filter(|(sdk, _)| has_start_cache && fits(&sdk.late));
+                sdk.and_then(|(sdk, argv)| take(&argv, sdk.memory_mib))
+                    .or_else(|| {
+                        fits(&[]).then(|| take(&stem.argv(spec.memory_mib), stem.memory_mib))?
+                    })
             });
-        let taken = stem.and_then(|stem| take(&stem.argv(spec.memory_mib), stem.memory_mib));
         let taken = taken.map(|taken| (StartKind::Stem, taken));
         taken.or_else(|| Some((StartKind::Empty, take(&[], EMPTY_MIB)?)))
     }
@@ -345,12 +387,22 @@ impl Engine {
         if !self.sources.driver.can_prepare() {
             return;
         }
+        // SDK stem cells take long to start. They wait for each other, and no other kind waits for them.
+        let (mut sdk_stems, turn) = (JoinSet::new(), Arc::new(Semaphore::new(1)));
         loop {
             let pause = if self.is_starting() {
                 BUSY_PAUSE
             } else {
                 match self.next_to_create() {
                     _ if self.is_draining() => EVERY,
+                    Some((id, pack, interface)) if id.is_sdk_stem(&pack) => {
+                        let (engine, turn) = (Arc::clone(&self), Arc::clone(&turn));
+                        sdk_stems.spawn(async move {
+                            let _turn = turn.acquire().await;
+                            engine.create_one(id, pack, interface).await;
+                        });
+                        Duration::ZERO
+                    }
                     Some((id, pack, interface)) => {
                         self.create_one(id, pack, interface).await;
                         Duration::ZERO
@@ -363,8 +415,10 @@ impl Engine {
                 () = token.cancelled() => break,
                 () = tokio::time::sleep(pause) => {}
                 () = self.prepared_pool.taken.notified() => {}
+                Some(_) = sdk_stems.join_next() => {}
             }
         }
+        sdk_stems.shutdown().await;
         self.prepared_pool.clear();
     }
 
@@ -390,9 +444,19 @@ impl Engine {
             group.ready.retain(|prepared| prepared.is_alive());
         }
         let mut kinds = kinds(&groups, now);
-        kinds.retain(|id, kind| kind.held > 0 || groups[id].not_before <= now);
+        for (id, kind) in &mut kinds {
+            kind.held += groups[id].creating;
+        }
+        // A kind that backs off after a failure keeps its sandboxes, and delays no other kind.
+        kinds.retain(|id, _| groups[id].not_before <= now);
+        let paused = groups.values().filter(|group| now < group.not_before);
+        let paused_mib = paused.map(PreparedGroup::used_mib).sum();
         let bounds = PreparedLimits {
-            memory_mib: prepared_pool.bounds.memory_mib.min(free_mib),
+            memory_mib: prepared_pool
+                .bounds
+                .memory_mib
+                .min(free_mib)
+                .saturating_sub(paused_mib),
             ..prepared_pool.bounds
         };
         let plan = plan(&kinds, bounds);
@@ -402,10 +466,10 @@ impl Engine {
             .filter_map(|id| groups.get_mut(id)?.ready.pop_back())
             .collect();
         prepared_pool.update_used_memory(&groups);
-        let create = plan.create.filter(|id| groups[id].not_before <= now);
-        let create = create.map(|id| {
-            let group = &groups[&id];
-            (id, Arc::clone(&group.pack), group.interface.clone())
+        let create = plan.create.filter(|_| !self.is_draining()).and_then(|id| {
+            let group = groups.get_mut(&id)?;
+            group.creating += 1;
+            Some((id, Arc::clone(&group.pack), group.interface.clone()))
         });
         drop(groups);
         drop(ended);
@@ -465,6 +529,7 @@ impl Engine {
         let Some(group) = groups.get_mut(&id) else {
             return;
         };
+        group.creating = group.creating.saturating_sub(1);
         match created {
             Ok(prepared) if Arc::ptr_eq(&group.pack, &pack) => {
                 group.failures = 0;

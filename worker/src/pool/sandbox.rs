@@ -81,6 +81,8 @@ pub(crate) struct LaunchResources {
     retires_at: OnceLock<MonotonicMs>,
     /// The runtime pack of the sandbox's root. Images have none.
     pack: OnceLock<Arc<Pack>>,
+    /// The start cache, which must not be evicted while it is mounted.
+    pub(super) start_cache: OnceLock<Arc<crate::code::CodeDir>>,
     /// Whether `hearth dev` or `hearth debug` changed the function after the sandbox was created.
     pub(crate) is_outdated: AtomicBool,
     /// Whether the sandbox runs under a debugger.

@@ -79,8 +79,8 @@ pub(crate) fn plan<Id: Clone + Ord>(
     bounds: PreparedLimits,
 ) -> PreparedPoolPlan<Id> {
     let mut order: Vec<(&Id, &KindState)> = kinds.iter().collect();
-    // The sort is stable: equal kinds stay in the order of their names.
-    order.sort_by_key(|(_, kind)| std::cmp::Reverse(kind.recent));
+    // With equal demand, small kinds come first, so that unused SDK stem cells displace no others.
+    order.sort_by_key(|(_, kind)| (std::cmp::Reverse(kind.recent), kind.memory_mib));
     let mut desired: BTreeMap<&Id, u32> = BTreeMap::new();
     let mut left = bounds.memory_mib;
     for round in 0..bounds.each {
@@ -137,9 +137,10 @@ pub(crate) fn plan_shrink<Id: Clone + Ord>(
 
 /// Whether a pre-started runtime (stem cell) with the environment `stem` can serve a function with
 /// the environment `desired`. The runtime has already read some variables at startup, so these must
-/// be the same in both. `early` names them (`NAME`, or `PREFIX*`).
+/// be the same in both. `early` names them (`NAME`, or `PREFIX*`), and `late` has the exceptions.
 pub(crate) fn may_become(
     early: &[String],
+    late: &[String],
     stem: &[(String, String)],
     desired: &[(String, String)],
 ) -> bool {
@@ -151,7 +152,7 @@ pub(crate) fn may_become(
     };
     let early_of = |env: &[(String, String)]| -> BTreeMap<String, String> {
         env.iter()
-            .filter(|(name, _)| is_early(name))
+            .filter(|(name, _)| is_early(name) && !late.contains(name))
             .cloned()
             .collect()
     };
@@ -288,8 +289,13 @@ mod tests {
                 false,
             ),
         ] {
-            assert_eq!(may_become(&early, &stem, &desired), expected, "{desired:?}");
+            assert_eq!(
+                may_become(&early, &[], &stem, &desired),
+                expected,
+                "{desired:?}"
+            );
         }
+        assert!(may_become(&early, &["TZ".to_owned()], &stem, &stem[1..]));
     }
 
     proptest! {

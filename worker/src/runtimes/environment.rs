@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::function::FunctionVersion;
+use hearth_core::function::{FunctionConfig, FunctionVersion};
 use hearth_core::ids::VersionKey;
 use hearth_core::logs::{GroupName, LogFormat, LoggingConfig, StreamName};
 
@@ -87,6 +87,32 @@ pub(crate) fn pack_environment(manifest: &Manifest) -> Vec<(String, String)> {
         .overridable_variables()
         .into_iter()
         .collect()
+}
+
+/// Returns the variables with which a function's code runs while its start cache is built. The
+/// credentials are not valid. They let an SDK get as far as its first connection.
+pub(crate) fn builder_environment(
+    manifest: &Manifest,
+    key: &VersionKey,
+    config: &FunctionConfig,
+    region: &str,
+) -> Vec<(String, String)> {
+    let mut env = SandboxOrigin::Pack(manifest).overridable_variables();
+    env.extend(config.environment.clone().unwrap_or_default());
+    let mut put = |name: &str, value: &str| drop(env.insert(name.to_owned(), value.to_owned()));
+    put("AWS_ACCESS_KEY_ID", "none");
+    put("AWS_SECRET_ACCESS_KEY", "none");
+    put("AWS_SESSION_TOKEN", "none");
+    put("AWS_DEFAULT_REGION", region);
+    put("AWS_REGION", region);
+    put("AWS_LAMBDA_FUNCTION_NAME", key.function.as_str());
+    let memory = config.memory_mib.to_string();
+    put("AWS_LAMBDA_FUNCTION_MEMORY_SIZE", &memory);
+    put("AWS_LAMBDA_FUNCTION_VERSION", &key.version.to_string());
+    put("AWS_LAMBDA_INITIALIZATION_TYPE", "on-demand");
+    put("AWS_LAMBDA_RUNTIME_API", RUNTIME_API_ADDRESS);
+    put("LAMBDA_TASK_ROOT", &manifest.code_target.to_string_lossy());
+    env.into_iter().collect()
 }
 
 /// The `PATH` of an image that sets none, which is Docker's default.

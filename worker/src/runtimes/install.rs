@@ -327,6 +327,10 @@ impl PackBuild<'_> {
             (self.progress)("compiling");
             pypi::compile(work, pypi).await?;
         }
+        if let Some(step) = &recipe.precompute {
+            (self.progress)(&step.step);
+            chroot::script(work, BuildTree::Root, step).await?;
+        }
         if let Some(plan) = &recipe.rehearsal {
             (self.progress)("starting it once");
             smoke_test::run(work, recipe, plan).await?;

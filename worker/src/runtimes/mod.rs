@@ -20,6 +20,7 @@ mod pypi;
 pub mod recipe;
 mod root;
 mod smoke_test;
+pub(crate) mod start_cache;
 mod suites;
 
 use std::collections::BTreeMap;
@@ -122,6 +123,7 @@ pub(crate) struct Pack {
     pub(crate) manifest: Manifest,
     /// The absolute path of the root tree.
     pub(crate) root: PathBuf,
+    pub(crate) start_cache: Option<start_cache::StartCacheConfig>,
     /// The identity (inode and time) of the manifest file. It changes when a new pack is installed
     /// at the same path.
     stamp: FileStamp,
@@ -243,6 +245,11 @@ fn fill_memory(arg: &str, memory_mib: u32) -> String {
 }
 
 impl Pack {
+    /// Returns a text that differs for each installation of a pack.
+    pub(crate) fn identity(&self) -> String {
+        format!("{} {:?}", self.manifest.recipe, self.stamp)
+    }
+
     /// Whether a sandbox of this pack must accept no new events, as a newer pack exists. The old
     /// tree is removed some time later ([`replaced`]).
     pub(crate) fn should_retire(&self, sandbox: SandboxId, now: MonotonicMs) -> bool {

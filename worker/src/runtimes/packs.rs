@@ -110,6 +110,7 @@ impl RuntimePacks {
         let root = dir.join(&manifest.root);
         let pack = Arc::new(Pack {
             manifest,
+            start_cache: super::start_cache::StartCacheConfig::read(&root),
             root,
             stamp,
             replaced_at: OnceLock::new(),

@@ -54,9 +54,12 @@ pub const CRIU: &str = "criu";
 const TOOLS: [&str; 1] = [include_str!("../../recipes/criu.toml")];
 
 /// The recipe fragments that several recipes extend. They are not runtimes by themselves.
-const PARTS: [&str; 2] = [
+const PARTS: [&str; 5] = [
     include_str!("../../recipes/parts/aws-sdk-js.toml"),
     include_str!("../../recipes/parts/conda-python.toml"),
+    include_str!("../../recipes/parts/java-start.toml"),
+    include_str!("../../recipes/parts/nodejs-start.toml"),
+    include_str!("../../recipes/parts/python-start.toml"),
 ];
 
 /// The Debian packages that every runtime pack has, in addition to those of its recipe. They are
@@ -81,7 +84,7 @@ const EVERYWHERE: [&str; 11] = [
 const BUILDER: &[u8] = b"5";
 
 /// The maximum depth to which recipes may inherit from each other through `extends`.
-const EXTENDS_MAX: usize = 4;
+const EXTENDS_MAX: usize = 8;
 
 /// The recipe of a pack.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -155,6 +158,9 @@ pub struct Recipe {
     /// The scripts that are run in the pack's root file system once it is assembled.
     #[serde(default)]
     pub finish: Vec<BuildStep>,
+    /// The script that derives data from the finished root file system, to speed up cold starts.
+    #[serde(default)]
+    pub precompute: Option<BuildStep>,
     /// The smoke test, which starts the runtime once as a sandbox would.
     #[serde(default)]
     pub rehearsal: Option<Rehearsal>,

@@ -134,6 +134,9 @@ impl PrepareTasks {
         };
         if let Ok(package) = &ensured {
             self.engine.sources.compiling.enqueue(config, package);
+            if let Ok(pack) = self.engine.sources.runtimes.pack(runtime) {
+                self.engine.start_cache(&pack, key, &runnable.version);
+            }
             self.engine.prepared_pool.wake();
         }
         Some(ensured.map(drop).map_err(|error| {

@@ -45,6 +45,8 @@ impl Worker {
         let (engine, token) = (Arc::clone(&self.engine), self.shutdown.token());
         self.shutdown
             .spawn("prepared_pool", engine.fill_prepared_pool(token));
+        let building = Arc::clone(&self.engine).build_start_caches(self.shutdown.token());
+        self.shutdown.spawn("start_caches", building);
         let (engine, token) = (Arc::clone(&self.engine), self.streams.clone());
         let watching = disk::watch(engine, options.data_dir.clone(), token);
         self.shutdown.spawn("disk", watching);
