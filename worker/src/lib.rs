@@ -22,6 +22,7 @@ mod runtime_api;
 pub mod runtimes;
 pub mod sandbox;
 mod session;
+mod snapshots;
 mod telemetry;
 #[cfg(test)]
 mod test_support;
@@ -36,7 +37,7 @@ pub use code::unpack::{UnpackError, check_archive};
 pub use hearth_node::NodeEnv;
 pub use options::{
     EndpointUrl, LogsOptions, MetricsOptions, NetworkMode, NetworkOptions, Options, OptionsError,
-    PoolsOptions, usable_memory_mib,
+    PoolsOptions, SnapshotsOptions, usable_memory_mib,
 };
 /// The maximum duration of a sandbox's shutdown phase, in microseconds.
 pub use rules::extensions::shutdown::LONGEST_US as SHUTDOWN_LONGEST_US;

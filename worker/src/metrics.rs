@@ -26,6 +26,7 @@ pub(crate) enum OutcomeLabel {
 /// The metric label for the kind of sandbox that a start used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
 pub(crate) enum StartKind {
+    Snapshot,
     Stem,
     Empty,
     Nothing,
@@ -56,6 +57,7 @@ pub(crate) struct WorkerMetrics {
     pub(crate) sandboxes: Gauge,
     pub(crate) disk_stalls: Gauge,
     pub(crate) cache: CacheMetrics,
+    pub(crate) snapshots: SnapshotMetrics,
     pub(crate) output: OutputMetrics,
     pub(crate) functions: Arc<FunctionMetrics>,
     invocations: Family<OutcomeLabels, Counter>,
@@ -71,6 +73,50 @@ pub(crate) struct PhaseDurations {
     pub(crate) sandbox_start: Histogram,
     pub(crate) invoke: Histogram,
     pub(crate) extensions: Histogram,
+}
+
+/// The metric label for what happened to a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
+pub(crate) enum SnapshotEvent {
+    Built,
+    BuildFailed,
+    RestoreFailed,
+    /// A restore had to wait for the decryption.
+    MemoryMiss,
+    /// A sandbox of a version with SnapStart started without a snapshot.
+    Fallback,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct SnapshotLabel {
+    event: SnapshotEvent,
+}
+
+/// The metrics of SnapStart.
+#[derive(Debug, Clone)]
+pub(crate) struct SnapshotMetrics {
+    pub(crate) disk_bytes: Gauge,
+    pub(crate) memory_bytes: Gauge,
+    pub(crate) restore: Histogram,
+    events: Family<SnapshotLabel, Counter>,
+}
+
+impl SnapshotMetrics {
+    fn new(metrics: &Metrics) -> Self {
+        Self {
+            disk_bytes: metrics.register_gauge("snapstart_disk_bytes", "Encrypted snapshots"),
+            memory_bytes: metrics.register_gauge("snapstart_memory_bytes", "Decrypted snapshots"),
+            restore: metrics.register_seconds("snapstart_restore", "Restore phase, with its hooks"),
+            events: metrics.register_counters(
+                "snapstart_events",
+                "Builds of snapshots, failures, and starts without a snapshot",
+            ),
+        }
+    }
+
+    pub(crate) fn count(&self, event: SnapshotEvent) {
+        self.events.get_or_create(&SnapshotLabel { event }).inc();
+    }
 }
 
 /// The metrics of the code cache.
@@ -148,6 +194,7 @@ impl WorkerMetrics {
                 "worker_disk_stalls",
                 "1 while the worker's disk stalls and others are asked for cold starts",
             ),
+            snapshots: SnapshotMetrics::new(metrics),
             cache: CacheMetrics {
                 bytes: metrics.register_gauge("code_cache_bytes", "Unpacked code in the cache"),
                 hits: metrics.register_counter("code_cache_hits", "Code found in the cache"),
@@ -174,7 +221,7 @@ impl WorkerMetrics {
             invocations: metrics.register_counters("invocations", "Invocations by how they ended"),
             starts: metrics.register_counters(
                 "sandbox_starts",
-                "Sandboxes by what they were made from: a stem, an empty prepared one, nothing",
+                "Sandboxes by what they were made from: a snapshot, a stem, an empty prepared one, nothing",
             ),
             usage: metrics.register_counters(
                 "usage",

@@ -4,6 +4,7 @@ mod logs;
 mod metrics;
 mod network;
 mod pools;
+mod snapshots;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -29,6 +30,7 @@ pub use logs::LogsOptions;
 pub use metrics::MetricsOptions;
 pub use network::{EndpointUrl, NetworkMode, NetworkOptions};
 pub use pools::PoolsOptions;
+pub use snapshots::SnapshotsOptions;
 
 /// The options of a worker. [`Options::SAMPLE`] is a sample TOML file with these options.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -101,6 +103,8 @@ pub struct Options {
     pub oci: BTreeMap<String, OciConfig>,
     /// The sandboxes that are prepared for cold starts.
     pub pools: PoolsOptions,
+    /// The snapshots of SnapStart.
+    pub snapshots: SnapshotsOptions,
     /// The options for functions' logs.
     pub logs: LogsOptions,
     pub metrics: MetricsOptions,
@@ -147,6 +151,7 @@ impl Default for Options {
             sandbox: NATIVE.into(),
             oci: BTreeMap::new(),
             pools: PoolsOptions::default(),
+            snapshots: SnapshotsOptions::default(),
             logs: LogsOptions::default(),
             metrics: MetricsOptions::default(),
             network: NetworkOptions::default(),
@@ -232,6 +237,15 @@ sandbox = "native"
 each = 4
 # Memory that all of them may take, MB, of what no function has; by default 2 % of the memory offered, at most 512.
 # memory_mib = 256
+
+# The snapshots of versions with SnapStart (docs/services/snapstart.md).
+[snapshots]
+# Whether this worker takes any. Without them, such versions start normally and still run their hooks.
+enabled = true
+# Space for encrypted snapshots in data_dir. The least recently used ones are removed first.
+max_size = "10GiB"
+# Memory for decrypted snapshots, MB, in addition to the memory offered; by default 10 % of that. No snapshot can be larger.
+# memory_mib = 1024
 
 # The storage of function output, for `aws logs` and similar tools (docs/services/logs.md). It is in the
 # folder logs of data_dir.

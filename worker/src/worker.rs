@@ -55,6 +55,7 @@ use crate::runtimes::RuntimePacks;
 use crate::runtimes::automatic::AutomaticInstaller;
 use crate::sandbox::driver::Driver;
 use crate::session::incarnation;
+use crate::snapshots::SnapshotStore;
 use crate::vpc::VpcInterfaces;
 
 /// The time that tasks have to exit once no sandbox runs any more.
@@ -369,6 +370,7 @@ fn engine(
             installer,
             development: Development::new(options.node_id),
             catalog: Catalog::new(clock()),
+            snapshots: SnapshotStore::new(options, offered_mib, node_env.clone()),
             tokens: TokenFiles::new(in_memory_dir(options).join("identity")),
             compiling: CompileQueue::default(),
             start_caches: Default::default(),

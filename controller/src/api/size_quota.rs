@@ -113,6 +113,7 @@ fn growth_of<'a>(command: &'a Command, documents: &Documents) -> Vec<StateGrowth
         | Command::Configure { .. }
         | Command::DeleteFunction { .. }
         | Command::SettleFunction { .. }
+        | Command::SettleVersion { .. }
         | Command::SetReservedConcurrency { .. }
         | Command::PlaceFunctions { .. }
         | Command::RegisterWorker { .. }

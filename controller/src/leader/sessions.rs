@@ -389,12 +389,16 @@ impl LeaderTerm {
         let Ok(key) = key else {
             return;
         };
+        let message: String = prepared.reason.chars().take(4 * TEXT_MAX).collect();
         let response = if prepared.ok {
+            if prepared.reason_code == "SnapStart" {
+                self.preparations.on_snapshot(&key, message);
+            }
             Ok(())
         } else {
             Err(StateReason {
                 code: prepared.reason_code.chars().take(TEXT_MAX).collect(),
-                message: prepared.reason.chars().take(4 * TEXT_MAX).collect(),
+                message,
             })
         };
         self.preparations.on_prepared(worker, &key, response);

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use hearth_core::function::Function;
+use hearth_core::ids::Version;
 use hearth_proto::internal::v1 as pb;
 use pb::worker_order::Order;
 
 use super::plan::{PendingVersion, ReconcileAction};
 use crate::leader::{LeaderTerm, TaskResult};
 use crate::state::command::Command;
+use crate::state::snap_start::unprepared;
 
 /// Maximum number of pending image functions, and separately of archive functions, that one pass
 /// examines per account, besides those already being prepared. It bounds the work when thousands
@@ -16,21 +18,14 @@ use crate::state::command::Command;
 /// suitable worker takes no preparation slot, and a settled or abandoned function frees its slot.
 const FUNCTIONS_EXAMINED: usize = 128;
 
-/// Returns the requirements of a function that waits for a worker.
-fn pending_version(function: &Function) -> PendingVersion {
-    PendingVersion {
-        key: function.version_key(&function.latest),
-        runtime: function
-            .latest
-            .config
-            .effective_runtime()
-            .map(str::to_owned),
-        memory_mib: function.latest.config.memory_mib,
-        place: function
-            .latest
-            .placement()
-            .map(std::borrow::Cow::into_owned),
-    }
+/// Returns the requirements of a function's versions that wait for a worker.
+fn pending_versions(function: &Function) -> impl Iterator<Item = PendingVersion> {
+    unprepared(function).map(|version| PendingVersion {
+        key: function.version_key(version),
+        runtime: version.config.effective_runtime().map(str::to_owned),
+        memory_mib: version.config.memory_mib,
+        place: version.placement().map(std::borrow::Cow::into_owned),
+    })
 }
 
 impl LeaderTerm {
@@ -40,14 +35,11 @@ impl LeaderTerm {
         let preparations = &self.preparations;
         let unsettled: Vec<PendingVersion> = self.deps.consensus.read(|m| {
             let functions = &m.state().functions;
-            let under_way = preparations.in_progress().filter_map(|key| {
-                let is_same = |f: &&Function| f.latest.generation == key.generation;
-                functions
-                    .unsettled_of(&key.account, &key.function)
-                    .filter(is_same)
-            });
+            let under_way = preparations.in_progress();
+            let under_way =
+                under_way.filter_map(|key| functions.function(&key.account, &key.function));
             let next = functions.unsettled(FUNCTIONS_EXAMINED);
-            let all = under_way.chain(next).map(pending_version);
+            let all = under_way.chain(next).flat_map(pending_versions);
             let all: BTreeMap<_, _> = all.map(|w| (w.key.clone(), w)).collect();
             all.into_values().collect()
         });
@@ -77,12 +69,21 @@ impl LeaderTerm {
             }
             ReconcileAction::Settle { key, outcome } => {
                 tracing::info!(%key, ?outcome, "a function became active or failed");
-                let command = Command::SettleFunction {
-                    account: key.account,
-                    name: key.function,
-                    generation: key.generation,
-                    outcome,
-                    revision_id: self.deps.random.uuid(),
+                let command = match key.version {
+                    Version::Latest => Command::SettleFunction {
+                        account: key.account,
+                        name: key.function,
+                        generation: key.generation,
+                        outcome,
+                        revision_id: self.deps.random.uuid(),
+                    },
+                    Version::Number(_) => Command::SettleVersion {
+                        fallback: self.preparations.fallback(&key),
+                        account: key.account,
+                        name: key.function,
+                        generation: key.generation,
+                        outcome,
+                    },
                 };
                 self.propose(&command, |result| TaskResult::Proposed {
                     what: "settlement",

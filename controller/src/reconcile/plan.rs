@@ -17,7 +17,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use hearth_core::function::StateReason;
-use hearth_core::ids::{AccountId, MonotonicMs, NodeId, VersionKey};
+use hearth_core::ids::{AccountId, MonotonicMs, NodeId, Version, VersionKey};
 use hearth_core::provider::{Labels, WorkerPlacement};
 use hearth_core::runtime::install_command;
 
@@ -96,13 +96,15 @@ impl CandidateHost {
 }
 
 impl PendingVersion {
-    fn is_image(&self) -> bool {
-        self.runtime.is_none()
+    /// Whether the preparation may take minutes. A published version is prepared for its SnapStart
+    /// snapshot, and has the limits of an image.
+    fn is_slow(&self) -> bool {
+        self.runtime.is_none() || self.key.version != Version::Latest
     }
 
     /// Returns how long to wait for a worker to prepare this version before asking another worker.
     fn timeout_ms(&self) -> u64 {
-        if self.is_image() {
+        if self.is_slow() {
             IMAGE_TIMEOUT_MS
         } else {
             RETRY_AFTER_MS
@@ -179,6 +181,10 @@ struct Preparation {
     since: MonotonicMs,
     attempts: BTreeMap<NodeId, PrepareAttempt>,
     proposed: Option<MonotonicMs>,
+    /// The time at which the first success was seen.
+    succeeded: Option<MonotonicMs>,
+    /// The reason why no worker took a snapshot. It is empty if one did.
+    fallback: Option<String>,
 }
 
 /// The connected workers and their outstanding preparations, for one planning pass.
@@ -229,7 +235,7 @@ impl<'a> PreparationSlots<'a> {
     /// Returns two counters for the kind (image or archive) of `pending`: the preparations of all
     /// accounts, and those of its own account.
     fn used_slots(&mut self, pending: &'a PendingVersion) -> (&mut usize, &mut usize) {
-        let kind = pending.is_image();
+        let kind = pending.is_slow();
         let account = (kind, &pending.key.account);
         let of_kind = self.kinds.entry(kind).or_default();
         (of_kind, self.accounts.entry(account).or_default())
@@ -289,6 +295,21 @@ impl Preparations {
         if let Some(request) = request {
             request.prepare_result = Some(response);
         }
+    }
+
+    /// Records why a worker has no snapshot of a version. `fallback` is empty if it has one.
+    pub(crate) fn on_snapshot(&mut self, key: &VersionKey, fallback: String) {
+        if let Some(preparation) = self.under_way.get_mut(key)
+            && preparation.fallback.as_deref() != Some("")
+        {
+            preparation.fallback = Some(fallback);
+        }
+    }
+
+    /// Returns the reason why no worker has a snapshot of a version, or an empty text.
+    pub(crate) fn fallback(&self, key: &VersionKey) -> String {
+        let reported = self.under_way.get(key).and_then(|p| p.fallback.clone());
+        reported.unwrap_or_else(|| "the workers run a release without snapshots".to_owned())
     }
 
     /// Returns the tasks that are due now. `pending` has every pending version, `hosts` every
@@ -379,6 +400,8 @@ impl Preparation {
             since: now,
             attempts: BTreeMap::new(),
             proposed: None,
+            succeeded: None,
+            fallback: None,
         }
     }
 
@@ -398,7 +421,14 @@ impl Preparation {
                 .filter_map(|a| a.prepare_result.as_ref())
         };
         if responses().any(Result::is_ok) {
-            actions.extend(self.settle(pending, SettleOutcome::Successful, now));
+            // The other worker gets some time for its snapshot, because it may get the first
+            // invocation.
+            let is_early = pending.key.version != Version::Latest
+                && responses().count() < self.attempts.len()
+                && now.since(*self.succeeded.get_or_insert(now)) < RETRY_AFTER_MS;
+            if !is_early {
+                actions.extend(self.settle(pending, SettleOutcome::Successful, now));
+            }
             return;
         }
         let timeout_ms = pending.timeout_ms();
@@ -525,7 +555,6 @@ impl Preparation {
 
 #[cfg(test)]
 mod tests {
-    use hearth_core::ids::Version;
     use hearth_core::provider::Selector;
 
     use super::*;

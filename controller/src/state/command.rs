@@ -19,7 +19,9 @@ use hearth_core::store::Transaction;
 use serde::{Deserialize, Serialize};
 
 /// The newest command level (version of the command set) that this release can read.
-pub const LEVEL: u32 = 2;
+pub const LEVEL: u32 = 3;
+/// The level from which a version with SnapStart waits for its snapshot.
+pub(super) const SNAP_START_LEVEL: u32 = 3;
 /// The level of the first release. Every controller can read its commands.
 pub const FIRST_LEVEL: u32 = 1;
 
@@ -261,6 +263,17 @@ pub enum Command {
         /// The id, a UUID.
         id: String,
     },
+    /// Completes a published version that waits for its SnapStart snapshot.
+    SettleVersion {
+        /// The owner.
+        account: AccountId,
+        name: FunctionName,
+        /// The generation that identifies the version.
+        generation: u64,
+        outcome: SettleOutcome,
+        /// The reason why the version runs without a snapshot. It is empty if there is one.
+        fallback: String,
+    },
 }
 
 impl Command {
@@ -274,6 +287,7 @@ impl Command {
             Self::RaiseLevel { level } => *level,
             // Earlier releases would ignore the quota in an account's record.
             Self::Transact { transaction } if super::accounts::changes_record(transaction) => 2,
+            Self::SettleVersion { .. } => SNAP_START_LEVEL,
             _ => FIRST_LEVEL,
         }
     }

@@ -81,8 +81,8 @@ impl From<StoredFunctions> for Functions {
             }
         }
         let mut unsettled = UnsettledFunctions::default();
-        for function in functions.iter().filter(|f| f.is_unsettled()) {
-            unsettled.insert(function);
+        for function in functions.iter() {
+            unsettled.update(function);
         }
         functions.unsettled = unsettled;
         functions
@@ -112,7 +112,7 @@ impl Functions {
             ));
         }
         change.stamp(&mut function.latest);
-        self.unsettled.insert(&function);
+        self.unsettled.update(&function);
         names.insert(function.name.clone(), function.clone());
         let totals = self.totals.entry(function.account.clone()).or_default();
         totals.replace(UsageTotals::default(), UsageTotals::of(&function));
@@ -158,14 +158,12 @@ impl Functions {
         change: &RevisionStamp<'_>,
         edit: impl FnOnce(&mut FunctionVersion),
     ) -> Option<Function> {
-        let function = self.edit(account, name, |function| {
+        self.edit(account, name, |function| {
             edit(&mut function.latest);
             change.stamp(&mut function.latest);
             function.update = UpdateStatus::InProgress;
             function.clone()
-        })?;
-        self.unsettled.insert(&function);
-        Some(function)
+        })
     }
 
     /// Completes a creation or update. Returns `None` if no change of that generation is in
@@ -180,14 +178,12 @@ impl Functions {
     ) -> Option<Function> {
         self.function(account, name)
             .filter(|f| f.latest.generation == generation && f.is_unsettled())?;
-        let function = self.edit(account, name, |function| {
+        self.edit(account, name, |function| {
             function.latest.revision_id = revision_id.to_owned();
             published::settle(function, generation, outcome);
             settle(function, outcome);
             function.clone()
-        })?;
-        self.unsettled.remove(&function);
-        Some(function)
+        })
     }
 
     pub(super) fn delete(
@@ -271,6 +267,7 @@ impl Functions {
         let function = self.accounts.get_mut(account)?.get_mut(name)?;
         let before = UsageTotals::of(function);
         let result = edit(function);
+        self.unsettled.update(function);
         let totals = self.totals.entry(account.clone()).or_default();
         totals.replace(before, UsageTotals::of(function));
         Some(result)
@@ -295,11 +292,6 @@ impl Functions {
         self.unsettled
             .first(limit)
             .filter_map(|(account, name)| self.function(account, name))
-    }
-
-    /// Returns a function, if a creation or update of it is in progress.
-    pub fn unsettled_of(&self, account: &AccountId, name: &FunctionName) -> Option<&Function> {
-        self.function(account, name).filter(|f| f.is_unsettled())
     }
 
     /// Returns the functions of an account after the name `after`, and whether there are more. The

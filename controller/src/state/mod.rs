@@ -17,6 +17,7 @@ mod published;
 pub mod reply;
 pub(crate) mod segments;
 mod settings;
+pub(crate) mod snap_start;
 pub mod snapshot;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -119,6 +120,7 @@ impl State {
             Command::UpdateFunctionConfiguration { .. } => self.update_config(index, command),
             Command::DeleteFunction { account, name } => self.delete_function(index, account, name),
             Command::SettleFunction { .. } => Ok(self.settle_function(command)),
+            Command::SettleVersion { .. } => Ok(self.settle_version(index, command)),
             Command::SetReservedConcurrency { .. } => self.set_reserved(index, command),
             Command::TagFunction {
                 account,

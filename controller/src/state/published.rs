@@ -15,7 +15,7 @@ use super::command::{Command, SettleOutcome};
 use super::functions::not_found;
 use super::provisioned::check_scaling;
 use super::reply::Reply;
-use super::{ApplyOutcome, State, changed, done};
+use super::{ApplyOutcome, State, changed, done, snap_start};
 
 /// The log index, revision ids and time of a change of versions.
 #[derive(Clone, Copy, Debug)]
@@ -38,6 +38,7 @@ pub(super) fn settle(function: &mut Function, generation: u64, outcome: &SettleO
         |v: &&mut PublishedVersion| v.source == generation && v.state == FunctionState::Pending;
     for version in function.versions.values_mut().filter(waiting) {
         version.state = match outcome {
+            SettleOutcome::Successful if snap_start::awaits_snapshot(version) => continue,
             SettleOutcome::Successful => FunctionState::Active,
             SettleOutcome::Failed(reason) => FunctionState::Failed(reason.clone()),
         };
@@ -101,7 +102,7 @@ impl State {
             at,
         };
         let published = self.functions.edit(account, name, |function| {
-            publish(function, None, &stamp);
+            publish(function, None, &stamp, self.level);
             function.clone()
         });
         let function = published.ok_or_else(|| not_found(&self.region, account, name))?;
@@ -175,7 +176,7 @@ impl State {
                 let before = self.code_bytes(&function.account);
                 let after = before.saturating_add(function.latest.code.size_bytes);
                 self.limits.check_code(before, after)?;
-                publish(function, description.as_deref(), stamp);
+                publish(function, description.as_deref(), stamp, self.level);
                 stamp
                     .latest_revision_id
                     .clone_into(&mut function.latest.revision_id);
@@ -371,7 +372,12 @@ impl State {
 }
 
 /// Publishes `$LATEST` as the next version.
-fn publish(function: &mut Function, description: Option<&str>, stamp: &VersionStamp<'_>) {
+fn publish(
+    function: &mut Function,
+    description: Option<&str>,
+    stamp: &VersionStamp<'_>,
+    level: u32,
+) {
     let state = match (&function.state, &function.update) {
         (FunctionState::Active, UpdateStatus::InProgress) => FunctionState::Pending,
         // After a failed update, `$LATEST` stays active by serving its previous code. The new
@@ -393,12 +399,13 @@ fn publish(function: &mut Function, description: Option<&str>, stamp: &VersionSt
     if let Some(description) = description {
         description.clone_into(&mut snapshot.config.description);
     }
-    let version = PublishedVersion {
+    let mut version = PublishedVersion {
         snapshot,
         source: function.latest.generation,
         state,
         scaling: None,
     };
+    snap_start::on_publish(&mut version, level);
     function.versions.insert(number, version);
     function.changed = stamp.index;
 }

@@ -16,7 +16,11 @@ type UnsettledGroup = (AccountId, bool);
 pub(super) struct UnsettledFunctions(BTreeMap<UnsettledGroup, BTreeSet<FunctionName>>);
 
 impl UnsettledFunctions {
-    pub(super) fn insert(&mut self, function: &Function) {
+    /// Adds or removes a function, according to its state.
+    pub(super) fn update(&mut self, function: &Function) {
+        if super::snap_start::unprepared(function).next().is_none() {
+            return self.remove(function);
+        }
         let names = self.0.entry(group(function)).or_default();
         names.insert(function.name.clone());
     }

@@ -489,15 +489,6 @@ mod tests {
             rejection_of(|i| i.ephemeral_storage = Some(EphemeralStorage { size: 10_241 }))
                 .contains("'ephemeralStorage.size'")
         );
-        let snap_start = |apply_on: &str| {
-            Some(SnapStart {
-                apply_on: Some(apply_on.into()),
-            })
-        };
-        assert_eq!(
-            rejection_of(|i| i.snap_start = snap_start("PublishedVersions")),
-            "python3.11 is not supported for SnapStart enabled functions."
-        );
         let timeout = check_timeout(Some(901), 900).unwrap_err();
         assert!(timeout.message().ends_with("less than or equal to 900"));
         let variables = |name: &str, value: String| {

@@ -1,6 +1,6 @@
 //! The members of a configuration that depend on other members: subnets and security groups, file
-//! systems and their network, log levels and the log format, snapshots and the runtime. An update
-//! may name one of them and leave the others unchanged.
+//! systems and their network, log levels and the log format. An update may name one of them and
+//! leave the others unchanged.
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::function::{ConfigPatch, FunctionConfig};
@@ -12,26 +12,11 @@ use crate::{FileSystemConfig, LoggingConfig, SnapStart, VpcConfig, codes};
 pub(super) const VPC: &str = hearth_core::vpc::VpcConfig::MEMBER;
 const FILES: &str = "FileSystemConfigs";
 const LOGGING: &str = "LoggingConfig";
-const SNAP_START: &str = "SnapStart";
-
-/// The runtimes with SnapStart. Source: "Lambda SnapStart" of AWS's guide, "Supported features and
-/// limitations".
-const SNAP_START_RUNTIMES: [&str; 9] = [
-    "java11",
-    "java17",
-    "java21",
-    "java25",
-    "python3.12",
-    "python3.13",
-    "python3.14",
-    "dotnet8",
-    "dotnet10",
-];
 
 /// Whether an update must be checked together with the function's current configuration.
 pub(super) fn needs_cross_check(patch: &ConfigPatch) -> bool {
-    let members = [VPC, FILES, LOGGING, SNAP_START];
-    patch.runtime.is_some() || members.iter().any(|name| patch.kept.contains_key(*name))
+    let members = [VPC, FILES, LOGGING];
+    members.iter().any(|name| patch.kept.contains_key(*name))
 }
 
 pub(super) fn wants_snapshots(request: Option<&SnapStart>) -> bool {
@@ -142,24 +127,7 @@ pub(super) fn check(config: &FunctionConfig) -> Result<(), ApiError> {
                 .to_owned(),
         );
     }
-    check_snap_start(config)
-}
-
-/// Checks that the runtime of a function with SnapStart supports it. Only some runtimes can be
-/// notified of snapshots.
-fn check_snap_start(config: &FunctionConfig) -> Result<(), ApiError> {
-    let request: Option<SnapStart> = member(&config.kept, SNAP_START);
-    match config.runtime.as_deref() {
-        Some(runtime)
-            if wants_snapshots(request.as_ref()) && !SNAP_START_RUNTIMES.contains(&runtime) =>
-        {
-            Err(ApiError::new(
-                codes::INVALID_PARAMETER_VALUE,
-                format!("{runtime} is not supported for SnapStart enabled functions."),
-            ))
-        }
-        Some(_) | None => Ok(()),
-    }
+    Ok(())
 }
 
 fn has_network(config: &FunctionConfig) -> bool {
@@ -291,29 +259,6 @@ mod tests {
         }
         let groups = json!({"VpcConfig": {"SecurityGroupIds": ["h"]}});
         assert!(updated(json!({}), groups).is_err());
-    }
-
-    #[test]
-    fn snapshots_and_the_runtime_fit_each_other_whichever_is_updated() {
-        let with = |runtime: &str, members: Value| FunctionConfig {
-            runtime: Some(runtime.into()),
-            ..config(members)
-        };
-        let request = json!({"SnapStart": {"ApplyOn": "PublishedVersions"}});
-        let to = |runtime: &str| ConfigPatch {
-            runtime: Some(runtime.into()),
-            ..ConfigPatch::default()
-        };
-        for (before, mut sent, fits) in [
-            (with("python3.11", json!({})), patch(request.clone()), false),
-            (with("python3.13", json!({})), patch(request.clone()), true),
-            (with("python3.13", request.clone()), to("python3.11"), false),
-            (with("python3.13", request), to("python3.12"), true),
-            (with("python3.13", json!({})), to("python3.11"), true),
-        ] {
-            assert!(needs_cross_check(&sent));
-            assert_eq!(check_update(&before, &mut sent).is_ok(), fits, "{sent:?}");
-        }
     }
 
     #[test]

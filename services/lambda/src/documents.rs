@@ -98,9 +98,15 @@ pub(super) fn qualified_document(
     if let Some(snap_start) = document.snap_start.as_mut().filter(|_| is_ready)
         && snap_start.apply_on.as_deref() == Some("PublishedVersions")
     {
-        // Report SnapStart as active, because Hearth prepares sandboxes for every version anyway
-        // (docs/internals/adr/0016).
-        snap_start.optimization_status = Some("On".to_owned());
+        // The controllers write this key (controller/src/state/snap_start.rs).
+        let fallback = published.snapshot.config.kept.get("SnapStartFallback");
+        match fallback.map_or("an earlier release of Hearth published it", String::as_str) {
+            "" => snap_start.optimization_status = Some("On".to_owned()),
+            reason => {
+                document.state_reason =
+                    Some(format!("The version starts without a snapshot: {reason}"));
+            }
+        }
     }
     document
 }

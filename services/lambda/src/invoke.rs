@@ -156,6 +156,21 @@ pub(crate) async fn handle(
     })
 }
 
+/// Returns AWS's API error if the invocation failed in an after-restore hook of SnapStart.
+pub(crate) fn check_restored(outcome: &InvokeOutcome) -> Result<(), ApiError> {
+    match outcome.function_error.as_str() {
+        "SnapStartException" => Err(ApiError::new(
+            codes::SNAP_START,
+            "An after-restore runtime hook failed. The function's log has the error.",
+        )),
+        "SnapStartTimeoutException" => Err(ApiError::new(
+            codes::SNAP_START_TIMEOUT,
+            "Lambda couldn't restore the snapshot within the timeout limit.",
+        )),
+        _ => Ok(()),
+    }
+}
+
 fn trace(cx: &Context) -> Trace<'_> {
     Trace {
         id: &cx.request.trace_id,

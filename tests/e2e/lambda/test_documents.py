@@ -98,11 +98,6 @@ ACCESS_POINT = "arn:aws:elasticfilesystem:us-east-1:000000000000:access-point/fs
             "must have value less than or equal to 10240",
         ),
         (
-            {"SnapStart": {"ApplyOn": "PublishedVersions"}},
-            "InvalidParameterValueException",
-            "python3.11 is not supported for SnapStart enabled functions.",
-        ),
-        (
             {"Runtime": "java8"},
             "InvalidParameterValueException",
             "The runtime parameter of java8 is no longer supported for creating or updating AWS Lambda functions. We "

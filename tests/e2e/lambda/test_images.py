@@ -14,6 +14,7 @@ from support.harness import BOOTSTRAP, ROLE, ROOT, RUNTIMES, Cluster, active, cr
 from support.identity import TRUST
 from support.images import ENTRY, NAME, PASSWORD
 from support.registry import INDEX, MANIFEST, Authority, Builder, Registry, TokenServer, htpasswd, layer, run
+from support.snapstart import SNAP_START, cold_start, settled
 from support.versions import refused
 
 INVALID = "InvalidParameterValueException"
@@ -166,6 +167,19 @@ def test_an_image_trusts_the_cluster_under_awss_names(place, name, sandbox):
     uri = place.push("python", "fn/python:one")
     place.create(name, uri, ImageConfig={"Command": ["app.fetch"]}, Tags={"hearth:sandbox": sandbox})
     assert invoke(place.client, name, '"https://lambda.us-east-1.amazonaws.com/_hearth/endpoint"')[1] == 200
+
+
+@pytest.mark.parametrize(("sandbox", "status"), [("native", "On"), ("runc", "Off")])
+def test_an_image_with_snapstart_runs_its_hooks(place, name, sandbox, status):
+    source = (ROOT / "tests/functions/python/snap.py").read_text()
+    place.builder.build(name, layer({"function/app.py": source}), base="python")
+    uri = place.push(name, f"fn/{name}:one")
+    place.create(name, uri, SnapStart=SNAP_START, Publish=True, Tags={"hearth:sandbox": sandbox})
+    document = settled(place.client, f"{name}:1")
+    assert document["SnapStart"]["OptimizationStatus"] == status, document
+    first, second = [cold_start(place.client, f"{name}:1")[0] for _ in range(2)]
+    assert first["hooks"] == second["hooks"] == ["before", "after"]
+    assert (first["init"] == second["init"]) == (status == "On")
 
 
 def test_an_image_with_awss_client_is_run_and_shown_as_aws_shows_it(place, name):

@@ -2,8 +2,18 @@
 using System;
 using System.Collections.Generic;
 using System.IO;
+using System.Threading.Tasks;
 
 namespace Amazon.Lambda.Core {
+    public static class SnapshotRestore {
+        static readonly List<Func<ValueTask>> before = new List<Func<ValueTask>>(), after = new List<Func<ValueTask>>();
+
+        public static void RegisterBeforeSnapshot(Func<ValueTask> hook) { before.Add(hook); }
+        public static void RegisterAfterRestore(Func<ValueTask> hook) { after.Add(hook); }
+        internal static void CopyBeforeSnapshotCallbacksToRegistry(Action<Func<ValueTask>> add) { before.ForEach(add); }
+        internal static void CopyAfterRestoreCallbacksToRegistry(Action<Func<ValueTask>> add) { after.ForEach(add); }
+    }
+
     public interface ILambdaLogger {
         void Log(string message);
         void LogLine(string message);

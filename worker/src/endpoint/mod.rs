@@ -139,13 +139,17 @@ impl Endpoint {
         }
     }
 
+    /// Returns the certificate of the cluster's CA.
+    pub(crate) fn ca(&self) -> Arc<str> {
+        Arc::clone(&self.settings.borrow().ca)
+    }
+
     /// Returns the trust stores of a root file system, with the cluster's CA.
     pub(crate) async fn trust_stores(&self, request: TrustRequest) -> io::Result<Arc<TrustStores>> {
         if self.trust_dir.is_none() {
             return Ok(Arc::default());
         }
-        let ca = Arc::clone(&self.settings.borrow().ca);
-        self.trust.get(request, ca).await
+        self.trust.get(request, self.ca()).await
     }
 
     /// Returns the trust stores of a runtime pack, with the cluster's CA.

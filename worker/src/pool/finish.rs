@@ -240,10 +240,12 @@ impl Sandbox {
             .received
             .count_idle(|| self.pool.free_count());
         invocation.respond(InvocationOutcome {
-            function_error: if ended == OutcomeLabel::Success {
-                ""
-            } else {
-                "Unhandled"
+            function_error: match ended {
+                OutcomeLabel::Success => "",
+                _ if !self.is_restoring() => "Unhandled",
+                // The Lambda API turns these two into its errors of the same names.
+                OutcomeLabel::Timeout => "SnapStartTimeoutException",
+                _ => "SnapStartException",
             },
             payload,
             log_tail: if wanted {
@@ -286,6 +288,7 @@ impl Sandbox {
             memory_mib: self.pool.memory_mib(),
             max_memory_used_mib: life.peak.mib.min(self.pool.memory_mib()),
             init_us: life.times.init_us.take(),
+            restore_us: life.times.restore_us.take(),
             status: over.status.clone(),
         };
         drop(life);

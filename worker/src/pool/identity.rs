@@ -112,6 +112,11 @@ impl Program {
             target: target.into(),
             writable: false,
         });
+        // With SnapStart the environment has no keys. SDKs would then prefer the token to the
+        // container credentials endpoint, and boto3 would fail for the lack of `AWS_ROLE_ARN`.
+        if self.env.iter().all(|(name, _)| name != "AWS_ACCESS_KEY_ID") {
+            return;
+        }
         if let Err(place) = self
             .env
             .binary_search_by(|(name, _)| name.as_str().cmp(VARIABLE))

@@ -33,7 +33,7 @@ use crate::code::causes;
 use crate::metrics::seconds;
 use crate::rules::extensions::shutdown;
 use crate::rules::pool::retirement_time;
-use crate::runtime_api;
+use crate::runtime_api::{self, ContainerCredentials};
 use crate::runtimes::environment::EnvironmentInputs;
 use crate::sandbox::driver::{DriverError, SandboxSpec, StartedSandbox};
 use crate::sandbox::hosts::HOST_NAME;
@@ -85,9 +85,9 @@ pub(super) async fn launch(engine: Arc<Engine>, sandbox: Arc<Sandbox>, tracepare
         .instrument(span.clone())
         .await;
     match created {
-        Ok((started, held)) => {
+        Ok((started, _held)) => {
             let _kept = engine.work.kept_alive.token();
-            let kept = keep(&engine, &sandbox, started, held);
+            let kept = keep(&engine, &sandbox, started);
             kept.instrument(span).await;
         }
         Err(LaunchError::Fault(fault)) => {
@@ -121,7 +121,7 @@ fn join_trace(span: Span, traceparent: &str) -> Span {
     span
 }
 
-async fn create(
+pub(super) async fn create(
     engine: &Arc<Engine>,
     sandbox: &Arc<Sandbox>,
     traceparent: &str,
@@ -156,7 +156,8 @@ async fn create(
         sandbox.set_pack(&base.pack);
     }
     let is_debugged = engine.sources.development.add_debugger(sandbox, &mut spec);
-    let usable = base.as_ref().filter(|_| !is_debugged);
+    let may_be_prepared = !is_debugged && !sandbox.pool.has_snap_start;
+    let usable = base.as_ref().filter(|_| may_be_prepared);
     let has_cache = usable.is_some_and(|base| engine.add_start_cache(sandbox, base, &mut spec));
     let prepared = engine.prepared_for(&spec, usable, has_cache);
     if prepared.is_some() {
@@ -164,8 +165,12 @@ async fn create(
         // waiting invocation while it starts.
         report_soon_idle(engine, sandbox);
     }
-    let starting = engine.start_sandbox(spec, prepared);
-    let started = starting.await.map_err(|error| {
+    let started = if sandbox.pool.has_snap_start {
+        Box::pin(engine.snap_start(sandbox, spec, base.as_ref())).await
+    } else {
+        engine.start_sandbox(spec, prepared).await
+    };
+    let started = started.map_err(|error| {
         if matches!(error, DriverError::TooManySandboxes { .. }) {
             engine.free_driver_slot(sandbox);
         }
@@ -244,7 +249,12 @@ async fn start_slot(engine: &Engine, sandbox: &Sandbox) -> Result<StartSlot, Lau
     } else {
         None
     };
-    let slot = Arc::clone(&engine.starts.slots).acquire_owned().await;
+    let slots = if sandbox.is_template() {
+        &engine.sources.snapshots.template_slots
+    } else {
+        &engine.starts.slots
+    };
+    let slot = Arc::clone(slots).acquire_owned().await;
     match slot {
         Ok(slot) if !sandbox.is_stopping() => Ok((slot, own)),
         Ok(_) | Err(_) => Err(LaunchError::Stopped),
@@ -310,6 +320,12 @@ fn credentials(engine: &Engine, sandbox: &Sandbox) -> Option<Arc<RoleCredentials
         .saturating_sub(node_env.clock.unix_ms());
     let now = MonotonicMs(node_env.clock.monotonic_ms());
     sandbox.retire_at(retirement_time(now, left_ms, node_env.random.u64()));
+    if sandbox.pool.has_snap_start {
+        let _ = sandbox.launched.credentials.set(ContainerCredentials {
+            role: Arc::clone(&credentials),
+            token: engine.sources.snapshots.credentials_token(key),
+        });
+    }
     Some(credentials)
 }
 
@@ -358,7 +374,9 @@ fn accept(
 /// Reports that the sandbox will soon be idle, because its program runs or is about to. Provisioned
 /// concurrency sandboxes are not reported, because no invocation waits for them.
 fn report_soon_idle(engine: &Engine, sandbox: &Sandbox) {
-    if !sandbox.is_provisioned {
+    // The last start says nothing about one that lacks its snapshot.
+    let is_fallback = sandbox.pool.has_snap_start && !sandbox.is_restoring();
+    if !sandbox.is_provisioned && !is_fallback {
         let starting = engine.starts.slots_total - engine.starts.slots.available_permits();
         let others = starting.saturating_sub(1);
         sandbox.pool.on_program_started(sandbox.id, others);
@@ -404,7 +422,8 @@ async fn specify(
         key,
         version,
         region: &engine.settings.region,
-        is_provisioned: sandbox.is_provisioned,
+        initialization: sandbox.initialization(),
+        credentials_token: sandbox.launched.credentials.get().map(|own| &*own.token),
         logging: sandbox.log.logging(),
         log_names: sandbox.log.names(),
         credentials: credentials.map(Arc::as_ref),
@@ -454,12 +473,7 @@ async fn specify(
 }
 
 /// Serves the sandbox and watches its deadlines until its last process has exited.
-async fn keep(
-    engine: &Engine,
-    sandbox: &Arc<Sandbox>,
-    started: StartedSandbox,
-    held: HeldResources,
-) {
+pub(super) async fn keep(engine: &Engine, sandbox: &Arc<Sandbox>, started: StartedSandbox) {
     let StartedSandbox {
         runtime_api,
         endpoint,
@@ -531,7 +545,6 @@ async fn keep(
     if !api_ended {
         api.now_or_never();
     }
-    drop(held);
 }
 
 #[cfg(test)]

@@ -41,6 +41,10 @@ impl MemoryBudget {
         })
     }
 
+    pub(crate) fn total_mib(&self) -> u64 {
+        self.total_mib
+    }
+
     pub(crate) fn free_mib(&self) -> u64 {
         self.total_mib
             .saturating_sub(self.reserved_mib.load(Ordering::Acquire))

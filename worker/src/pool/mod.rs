@@ -22,6 +22,7 @@ pub(crate) mod prepared_pool;
 pub(crate) mod provisioned;
 mod recent;
 pub(crate) mod sandbox;
+mod snap_start;
 pub(crate) mod start_cache;
 pub(crate) mod version;
 
@@ -300,19 +301,7 @@ impl Engine {
         traceparent: String,
         is_provisioned: bool,
     ) {
-        let id = SandboxId(self.starts.next_id.fetch_add(1, Ordering::Relaxed));
-        let instance = self.node_env.random.uuid().replace('-', "");
-        let (version, config) = (Arc::clone(&pool.log), &pool.version.config);
-        let log = self.logs.sandbox_log(version, &pool.key, config, &instance);
-        let sandbox = Sandbox::new(
-            id,
-            Arc::clone(pool),
-            log,
-            self.metrics.clone(),
-            memory,
-            pending,
-            is_provisioned,
-        );
+        let sandbox = self.new_sandbox(pool, memory, pending, is_provisioned);
         pool.add(Arc::clone(&sandbox));
         self.metrics.cold_starts.inc();
         self.work
@@ -320,11 +309,34 @@ impl Engine {
             .spawn(launch::launch(Arc::clone(self), sandbox, traceparent));
     }
 
+    fn new_sandbox(
+        &self,
+        pool: &Arc<VersionPool>,
+        memory: MemoryReservation,
+        pending: Option<Invocation>,
+        is_provisioned: bool,
+    ) -> Arc<Sandbox> {
+        let id = SandboxId(self.starts.next_id.fetch_add(1, Ordering::Relaxed));
+        let instance = self.node_env.random.uuid().replace('-', "");
+        let (version, config) = (Arc::clone(&pool.log), &pool.version.config);
+        let log = self.logs.sandbox_log(version, &pool.key, config, &instance);
+        Sandbox::new(
+            id,
+            Arc::clone(pool),
+            log,
+            self.metrics.clone(),
+            memory,
+            pending,
+            is_provisioned,
+        )
+    }
+
     /// Cleans up once a second. Terminates sandboxes that are not worth keeping, starts sandboxes
     /// for expected invocations, and removes the pools of versions that the catalog no longer has.
     pub(crate) fn sweep(self: &Arc<Self>) {
         let mut unused = Vec::new();
         self.logs.observe(&self.metrics);
+        self.sweep_snapshots();
         self.sources.catalog.trim(|| self.running_functions());
         for pool in self.all_pools() {
             let is_wanted = self.sources.catalog.contains(&pool.key)
@@ -424,6 +436,9 @@ impl Engine {
         {
             warn!("some sandboxes did not end in time");
         }
+        let snapshots = Arc::clone(&self.sources.snapshots);
+        let clearing = hearth_node::blocking::run(move || snapshots.clear());
+        let _ = tokio::time::timeout(launch::STOP_LIMIT, clearing).await;
     }
 }
 

@@ -26,6 +26,7 @@ use crate::endpoint::Endpoint;
 use crate::runtimes::RuntimePacks;
 use crate::runtimes::automatic::AutomaticInstaller;
 use crate::sandbox::driver::Driver;
+use crate::snapshots::SnapshotStore;
 use crate::vpc::VpcInterfaces;
 
 /// The maximum number of start rejections queued for a gateway. Further ones are dropped, which is
@@ -53,6 +54,7 @@ pub(crate) struct SandboxSources {
     pub(crate) installer: AutomaticInstaller,
     pub(crate) development: Development,
     pub(crate) catalog: Catalog,
+    pub(crate) snapshots: Arc<SnapshotStore>,
     pub(crate) tokens: TokenFiles,
     pub(crate) compiling: CompileQueue,
     pub(crate) start_caches: super::start_cache::StartCacheQueues,

@@ -10,6 +10,7 @@ mod inner;
 mod report;
 mod response;
 mod shutdown;
+mod snap_start;
 mod termination;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,6 +23,8 @@ use hearth_node::clock::SharedClock;
 use hearth_proto::internal::v1::refused::Reason;
 pub(super) use inner::{CurrentInvocation, SandboxInner};
 pub(crate) use response::{BodyPermit, PostedResult, RuntimeApiRejection};
+use snap_start::SnapStartPhase;
+pub(super) use snap_start::TemplateResult;
 use tokio::sync::{Notify, oneshot};
 use tracing::{Span, warn};
 
@@ -32,14 +35,17 @@ use crate::pool::invocation::{Invocation, RuntimeEvent};
 use crate::pool::launch::StartSlot;
 use crate::pool::memory::MemoryReservation;
 use crate::pool::provisioned::INIT_FAILURE;
+use crate::pool::snap_start::TemplateSpec;
 use crate::pool::version::VersionPool;
 use crate::rules::extensions::shutdown::ShutdownReason as EndReason;
 use crate::rules::extensions::{PermitRelease, permit_release};
 use crate::rules::report::EndStatus;
 use crate::rules::sandbox::{Event, SandboxId, State, TransitionAction as Step};
+use crate::runtime_api::ContainerCredentials;
 use crate::runtime_api::fault::FunctionFailure;
 use crate::runtimes::Pack;
 use crate::sandbox::driver::{ProcessControl, SandboxControl};
+use crate::snapshots::ResumePoint;
 
 /// The minimum time that a runtime has after its response to request the next event. The value is
 /// Hearth-specific, and covers a pause of the host.
@@ -89,6 +95,9 @@ pub(crate) struct LaunchResources {
     pub(crate) is_debugged: AtomicBool,
     /// Notified once, when the init phase has succeeded.
     pub(crate) initialized: Notify,
+    /// The credentials that a sandbox with SnapStart requests, as its environment has none.
+    pub(crate) credentials: OnceLock<ContainerCredentials>,
+    pub(super) template: OnceLock<Box<TemplateSpec>>,
     pub(crate) control: OnceLock<Box<dyn SandboxControl>>,
     /// The control handle for the individual processes of a sandbox. It is set only if the sandbox
     /// has external extensions.
@@ -221,6 +230,8 @@ impl Sandbox {
         life.requests.waiting = Some(waiting);
         if step.outcome != Step::Ready {
             life.state = step.next;
+        } else if life.snap_start.is_template() {
+            self.on_template_ready(&mut life, ResumePoint::InvocationNext);
         } else if life.ext.is_none() || self.on_runtime_ready(&mut life, now) {
             self.on_ready(&mut life, now, &mut todo);
         }
@@ -258,6 +269,7 @@ impl Sandbox {
             todo.pool.idle = true;
             let phase = self.init_phase(life);
             self.report_init_done(life, init_us, phase, &EndStatus::Success);
+            life.snap_start = SnapStartPhase::None;
         } else if let Some(ext) = &mut life.ext {
             todo.over = ext.post.take().map(|post| (post, None));
             todo.pool.idle = true;

@@ -33,6 +33,7 @@ pub(crate) struct VersionPool {
     pub(crate) version: Arc<FunctionVersion>,
     /// The runtime's version. `None` for an image.
     pub(crate) runtime: Option<RuntimeVersion>,
+    pub(crate) has_snap_start: bool,
     pub(crate) log: Arc<VersionLog>,
     created_at: MonotonicMs,
     pub(super) shared: SharedPoolState,
@@ -77,6 +78,7 @@ impl VersionPool {
         Arc::new_cyclic(|this| Self {
             log: Arc::new(VersionLog::new(key.to_string())),
             key,
+            has_snap_start: super::snap_start::has_snap_start(&version.config),
             runtime: runtime_version(&version, region),
             version,
             created_at: MonotonicMs(shared.clock.monotonic_ms()),

@@ -67,6 +67,8 @@ pub(crate) struct Report<'a> {
     pub(crate) max_memory_used_mib: u32,
     /// Duration of the init phase, microseconds; only for the first invocation of a sandbox.
     pub(crate) init_us: Option<u64>,
+    /// Duration of the restore phase, microseconds. `init_us` is then its billed part, the hooks.
+    pub(crate) restore_us: Option<u64>,
     /// The result of the invocation.
     pub(crate) status: EndStatus,
 }
@@ -111,7 +113,12 @@ impl Report<'_> {
             self.memory_mib,
             self.max_memory_used_mib,
         );
-        if let Some(init_us) = self.init_us {
+        if let Some((restore_us, hooks_us)) = self.restore_us.zip(self.init_us) {
+            let (total, billed) = (DisplayMillis(restore_us), billed_ms(hooks_us));
+            line.push_str(&format!(
+                "\tRestore Duration: {total} ms\tBilled Restore Duration: {billed} ms"
+            ));
+        } else if let Some(init_us) = self.init_us {
             line.push_str(&format!("\tInit Duration: {} ms", DisplayMillis(init_us)));
         }
         match self.status {
@@ -138,6 +145,37 @@ pub(crate) fn init_report_line(init_us: u64, phase: InitPhase, status: &EndStatu
     status.write(&mut line);
     line.push('\n');
     line
+}
+
+/// Returns the line of a successful init phase for a snapshot, which no REPORT line covers.
+pub(crate) fn template_report_line(init_us: u64) -> String {
+    format!("INIT_REPORT Init Duration: {} ms\n", DisplayMillis(init_us))
+}
+
+/// Returns `RESTORE_REPORT Restore Duration: 50.31 ms`, with the status of a failure.
+pub(crate) fn restore_report_line(restore_us: u64, status: &EndStatus) -> String {
+    let duration = DisplayMillis(restore_us);
+    let mut line = format!("RESTORE_REPORT Restore Duration: {duration} ms");
+    status.write(&mut line);
+    line + "\n"
+}
+
+/// The value of `AWS_LAMBDA_INITIALIZATION_TYPE`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum InitializationType {
+    OnDemand,
+    ProvisionedConcurrency,
+    SnapStart,
+}
+
+impl InitializationType {
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::OnDemand => "on-demand",
+            Self::ProvisionedConcurrency => "provisioned-concurrency",
+            Self::SnapStart => "snap-start",
+        }
+    }
 }
 
 /// Whether an init phase ran on its own or within an invocation.
@@ -212,6 +250,7 @@ mod tests {
             memory_mib: 128,
             max_memory_used_mib: 36,
             init_us,
+            restore_us: None,
             status,
         };
         report.line()

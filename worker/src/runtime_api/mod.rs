@@ -5,10 +5,12 @@
 mod extensions;
 pub(crate) mod fault;
 mod serve;
+mod snap_start;
 
 use std::sync::Arc;
 
 use hearth_node::random::SharedRandom;
+pub(crate) use snap_start::{CREDENTIALS_PATH, ContainerCredentials};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tracing::debug;

@@ -20,8 +20,8 @@ use tracing::debug;
 use crate::invoke::parts::PartSender;
 use crate::pool::invocation::RuntimeEvent;
 use crate::pool::sandbox::{BodyPermit, PostedResult, RuntimeApiRejection, WeakSandbox};
-use crate::runtime_api::extensions;
 use crate::runtime_api::fault::{self, FunctionFailure};
+use crate::runtime_api::{CREDENTIALS_PATH, extensions, snap_start};
 use crate::sandbox::driver::RuntimeApiStream;
 
 const PREFIX: &str = "/2018-06-01/runtime/";
@@ -86,6 +86,9 @@ async fn respond(
 ) -> HttpResponse {
     let (head, body) = request.into_parts();
     let Some(path) = head.uri.path().strip_prefix(PREFIX) else {
+        if head.method == Method::GET && head.uri.path() == CREDENTIALS_PATH {
+            return snap_start::credentials(sandbox, &head.headers);
+        }
         // The future is boxed, because its size would otherwise be added to the future of every
         // Runtime API call.
         return Box::pin(extensions::handle(&head, body, sandbox, random)).await;
@@ -103,6 +106,12 @@ async fn respond(
         }
         (Some("init"), Some("error"), None, None) if head.method == Method::POST => {
             init_error(sandbox, &head.headers, body).await
+        }
+        (Some("restore"), Some("next"), None, None) if head.method == Method::GET => {
+            snap_start::restore_next(sandbox).await
+        }
+        (Some("restore"), Some("error"), None, None) if head.method == Method::POST => {
+            Box::pin(snap_start::restore_error(sandbox, &head.headers, body)).await
         }
         (Some("invocation"), Some("next"), None, None)
         | (Some("invocation"), Some(_), Some("response" | "error"), None)
@@ -438,7 +447,11 @@ async fn post(sandbox: &WeakSandbox, id: &str, posted: PostedResult) -> HttpResp
 
 /// Handles `/init/error`: "If the runtime encounters an error during initialization, it posts an
 /// error message to the init error path."
-async fn init_error(sandbox: &WeakSandbox, headers: &HeaderMap, body: Incoming) -> HttpResponse {
+pub(super) async fn init_error(
+    sandbox: &WeakSandbox,
+    headers: &HeaderMap,
+    body: Incoming,
+) -> HttpResponse {
     let document = match read(body, INIT_ERROR_MAX_BYTES).await {
         BodyReadResult::Whole(document, _) => document,
         BodyReadResult::TooLarge => return status(StatusCode::PAYLOAD_TOO_LARGE),
@@ -483,7 +496,7 @@ pub(super) fn accepted() -> HttpResponse {
     )
 }
 
-fn rejection_response(rejection: RuntimeApiRejection) -> HttpResponse {
+pub(super) fn rejection_response(rejection: RuntimeApiRejection) -> HttpResponse {
     match rejection {
         RuntimeApiRejection::InvalidState => document(
             StatusCode::FORBIDDEN,

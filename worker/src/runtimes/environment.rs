@@ -9,6 +9,8 @@ use hearth_core::logs::{GroupName, LogFormat, LoggingConfig, StreamName};
 use super::Manifest;
 use crate::catalog::RoleCredentials;
 use crate::endpoint::SdkEndpoints;
+use crate::rules::report::InitializationType;
+use crate::runtime_api::CREDENTIALS_PATH;
 use crate::sandbox::driver::RUNTIME_API_ADDRESS;
 
 /// The inputs that determine the environment of one sandbox.
@@ -17,8 +19,9 @@ pub(crate) struct EnvironmentInputs<'a> {
     pub(crate) key: &'a VersionKey,
     pub(crate) version: &'a FunctionVersion,
     pub(crate) region: &'a str,
-    /// Whether the sandbox is created for provisioned concurrency.
-    pub(crate) is_provisioned: bool,
+    pub(crate) initialization: InitializationType,
+    /// The token of the container credentials endpoint, if the function must use that.
+    pub(crate) credentials_token: Option<&'a str>,
     /// The function's logging configuration.
     pub(crate) logging: &'a LoggingConfig,
     /// The log group and the log stream of the function.
@@ -138,7 +141,11 @@ pub(crate) fn environment(
     if let Some(handler) = &config.handler {
         put("_HANDLER", handler);
     }
-    if let Some(credentials) = facts.credentials {
+    if let Some(token) = facts.credentials_token {
+        let url = format!("http://{RUNTIME_API_ADDRESS}{CREDENTIALS_PATH}");
+        put("AWS_CONTAINER_CREDENTIALS_FULL_URI", &url);
+        put("AWS_CONTAINER_AUTHORIZATION_TOKEN", token);
+    } else if let Some(credentials) = facts.credentials {
         put("AWS_ACCESS_KEY_ID", &credentials.access_key_id);
         put("AWS_SECRET_ACCESS_KEY", &credentials.secret_access_key);
         put("AWS_SESSION_TOKEN", &credentials.session_token);
@@ -156,15 +163,19 @@ pub(crate) fn environment(
         &config.memory_mib.to_string(),
     );
     put("AWS_LAMBDA_FUNCTION_VERSION", &version);
-    let initialization = if facts.is_provisioned {
-        "provisioned-concurrency"
-    } else {
-        "on-demand"
-    };
-    put("AWS_LAMBDA_INITIALIZATION_TYPE", initialization);
+    put(
+        "AWS_LAMBDA_INITIALIZATION_TYPE",
+        facts.initialization.as_str(),
+    );
     let (group, stream) = facts.log_names;
     put("AWS_LAMBDA_LOG_GROUP_NAME", group.as_str());
-    put("AWS_LAMBDA_LOG_STREAM_NAME", stream.as_str());
+    // A snapshot would keep the name of its template's stream. AWS omits the variable, but version 4
+    // of its Node.js client exits without it.
+    let stream = match facts.initialization {
+        InitializationType::SnapStart => "unavailable",
+        _ => stream.as_str(),
+    };
+    put("AWS_LAMBDA_LOG_STREAM_NAME", stream);
     // The variable is left unset for the text format, which is the runtime clients' default. A
     // pre-started runtime (stem cell) has already read it as unset, and so can serve functions that
     // log text.
@@ -236,7 +247,8 @@ mod tests {
             key: &key,
             version: &version,
             region: "us-east-1",
-            is_provisioned: false,
+            initialization: InitializationType::OnDemand,
+            credentials_token: None,
             logging: &LoggingConfig {
                 format: LogFormat::Json,
                 application_level: Some(ApplicationLevel::Warn),
@@ -336,7 +348,8 @@ mod tests {
                 key: &key,
                 version: &version,
                 region: "us-east-1",
-                is_provisioned: false,
+                initialization: InitializationType::OnDemand,
+                credentials_token: None,
                 logging: &LoggingConfig::default(),
                 log_names: (&"g".parse().unwrap(), &"s".parse().unwrap()),
                 credentials: None,
@@ -370,7 +383,8 @@ mod tests {
                 key: &key,
                 version: &version,
                 region: "us-east-1",
-                is_provisioned: false,
+                initialization: InitializationType::OnDemand,
+                credentials_token: None,
                 logging: &LoggingConfig::default(),
                 log_names: (&"g".parse().unwrap(), &"s".parse().unwrap()),
                 credentials: None,

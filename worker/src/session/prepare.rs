@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use hearth_core::function::{FunctionVersion, PackageType};
-use hearth_core::ids::VersionKey;
+use hearth_core::ids::{Version, VersionKey};
 use hearth_proto::convert::version_key;
 use hearth_proto::internal::v1 as pb;
 use pb::worker_report::Report;
@@ -17,6 +17,7 @@ use super::report;
 use crate::code::{CodeError, causes};
 use crate::pool::Engine;
 use crate::pool::package::{self, IMAGE_LIMIT, Package};
+use crate::snapshots::BuildError;
 
 /// The maximum number of code archives prepared concurrently. Container images have a separate
 /// limit of the same size. The limits exist because fetching and unpacking need the disk.
@@ -33,6 +34,9 @@ const WAITING_MAX: usize = 1_000;
 
 /// The maximum wait for the function's document, which arrives separately on the catalog stream.
 const DOCUMENT_LIMIT: Duration = Duration::from_secs(10);
+
+/// The reason code and the text of a preparation's success or failure.
+type PrepareResult = Result<(String, String), (String, String)>;
 
 /// The tasks that prepare functions' code during one session with the leader.
 #[derive(Debug, Clone)]
@@ -91,8 +95,8 @@ impl PrepareTasks {
         });
     }
 
-    async fn respond(&self, request: pb::Prepare, outcome: Result<(), (String, String)>) {
-        let (reason_code, reason) = outcome.clone().err().unwrap_or_default();
+    async fn respond(&self, request: pb::Prepare, outcome: PrepareResult) {
+        let (Ok((reason_code, reason)) | Err((reason_code, reason))) = outcome.clone();
         let prepared = pb::Prepared {
             account: request.account,
             function: request.function,
@@ -114,7 +118,7 @@ impl PrepareTasks {
 
     /// Prepares a version. Returns `None` when the result is unknown, because no controller sent
     /// the version.
-    async fn prepare(&self, key: &VersionKey) -> Option<Result<(), (String, String)>> {
+    async fn prepare(&self, key: &VersionKey) -> Option<PrepareResult> {
         let catalog = &self.engine.sources.catalog;
         let runnable = catalog.wait_for(key, DOCUMENT_LIMIT).await?;
         let config = &runnable.version.config;
@@ -139,12 +143,32 @@ impl PrepareTasks {
             }
             self.engine.prepared_pool.wake();
         }
-        Some(ensured.map(drop).map_err(|error| {
+        // The leader requests a published version only for its snapshot.
+        if ensured.is_ok() && key.version != Version::Latest {
+            return self.snapshot(key).await;
+        }
+        Some(ensured.map(|_| Default::default()).map_err(|error| {
             let (code, for_good) = error.reason_code();
             let chain: Vec<String> = causes(&*error).map(ToString::to_string).collect();
             warn!(version = %key, for_good, reason = chain.join(": "), "code could not be prepared");
             (code.to_owned(), error.user_message())
         }))
+    }
+
+    /// Builds the snapshot of a version. The text of a success is the reason why there is none.
+    async fn snapshot(&self, key: &VersionKey) -> Option<PrepareResult> {
+        let fallback = match self.engine.ensure_snapshot(key).await {
+            Ok(()) => String::new(),
+            Err(BuildError::Unsupported(reason)) => reason,
+            Err(BuildError::Init(error_type)) => {
+                let text =
+                    format!("An error occurred during function initialization: {error_type}");
+                return Some(Err(("FunctionError".to_owned(), text)));
+            }
+            // The leader repeats its request.
+            Err(BuildError::Busy) => return None,
+        };
+        Some(Ok(("SnapStart".to_owned(), fallback)))
     }
 
     /// Returns the image of a version, or the reason why it is missing. Returns `None` when the

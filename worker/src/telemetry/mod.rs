@@ -18,7 +18,7 @@ use crate::pool::invocation::Invocation;
 use crate::pool::sandbox::{PostRuntimePhase, WeakSandbox};
 use crate::pool::version::VersionPool;
 use crate::rules::extensions::Extension;
-use crate::rules::report::{EndStatus, InitPhase, Report};
+use crate::rules::report::{EndStatus, InitPhase, InitializationType, Report};
 use crate::rules::telemetry::batch::{Batcher, DroppedEvents, RenderedEvent};
 use crate::rules::telemetry::event::{InitInfo, Record, ReportInfo, Span};
 use crate::rules::telemetry::subscription::{Audience, EventCategory, Subscription};
@@ -31,13 +31,9 @@ const BACKLOG_BYTES: usize = 256 * 1024;
 const LINE_MAX_BYTES: usize = 256 * 1024;
 
 /// Returns the information about a phase for `platform.initStart` and similar events.
-pub(crate) fn init_info(is_provisioned: bool, phase: InitPhase) -> InitInfo {
+pub(crate) fn init_info(initialization: InitializationType, phase: InitPhase) -> InitInfo {
     InitInfo {
-        initialization_type: if is_provisioned {
-            "provisioned-concurrency"
-        } else {
-            "on-demand"
-        },
+        initialization_type: initialization.as_str(),
         phase: match phase {
             InitPhase::Init => "init",
             InitPhase::Invoke => "invoke",
@@ -420,7 +416,7 @@ pub(crate) mod tests {
     #[test]
     fn one_who_subscribes_in_time_gets_what_was_before_it() {
         let hub = TelemetryHub::new(SystemClock::shared(), None);
-        let facts = init_info(false, InitPhase::Init);
+        let facts = init_info(InitializationType::OnDemand, InitPhase::Init);
         hub.init_runtime_done(&facts, &EndStatus::Success);
         hub.emit_output(EventCategory::Function, b"to nobody\n");
         assert!(hub.subscribe("e", subscription(r#"["platform"]"#)));
@@ -441,7 +437,7 @@ pub(crate) mod tests {
     #[test]
     fn a_subscriber_of_the_logs_api_gets_only_the_events_it_has() {
         let hub = TelemetryHub::new(SystemClock::shared(), None);
-        let facts = init_info(false, InitPhase::Init);
+        let facts = init_info(InitializationType::OnDemand, InitPhase::Init);
         hub.init_runtime_done(&facts, &EndStatus::Success);
         hub.subscribe(
             "e",

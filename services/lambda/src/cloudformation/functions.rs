@@ -324,6 +324,9 @@ async fn publish_version(job: &ResourceJob<'_>) -> Result<PhysicalResource, Call
     let handle = json!({ "FunctionName": name, "Qualifier": version });
     let published = physical(arn, attributes, handle);
     job.record_partial(&published);
+    if member(&found, "State") == "Pending" {
+        wait_until_ready(job, &format!("{name}:{version}")).await?;
+    }
     provision(job, &name, &version).await?;
     Ok(published)
 }

@@ -39,7 +39,9 @@ pub async fn invoke(
 ) -> Result<(InvokeOutcome, Option<String>), ApiError> {
     if call.entry.durable.is_none() {
         check_unnamed(name)?;
-        return Ok((crate::invoke::run(lambda, call).await?, None));
+        let outcome = crate::invoke::run(lambda, call).await?;
+        crate::invoke::check_restored(&outcome)?;
+        return Ok((outcome, None));
     }
     crate::invoke::add_to_request_chain(&mut call)?;
     let executions = lambda.functions.invoker.durable().map_err(api_error)?;

@@ -386,8 +386,8 @@ impl Sandbox {
         phase: InitPhase,
         status: &EndStatus,
     ) {
-        let facts = crate::telemetry::init_info(self.is_provisioned, phase);
-        self.log_init_end(facts, init_us, phase, status);
+        let facts = crate::telemetry::init_info(self.initialization(), phase);
+        self.log_init_end(life, facts, init_us, phase, status);
         let Some(ext) = &mut life.ext else { return };
         for extension in ext.rules.list() {
             let (name, state) = (&extension.name, extension.state);
@@ -409,7 +409,7 @@ impl Sandbox {
         &self,
         life: &SandboxInner,
     ) -> crate::rules::telemetry::event::InitInfo {
-        crate::telemetry::init_info(self.is_provisioned, self.init_phase(life))
+        crate::telemetry::init_info(self.initialization(), self.init_phase(life))
     }
 
     /// Handles an event of a process.

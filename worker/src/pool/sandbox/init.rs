@@ -9,9 +9,12 @@ use super::{
 };
 use crate::logs::sink::LinePosition;
 use crate::rules::extensions::shutdown::ShutdownReason;
-use crate::rules::report::{EndStatus, InitPhase, init_report_line};
+use crate::rules::report::{
+    EndStatus, InitPhase, InitializationType, init_report_line, template_report_line,
+};
 use crate::rules::sandbox::{Event, TransitionAction as Step};
 use crate::rules::telemetry::event::{InitInfo, Record};
+use crate::rules::telemetry::runtime::RuntimeVersion;
 
 impl Sandbox {
     /// Whether an invocation is already assigned to the sandbox and waits for it to start.
@@ -19,10 +22,21 @@ impl Sandbox {
         self.life().requests.pending.is_some()
     }
 
-    /// Returns the time limit of the init phase.
+    pub(crate) fn initialization(&self) -> InitializationType {
+        if self.pool.has_snap_start {
+            InitializationType::SnapStart
+        } else if self.is_provisioned {
+            InitializationType::ProvisionedConcurrency
+        } else {
+            InitializationType::OnDemand
+        }
+    }
+
+    /// Returns the time limit of the init phase. A restore phase has the usual one.
     pub(crate) fn init_timeout_us(&self, usual_us: u64) -> u64 {
         let timeout_us = self.pool.timeout_us();
-        init_limit_us(self.is_taken(), self.is_provisioned, timeout_us, usual_us)
+        let is_long = self.initialization() != InitializationType::OnDemand && !self.is_restoring();
+        init_limit_us(self.is_taken(), is_long, timeout_us, usual_us)
     }
 
     /// Releases the start slot, so that other sandboxes can start. An init phase that takes this
@@ -73,6 +87,7 @@ impl Sandbox {
             InitPhase::Init
         };
         sandbox.report_init_done(life, init_us, phase, &fault.end_status());
+        life.snap_start.on_failure(&fault);
         if let Some(invocation) = life.requests.pending.take() {
             let version = invocation.version.version.to_string();
             let (id, trace_id) = (&invocation.request_id, &invocation.trace_id);
@@ -104,6 +119,20 @@ impl Sandbox {
     /// Reports the start of the init phase.
     pub(super) fn log_init_start(&self, life: &SandboxInner) {
         let version = self.pool.key.version.to_string();
+        if life.snap_start.is_restore() {
+            let runtime = self.pool.runtime.as_ref();
+            let record = Record::RestoreStart {
+                runtime,
+                function: self.pool.key.function.as_str(),
+                version: &version,
+            };
+            let line = || {
+                runtime
+                    .map(RuntimeVersion::restore_line)
+                    .unwrap_or_default()
+            };
+            return self.log.write_platform(LinePosition::Now, &record, line);
+        }
         let record = Record::InitStart {
             facts: self.init_facts(life),
             runtime: self.pool.runtime.as_ref(),
@@ -118,11 +147,15 @@ impl Sandbox {
     /// invocation's REPORT line covers a success.
     pub(super) fn log_init_end(
         &self,
+        life: &mut SandboxInner,
         facts: InitInfo,
         duration_us: u64,
         phase: InitPhase,
         status: &EndStatus,
     ) {
+        if life.snap_start.is_restore() {
+            return self.report_restore_done(life, status);
+        }
         let done = Record::InitRuntimeDone { facts, status };
         self.log
             .write_platform(LinePosition::Now, &done, String::new);
@@ -133,6 +166,9 @@ impl Sandbox {
         };
         self.log
             .write_platform(LinePosition::Now, &report, || match status {
+                EndStatus::Success if life.snap_start.is_template() => {
+                    template_report_line(duration_us)
+                }
                 EndStatus::Success => String::new(),
                 EndStatus::Timeout | EndStatus::Error(_) => {
                     init_report_line(duration_us, phase, status)
@@ -142,12 +178,12 @@ impl Sandbox {
 }
 
 /// Returns the time limit of an init phase. This is the function's timeout if the phase runs within
-/// an invocation. Provisioned concurrency gets a longer limit, because no invocation waits for it.
+/// an invocation. Provisioned concurrency and SnapStart get a longer limit, as on AWS.
 /// Otherwise the limit is `usual_us`.
-fn init_limit_us(is_taken: bool, is_provisioned: bool, timeout_us: u64, usual_us: u64) -> u64 {
+fn init_limit_us(is_taken: bool, is_long: bool, timeout_us: u64, usual_us: u64) -> u64 {
     if is_taken {
         timeout_us
-    } else if is_provisioned {
+    } else if is_long {
         let least_us = PROVISIONED_INIT_TIMEOUT_MS * 1_000;
         least_us.max(timeout_us).max(usual_us)
     } else {

@@ -10,6 +10,7 @@ use super::extensions::ExtensionState;
 use super::finishing::FinishTracker;
 use super::freeze::FreezeTimer;
 use super::report::ReportState;
+use super::snap_start::SnapStartPhase;
 use crate::pool::gates::HeldPermit;
 use crate::pool::invocation::{Invocation, RuntimeEvent};
 use crate::pool::launch::StartSlot;
@@ -20,6 +21,7 @@ use crate::rules::sandbox::State;
 #[derive(Debug)]
 pub(crate) struct SandboxInner {
     pub(super) state: State,
+    pub(super) snap_start: SnapStartPhase,
     pub(super) requests: InvocationSlots,
     pub(crate) times: SandboxTimes,
     pub(crate) peak: PeakMemory,
@@ -72,6 +74,8 @@ pub(crate) struct SandboxTimes {
     pub(super) started_us: u64,
     /// The duration of the init phase. It is kept only until the first REPORT line has reported it.
     pub(crate) init_us: Option<u64>,
+    /// The duration of the restore phase, kept like `init_us`.
+    pub(crate) restore_us: Option<u64>,
     pub(super) reports: ReportState,
 }
 
@@ -86,6 +90,7 @@ impl SandboxInner {
     pub(super) fn new(memory: MemoryReservation, pending: Option<Invocation>) -> Self {
         Self {
             state: State::Launching,
+            snap_start: SnapStartPhase::None,
             requests: InvocationSlots {
                 pending,
                 ..InvocationSlots::default()

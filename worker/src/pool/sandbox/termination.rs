@@ -15,6 +15,7 @@ use crate::rules::report::EndStatus;
 use crate::rules::sandbox::{Event, State, TransitionAction as Step};
 use crate::runtimes::Pack;
 use crate::sandbox::driver::{ExitReport, ExitStatus};
+use crate::snapshots::BuildError;
 
 impl Sandbox {
     /// Sets the time after which the sandbox starts no more invocations, because its credentials
@@ -119,6 +120,7 @@ impl Sandbox {
             life.peak.mib = life.peak.mib.max(mib(bytes));
         }
         let todo = self.on_runtime_exited(&mut life, report.status, now);
+        life.snap_start.finish_template(Err(BuildError::Busy));
         drop(life);
         self.perform(todo);
         self.log.flush();

@@ -17,7 +17,7 @@ use crate::rules::report::EndStatus;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct InitInfo {
-    /// `on-demand` or `provisioned-concurrency`.
+    /// `on-demand`, `provisioned-concurrency` or `snap-start`.
     pub(crate) initialization_type: &'static str,
     /// `init`, or `invoke` when an invocation waits for the initialization.
     pub(crate) phase: &'static str,
@@ -85,6 +85,19 @@ pub(crate) enum Record<'a> {
         /// The result of the initialization.
         status: &'a EndStatus,
         /// The duration of the phase, microseconds.
+        duration_us: u64,
+    },
+    /// `platform.restoreStart`, with the fields of `platform.initStart`.
+    RestoreStart {
+        runtime: Option<&'a RuntimeVersion>,
+        function: &'a str,
+        version: &'a str,
+    },
+    /// `platform.restoreRuntimeDone`: the after-restore hooks completed, or failed.
+    RestoreRuntimeDone { status: &'a EndStatus },
+    /// `platform.restoreReport`.
+    RestoreReport {
+        status: &'a EndStatus,
         duration_us: u64,
     },
     /// `platform.extension`: the state of an extension after the init phase.
@@ -189,6 +202,9 @@ impl Record<'_> {
             Self::InitStart { .. }
             | Self::InitRuntimeDone { .. }
             | Self::InitReport { .. }
+            | Self::RestoreStart { .. }
+            | Self::RestoreRuntimeDone { .. }
+            | Self::RestoreReport { .. }
             | Self::Subscribed { .. } => false,
         };
         let category = self.category();
@@ -201,6 +217,9 @@ impl Record<'_> {
             Self::InitStart { .. }
             | Self::InitRuntimeDone { .. }
             | Self::InitReport { .. }
+            | Self::RestoreStart { .. }
+            | Self::RestoreRuntimeDone { .. }
+            | Self::RestoreReport { .. }
             | Self::Extension(_)
             | Self::Subscribed { .. }
             | Self::Start { .. }
@@ -215,6 +234,9 @@ impl Record<'_> {
             Self::InitStart { .. } => "platform.initStart",
             Self::InitRuntimeDone { .. } => "platform.initRuntimeDone",
             Self::InitReport { .. } => "platform.initReport",
+            Self::RestoreStart { .. } => "platform.restoreStart",
+            Self::RestoreRuntimeDone { .. } => "platform.restoreRuntimeDone",
+            Self::RestoreReport { .. } => "platform.restoreReport",
             Self::Extension(_) => "platform.extension",
             Self::Subscribed { .. } => "platform.telemetrySubscription",
             Self::Start { .. } => "platform.start",
@@ -232,15 +254,19 @@ impl Record<'_> {
                 runtime,
                 function,
                 version,
+            } => start_record(json!(facts), *runtime, function, version),
+            Self::RestoreStart {
+                runtime,
+                function,
+                version,
+            } => start_record(json!({}), *runtime, function, version),
+            Self::RestoreRuntimeDone { status } => with(json!({}), status, &[], ""),
+            Self::RestoreReport {
+                status,
+                duration_us,
             } => {
-                let mut record = json!(facts);
-                if let Some(runtime) = runtime {
-                    record["runtimeVersion"] = runtime.name.as_str().into();
-                    record["runtimeVersionArn"] = runtime.arn.as_str().into();
-                }
-                record["functionName"] = (*function).into();
-                record["functionVersion"] = (*version).into();
-                record
+                let record = json!({"metrics": {"durationMs": ms(*duration_us)}});
+                with(record, status, &[], "")
             }
             Self::InitRuntimeDone { facts, status } => with(json!(facts), status, &[], ""),
             Self::InitReport {
@@ -298,6 +324,9 @@ impl Record<'_> {
             Self::InitStart { .. }
             | Self::InitRuntimeDone { .. }
             | Self::InitReport { .. }
+            | Self::RestoreStart { .. }
+            | Self::RestoreRuntimeDone { .. }
+            | Self::RestoreReport { .. }
             | Self::Extension(_)
             | Self::Subscribed { .. }
             | Self::LogsDropped(_)
@@ -319,6 +348,21 @@ impl Record<'_> {
     }
 }
 
+fn start_record(
+    mut record: serde_json::Value,
+    runtime: Option<&RuntimeVersion>,
+    function: &str,
+    version: &str,
+) -> serde_json::Value {
+    if let Some(runtime) = runtime {
+        record["runtimeVersion"] = runtime.name.as_str().into();
+        record["runtimeVersionArn"] = runtime.arn.as_str().into();
+    }
+    record["functionName"] = function.into();
+    record["functionVersion"] = version.into();
+    record
+}
+
 fn extension_record(extension: &Extension) -> serde_json::Value {
     let state = extension.state.to_string();
     let mut record = json!({"name": extension.name, "state": state, "events": extension.events()});
@@ -336,7 +380,10 @@ fn report_record(facts: &ReportInfo<'_>) -> serde_json::Value {
         "memorySizeMB": report.memory_mib,
         "maxMemoryUsedMB": report.max_memory_used_mib,
     });
-    if let Some(init_us) = report.init_us {
+    if let Some((restore_us, hooks_us)) = report.restore_us.zip(report.init_us) {
+        metrics["restoreDurationMs"] = ms(restore_us).into();
+        metrics["billedRestoreDurationMs"] = billed_ms(hooks_us).into();
+    } else if let Some(init_us) = report.init_us {
         metrics["initDurationMs"] = ms(init_us).into();
     }
     let record = json!({"requestId": report.request_id, "metrics": metrics});
@@ -399,6 +446,7 @@ mod tests {
             memory_mib: 128,
             max_memory_used_mib: 36,
             init_us: Some(104_996),
+            restore_us: None,
             status: EndStatus::Success,
         };
         let event = rendered(&Record::Report(ReportInfo {

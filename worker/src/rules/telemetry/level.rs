@@ -20,12 +20,13 @@ impl Record<'_> {
     /// `None`: the record is not the platform's.
     pub(crate) fn level(&self) -> Option<SystemLevel> {
         let level = match self {
-            Self::InitStart { .. } | Self::Start { .. } | Self::Subscribed { .. } => {
-                SystemLevel::Info
-            }
-            Self::InitRuntimeDone { status, .. } | Self::RuntimeDone { status, .. } => {
-                of_status(status, SystemLevel::Debug)
-            }
+            Self::InitStart { .. }
+            | Self::RestoreStart { .. }
+            | Self::Start { .. }
+            | Self::Subscribed { .. } => SystemLevel::Info,
+            Self::InitRuntimeDone { status, .. }
+            | Self::RestoreRuntimeDone { status }
+            | Self::RuntimeDone { status, .. } => of_status(status, SystemLevel::Debug),
             Self::InitReport { facts, status, .. } => {
                 // A successful on-demand initialization is logged only at the debug level, because
                 // the invocation's report includes its duration too.
@@ -37,6 +38,7 @@ impl Record<'_> {
                 };
                 of_status(status, well)
             }
+            Self::RestoreReport { status, .. } => of_status(status, SystemLevel::Info),
             Self::Report(facts) => of_status(&facts.report.status, SystemLevel::Info),
             Self::Extension(extension) => match extension.state {
                 State::InitError | State::ExitError | State::Exited | State::LaunchError => {
@@ -92,6 +94,7 @@ mod tests {
                 memory_mib: 1,
                 max_memory_used_mib: 1,
                 init_us: None,
+                restore_us: None,
                 status: status.clone(),
             };
             let (spans, trace_id) = (Vec::new(), "");

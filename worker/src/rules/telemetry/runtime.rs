@@ -30,6 +30,11 @@ impl RuntimeVersion {
         let Self { name, arn } = self;
         format!("INIT_START Runtime Version: {name}\tRuntime Version ARN: {arn}\n")
     }
+
+    /// Returns the line with which a restore phase starts.
+    pub(crate) fn restore_line(&self) -> String {
+        self.line().replacen("INIT", "RESTORE", 1)
+    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,67 @@
+//! Published versions with SnapStart. Such a version is pending until a worker has initialised it.
+
+use hearth_core::function::{Function, FunctionVersion, State as FunctionState};
+use hearth_core::versions::PublishedVersion;
+
+use super::command::{Command, SNAP_START_LEVEL, SettleOutcome};
+use super::{ApplyOutcome, State, changed, done};
+
+/// The key of `FunctionConfig::kept` that marks a version for workers and for the Lambda API. Its
+/// value is the reason why the version has no snapshot, or empty. Versions that earlier releases
+/// published lack it, and keep their behaviour.
+const FALLBACK: &str = "SnapStartFallback";
+
+/// Marks a new version, if its configuration asks for SnapStart.
+pub(super) fn on_publish(version: &mut PublishedVersion, level: u32) {
+    let kept = &mut version.snapshot.config.kept;
+    let setting = kept.get("SnapStart");
+    if level >= SNAP_START_LEVEL && setting.is_some_and(|json| json.contains("PublishedVersions")) {
+        kept.insert(FALLBACK.to_owned(), String::new());
+        if version.state == FunctionState::Active {
+            version.state = FunctionState::Pending;
+        }
+    }
+}
+
+pub(super) fn awaits_snapshot(version: &PublishedVersion) -> bool {
+    version.state == FunctionState::Pending && version.snapshot.config.kept.contains_key(FALLBACK)
+}
+
+/// Returns the versions that a worker must prepare now. A snapshot follows the creation or update
+/// from which its version was published.
+pub(crate) fn unprepared(function: &Function) -> impl Iterator<Item = &FunctionVersion> {
+    let latest = function.is_unsettled().then_some(&function.latest);
+    let published = function.versions.values().filter(move |version| {
+        awaits_snapshot(version) && latest.is_none_or(|latest| latest.generation != version.source)
+    });
+    latest.into_iter().chain(published.map(|v| &v.snapshot))
+}
+
+impl State {
+    pub(super) fn settle_version(&mut self, index: u64, command: &Command) -> ApplyOutcome {
+        let Command::SettleVersion {
+            account,
+            name,
+            generation,
+            outcome,
+            fallback,
+        } = command
+        else {
+            return done();
+        };
+        let settled = self.functions.edit(account, name, |function| {
+            let mut versions = function.versions.values_mut();
+            let version =
+                versions.find(|v| v.snapshot.generation == *generation && awaits_snapshot(v))?;
+            version.state = match outcome {
+                SettleOutcome::Successful => FunctionState::Active,
+                SettleOutcome::Failed(reason) => FunctionState::Failed(reason.clone()),
+            };
+            let kept = &mut version.snapshot.config.kept;
+            kept.insert(FALLBACK.to_owned(), fallback.clone());
+            function.changed = index;
+            Some(function.clone())
+        });
+        settled.flatten().map_or_else(done, changed)
+    }
+}

@@ -1,0 +1,240 @@
+"""SnapStart with real snapshots. HEARTH_TEST_RUNTIMES names the runtimes; images are in test_images.py."""
+
+import json
+import os
+import re
+import shutil
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from botocore.exceptions import ClientError
+
+from support.harness import ROOT, RUNTIMES, Cluster, create, invoke, until
+from support.identity import TRUST
+from support.layers import publish
+from support.metrics import metric, series
+from support.runtimes import NAMES
+from support.snapstart import SNAP_START, cold_start, optimized, settled
+
+SOURCES, BUILT = ROOT / "tests/functions", ROOT / "target/functions"
+PYTHON = (SOURCES / "python/snap.py").read_text()
+MANAGED = [name for name in NAMES if not name.startswith(("provided", "go"))]
+WITH_HOOKS = [name for name in MANAGED if not name.startswith(("ruby", "python3.8"))]
+BOTH = ["before", "after"]
+
+BOOTSTRAP = """#!/bin/bash
+api=http://$AWS_LAMBDA_RUNTIME_API/2018-06-01/runtime
+echo $SRANDOM > /tmp/init
+[ $_HANDLER = plain ] || curl -sf $api/restore/next || exit
+while [ "$(curl -sf -D /tmp/head $api/invocation/next)" = '"run"' ]; do
+    id=$(sed -n 's/^Lambda-Runtime-Aws-Request-Id: \\([a-z0-9-]*\\).*/\\1/p' /tmp/head)
+    curl -sf -o /dev/null -d "$(</tmp/init)" $api/invocation/$id/response
+done
+"""
+
+EXTENSION = """#!/usr/bin/python3
+import threading
+from urllib.request import Request, urlopen
+api = "http://127.0.0.1:9001/2020-01-01/extension"
+done = urlopen(Request(f"{api}/register", b'{"events": []}', {"Lambda-Extension-Name": "idle"}))
+headers = {"Lambda-Extension-Identifier": done.headers["Lambda-Extension-Identifier"]}
+threading.Thread(target=urlopen, args=[Request(f"{api}/event/next", None, headers)]).start()
+"""
+
+CALLER = """
+import os, urllib.error, urllib.request, boto3
+session = boto3.Session()
+sts = session.client("sts")
+sts.get_caller_identity()
+def handler(event, context):
+    assert open("/run/hearth/identity-token").read()
+    try:
+        urllib.request.urlopen(os.environ["AWS_CONTAINER_CREDENTIALS_FULL_URI"])
+    except urllib.error.HTTPError as error:
+        arn = sts.get_caller_identity()["Arn"]
+        return [arn, session.get_credentials()._expiry_time.timestamp(), error.code, dict(os.environ)]
+"""
+
+
+def package(runtime):
+    if runtime.startswith("java"):
+        files = {("lib/" if path.suffix == ".jar" else "") + path.name: path for path in (BUILT / "java").iterdir()}
+        return {name: path.read_bytes() for name, path in files.items()}, "Snap::handle"
+    if runtime.startswith("dotnet"):
+        return {"App.dll": (BUILT / "dotnet/App.dll").read_bytes()}, "App::Functions.Snap::Handle"
+    [path] = (SOURCES / re.match("[a-z]+", runtime)[0]).glob("snap.*")
+    return {path.name: path.read_bytes()}, "snap.handler"
+
+
+def published(client, name, runtime="python3.11", code=None, env=None, **members):
+    files, handler = code or package(runtime)
+    members = {"Timeout": 30, "MemorySize": 1024, "Environment": {"Variables": env or {}}, **members}
+    create(client, name, files, runtime, handler, SnapStart=SNAP_START, **members)
+    version = client.publish_version(FunctionName=name)
+    assert (version["State"], version["SnapStart"]["OptimizationStatus"]) == ("Pending", "Off")
+    return f"{name}:{version['Version']}"
+
+
+def restored(client, version):
+    """The result of a sandbox that started from a snapshot, once the worker has one."""
+
+    def attempt():
+        result, log = cold_start(client, version)
+        return "RESTORE_REPORT" in log and result
+
+    return until(attempt, f"a snapshot of {version}", every=0.5)
+
+
+def files_of(cluster, name):
+    return list(cluster.data_dir.glob(f"**/snapshots/000000000000.{name}.*"))
+
+
+@pytest.mark.parametrize("runtime", MANAGED)
+def test_copies_share_the_init_phase_but_no_random_numbers(client, name, runtime):
+    version = optimized(client, published(client, name, runtime))
+    (first, log), (second, _) = cold_start(client, version), cold_start(client, version)
+    assert first["init"] == second["init"]
+    assert first["hooks"] == second["hooks"] == (BOTH if runtime in WITH_HOOKS else [])
+    assert not set(first["random"]) & set(second["random"])
+    assert re.match(r"RESTORE_START Runtime Version: .*\nRESTORE_REPORT Restore Duration: [\d.]+ ms\nSTART ", log), log
+    assert re.search(r"MB\tRestore Duration: [\d.]+ ms\tBilled Restore Duration: \d+ ms\t\n", log), log
+    assert cold_start(client, name)[0]["hooks"] == [], "$LATEST has no SnapStart"
+
+
+@pytest.mark.parametrize("runtime", WITH_HOOKS)
+def test_a_failed_hook_fails_the_version_or_the_invocation(client, name, runtime):
+    document = settled(client, published(client, name, runtime, env={"FAIL": "before"}))
+    assert (document["State"], document["StateReasonCode"]) == ("Failed", "FunctionError")
+    assert "Runtime.Before" in document["StateReason"]
+    version = optimized(client, published(client, f"{name}-after", runtime, env={"FAIL": "after"}))
+    with pytest.raises(client.exceptions.SnapStartException):
+        invoke(client, version)
+
+
+@pytest.mark.slow
+def test_the_init_phase_may_take_longer_than_the_restore_phase(client, name):
+    code = {"snap.py": PYTHON + "time.sleep(11)"}, "snap.handler"
+    version = published(client, name, code=code, env={"HANG": "after"}, Timeout=2)
+    with pytest.raises(ClientError, match="state: Pending"):
+        invoke(client, version)
+    with pytest.raises(client.exceptions.SnapStartTimeoutException):
+        invoke(client, optimized(client, version))
+
+
+@pytest.mark.parametrize("handler", ["plain", "hooks"])
+def test_a_custom_runtime_is_restored_with_or_without_the_protocol(client, name, handler):
+    code = {"bootstrap": BOOTSTRAP}, handler
+    version = optimized(client, published(client, name, "provided.al2023", code, LoggingConfig={"LogFormat": "JSON"}))
+    init, log = cold_start(client, version)
+    assert init and cold_start(client, version)[0] == init
+    events = [json.loads(line) for line in log.splitlines()]
+    assert [event["type"] for event in events[:2]] == ["platform.restoreStart", "platform.restoreReport"]
+    assert {"restoreDurationMs", "billedRestoreDurationMs"} < set(events[-1]["record"]["metrics"])
+
+
+@pytest.mark.parametrize("cause", ["external extension", "internal extension", "failed checkpoint"])
+def test_without_a_snapshot_both_hooks_run_and_the_version_says_why(client, name, cause):
+    members, source = {}, PYTHON
+    if cause == "external extension":
+        members["Layers"] = [publish(client, name, {"extensions/idle": EXTENSION})["LayerVersionArn"]]
+    elif cause == "internal extension":
+        source += EXTENSION
+    else:
+        source += "import socket; second = socket.create_connection(('127.0.0.1', 9001))"
+    version = published(client, name, code=({"snap.py": source}, "snap.handler"), **members)
+    document = settled(client, version)
+    assert (document["State"], document["SnapStart"]["OptimizationStatus"]) == ("Active", "Off")
+    assert ("extensions" if "extension" in cause else "connection") in document["StateReason"]
+    result, log = cold_start(client, version)
+    assert result["hooks"] == BOTH and "Init Duration" in log
+
+
+def test_a_copy_requests_its_own_credentials(cluster, client, name):
+    role = cluster.client(service="iam").create_role(RoleName=name, AssumeRolePolicyDocument=json.dumps(TRUST))["Role"][
+        "Arn"
+    ]
+    version = optimized(client, published(client, name, code=({"app.py": CALLER}, "app.handler"), role=role))
+    arn, expiry, without_token, env = invoke(client, version)[1]
+    assert arn.endswith(f":assumed-role/{name}/{name}") and without_token == 403
+    assert expiry > time.time() + 3600, "the template's credentials last two minutes"
+    assert env["AWS_LAMBDA_INITIALIZATION_TYPE"] == "snap-start"
+    assert "AWS_SECRET_ACCESS_KEY" not in env and env["AWS_LAMBDA_LOG_STREAM_NAME"] == "unavailable"
+
+
+def test_provisioned_sandboxes_run_the_hooks_too(client, name):
+    version, target = optimized(client, published(client, name)), {"FunctionName": name, "Qualifier": "1"}
+    client.put_provisioned_concurrency_config(**target, ProvisionedConcurrentExecutions=1)
+    until(lambda: client.get_provisioned_concurrency_config(**target)["Status"] == "READY", "a provisioned sandbox")
+    assert invoke(client, version)[1]["hooks"] == BOTH
+    client.delete_function(FunctionName=name)
+
+
+def test_a_stack_waits_for_the_snapshot(cluster, client, name):
+    create(client, name, {"app.py": PYTHON}, SnapStart=SNAP_START)
+    template = {"Resources": {"Version": {"Type": "AWS::Lambda::Version", "Properties": {"FunctionName": name}}}}
+    stacks = cluster.client(service="cloudformation")
+    stacks.create_stack(StackName=name, TemplateBody=json.dumps(template))
+    until(lambda: stacks.describe_stacks(StackName=name)["Stacks"][0]["StackStatus"] == "CREATE_COMPLETE", "the stack")
+    with ThreadPoolExecutor(6) as threads:
+        assert len(set(threads.map(lambda _: invoke(client, f"{name}:1")[1]["init"], range(6)))) == 1
+
+
+@pytest.fixture
+def small(tmp_path):
+    """A cluster with its own manifest of the pack, and with memory for one snapshot of `LARGE`."""
+    packs = tmp_path / "runtimes"
+    (packs / "python3.11").mkdir(parents=True)
+    (packs / "criu").symlink_to(RUNTIMES / "criu")
+    (packs / "python3.11/root").symlink_to(RUNTIMES / "python3.11/root")
+    shutil.copy(RUNTIMES / "python3.11/runtime.toml", packs / "python3.11")
+    (tmp_path / "options.toml").write_text("[worker.snapshots]\nmemory_mib = 60\n")
+    cluster = Cluster(tmp_path / "cluster", runtimes=packs, extra=["--options", tmp_path / "options.toml"]).start()
+    yield cluster
+    cluster.stop()
+
+
+LARGE = {"snap.py": PYTHON + "secret = b'hush-3f9' * (3 << 20)"}, "snap.handler"
+
+
+@pytest.mark.slow
+def test_snapshots_are_encrypted_bounded_rebuilt_and_removed(small):
+    client, [worker] = small.client(), small.nodes("worker")
+    a, b = [optimized(client, published(client, name, code=LARGE)) for name in "ab"]
+    [file] = files_of(small, "b")
+    assert file.stat().st_size > 24 << 20 and b"hush-3f9" not in file.read_bytes()
+    first, log = cold_start(client, a)
+    assert "RESTORE_REPORT" in log
+    assert series(worker, "hearth_snapstart_events_total", event="MemoryMiss") == [1]
+
+    with file.open("r+b") as opened:
+        opened.seek(1 << 20)
+        opened.write(bytes(16))
+    result, log = cold_start(client, b)
+    assert result["hooks"] == BOTH and "Init Duration" in log
+    restored(client, b)
+    assert not file.exists()
+
+    os.utime(small.runtimes / "python3.11/runtime.toml")
+    until(lambda: restored(client, a)["init"] != first["init"], "a snapshot with the new pack")
+
+    small.stop()
+    client, [worker] = small.start().client(), small.nodes("worker")
+    restored(client, a)
+    restored(client, b)
+    client.delete_function(FunctionName=a)
+    client.delete_function(FunctionName="b")
+    until(lambda: not files_of(small, "*") and metric(worker, "hearth_snapstart_memory_bytes") == 0, "no snapshots")
+
+
+@pytest.mark.slow
+def test_a_version_gets_its_snapshots_although_the_leader_is_lost(tmp_path):
+    cluster = Cluster(tmp_path, 3, 2, 1).start()
+    try:
+        client = cluster.client(retries=5)
+        version = published(client, "f", code=({"snap.py": PYTHON + "time.sleep(3)"}, "snap.handler"))
+        cluster.kill(until(cluster.leader, "a leader"))
+        restored(client, optimized(client, version))
+        until(lambda: len(files_of(cluster, "f")) == 2, "a snapshot on each worker")
+    finally:
+        cluster.stop()

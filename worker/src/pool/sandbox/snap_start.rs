@@ -1,0 +1,149 @@
+//! The phases that SnapStart adds within the state `Starting` of a sandbox.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::sync::oneshot;
+
+use super::{FunctionFailure, RuntimeApiRejection, Sandbox, SandboxInner};
+use crate::logs::sink::LinePosition;
+use crate::metrics::seconds;
+use crate::pool::memory::MemoryReservation;
+use crate::rules::report::{EndStatus, InitPhase, restore_report_line};
+use crate::rules::sandbox::State;
+use crate::rules::telemetry::event::Record;
+use crate::sandbox::driver::ExitStatus;
+use crate::snapshots::{BuildError, ResumePoint};
+
+/// The result of a template's init phase.
+pub(crate) type TemplateResult = Result<ResumePoint, BuildError>;
+
+#[derive(Debug, Default)]
+pub(super) enum SnapStartPhase {
+    /// A normal init phase, or any time after the sandbox got ready.
+    #[default]
+    None,
+    /// The sandbox runs its init phase for a snapshot. The sender is used when that ends.
+    Template(Option<oneshot::Sender<TemplateResult>>),
+    /// The sandbox is a copy of a snapshot, and runs its after-restore hooks.
+    Restore {
+        began_us: u64,
+        is_discarded: Arc<AtomicBool>,
+    },
+    /// The sandbox started without a snapshot, and runs its after-restore hooks.
+    Fallback,
+}
+
+impl SnapStartPhase {
+    pub(super) fn is_template(&self) -> bool {
+        matches!(self, Self::Template(_))
+    }
+
+    pub(super) fn is_restore(&self) -> bool {
+        matches!(self, Self::Restore { .. })
+    }
+
+    pub(super) fn finish_template(&mut self, result: TemplateResult) {
+        if let Self::Template(sender) = self
+            && let Some(sender) = sender.take()
+        {
+            let _ = sender.send(result);
+        }
+    }
+
+    pub(super) fn on_failure(&mut self, fault: &FunctionFailure) {
+        self.finish_template(Err(BuildError::Init(fault.error_type().to_owned())));
+        // The snapshot itself may be the cause of a crash, so the next sandbox starts normally.
+        if let Self::Restore { is_discarded, .. } = self
+            && matches!(fault, FunctionFailure::Exited(ExitStatus::Signaled(_)))
+        {
+            is_discarded.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Sandbox {
+    /// Turns a new sandbox into a template, and takes over its memory.
+    pub(in crate::pool) fn become_template(
+        &self,
+    ) -> (oneshot::Receiver<TemplateResult>, Option<MemoryReservation>) {
+        let (sender, receiver) = oneshot::channel();
+        let mut life = self.life();
+        life.snap_start = SnapStartPhase::Template(Some(sender));
+        (receiver, life.memory.take())
+    }
+
+    pub(crate) fn is_template(&self) -> bool {
+        self.life().snap_start.is_template()
+    }
+
+    /// Whether the sandbox is in its after-restore hooks, or has failed there.
+    pub(crate) fn is_restoring(&self) -> bool {
+        matches!(
+            self.life().snap_start,
+            SnapStartPhase::Restore { .. } | SnapStartPhase::Fallback
+        )
+    }
+
+    /// Records that the sandbox's processes come from a snapshot.
+    pub(in crate::pool) fn on_restored(&self, began_us: u64, is_discarded: Arc<AtomicBool>) {
+        self.life().snap_start = SnapStartPhase::Restore {
+            began_us,
+            is_discarded,
+        };
+    }
+
+    /// Handles `GET /restore/next`. Returns whether the runtime may continue. A template's never
+    /// does.
+    pub(crate) fn on_restore_next(&self) -> Result<bool, RuntimeApiRejection> {
+        let mut life = self.life();
+        if life.state != State::Starting {
+            return Err(RuntimeApiRejection::InvalidState);
+        }
+        match life.snap_start {
+            SnapStartPhase::None => life.snap_start = SnapStartPhase::Fallback,
+            SnapStartPhase::Template(_) => {
+                self.on_template_ready(&mut life, ResumePoint::RestoreNext)
+            }
+            SnapStartPhase::Restore { .. } | SnapStartPhase::Fallback => {}
+        }
+        Ok(!life.snap_start.is_template())
+    }
+
+    /// Completes the init phase of a template.
+    pub(super) fn on_template_ready(&self, life: &mut SandboxInner, resume: ResumePoint) {
+        let init_us = self
+            .clock
+            .monotonic_us()
+            .saturating_sub(life.times.started_us);
+        self.report_init_done(life, init_us, InitPhase::Init, &EndStatus::Success);
+        // The checkpoint kills the processes, which is no failure of the function.
+        life.state = State::Stopping;
+        life.times.deadline_us = None;
+        life.start_slot = None;
+        life.snap_start.finish_template(match life.ext {
+            Some(_) => Err(BuildError::Unsupported("it has extensions".to_owned())),
+            None => Ok(resume),
+        });
+    }
+
+    /// Reports the end of the restore phase, if the sandbox is in one.
+    pub(super) fn report_restore_done(&self, life: &mut SandboxInner, status: &EndStatus) {
+        let SnapStartPhase::Restore { began_us, .. } = life.snap_start else {
+            return;
+        };
+        let duration_us = self.clock.monotonic_us().saturating_sub(began_us);
+        life.times.restore_us = life.times.init_us.map(|_| duration_us);
+        self.metrics.snapshots.restore.observe(seconds(duration_us));
+        let done = Record::RestoreRuntimeDone { status };
+        self.log
+            .write_platform(LinePosition::Now, &done, String::new);
+        let report = Record::RestoreReport {
+            status,
+            duration_us,
+        };
+        self.log.write_platform(LinePosition::Now, &report, || {
+            restore_report_line(duration_us, status)
+        });
+    }
+}

@@ -1,0 +1,308 @@
+//! SnapStart (ADR 56). A *template* is a sandbox that runs a version's init phase for a snapshot, and
+//! serves no invocation. Other sandboxes of the version are copies of that snapshot. Without one,
+//! they start normally and run their hooks within the init phase.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use hearth_core::function::FunctionConfig;
+use hearth_core::ids::VersionKey;
+use hearth_node::blocking;
+use hearth_proto::internal::v1::start_refused::Reason;
+use sha2::{Digest as _, Sha256};
+use tokio::sync::oneshot;
+use tracing::{info, warn};
+
+use super::eviction::EvictionScope;
+use super::launch_error::LaunchError;
+use super::prepared_pool::SandboxBase;
+use super::sandbox::{Sandbox, TemplateResult};
+use super::version::VersionPool;
+use super::{Engine, SharedPoolState, launch};
+use crate::metrics::{SnapshotEvent, StartKind};
+use crate::runtimes::recipe::CRIU;
+use crate::sandbox::driver::{Checkpointer, DriverError, SandboxSpec, StartedSandbox};
+use crate::sandbox::private::SandboxNetwork;
+use crate::snapshots::{BuildError, Fingerprint, Snapshot, SnapshotStore};
+
+/// The file by which a pack declares that its client reseeds random numbers after a restore.
+const SNAPSHOT_SAFE: &str = "var/runtime/snapshot-safe";
+
+/// The maximum wait for a snapshot on disk. After it the sandbox starts normally.
+const DECRYPT_LIMIT: Duration = Duration::from_secs(10);
+
+/// Whether a version was published with SnapStart. The controllers set this key
+/// (`controller/src/state/snap_start.rs`).
+pub(crate) fn has_snap_start(config: &FunctionConfig) -> bool {
+    config.kept.contains_key("SnapStartFallback")
+}
+
+/// The description of a template, and its fingerprint if a snapshot is possible.
+#[derive(Debug)]
+pub(super) struct TemplateSpec {
+    spec: SandboxSpec,
+    fingerprint: Result<Fingerprint, BuildError>,
+}
+
+fn unsupported(reason: &str) -> BuildError {
+    BuildError::Unsupported(reason.to_owned())
+}
+
+impl From<DriverError> for BuildError {
+    fn from(error: DriverError) -> Self {
+        match error {
+            DriverError::Snapshot(reason) => Self::Unsupported(reason),
+            error => super::launch_error::classify_driver_error(&error).into(),
+        }
+    }
+}
+
+impl From<LaunchError> for BuildError {
+    fn from(error: LaunchError) -> Self {
+        match error {
+            LaunchError::Fault(fault) => Self::Init(fault.error_type().to_owned()),
+            LaunchError::Platform(rejection) if rejection.reason == Reason::NotRunnable => {
+                Self::Unsupported(rejection.detail)
+            }
+            LaunchError::Platform(_) | LaunchError::Stopped => Self::Busy,
+        }
+    }
+}
+
+impl Engine {
+    fn checkpointer(&self, spec: &SandboxSpec) -> Result<&dyn Checkpointer, BuildError> {
+        let found = self.sources.driver.checkpointer(spec.driver.as_deref());
+        found.ok_or_else(|| unsupported("its sandbox driver cannot take snapshots"))
+    }
+
+    /// Runs a call of the store that blocks.
+    async fn with_store<T: Send + 'static>(
+        &self,
+        key: &VersionKey,
+        call: impl FnOnce(&SnapshotStore, &VersionKey) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (store, key) = (Arc::clone(&self.sources.snapshots), key.clone());
+        let called = blocking::run(move || call(&store, &key)).await;
+        called.map_err(io::Error::other)?
+    }
+
+    /// Returns the fingerprint of the snapshot that fits a sandbox, or the reason why none can. The
+    /// version's key stands for its code, layers and configuration.
+    async fn fingerprint(
+        &self,
+        sandbox: &Sandbox,
+        spec: &SandboxSpec,
+        base: Option<&SandboxBase>,
+    ) -> Result<Fingerprint, BuildError> {
+        let sources = &self.sources;
+        if !sources.snapshots.is_enabled {
+            return Err(unsupported(
+                "the option snapshots.enabled of the worker is off",
+            ));
+        }
+        if !spec.extensions.programs.is_empty() {
+            return Err(unsupported("it has extensions"));
+        }
+        if sandbox.launched.is_debugged.load(Ordering::Relaxed)
+            || sources.development.code_dir(&sandbox.pool.key).is_some()
+        {
+            return Err(unsupported("`hearth dev` or `hearth debug` runs it"));
+        }
+        let checkpointer = self.checkpointer(spec)?;
+        let has_client = base.is_some_and(|base| !base.runtime.starts_with("provided"));
+        if has_client && !spec.root.join(SNAPSHOT_SAFE).exists() {
+            return Err(unsupported(
+                "its runtime pack would repeat random numbers. Run `hearth runtime install` again",
+            ));
+        }
+        let host = checkpointer.fingerprint().await?;
+        let pack = base.map(|base| base.pack.identity());
+        let mounts = spec.root_overrides.iter().chain(&spec.mounts);
+        let targets: Vec<_> = mounts.map(|mount| &mount.target).collect();
+        let inputs = (
+            host,
+            pack,
+            sources.endpoint.ca(),
+            targets,
+            &spec.argv,
+            &spec.env,
+        );
+        Ok(Sha256::digest(format!("{inputs:?}")).into())
+    }
+
+    /// Starts a sandbox of a version with SnapStart: from the snapshot, if there is one.
+    pub(super) async fn snap_start(
+        self: &Arc<Self>,
+        sandbox: &Sandbox,
+        spec: SandboxSpec,
+        base: Option<&SandboxBase>,
+    ) -> Result<StartedSandbox, DriverError> {
+        let key = &sandbox.pool.key;
+        let fingerprint = self.fingerprint(sandbox, &spec, base).await;
+        if sandbox.is_template() {
+            let checkpointer = self
+                .checkpointer(&spec)
+                .ok()
+                .filter(|_| fingerprint.is_ok());
+            let template = TemplateSpec {
+                spec: spec.clone(),
+                fingerprint,
+            };
+            let _ = sandbox.launched.template.set(Box::new(template));
+            return match checkpointer {
+                Some(checkpointer) => checkpointer.start_template(spec).await,
+                None => self.sources.driver.start(spec).await,
+            };
+        }
+        if let Ok(fingerprint) = fingerprint {
+            if let Some(snapshot) = self.sources.snapshots.find(key, &fingerprint) {
+                match self.restore(sandbox, &spec, &snapshot).await {
+                    Ok(started) => return Ok(started),
+                    Err(error) => warn!(version = %key, ?error, "a snapshot could not be restored"),
+                }
+                self.metrics.snapshots.count(SnapshotEvent::RestoreFailed);
+            }
+            self.ensure_snapshot_later(key.clone());
+        }
+        self.metrics.snapshots.count(SnapshotEvent::Fallback);
+        self.start_sandbox(spec, None).await
+    }
+
+    async fn restore(
+        &self,
+        sandbox: &Sandbox,
+        spec: &SandboxSpec,
+        snapshot: &Arc<Snapshot>,
+    ) -> Result<StartedSandbox, BuildError> {
+        let began_us = self.node_env.clock.monotonic_us();
+        let plain = if let Some(plain) = snapshot.cached() {
+            plain
+        } else {
+            self.metrics.snapshots.count(SnapshotEvent::MemoryMiss);
+            let snapshot = Arc::clone(snapshot);
+            let decrypting = self.with_store(&sandbox.pool.key, move |store, key| {
+                store.decrypt(key, &snapshot)
+            });
+            let decrypted = tokio::time::timeout(DECRYPT_LIMIT, decrypting).await;
+            decrypted.map_err(io::Error::from)??
+        };
+        let request = snapshot.resume.request();
+        let restored = self
+            .checkpointer(spec)?
+            .restore(spec.clone(), &plain.path, request)
+            .await;
+        if matches!(restored, Err(DriverError::Snapshot(_))) {
+            snapshot.discard();
+        }
+        let started = restored?;
+        sandbox.on_restored(began_us, Arc::clone(&snapshot.is_discarded));
+        self.metrics.started_from(StartKind::Snapshot);
+        Ok(started)
+    }
+
+    fn ensure_snapshot_later(self: &Arc<Self>, key: VersionKey) {
+        let engine = Arc::clone(self);
+        self.work.tasks.spawn(async move {
+            let building = engine.ensure_snapshot(&key);
+            engine.work.stopping.run_until_cancelled(building).await;
+        });
+    }
+
+    /// Builds a version's snapshot, unless it exists. Only the worker's stop may cancel this.
+    pub(crate) async fn ensure_snapshot(
+        self: &Arc<Self>,
+        key: &VersionKey,
+    ) -> Result<(), BuildError> {
+        let store = &self.sources.snapshots;
+        if let Some(result) = store.result_or_claim(key) {
+            return result;
+        }
+        let result = Box::pin(self.run_template(key)).await;
+        store.finish_build(key, result.clone().err());
+        // The gateways must learn that the template's memory is free again.
+        self.shared.changes.next();
+        match &result {
+            Ok(()) => self.metrics.snapshots.count(SnapshotEvent::Built),
+            Err(BuildError::Busy) => {}
+            Err(error) => {
+                info!(version = %key, ?error, "no snapshot was taken");
+                self.metrics.snapshots.count(SnapshotEvent::BuildFailed);
+            }
+        }
+        result
+    }
+
+    async fn run_template(self: &Arc<Self>, key: &VersionKey) -> Result<(), BuildError> {
+        let runnable = self.sources.catalog.find(key).ok_or(BuildError::Busy)?;
+        if self.sources.snapshots.is_enabled
+            && let Err(reason) = self.sources.installer.ensure(CRIU).await
+        {
+            warn!(reason, "CRIU could not be installed");
+        }
+        // The template has a pool of its own, which no load report includes.
+        let shared = SharedPoolState {
+            changes: Arc::default(),
+            ..self.shared.clone()
+        };
+        let version = Arc::clone(&runnable.version);
+        let pool = VersionPool::new(key.clone(), version, &self.settings.region, shared);
+        let memory = self.reserve(&pool, EvictionScope::OtherVersions);
+        let sandbox = self.new_sandbox(&pool, memory.ok_or(BuildError::Busy)?, None, false);
+        // The memory stays reserved after the template's exit, for the trial restore.
+        let (initialized, _memory) = sandbox.become_template();
+        self.sources.endpoint.wait_for_settings().await;
+        let (started, _held) = launch::create(self, &sandbox, "").await?;
+        let building = async {
+            let result = self.take_snapshot(&sandbox, initialized).await;
+            sandbox.stop();
+            result
+        };
+        let ((), result) = tokio::join!(launch::keep(self, &sandbox, started), building);
+        result
+    }
+
+    async fn take_snapshot(
+        &self,
+        sandbox: &Sandbox,
+        initialized: oneshot::Receiver<TemplateResult>,
+    ) -> Result<(), BuildError> {
+        let resume = initialized.await.map_err(|_| BuildError::Busy)??;
+        let (key, store) = (&sandbox.pool.key, &self.sources.snapshots);
+        let template = sandbox.launched.template.get().ok_or(BuildError::Busy)?;
+        let control = sandbox.launched.control.get().ok_or(BuildError::Busy)?;
+        let fingerprint = template.fingerprint.clone()?;
+        let checkpointer = self.checkpointer(&template.spec)?;
+        let _turn = store.checkpointing.lock().await;
+        let plain = self.with_store(key, SnapshotStore::create_dir).await?;
+        checkpointer
+            .checkpoint(&**control, &plain.path, store.bytes_max())
+            .await?;
+        // A version must not show `On` for a snapshot that cannot be restored. The trial's runtime
+        // gets no response, so it runs no hook.
+        let trial = SandboxSpec {
+            id: format!("{}-trial", template.spec.id),
+            network: SandboxNetwork::Isolated,
+            ..template.spec.clone()
+        };
+        let copy = checkpointer
+            .restore(trial, &plain.path, resume.request())
+            .await?;
+        copy.control.kill();
+        let inserting = self.with_store(key, move |store, key| {
+            store.insert(key, plain, fingerprint, resume)
+        });
+        Ok(inserting.await?)
+    }
+
+    /// Removes the snapshots of deleted versions, and discarded ones.
+    pub(super) fn sweep_snapshots(&self) {
+        let store = &self.sources.snapshots;
+        store.observe(&self.metrics.snapshots);
+        let unwanted = store.take_unwanted(|key| self.sources.catalog.is_current(key));
+        if !unwanted.is_empty() {
+            self.work.tasks.spawn(blocking::run(move || drop(unwanted)));
+        }
+    }
+}
