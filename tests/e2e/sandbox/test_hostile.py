@@ -16,6 +16,7 @@ import botocore.exceptions
 import pytest
 
 from support.harness import ROLE, ROOT, alive, create, invoke, processes, until
+from support.snapstart import SNAP_START, optimized
 
 sys.path.append(str(ROOT / "tests" / "hostile"))
 import app as attackers  # noqa: E402
@@ -91,8 +92,19 @@ def address_of_host():
             return "192.0.2.2"
 
 
-@pytest.fixture(scope="module")
-def outcomes(client, cluster, hostile):
+# Also reports whether the start time of process 1 has changed since the init phase. Only a restore can cause that.
+WITNESS = """
+import os, app
+def identity():
+    return open("/proc/1/stat").read().split()[21]
+at_init = identity()
+def handler(facts, context):
+    return identity() != at_init, app.handler(facts, context)
+"""
+
+
+@pytest.fixture(scope="module", params=["started", "restored"])
+def outcomes(request, client, cluster, hostile):
     """How every attempt of the table ended; all are made by one function, each in a process of its own."""
     victim = hostile(VICTIM, Environment={"Variables": {"SECRET": SECRET}})
     assert invoke(client, victim)[1] == [[True] * 3, SECRET]
@@ -110,9 +122,15 @@ def outcomes(client, cluster, hostile):
     }
     name = f"hostile-{uuid.uuid4().hex[:8]}"
     files = {path.name: path.read_text() for path in (ROOT / "tests" / "hostile").glob("*.py")}
-    create(client, name, files, MemorySize=1769, Timeout=300)
-    response, got = invoke(cluster.client(read_timeout=330), name, facts)
+    files["witness.py"] = WITNESS
+    create(client, name, files, handler="witness.handler", MemorySize=1769, Timeout=300, SnapStart=SNAP_START)
+    target = name
+    if request.param == "restored":
+        target = optimized(client, f"{name}:{client.publish_version(FunctionName=name)['Version']}")
+    response, got = invoke(cluster.client(read_timeout=330), target, facts)
     assert "FunctionError" not in response, got
+    was_restored, got = got
+    assert was_restored == (request.param == "restored")
     # Nobody was harmed: neither the attacker's own sandbox, nor the neighbour, nor the worker.
     assert invoke(client, victim)[1] == [[True] * 3, SECRET]
     assert alive(worker["pid"]) and cluster.nodes("worker")[0]["pid"] == worker["pid"]

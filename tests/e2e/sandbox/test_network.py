@@ -16,6 +16,7 @@ import pytest
 from support.harness import Cluster, create, hearth, invoke, processes, until
 from support.namespaces import inside, linked, run
 from support.network_servers import Greet, Names, serve
+from support.snapstart import SNAP_START, optimized
 
 APP = """
 import socket, time, urllib.request
@@ -33,6 +34,8 @@ def handler(event, context):
     what = event["do"]
     if what == "connect":
         return attempt(event["host"], event["port"], event.get("timeout", 2))
+    if what == "exit":
+        raise SystemExit
     if what == "resolve":
         return socket.gethostbyname(event["name"])
     if what == "addresses":
@@ -163,6 +166,22 @@ def test_a_function_reaches_out_by_address_and_by_name(function):
     assert call("resolve", name="anything.example") == "192.0.2.2"
     assert call("resolve", name="lambda") == "127.0.0.1", "its own host name is not asked of servers"
     assert connect(call, "anything.example", 7001).startswith("hello")
+
+
+def test_a_restored_sandbox_has_the_network_and_its_firewall(function):
+    _, client, _ = function
+    code = APP + "kept = socket.create_connection(('anything.example', 7001))"
+    create(client, "restored", {"app.py": code}, Timeout=20, SnapStart=SNAP_START)
+    version = optimized(client, "restored:" + client.publish_version(FunctionName="restored")["Version"])
+
+    def from_snapshot(host):
+        # The function exits, so each attempt starts a sandbox.
+        response, got = invoke(client, version, {"do": "connect", "host": host, "port": 7001}, LogType="Tail")
+        invoke(client, version, {"do": "exit"})
+        return "RESTORE_REPORT" in response["Log"] and got
+
+    assert until(lambda: from_snapshot("anything.example"), "a restore") == "hello 192.0.2.1"
+    assert until(lambda: from_snapshot("10.9.0.1"), "a restore") == "No route to host"
 
 
 def test_a_function_whose_tag_says_so_has_loopback_alone(function):
