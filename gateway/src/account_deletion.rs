@@ -33,7 +33,7 @@ const OBJECTS_AT_A_TIME: usize = 8;
 /// Deletes accounts until the gateway stops.
 pub(crate) async fn run(app: Arc<App>) {
     loop {
-        tokio::time::sleep(POLL_EVERY).await;
+        hearth_node::clock::tick(&app.node_env.clock, POLL_EVERY).await;
         for (account, record) in app
             .services
             .mirror

@@ -471,6 +471,10 @@ impl Platform for App {
         tokio::time::sleep(time).await;
     }
 
+    async fn tick(&self, period: Duration) {
+        hearth_node::clock::tick(&self.node_env.clock, period).await;
+    }
+
     fn unix_ms(&self) -> u64 {
         self.node_env.clock.unix_ms()
     }

@@ -358,7 +358,7 @@ impl VpcInterfaces {
                     |usage: &InterfaceUsage| now_ms.saturating_sub(usage.used_ms) >= IDLE_MS;
                 self.reconcile(|usage| is_old(usage) || !catalog.is_current(&usage.last_user))
                     .await;
-                tokio::time::sleep(POLL_INTERVAL).await;
+                hearth_node::clock::tick(&self.node_env.clock, POLL_INTERVAL).await;
             }
         };
         ended.run_until_cancelled(following).await;

@@ -8,6 +8,7 @@ use std::ops::Bound::{Included, Unbounded};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::{ArcSwap, Guard};
+use futures::channel::oneshot;
 use hearth_core::ids::AccountId;
 use hearth_core::store::{ChangedDocument, Document, DocumentContent, Key, Transaction};
 
@@ -120,7 +121,8 @@ pub struct Mirror {
     /// The mirrored documents. Reads take no lock, because every signed request reads them. A
     /// writer copies the parts that it changes and swaps in the new state.
     state: ArcSwap<State>,
-    writer: Mutex<()>,
+    /// The writers' lock. It holds the tasks that wait for a change.
+    writer: Mutex<Vec<oneshot::Sender<()>>>,
 }
 
 impl std::fmt::Debug for Mirror {
@@ -168,11 +170,26 @@ impl Mirror {
     }
 
     fn change(&self, change: impl FnOnce(&mut State)) {
-        let _lock = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiters = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         let mut next = State::clone(&self.state.load());
         change(&mut next);
         next.version += 1;
         self.state.store(Arc::new(next));
+        waiters.clear();
+    }
+
+    /// Waits until [`Mirror::version`] differs from `version`.
+    pub async fn changed_since(&self, version: u64) {
+        let (sender, dropped) = oneshot::channel();
+        {
+            let mut waiters = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+            if self.version() != version {
+                return;
+            }
+            waiters.retain(|waiter| !waiter.is_canceled());
+            waiters.push(sender);
+        }
+        let _ = dropped.await;
     }
 
     /// Returns a number that increases with each change of any document.

@@ -131,6 +131,11 @@ pub trait Platform: Debug + Send + Sync {
     /// Sleeps for the given time. Returns immediately in [`crate::InMemoryPlatform`].
     async fn wait(&self, time: Duration);
 
+    /// Sleeps for at most `period`, until the other periodic tasks of the node wake up.
+    async fn tick(&self, period: Duration) {
+        self.wait(period).await;
+    }
+
     /// Returns the time of the wall clock in milliseconds since 1970.
     fn unix_ms(&self) -> u64;
 

@@ -43,6 +43,11 @@ pub async fn next_multiple(clock: &SharedClock, period_ms: u64) {
     tokio::time::sleep(Duration::from_millis(period_ms - past_ms)).await;
 }
 
+/// Like [`next_multiple`], for a period that is a `Duration`.
+pub async fn tick(clock: &SharedClock, period: Duration) {
+    next_multiple(clock, u64::try_from(period.as_millis()).unwrap_or(u64::MAX)).await;
+}
+
 /// The machine's clocks.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemClock;

@@ -1,6 +1,6 @@
 //! The channel between `hearth dev`, `hearth debug` and the nodes of `hearth up`: a directory.
 //!
-//! A command writes a session file, and holds a lock on a file beside it. Nodes poll the directory
+//! A command writes a session file, and holds a lock on a file beside it. Nodes watch the directory
 //! and honour only locked sessions, so a session ends with its command, however that exits. In the
 //! other direction, nodes append notices that `hearth up` shows. Nodes of other clusters have no
 //! such directory.
@@ -17,8 +17,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::blocking;
 use crate::data_dir::write_atomic;
+use crate::dir_watcher::DirWatcher;
 
-/// The time between two scans of the directory.
+/// The time between two scans of the directory while it has sessions.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The timeout that replaces all others while a debugger may be attached.
 pub const DEBUG_TIMEOUT: Duration = Duration::from_secs(12 * 60 * 60);
@@ -135,11 +136,14 @@ fn read_sessions(dir: &Path) -> Vec<Session> {
 /// Calls `on_change` with all sessions whenever they change, until `stop` is cancelled.
 pub async fn watch(dir: PathBuf, stop: CancellationToken, mut on_change: impl FnMut(&[Session])) {
     let mut known = Vec::new();
-    while stop
-        .run_until_cancelled(tokio::time::sleep(POLL_INTERVAL))
-        .await
-        .is_some()
-    {
+    let mut watcher = DirWatcher::new(dir.clone(), POLL_INTERVAL);
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => return,
+            () = watcher.changed() => {}
+            // The release of a killed command's lock causes no event.
+            () = tokio::time::sleep(POLL_INTERVAL), if !known.is_empty() => {}
+        }
         let dir = dir.clone();
         if let Ok(sessions) = blocking::run(move || read_sessions(&dir)).await
             && sessions != known

@@ -12,6 +12,7 @@ pub mod config;
 pub mod credentials;
 pub mod data_dir;
 pub mod development;
+pub mod dir_watcher;
 pub mod dns;
 pub mod grpc;
 pub mod health;

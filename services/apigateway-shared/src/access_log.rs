@@ -125,7 +125,7 @@ pub fn authorize_destination(cx: &Context, destination: &str) -> Result<(), Erro
 pub fn work(cx: Context) -> BackgroundTaskFuture {
     Box::pin(async move {
         loop {
-            cx.platform.wait(GATHER).await;
+            cx.platform.tick(GATHER).await;
             cx.part::<AccessLogs>().flush(&cx).await;
         }
     })

@@ -165,7 +165,7 @@ pub(crate) fn try_consume_quota(
 /// Periodically flushes this gateway's counts.
 pub(crate) async fn work(cx: Context) {
     loop {
-        cx.platform.wait(SEND_EVERY).await;
+        cx.platform.tick(SEND_EVERY).await;
         flush_counts(&cx).await;
     }
 }

@@ -63,7 +63,7 @@ pub(crate) fn write_periodically(cx: Context) -> BackgroundTaskFuture {
             } else {
                 RETRY_AFTER
             };
-            cx.platform.wait(pause).await;
+            cx.platform.tick(pause).await;
         }
     })
 }

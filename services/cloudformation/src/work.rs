@@ -45,12 +45,18 @@ pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
         // The number of scans since the last heartbeat of each operation's owner.
         let mut silent: BTreeMap<StackKey, (u64, u32)> = BTreeMap::new();
         loop {
+            let version = cx.platform.mirror().version();
             let stacks = cx.platform.mirror().all_accounts_documents::<Stack>();
             let due = stacks.into_iter().filter(|(_, stack)| stack.is_busy());
             let due: Vec<_> = due
                 .map(|(account, stack)| ((account, stack.name.clone()), stack))
                 .collect();
             silent.retain(|key, _| due.iter().any(|(known, _)| known == key));
+            if due.is_empty() && running.is_empty() {
+                cx.platform.mirror().changed_since(version).await;
+                cx.platform.tick(POLL_INTERVAL).await;
+                continue;
+            }
             for (key, stack) in due {
                 let Some(operation) = stack.operation.as_ref().filter(|_| !taken.contains(&key))
                 else {

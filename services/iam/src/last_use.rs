@@ -135,7 +135,7 @@ pub(super) async fn read(cx: &Context, id: &str) -> Result<Option<LastUse>, ApiE
 pub(super) fn work(cx: Context) -> BackgroundTaskFuture {
     Box::pin(async move {
         loop {
-            cx.platform.wait(CHECK_EVERY).await;
+            cx.platform.tick(CHECK_EVERY).await;
             write_due(&cx, cx.platform.unix_ms()).await;
         }
     })

@@ -143,7 +143,7 @@ pub(super) fn work(cx: Context) -> BackgroundTaskFuture {
                     running.push(Box::pin(follow(owner, me.clone())));
                 }
             }
-            let wait = pin!(cx.platform.wait(POLL_INTERVAL));
+            let wait = pin!(cx.platform.tick(POLL_INTERVAL));
             if running.is_empty() {
                 wait.await;
             } else if let Either::Left((Some(account), _)) = select(running.next(), wait).await {

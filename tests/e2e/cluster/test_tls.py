@@ -18,6 +18,8 @@ import pytest
 
 from support.harness import HEARTH, RUNTIMES, Cluster, create, free_port, invoke, until
 
+# Nodes check such a certificate and the CAs every two seconds, not every ten.
+FREQUENT_CHECKS = ["--certificate-life", "50m"]
 APP = {"app.py": "def handler(e, c):\n    return e\n"}
 
 
@@ -472,7 +474,7 @@ def test_certificates_are_renewed_under_load_without_a_failed_request(tmp_path):
 
 @pytest.mark.slow
 def test_the_ca_is_replaced_under_load_without_a_failed_request(tmp_path):
-    cluster = Cluster(tmp_path / "c", controllers=3, workers=2, gateways=1).start()
+    cluster = Cluster(tmp_path / "c", controllers=3, workers=2, gateways=1, extra=FREQUENT_CHECKS).start()
     try:
         client = cluster.client()
         create(client, "f", APP, Timeout=30)
@@ -511,7 +513,7 @@ def test_the_ca_is_replaced_under_load_without_a_failed_request(tmp_path):
 
 @pytest.mark.slow
 def test_a_ca_that_is_replaced_without_waiting_locks_nobody_out(tmp_path):
-    cluster = Cluster(tmp_path / "c", controllers=3, workers=1, gateways=1).start()
+    cluster = Cluster(tmp_path / "c", controllers=3, workers=1, gateways=1, extra=FREQUENT_CHECKS).start()
     try:
         client = cluster.client()
         nodes, ca = cluster.info["nodes"], cluster.data_dir / "data" / "ca"

@@ -6,7 +6,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hearth_core::ids::MonotonicMs;
-use hearth_core::worker_health::{HeartbeatInterval, Lease};
+use hearth_core::worker_health::{HEARTBEAT_MS, HeartbeatInterval, Lease};
+use hearth_node::clock::tick;
 use hearth_proto::internal::v1 as pb;
 use pb::worker_frame::Frame;
 
@@ -21,7 +22,13 @@ pub(super) fn send_heartbeat(engine: &Engine, outbox: &Outbox) {
 /// Sends heartbeats for as long as the stream lives, at the gateway's interval.
 pub(super) async fn send(engine: &Engine, outbox: &Outbox, terms: &HeartbeatLease) {
     loop {
-        tokio::time::sleep(terms.until_next()).await;
+        match terms.until_next() {
+            // One wake-up serves all gateways. The longer intervals of a large cluster stay spread.
+            pause if pause == Duration::from_millis(HEARTBEAT_MS) => {
+                tick(&engine.node_env.clock, pause).await
+            }
+            pause => tokio::time::sleep(pause).await,
+        }
         // If the gateway does not read, more heartbeats would only fill the queue.
         if outbox.is_read() {
             send_heartbeat(engine, outbox);

@@ -83,7 +83,7 @@ pub(crate) async fn follow(
         }
         tokio::select! {
             () = token.cancelled() => return,
-            () = tokio::time::sleep(CHECK_INTERVAL) => {}
+            () = hearth_node::clock::tick(&node_env.clock, CHECK_INTERVAL) => {}
         }
     }
 }

@@ -72,7 +72,7 @@ impl RuntimePacks {
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(CHECK_INTERVAL) => {}
+                () = hearth_node::clock::tick(&self.clock, CHECK_INTERVAL) => {}
             }
             let runtimes = Arc::clone(&self);
             let checked = tokio::select! {

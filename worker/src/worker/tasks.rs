@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_node::NodeEnv;
+use hearth_node::clock::tick;
 use hearth_node::health::Health;
 
 use super::Worker;
@@ -29,7 +30,7 @@ impl Worker {
             loop {
                 tokio::select! {
                     () = token.cancelled() => return,
-                    () = tokio::time::sleep(SWEEP_EVERY) => engine.sweep(),
+                    () = tick(&engine.node_env.clock, SWEEP_EVERY) => engine.sweep(),
                 }
             }
         });
@@ -71,7 +72,7 @@ impl Worker {
                 };
                 tokio::select! {
                     () = token.cancelled() => return,
-                    () = tokio::time::sleep(pause) => {}
+                    () = tick(&engine.node_env.clock, pause) => {}
                     () = engine.gates.provisioned_granted.notified() => {}
                 }
             }

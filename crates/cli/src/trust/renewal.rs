@@ -127,11 +127,16 @@ impl CertificateRenewer {
         }
         let net = self.tls.net(&self.node_env.net, NodeRole::Controller);
         let identity = ClusterIdentity::known(self.name.cluster())?;
+        // Nothing waits on these connections between two checks.
+        let options = ChannelOptions {
+            keep_alive_interval: hearth_node::config::HumanDuration(self.check_every),
+            ..ChannelOptions::default()
+        };
         let opened = wanted.into_iter().map(|addr| {
             let old = self.controllers.iter().find(|(known, _)| *known == addr);
             let channel = match old {
                 Some((_, channel)) => channel.clone(),
-                None => channel(&net, &addr, &ChannelOptions::default(), &identity)?,
+                None => channel(&net, &addr, &options, &identity)?,
             };
             Ok((addr, channel))
         });

@@ -36,9 +36,8 @@ fn telemetry(args: &UpArgs, node: &PlannedNode) -> TelemetryOptions {
     }
 }
 
-/// The interval at which nodes check for replaced certificate files and changed CAs. It is short
-/// because both checks are cheap on one machine.
-const CHECK_EVERY: HumanDuration = HumanDuration::from_secs(2);
+/// The interval at which nodes check a certificate that lasts less than an hour.
+const SHORT_LIFE_CHECK_EVERY: HumanDuration = HumanDuration::from_secs(2);
 
 /// Returns the directory of a node's certificate.
 pub(crate) fn tls_dir(args: &UpArgs, node: &PlannedNode) -> PathBuf {
@@ -56,9 +55,11 @@ fn tls(args: &UpArgs, node: &PlannedNode) -> TlsOptions {
         mode: TlsMode::On,
         dir: tls_dir(args, node),
         certificate_life: args.certificate_life,
-        check_every: CHECK_EVERY,
         ..TlsOptions::default()
     };
+    if args.certificate_life.0 < std::time::Duration::from_hours(1) {
+        options.check_every = SHORT_LIFE_CHECK_EVERY;
+    }
     if node.role == Role::Controller {
         let ca = CaDir::new(&args.data_dir.join("ca"));
         options.ca = ca.bundle;

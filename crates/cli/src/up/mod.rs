@@ -95,7 +95,8 @@ pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
     let notices = open_notices(&args).context("creating the file of notices")?;
     // A single process that is not watched shows its log, which has the notices.
     if is_watched || !cluster.is_one_process() {
-        tokio::spawn(screen::print_notices(notices));
+        let dir = args.data_dir.join(crate::development::DIR);
+        tokio::spawn(screen::print_notices(notices, dir));
     }
     let running = async {
         if cluster.is_one_process() {

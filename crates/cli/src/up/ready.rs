@@ -28,9 +28,8 @@ const FIRST_READY: Duration = Duration::from_secs(120);
 const ALL_READY: Duration = Duration::from_secs(30);
 /// The time between two checks of the nodes. A check is one loopback request per node.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The number of poll intervals that are skipped between readiness checks while all nodes are ready
-/// and no process has exited.
-const QUIET_TURNS: u32 = 9;
+/// The time between two checks while all nodes are ready and no process has exited.
+const QUIET_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest wait for a node's readiness response.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(1);
 
@@ -99,11 +98,16 @@ impl ReadinessReporter<'_> {
             seen,
             is_failing: false,
         };
+        if self.args.ready_file.is_none() {
+            return std::future::pending().await;
+        }
         loop {
-            for _ in 0..=QUIET_TURNS {
+            if written.is_failing || written.seen.ready.contains(&false) {
                 tokio::time::sleep(POLL_INTERVAL).await;
-                if written.seen.ready.contains(&false) || pids.all() != written.seen.pids {
-                    break;
+            } else {
+                tokio::select! {
+                    () = hearth_node::clock::tick(&node_env.clock, QUIET_INTERVAL) => {}
+                    () = pids.changed_from(&written.seen.pids) => {}
                 }
             }
             let seen = self.check(pids).await;

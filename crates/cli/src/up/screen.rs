@@ -23,14 +23,16 @@ pub(super) fn print(text: &str) {
     let _ = show(std::io::stdout(), text);
 }
 
-/// Prints the notices of the nodes as they are appended to `file`. Never returns.
-pub(super) async fn print_notices(mut file: std::fs::File) {
+/// Prints the notices of the nodes as they are appended to `file` in `dir`. Never returns.
+pub(super) async fn print_notices(mut file: std::fs::File, dir: std::path::PathBuf) {
+    let poll_interval = std::time::Duration::from_millis(200);
+    let mut watcher = hearth_node::dir_watcher::DirWatcher::new(dir, poll_interval);
     loop {
         let mut text = Vec::new();
         if std::io::Read::read_to_end(&mut file, &mut text).is_ok_and(|length| length > 0) {
             print(&String::from_utf8_lossy(&text));
         }
-        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        watcher.changed().await;
     }
 }
 

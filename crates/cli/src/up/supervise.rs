@@ -4,13 +4,13 @@
 
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use hearth_node::NodeEnv;
 use hearth_node::credentials::session_key;
 use tokio::process::{Child, Command};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
@@ -42,7 +42,7 @@ pub(crate) struct SupervisedNode {
 /// down.
 #[derive(Clone, Debug)]
 pub(crate) struct Pids {
-    pids: Arc<Mutex<Vec<u32>>>,
+    pids: watch::Sender<Vec<u32>>,
 }
 
 impl Pids {
@@ -55,19 +55,21 @@ impl Pids {
 
     fn new(count: usize) -> Self {
         Self {
-            pids: Arc::new(Mutex::new(vec![0; count])),
+            pids: watch::Sender::new(vec![0; count]),
         }
     }
 
     pub(crate) fn all(&self) -> Vec<u32> {
-        self.pids
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.pids.borrow().clone()
+    }
+
+    /// Waits until the pids differ from `known`.
+    pub(crate) async fn changed_from(&self, known: &[u32]) {
+        drop(self.pids.subscribe().wait_for(|pids| pids != known).await);
     }
 
     fn set(&self, position: usize, pid: u32) {
-        self.pids.lock().unwrap_or_else(PoisonError::into_inner)[position] = pid;
+        self.pids.send_modify(|pids| pids[position] = pid);
     }
 }
 

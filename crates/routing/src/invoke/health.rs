@@ -8,39 +8,67 @@ use std::time::Duration;
 
 use hearth_core::ids::{MonotonicMs, NodeId};
 use hearth_core::worker_health::{HealthRecord, HealthSample, WorkerHealth, evaluate_health};
-use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::Invoker;
 use super::worker::Worker;
 
-/// The interval between checks of all workers.
-const EVERY: Duration = Duration::from_millis(50);
+/// The interval between checks of all workers, and the least lag of a slow one. Milliseconds.
+const EVERY_MS: u64 = 50;
+/// The longest time between two checks while all workers are idle and healthy, milliseconds.
+const IDLE_EVERY_MS: u64 = 5_000;
+/// With more workers, the checks cost less than a new deadline at each heartbeat.
+const IDLE_WORKERS_MAX: usize = 8;
 /// If a health check runs this many milliseconds late, this gateway itself was paused or starved.
 /// Workers would then seem slow only because their responses are still unread, so no worker is
 /// evaluated until the gateway has caught up.
-const LOCAL_STALL_MS: u64 = 150;
+const LOCAL_STALL_MS: u64 = 100;
 
 impl Invoker {
     /// Checks the health of the workers until the gateway shuts down.
     pub(crate) async fn watch_health(self: Arc<Self>, token: CancellationToken) {
-        let mut tick = tokio::time::interval(EVERY);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut records = HashMap::new();
         let mut last = self.now();
         loop {
+            let now = self.now();
+            let idle_until = self.idle_until(last.plus(IDLE_EVERY_MS), now);
+            let due = idle_until.unwrap_or(now).max(last.plus(EVERY_MS));
             tokio::select! {
                 () = token.cancelled() => return,
-                _ = tick.tick() => {}
+                () = self.heartbeats.notified(), if idle_until.is_some() => {
+                    if self.now() < due {
+                        continue;
+                    }
+                }
+                () = tokio::time::sleep(Duration::from_millis(due.since(now))) => {}
             }
             self.drop_unlisted();
-            let now = self.now();
-            if now.since(last) < LOCAL_STALL_MS {
-                self.evaluate_workers(&mut records, now);
+            last = self.now();
+            if last.since(due) < LOCAL_STALL_MS {
+                self.evaluate_workers(&mut records, last);
             }
-            last = now;
         }
+    }
+
+    /// If all workers are idle and healthy, returns the time at which one is slow unless it sends a
+    /// heartbeat, or else `limit`.
+    fn idle_until(&self, limit: MonotonicMs, now: MonotonicMs) -> Option<MonotonicMs> {
+        let workers = self.workers.load();
+        if workers.len() > IDLE_WORKERS_MAX {
+            return None;
+        }
+        workers.iter().try_fold(limit, |until, worker| {
+            let (tables, stats) = (&worker.tables, *worker.response_tracker());
+            let is_idle = tables.is_listed()
+                && tables.health() == WorkerHealth::Healthy
+                && tables.local_in_flight() == 0
+                && stats.recent_delay_ms(now).is_none()
+                && stats.lag_ms(0, now) < EVERY_MS;
+            // Periodic checks find a slow worker half an interval late on average. Be as tolerant.
+            let slow_for_ms = stats.lag_ms(0, until).saturating_sub(EVERY_MS * 3 / 2);
+            is_idle.then_some(MonotonicMs(until.0.saturating_sub(slow_for_ms)))
+        })
     }
 
     fn evaluate_workers(&self, records: &mut HashMap<NodeId, HealthRecord>, now: MonotonicMs) {

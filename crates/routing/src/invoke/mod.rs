@@ -180,6 +180,8 @@ pub struct Invoker {
     /// The time at which the queues were last woken by a change on a worker, in milliseconds of
     /// this gateway's clock.
     woken_at: AtomicU64,
+    /// Notified at each heartbeat of a worker.
+    heartbeats: tokio::sync::Notify,
     durable: DurableServiceSlot,
 }
 
@@ -215,6 +217,7 @@ impl Invoker {
             parts,
             client_endpoint: OnceLock::new(),
             is_debugging: false.into(),
+            heartbeats: tokio::sync::Notify::new(),
             queues: ShardedMap::default(),
             workers: ArcSwap::default(),
             holders: PermitHolders::default(),

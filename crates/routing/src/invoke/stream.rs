@@ -186,6 +186,7 @@ fn on_heartbeat(invoker: &Invoker, worker: &Worker, sent_at_ms: u64) {
     });
     // Ignore a failed push: a worker that accepts no frames should not have its lease renewed.
     let _ = worker.outbox.push(response);
+    invoker.heartbeats.notify_waiters();
 }
 
 pub(super) fn on_load(

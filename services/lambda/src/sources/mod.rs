@@ -176,7 +176,7 @@ pub(crate) async fn run(events: Arc<EventRunner>, stop: CancellationToken) {
     loop {
         tokio::select! {
             () = stop.cancelled() => break,
-            () = tokio::time::sleep(REFRESH_INTERVAL) => {}
+            () = hearth_node::clock::tick(&events.functions.node_env.clock, REFRESH_INTERVAL) => {}
         }
         let leaves = events.drain.is_draining();
         match request_assignment(&events, leaves).await {
