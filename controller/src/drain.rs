@@ -18,10 +18,11 @@ const EVERY: Duration = Duration::from_millis(500);
 /// is cancelled.
 pub(crate) async fn run(consensus: Consensus<ReplicatedState>, stop: CancellationToken) {
     let local_id = NodeId(consensus.node_id());
+    let (mut changes, mut is_wanted) = (consensus.watch_changes(), true);
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(EVERY) => {}
+            () = changes.next_check(EVERY, is_wanted) => {}
         }
         let nodes_are_left = || {
             let voters = consensus.members().voters;
@@ -32,7 +33,7 @@ pub(crate) async fn run(consensus: Consensus<ReplicatedState>, stop: Cancellatio
                 voters.keys().any(is_free)
             })
         };
-        let is_wanted = consensus.read(|m| {
+        is_wanted = consensus.read(|m| {
             m.state()
                 .nodes
                 .is_drain_requested(ClusterRole::Controller, local_id)

@@ -43,6 +43,7 @@ pub mod raft;
 mod reconcile;
 mod rules;
 mod segments;
+mod server;
 mod shares;
 mod start;
 pub mod state;

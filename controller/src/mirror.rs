@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
+use hearth_node::clock::{SharedClock, tick};
 use hearth_node::grpc;
 use hearth_proto::internal::v1 as pb;
 use pb::blob_peer_client::BlobPeerClient;
@@ -44,13 +45,14 @@ pub(crate) async fn run(
     consensus: Consensus<ReplicatedState>,
     local: LocalBlobs,
     store: std::sync::Arc<dyn BlobStore>,
+    clock: SharedClock,
     stop: CancellationToken,
 ) {
     let mut known = MirrorState::default();
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(EVERY) => {}
+            () = tick(&clock, EVERY) => {}
         }
         let named = referenced_blobs(&consensus);
         tokio::select! {

@@ -233,7 +233,7 @@ impl Default for KmsOptions {
 #[serde(deny_unknown_fields, default)]
 pub struct MessageOptions {
     /// Number of Raft groups. It is fixed when the cluster is formed, and must be the same at all
-    /// controllers. Default 4 groups.
+    /// controllers. Default 0: the number that the cluster has, or one in a new cluster.
     pub groups: u32,
     /// Maximum total size of the stored messages and their payloads. Further messages are rejected.
     /// One account may use at most three quarters, and one queue a third. Default 0: the free space
@@ -254,7 +254,7 @@ impl Default for MessageOptions {
     fn default() -> Self {
         let limits = Limits::default();
         Self {
-            groups: 4,
+            groups: 0,
             bytes: HumanSize(0),
             per_target: limits.per_target,
             keep_done: HumanDuration::from_secs(600),
@@ -423,8 +423,8 @@ impl Options {
         if self.messages.per_target == 0 {
             return wrong("messages.per_target", "must be at least 1");
         }
-        if !(1..=16).contains(&self.messages.groups) {
-            return wrong("messages.groups", "must be 1 to 16");
+        if self.messages.groups > crate::messages::group_count::GROUPS_MAX {
+            return wrong("messages.groups", "must be at most 16");
         }
         self.backup.validate().and_then(|()| self.iam.validate())
     }

@@ -86,10 +86,12 @@ impl LearnerPromoter {
     pub(crate) async fn run(self, stop: CancellationToken) {
         let mut seen = BTreeMap::new();
         let mut pause = EVERY;
+        let mut changes = self.consensus.watch_changes();
         loop {
+            let has_learners = !self.consensus.members().learners.is_empty();
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(pause) => {}
+                () = changes.next_check(pause, has_learners) => {}
             }
             tokio::select! {
                 () = stop.cancelled() => return,

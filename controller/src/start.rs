@@ -16,7 +16,7 @@ use hearth_core::permits::PermitTiming;
 use hearth_node::NodeEnv;
 use hearth_node::admin::AdminServer;
 use hearth_node::data_dir::{DataDir, DataDirError, DataDirOwner};
-use hearth_node::grpc::{self, ClusterIdError, ClusterIdentity};
+use hearth_node::grpc::{ClusterIdError, ClusterIdentity};
 use hearth_node::health::Health;
 use hearth_node::listen::ListenError;
 use hearth_node::metrics::Metrics;
@@ -105,6 +105,7 @@ pub struct Controller {
     pub admin_addr: SocketAddr,
     consensus: Consensus<ReplicatedState>,
     messages: MessageLog,
+    options: Box<Options>,
     shutdown: Shutdown,
     /// Holds the lock on the data directory for as long as the controller exists.
     _data_dir: DataDir,
@@ -136,6 +137,7 @@ impl Controller {
             reason = reason_of(self.consensus.watch_fatal()) => reason,
             reason = reason_of(broken) => reason,
             reason = self.messages_fatal() => reason,
+            reason = self.adopt_group_count() => reason,
         }
     }
 
@@ -250,8 +252,7 @@ pub async fn start_on(
     node_env.net = tls.net(&plain, NodeRole::Controller);
     let listener = node_env.net.listen(listen).await;
     let listener = listener.map_err(StartError::Listen)?;
-    let admin_listener = plain.listen(admin).await;
-    let admin_listener = admin_listener.map_err(StartError::Listen)?;
+    let admin_listener = plain.listen(admin).await.map_err(StartError::Listen)?;
     let (addr, admin_addr) = (listener.local_addr(), admin_listener.local_addr());
     set_advertised_addr(&mut options, addr);
 
@@ -262,16 +263,16 @@ pub async fn start_on(
     // and frees disk space that the logs need to start.
     let local = LocalBlobs::open(options.data_dir.join("blobs")).map_err(StartError::Blobs)?;
     let storage = storage::open(&options, storage, &node_env.random).await?;
-    let consensus = Consensus::start(
-        raft_options(&options, dialer.clone(), Arc::clone(&storage), &node_env),
-        ReplicatedState::default(),
-    )
-    .await
-    .map_err(StartError::Consensus)?;
     let health = Health::new(node_env.clock.clone());
     crate::watch::mark_starting(&health);
     let shutdown = Shutdown::new(health.clone());
-    let messages = messages::start(&options, &dialer, &storage, &node_env, &shutdown).await?;
+    let mut raft = raft_options(&options, dialer.clone(), Arc::clone(&storage), &node_env);
+    raft.server_stop = shutdown.token();
+    let channels = Arc::clone(&raft.channels);
+    let consensus = Consensus::start(raft, ReplicatedState::default()).await;
+    let consensus = consensus.map_err(StartError::Consensus)?;
+    let messages =
+        messages::start(&options, &dialer, &channels, &storage, &node_env, &shutdown).await?;
     let stores = stores(&options, &consensus, dialer, local)?;
     let registry = Metrics::new("controller");
     let metrics = Arc::new(ControllerMetrics::new(&registry));
@@ -304,6 +305,7 @@ pub async fn start_on(
         admin_addr,
         consensus,
         messages,
+        options: Box::new(parts.options),
         shutdown,
         _data_dir: data_dir,
     })
@@ -479,11 +481,8 @@ impl ControllerComponents {
         let router = self.router(stores, &leader);
         let options = self.options.server.clone();
         let stop = self.shutdown.token();
-        self.shutdown.spawn("grpc", async move {
-            if let Err(error) = grpc::serve(router, listener, &options, stop).await {
-                tracing::error!(%error, "the gRPC server exited");
-            }
-        });
+        let serving = crate::server::serve(router, listener, options, stop);
+        self.shutdown.spawn("grpc", serving);
     }
 
     fn spawn_backups(
@@ -527,6 +526,7 @@ impl ControllerComponents {
                 self.consensus.clone(),
                 stores.local.clone(),
                 Arc::clone(&stores.store),
+                self.node_env.clock.clone(),
                 self.shutdown.token(),
             );
             self.shutdown.spawn("mirror", mirror);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hearth_core::ids::MonotonicMs;
 use hearth_core::staleness;
-use hearth_node::clock::SharedClock;
+use hearth_node::clock::{SharedClock, tick};
 use hearth_node::health::Health;
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
@@ -145,7 +145,7 @@ pub(crate) async fn run(
             // An error here means that consensus has stopped. It can be ignored, because the next
             // iteration reports it.
             _ = leadership.changed() => {}
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            () = tick(&freshness.clock, POLL_INTERVAL) => {}
         }
     }
 }

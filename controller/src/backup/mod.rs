@@ -246,6 +246,7 @@ impl Inventory {
             return Err(RestoreError::Key);
         }
         match self.message_groups.len() {
+            _ if options.messages.groups == 0 => Ok(()),
             groups if usize::try_from(options.messages.groups) == Ok(groups) => Ok(()),
             groups => Err(RestoreError::Groups(groups)),
         }

@@ -173,7 +173,7 @@ impl PendingRestore {
         for (number, group) in inventory.message_groups.iter().enumerate() {
             let seed = raft::Seed {
                 node_id: self.node_id,
-                cluster_id: format!("{} with {count} message groups", self.cluster_id),
+                cluster_id: crate::messages::group_count::cluster_name(&self.cluster_id, count),
                 addr: self.addr.clone(),
                 term: group.term + TERM_GAP,
                 index: group.index + INDEX_GAP,

@@ -406,7 +406,8 @@ impl LeaderTerm {
 
     /// Marks workers that have stopped sending heartbeats as unreachable in the state, so that
     /// gateways stop using them.
-    pub(super) fn on_silence_tick(&mut self) {
+    /// Returns the milliseconds until the next worker can count as silent.
+    pub(super) fn on_silence_tick(&mut self) -> u64 {
         let now = self.now();
         let silent_after_ms = self.deps.options.silent_after_ms;
         let reachable = self.deps.consensus.read(|m| {
@@ -415,9 +416,11 @@ impl LeaderTerm {
                 .map(|(id, w)| (id, w.registration.incarnation, w.draining))
                 .collect::<Vec<_>>()
         });
+        let mut next_ms = silent_after_ms;
         for (id, incarnation, draining) in reachable {
             let heard = self.sessions.last_heard.get(&id);
             let heard = heard.copied().unwrap_or(self.elected.at);
+            next_ms = next_ms.min(silent_after_ms.saturating_sub(now.since(heard)) + 1);
             if now.since(heard) > silent_after_ms {
                 self.note_health(id, incarnation, false, draining, now);
             }
@@ -426,6 +429,7 @@ impl LeaderTerm {
             .metrics
             .workers
             .set(i64::try_from(self.sessions.len()).unwrap_or(i64::MAX));
+        next_ms
     }
 
     fn note_health(

@@ -39,7 +39,7 @@ const RECONCILE_TICK: Duration = Duration::from_millis(50);
 /// Interval at which the `plan_*` functions for permits are called. They expect a tick of about a
 /// second.
 const PERMIT_TICK: Duration = Duration::from_secs(1);
-/// The time between two checks for silent workers.
+/// The shortest time between two checks for silent workers.
 const SILENCE_TICK: Duration = Duration::from_millis(250);
 /// Maximum number of proposals and leadership confirmations in flight. At this limit, new events
 /// have to wait.
@@ -170,12 +170,15 @@ impl LeaderTerm {
     ) {
         let mut fast = tokio::time::interval(FAST_TICK);
         let mut permit = tokio::time::interval(PERMIT_TICK);
-        let mut silence = tokio::time::interval(SILENCE_TICK);
+        let mut silence = tokio::time::interval(PERMIT_TICK);
         let mut reconcile = tokio::time::interval(RECONCILE_TICK);
         for tick in [&mut fast, &mut permit, &mut silence, &mut reconcile] {
             tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
         }
         let (_, mut changes) = self.deps.consensus.read(|m| m.subscribe());
+        let mut applied = self.deps.consensus.watch_applied();
+        // Only a new log entry can give a reconciled leader work.
+        let mut is_reconciled = false;
         loop {
             let is_idle = self.proposals.tasks.len() < TASKS_MAX;
             tokio::select! {
@@ -192,12 +195,18 @@ impl LeaderTerm {
                 },
                 Some(event) = events.recv(), if is_idle => self.on_event(event),
                 _ = fast.tick(), if self.has_fast_work() => self.on_fast_tick(),
-                _ = reconcile.tick() => self.reconcile(),
+                Ok(()) = applied.changed(), if is_reconciled => is_reconciled = false,
+                _ = reconcile.tick(), if !is_reconciled => is_reconciled = !self.reconcile(),
                 _ = permit.tick() => {
                     self.on_permit_tick();
                     self.raise_level();
                 }
-                _ = silence.tick() => self.on_silence_tick(),
+                _ = silence.tick() => {
+                    let next = Duration::from_millis(self.on_silence_tick());
+                    if next < PERMIT_TICK {
+                        silence.reset_after(next.max(SILENCE_TICK));
+                    }
+                }
             }
             if self.proposals.tasks.len() < TASKS_MAX {
                 drain_ready(&mut events).for_each(|event| self.on_event(event));

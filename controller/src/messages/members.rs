@@ -1,13 +1,13 @@
 //! Keeps the membership of the message log's Raft groups equal to that of the metadata group. The
 //! metadata leader forms the groups. After that, each group's leader adds and removes the same
 //! controllers as the metadata group did. Leadership is balanced so that each controller leads
-//! about the same number of groups, and a draining controller leads none.
+//! about the same number of groups, and a draining controller leads none. A single group has the
+//! leader of the metadata, so that both share their heartbeats.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hearth_core::ids::NodeId;
-use hearth_node::clock::{SharedClock, next_multiple};
 use tokio_util::sync::CancellationToken;
 
 use super::log::MessageLog;
@@ -16,9 +16,9 @@ use crate::machine::ReplicatedState;
 use crate::raft::{Consensus, Members, Progress};
 use crate::state::command::ClusterRole;
 
-/// Interval between two checks of a group's membership, milliseconds. If a step fails, the next
+/// Interval between two checks of a group's membership. If a step fails, the next
 /// check repeats it.
-const EVERY_MS: u64 = 250;
+const EVERY: Duration = Duration::from_millis(250);
 
 /// Interval between polls while waiting for a membership change to complete.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -115,20 +115,23 @@ pub(crate) async fn wait_until_it_leads_none(log: &MessageLog, id: u64, limit: D
     let _ = tokio::time::timeout(limit, waiting).await;
 }
 
-/// Keeps the members of one group up to date until `stop`.
+/// Keeps the members of one of `count` groups up to date until `stop`.
 pub(crate) async fn run(
     metadata: Consensus<ReplicatedState>,
     number: usize,
+    count: usize,
     group: Consensus<MessageMachine>,
-    clock: SharedClock,
     stop: CancellationToken,
 ) {
-    let mut unsteady = 0;
+    let (mut unsteady, mut has_work) = (0, true);
+    let (mut of_metadata, mut of_group) = (metadata.watch_changes(), group.watch_changes());
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = next_multiple(&clock, EVERY_MS) => {}
+            () = of_metadata.next_check(EVERY, has_work) => {}
+            () = of_group.next_check(EVERY, has_work) => {}
         }
+        has_work = true;
         let desired = metadata.members();
         if group.members().voters.is_empty() && metadata.leadership().is_leader {
             match group.initialize_by_majority(&desired.voters).await {
@@ -139,7 +142,7 @@ pub(crate) async fn run(
             continue;
         }
         if !group.leadership().is_leader {
-            unsteady = 0;
+            (unsteady, has_work) = (0, false);
             continue;
         }
         if let Some(step) = next_step(&desired, &group.members(), |id| has_log(&group, id)) {
@@ -151,7 +154,13 @@ pub(crate) async fn run(
             metadata.read(|m| m.state().nodes.is_drain_requested(role, id))
         };
         let local_id = group.node_id();
-        let better = preferred_leader(number, &desired.voters, drains).filter(|id| *id != local_id);
+        let shared = metadata.leader().map(|(id, _)| id);
+        let better = shared
+            .filter(|id| count == 1 && !drains(*id))
+            .or_else(|| preferred_leader(number, &desired.voters, drains))
+            .filter(|id| *id != local_id);
+        // A controller's progress changes without an event.
+        has_work = better.is_some() || !group.members().learners.is_empty();
         let better = better.filter(|id| has_log(&group, *id));
         unsteady = if better.is_some() { unsteady + 1 } else { 0 };
         if let Some(better) = better

@@ -1,10 +1,10 @@
-//! The message log: a few Raft groups beside that of the metadata, on the same controllers, so that
+//! The message log: one or more Raft groups beside that of the metadata, on the same controllers, so that
 //! a flood of messages never delays a deploy. The rules are in `hearth_core::messages`; here the
 //! controllers agree on messages and store them.
 //!
 //! - `machine`: the state of a group with its payloads, as consensus sees it;
 //! - `store`: that state on disk; `transfer`: that state as a stream;
-//! - `log`: all groups, and the group of a target;
+//! - `log`: all groups, and the group of a target; `group_count`: their number;
 //! - `service`: the API for gateways and operators;
 //! - `lease`: due messages, given to one consumer after the other;
 //! - `grace`: no lease expires because its group was without a leader;
@@ -15,6 +15,7 @@
 
 pub(crate) mod gauges;
 pub(crate) mod grace;
+pub(crate) mod group_count;
 pub(crate) mod lease;
 pub(crate) mod log;
 pub(crate) mod machine;

@@ -64,6 +64,10 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         &self,
         _request: Request<pb::MessageGroupsRequest>,
     ) -> Result<Response<pb::MessageGroupsReply>, Status> {
+        // Gateways keep the number, and a controller that is still joining may have a wrong one.
+        if self.group(0)?.consensus.members().voters.is_empty() {
+            return Err(Status::unavailable("the message log is not formed yet"));
+        }
         let groups = u32::try_from(self.log.groups.len()).unwrap_or(u32::MAX);
         Ok(Response::new(pb::MessageGroupsReply { groups }))
     }

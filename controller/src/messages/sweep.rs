@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hearth_core::ids::UnixMs;
 use hearth_core::messages::{Command, MessageChange, MessageStep, SettledRetention};
-use hearth_node::clock::SharedClock;
+use hearth_node::clock::{SharedClock, tick};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
@@ -53,7 +53,7 @@ pub(crate) async fn run(
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(EVERY) => {}
+            () = tick(&clock, EVERY) => {}
         }
         let (totals, now) = (log.totals(), UnixMs(clock.unix_ms()));
         if let Err(error) = log.measure_disk() {

@@ -27,9 +27,14 @@ pub(super) fn raft_config(
     options: &Options,
     timing: ElectionTiming,
 ) -> Result<Arc<Config>, openraft::ConfigError> {
+    let heartbeat_ms = options.timing.heartbeat_ms;
+    // openraft requires that a skipped heartbeat, the next one and a tick fit into `vote_ms`.
+    let skip_max_ms = timing.vote_ms.saturating_sub(heartbeat_ms * 5 / 4 + 1);
     let config = Config {
         cluster_name: options.cluster_id.clone(),
-        heartbeat_interval: options.timing.heartbeat_ms,
+        heartbeat_interval: heartbeat_ms,
+        // A follower that has just acknowledged entries or a read gets no heartbeat.
+        heartbeat_min_interval: Some(skip_max_ms.min(heartbeat_ms / 4)),
         // openraft also uses `election_timeout_max` as the leader's lease, and
         // `election_timeout_min` as the timeout of a vote request.
         election_timeout_min: timing.vote_ms,

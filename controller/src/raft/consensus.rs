@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hearth_node::blocking;
+use hearth_node::clock::tick;
 use hearth_proto::internal::v1::raft_peer_server::RaftPeerServer;
 use openraft::{ChangeMembers, Raft};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -27,7 +28,7 @@ use super::snapshot::{SnapshotStore, StoredSnapshots};
 use super::state_machine::StateMachine;
 use super::store::{LogOwner, LogStore};
 use super::types::TypeConfig;
-use super::watcher::{self, Leadership, WatchSenders};
+use super::watcher::{self, ChangeWatcher, Leadership, WatchSenders};
 use super::{config, timers};
 
 /// A command that was committed and applied.
@@ -56,6 +57,7 @@ pub(super) struct ConsensusInner<M: Machine> {
     pub(super) changing: Arc<Mutex<()>>,
     pub(super) tasks: TaskTracker,
     pub(super) stop: CancellationToken,
+    pub(super) server_stop: CancellationToken,
 }
 
 /// The limits of a node.
@@ -78,6 +80,12 @@ pub(super) struct Signals {
     /// recorded for it. The process must then exit.
     pub(super) disk_lost: watch::Sender<Option<String>>,
     level: watch::Sender<u32>,
+    /// The ids of all members. Every change of the membership notifies it.
+    pub(super) members: watch::Receiver<Vec<u64>>,
+    /// Notified when the leader has been silent for so long that an election may follow.
+    pub(super) leader_silent: Notify,
+    /// See [`Consensus::watch_foreign_cluster`].
+    pub(super) foreign_cluster: watch::Sender<Option<String>>,
 }
 
 impl Limits {
@@ -100,6 +108,9 @@ impl Signals {
             fatal: watched.fatal.subscribe(),
             disk_lost: watch::Sender::default(),
             level: watch::Sender::default(),
+            members: watched.members.subscribe(),
+            leader_silent: Notify::new(),
+            foreign_cluster: watch::Sender::default(),
         }
     }
 }
@@ -179,6 +190,7 @@ impl<M: Machine> Consensus<M> {
             changing: Arc::default(),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
+            server_stop: options.server_stop,
         });
         inner
             .tasks
@@ -312,6 +324,22 @@ impl<M: Machine> Consensus<M> {
         self.inner.signals.leadership.clone()
     }
 
+    /// Returns a watcher of the leader, the members and the state.
+    pub fn watch_changes(&self) -> ChangeWatcher {
+        ChangeWatcher {
+            leadership: self.watch_leadership(),
+            members: self.inner.signals.members.clone(),
+            applied: self.watch_applied(),
+            clock: Arc::clone(&self.inner.measurements.clock),
+        }
+    }
+
+    /// Returns a receiver of the cluster name that a rejected peer used, while this node was in no
+    /// cluster.
+    pub fn watch_foreign_cluster(&self) -> watch::Receiver<Option<String>> {
+        self.inner.signals.foreign_cluster.subscribe()
+    }
+
     /// Whether this node believes that it leads, but has not heard from a majority for so long that
     /// another node may have been elected. It steps down only when it hears from the new leader.
     pub fn has_lost_quorum(&self) -> bool {
@@ -423,13 +451,20 @@ impl<M: Machine> Consensus<M> {
 /// Interval between polls of the members' command levels while some member has not responded yet.
 /// Once all have, `LEVEL_EVERY` applies.
 const LEVEL_SOON: Duration = Duration::from_millis(200);
-const LEVEL_EVERY: Duration = Duration::from_secs(2);
+const LEVEL_EVERY: Duration = Duration::from_secs(10);
 
-/// Periodically polls the members for the command level that they can read, until the node stops.
+/// Polls the members for the command level that they can read, until the node stops: periodically,
+/// and when the leader or the members change.
 async fn watch_level<M: Machine>(inner: Arc<ConsensusInner<M>>) {
-    let mut known = BTreeMap::new();
+    let (mut known, clock) = (BTreeMap::new(), &inner.measurements.clock);
+    let mut leadership = inner.signals.leadership.clone();
+    let mut members = inner.signals.members.clone();
+    let mut expects_election = false;
     loop {
-        let level = inner.level(&mut known).await;
+        let level = inner
+            .level(&mut known, std::mem::take(&mut expects_election))
+            .await;
+        inner.peers.close_unused(clock.monotonic_ms());
         inner.adopt_disks(&known).await;
         inner.signals.level.send_if_modified(|before| {
             let has_changed = *before != level;
@@ -443,7 +478,10 @@ async fn watch_level<M: Machine>(inner: Arc<ConsensusInner<M>>) {
         };
         tokio::select! {
             () = inner.stop.cancelled() => return,
-            () = tokio::time::sleep(pause) => {}
+            () = tick(clock, pause) => {}
+            Ok(()) = leadership.changed() => {}
+            Ok(()) = members.changed() => {}
+            () = inner.signals.leader_silent.notified() => expects_election = true,
         }
     }
 }

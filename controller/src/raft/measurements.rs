@@ -20,7 +20,7 @@ const SLOW_FLUSH_MS: u64 = 50;
 /// task that gates elections.
 #[derive(Debug)]
 pub(super) struct Measurements {
-    clock: SharedClock,
+    pub(super) clock: SharedClock,
     state: Mutex<MeasurementState>,
     /// Wakes the task that gates elections when there is a new reason to postpone an election.
     wakeup: Notify,

@@ -126,7 +126,18 @@ impl<M: Machine> ConsensusInner<M> {
     /// Polls all members and returns the lowest of their command levels, which all of them can
     /// read. `known` keeps each member's latest response, and is used for members that do not
     /// respond this time.
-    pub(super) async fn level(&self, known: &mut BTreeMap<u64, MemberReport>) -> u32 {
+    pub(super) async fn level(
+        &self,
+        known: &mut BTreeMap<u64, MemberReport>,
+        expects_election: bool,
+    ) -> u32 {
+        let leader = self
+            .signals
+            .leadership
+            .borrow()
+            .leader
+            .as_ref()
+            .map(|(id, _)| *id);
         let members = self.members();
         let all: Vec<(u64, String)> = members.voters.into_iter().chain(members.learners).collect();
         known.retain(|id, _| all.iter().any(|(member, _)| member == id));
@@ -141,10 +152,17 @@ impl<M: Machine> ConsensusInner<M> {
                     },
                 ));
             }
-            // Send the query over every lane (connection) that an election needs. That keeps those
-            // connections open, so an election does not have to wait for them.
-            let lanes = [Lane::Control, Lane::Log, Lane::Forward];
-            let request = lanes.map(|lane| self.peer_status(*id, address, lane));
+            // The query opens the connections that this node needs or may soon need, so that neither
+            // a write nor an election has to wait for them.
+            let lanes: &[Lane] = match leader {
+                _ if expects_election => &[Lane::Control, Lane::Log, Lane::Forward],
+                Some(leader) if leader == self.peers.node_id => &[Lane::Control, Lane::Log],
+                Some(leader) if leader == *id => &[Lane::Control, Lane::Forward],
+                _ => &[Lane::Control],
+            };
+            let request = lanes
+                .iter()
+                .map(|lane| self.peer_status(*id, address, *lane));
             let replies = join_all(request).await;
             let reply = replies.into_iter().flatten().next()?;
             let (level, disk) = (reply.level, reply.disk);

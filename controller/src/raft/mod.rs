@@ -28,6 +28,7 @@ mod consensus;
 mod error;
 mod follow;
 mod group;
+mod heartbeats;
 mod machine;
 mod measurements;
 mod member_status;
@@ -59,7 +60,7 @@ pub use seed::{Seed, SeedError, seed};
 pub use service::PeerService;
 pub use snapshot::SnapshotError;
 pub use store::OpenError;
-pub use watcher::Leadership;
+pub use watcher::{ChangeWatcher, Leadership};
 
 pub use crate::rules::election::TimingOptions;
 

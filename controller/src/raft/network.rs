@@ -23,6 +23,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::codec::{self, CodecError};
+use super::heartbeats::HeartbeatStream;
 use super::machine::StateStream;
 use super::peers::{Lane, Peers, request};
 use super::store::LogStore;
@@ -64,6 +65,7 @@ impl Network {
             recorded: node.addr.clone(),
             lane,
             common: CommonEntry::Unknown,
+            heartbeats: HeartbeatStream::default(),
             exporter: self.exporter.clone(),
         }
     }
@@ -132,6 +134,7 @@ pub(super) struct Peer {
     recorded: String,
     lane: Lane,
     common: CommonEntry,
+    heartbeats: HeartbeatStream,
     exporter: StateExporter,
 }
 
@@ -190,7 +193,7 @@ impl Peer {
     }
 
     async fn send_append(
-        &self,
+        &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         timeout: Duration,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
@@ -202,9 +205,18 @@ impl Peer {
             leader_commit: rpc.leader_commit.as_ref().map(codec::log_id_to_pb),
         };
         let mut client = self.client(self.lane)?;
-        let call = async move { client.append_entries(request(message, timeout)).await };
-        let reply = self.within(RPCTypes::AppendEntries, timeout, call).await?;
-        append_reply(reply).map_err(malformed)
+        let mut heartbeats = std::mem::take(&mut self.heartbeats);
+        let call = async {
+            if self.lane == Lane::Control
+                && let Some(reply) = heartbeats.send(&mut client, message.clone()).await
+            {
+                return Ok(Response::new(reply));
+            }
+            client.append_entries(request(message, timeout)).await
+        };
+        let reply = self.within(RPCTypes::AppendEntries, timeout, call).await;
+        self.heartbeats = heartbeats;
+        append_reply(reply?).map_err(malformed)
     }
 
     async fn request_vote(

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use hearth_node::clock::{SharedClock, SystemClock};
 use hearth_node::random::{SharedRandom, SystemRandom};
+use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint};
 
 use super::peers::Channels;
@@ -38,6 +39,9 @@ pub struct Options {
     /// The cache of connections to peers. Raft groups that are given the same cache share their
     /// connections.
     pub channels: Arc<Channels>,
+    /// Cancelled when the gRPC server stops. It closes the peers' heartbeat streams, for which the
+    /// server would wait.
+    pub server_stop: CancellationToken,
     /// The storage for the log and the snapshots. Default: the host's disk.
     pub storage: Arc<dyn Storage>,
     /// The clock that times flushes and heartbeats. Default: the system clock.
@@ -73,6 +77,7 @@ impl Options {
             data_dir: data_dir.into(),
             path: String::new(),
             channels: Arc::default(),
+            server_stop: CancellationToken::new(),
             max_command_bytes: super::MAX_COMMAND_BYTES,
             peers,
             dialer: Arc::new(PlainDialer),

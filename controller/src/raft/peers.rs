@@ -47,13 +47,37 @@ impl Lane {
     }
 }
 
-/// Connections to peers by node and lane, each with its address.
+/// The time without a request after which a connection is closed, milliseconds. An open one costs
+/// both nodes its keep-alive pings.
+const UNUSED_MS: u64 = 25_000;
+
+#[derive(Debug)]
+struct CachedChannel {
+    address: String,
+    channel: Channel,
+    /// The time of the first [`Peers::close_unused`] after the last request.
+    unused_since_ms: Option<u64>,
+}
+
+/// Connections to peers by node and lane.
 #[derive(Debug, Default)]
-pub struct Channels(Mutex<BTreeMap<(u64, Lane), (String, Channel)>>);
+pub struct Channels {
+    cached: Mutex<BTreeMap<(u64, Lane), CachedChannel>>,
+    control: Option<Arc<Channels>>,
+}
 
 impl Channels {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<(u64, Lane), (String, Channel)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Creates a cache that sends heartbeats and votes over the connections of `other`. The
+    /// heartbeats of all groups then share their packets.
+    pub fn sharing_control_lane(other: &Arc<Self>) -> Self {
+        Self {
+            cached: Mutex::default(),
+            control: Some(Arc::clone(other)),
+        }
+    }
+
+    fn all(&self) -> MutexGuard<'_, BTreeMap<(u64, Lane), CachedChannel>> {
+        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -117,15 +141,26 @@ impl Peers {
         lane: Lane,
     ) -> Result<RaftPeerClient<Channel>, String> {
         let address = self.address(node, recorded);
-        let mut channels = self.channels.all();
-        let known = channels
-            .get(&(node, lane))
-            .filter(|(known, _)| *known == address);
-        let channel = match known {
-            Some((_, channel)) => channel.clone(),
+        let shared = self
+            .channels
+            .control
+            .as_ref()
+            .filter(|_| lane == Lane::Control);
+        let mut channels = shared.unwrap_or(&self.channels).all();
+        let known = channels.get_mut(&(node, lane));
+        let channel = match known.filter(|known| known.address == address) {
+            Some(known) => {
+                known.unused_since_ms = None;
+                known.channel.clone()
+            }
             None => {
                 let channel = self.dialer.dial_pinged(&address, lane.ping_timeout())?;
-                channels.insert((node, lane), (address, channel.clone()));
+                let cached = CachedChannel {
+                    address,
+                    channel: channel.clone(),
+                    unused_since_ms: None,
+                };
+                channels.insert((node, lane), cached);
                 channel
             }
         };
@@ -137,6 +172,13 @@ impl Peers {
     /// Closes connections to nodes that are no longer members.
     pub(super) fn retain(&self, is_member: impl Fn(u64) -> bool) {
         self.channels.all().retain(|(node, _), _| is_member(*node));
+    }
+
+    /// Closes connections without recent requests, as soon as their calls have completed.
+    pub(super) fn close_unused(&self, now_ms: u64) {
+        self.channels.all().retain(|_, cached| {
+            now_ms.saturating_sub(*cached.unused_since_ms.get_or_insert(now_ms)) < UNUSED_MS
+        });
     }
 
     /// Stores the ids of the nodes' disks from the membership.

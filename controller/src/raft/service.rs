@@ -4,6 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _};
 use hearth_core::ErrorCode;
 use hearth_node::blocking;
 use hearth_node::grpc::check_claim;
@@ -77,6 +79,30 @@ impl<M: Machine> PeerService<M> {
         })
     }
 
+    async fn append(
+        &self,
+        message: pb::AppendEntriesRequest,
+    ) -> Result<pb::AppendEntriesReply, Status> {
+        use pb::append_entries_reply::Result as Reply;
+        let rpc = append_request(message).map_err(malformed)?;
+        let leader = rpc.vote;
+        let response = self.inner.raft.append_entries(rpc).await.map_err(stopped)?;
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            self.inner.measurements.on_leader_message(leader);
+        }
+        let result = match response {
+            AppendEntriesResponse::Success => Reply::Success(pb::RaftBlank {}),
+            AppendEntriesResponse::PartialSuccess(last) => Reply::Partial(pb::PartialSuccess {
+                log_id: last.as_ref().map(codec::log_id_to_pb),
+            }),
+            AppendEntriesResponse::Conflict => Reply::Conflict(pb::RaftBlank {}),
+            AppendEntriesResponse::HigherVote(vote) => Reply::HigherVote(codec::vote_to_pb(&vote)),
+        };
+        Ok(pb::AppendEntriesReply {
+            result: Some(result),
+        })
+    }
+
     /// Receives a state on disk and swaps it in, then returns the snapshot that came with it. The
     /// swap is safe even if Raft then ignores the snapshot, because the state has only committed
     /// commands, and it is used only if it has more of them than the current one.
@@ -132,25 +158,29 @@ impl<M: Machine> RaftPeer for PeerService<M> {
         &self,
         request: Request<pb::AppendEntriesRequest>,
     ) -> Result<Response<pb::AppendEntriesReply>, Status> {
-        use pb::append_entries_reply::Result as Reply;
         let message = self.authorize(request, |message| message.header.as_ref())?;
-        let rpc = append_request(message).map_err(malformed)?;
-        let leader = rpc.vote;
-        let response = self.inner.raft.append_entries(rpc).await.map_err(stopped)?;
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-            self.inner.measurements.on_leader_message(leader);
-        }
-        let result = match response {
-            AppendEntriesResponse::Success => Reply::Success(pb::RaftBlank {}),
-            AppendEntriesResponse::PartialSuccess(last) => Reply::Partial(pb::PartialSuccess {
-                log_id: last.as_ref().map(codec::log_id_to_pb),
-            }),
-            AppendEntriesResponse::Conflict => Reply::Conflict(pb::RaftBlank {}),
-            AppendEntriesResponse::HigherVote(vote) => Reply::HigherVote(codec::vote_to_pb(&vote)),
-        };
-        Ok(Response::new(pb::AppendEntriesReply {
-            result: Some(result),
-        }))
+        self.append(message).await.map(Response::new)
+    }
+
+    type HeartbeatsStream = BoxStream<'static, Result<pb::AppendEntriesReply, Status>>;
+
+    async fn heartbeats(
+        &self,
+        request: Request<Streaming<pb::AppendEntriesRequest>>,
+    ) -> Result<Response<Self::HeartbeatsStream>, Status> {
+        let (_, caller, requests) = request.into_parts();
+        let service = self.clone();
+        let replies = requests
+            .take_until(self.inner.server_stop.clone().cancelled_owned())
+            .and_then(move |message| {
+                let checked = service.check(&caller, message.header.as_ref());
+                let service = service.clone();
+                async move {
+                    checked?;
+                    service.append(message).await
+                }
+            });
+        Ok(Response::new(replies.boxed()))
     }
 
     async fn vote(
@@ -281,8 +311,17 @@ impl<M: Machine> RaftPeer for PeerService<M> {
         &self,
         request: Request<pb::PeerStatusRequest>,
     ) -> Result<Response<pb::PeerStatusReply>, Status> {
-        self.check_name(request.extensions(), request.get_ref().header.as_ref())?;
+        let (caller, header) = (request.extensions(), request.get_ref().header.as_ref());
         let initialized = self.inner.raft.is_initialized().await.map_err(fatal)?;
+        if let Some(header) = header
+            && !initialized
+            && header.cluster_id != self.inner.peers.cluster_id
+        {
+            check_claim(caller, NodeRole::Controller, header.from_node)?;
+            let name = header.cluster_id.clone();
+            self.inner.signals.foreign_cluster.send_replace(Some(name));
+        }
+        self.check_name(caller, header)?;
         Ok(Response::new(self.inner.status(initialized)))
     }
 }

@@ -1,6 +1,6 @@
 //! The Raft timers of a node: a leader's heartbeat timer, and a follower's election timeout.
 //!
-//! openraft drives both with a tick every 20 ms. A controller is a node of five Raft groups, and
+//! openraft drives both with a tick every 20 ms. A controller is a node of several Raft groups, and
 //! these ticks used most of its CPU time when idle. So openraft's tick runs only while this node
 //! may start an election, and a leader sends heartbeats from a separate timer.
 
@@ -10,6 +10,7 @@ use hearth_node::clock::{SharedClock, next_multiple};
 
 use super::consensus::ConsensusInner;
 use super::machine::Machine;
+use crate::rules::election::heartbeat_interval_ms;
 
 /// Runs the timers of this node's role until the node stops.
 pub(super) async fn run<M: Machine>(inner: Arc<ConsensusInner<M>>, clock: SharedClock) {
@@ -33,14 +34,30 @@ fn allow_elections<M: Machine>(inner: &ConsensusInner<M>, may_elect: bool) {
     let config = inner.raft.runtime_config();
     config.elect(may_elect);
     config.tick(may_elect);
+    if may_elect && inner.signals.leadership.borrow().leader.is_some() {
+        inner.signals.leader_silent.notify_one();
+    }
 }
 
 /// Sends heartbeats until Raft stops. The first is sent immediately, because the term's first entry
 /// has to wait for a disk flush, and a follower that has not heard from the new leader might start
-/// an election in that time.
+/// an election in that time. A leader without followers sleeps.
 async fn lead<M: Machine>(inner: &ConsensusInner<M>, clock: &SharedClock) {
     allow_elections(inner, false);
-    while inner.raft.trigger().heartbeat().await.is_ok() {
-        next_multiple(clock, inner.limits.heartbeat_ms).await;
+    let lease_ms = u64::try_from(inner.limits.lease.as_millis()).unwrap_or(u64::MAX);
+    let (mut applied, mut members) = (inner.cell.applied(), inner.signals.members.clone());
+    let mut quiet_ms = 0;
+    while members
+        .wait_for(|ids| ids.iter().any(|id| *id != inner.peers.node_id))
+        .await
+        .is_ok()
+        && inner.raft.trigger().heartbeat().await.is_ok()
+    {
+        if applied.borrow_and_update().has_changed() {
+            quiet_ms = 0;
+        }
+        let interval_ms = heartbeat_interval_ms(inner.limits.heartbeat_ms, lease_ms, quiet_ms);
+        next_multiple(clock, interval_ms).await;
+        quiet_ms += interval_ms;
     }
 }

@@ -4,7 +4,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use hearth_node::clock::{SharedClock, tick};
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::watch;
@@ -28,10 +30,40 @@ pub struct Leadership {
     pub is_leader: bool,
 }
 
+/// Lets a periodic task sleep while the leader, the members and the state of a group stay the same.
+#[derive(Debug)]
+pub struct ChangeWatcher {
+    pub(super) leadership: watch::Receiver<Leadership>,
+    pub(super) members: watch::Receiver<Vec<u64>>,
+    pub(super) applied: watch::Receiver<u64>,
+    pub(super) clock: SharedClock,
+}
+
+impl ChangeWatcher {
+    /// Waits for a change since the last call.
+    pub async fn changed(&mut self) {
+        tokio::select! {
+            Ok(()) = self.leadership.changed() => {}
+            Ok(()) = self.members.changed() => {}
+            Ok(()) = self.applied.changed() => {}
+            else => std::future::pending().await,
+        }
+    }
+
+    /// Waits for the next tick of `period`. A task without work first waits for a change.
+    pub async fn next_check(&mut self, period: Duration, has_work: bool) {
+        if !has_work {
+            self.changed().await;
+        }
+        tick(&self.clock, period).await;
+    }
+}
+
 /// The sending ends of the watcher's channels.
 #[derive(Default)]
 pub(super) struct WatchSenders {
     pub(super) leadership: watch::Sender<Leadership>,
+    pub(super) members: watch::Sender<Vec<u64>>,
     pub(super) fatal: watch::Sender<Option<String>>,
 }
 
@@ -44,6 +76,7 @@ pub(super) async fn watch_metrics<M: Machine>(
     let mut panicked = inner.cell.panicked();
     let mut log_fatal = inner.log.fatal();
     let mut disk_lost = inner.signals.disk_lost.subscribe();
+    let mut known_membership = None;
     loop {
         let now = metrics.borrow_and_update().clone();
         let leadership = leadership(&inner, &now);
@@ -68,7 +101,12 @@ pub(super) async fn watch_metrics<M: Machine>(
         inner
             .peers
             .retain(|node| membership.get_node(&node).is_some());
-        inner.peers.set_disk_ids(disks(membership));
+        if known_membership.as_ref() != Some(&now.membership_config) {
+            known_membership = Some(Arc::clone(&now.membership_config));
+            inner.peers.set_disk_ids(disks(membership));
+            let ids = membership.nodes().map(|(id, _)| *id);
+            watched.members.send_replace(ids.collect());
+        }
         if let Err(reason) = &now.running_state
             && !inner.stop.is_cancelled()
         {

@@ -29,8 +29,8 @@ fn pending_versions(function: &Function) -> impl Iterator<Item = PendingVersion>
 }
 
 impl LeaderTerm {
-    /// Compares the desired state with the workers' reports, and acts.
-    pub(crate) fn reconcile(&mut self) {
+    /// Compares the desired state with the workers' reports, and acts. Returns whether work is left.
+    pub(crate) fn reconcile(&mut self) -> bool {
         let now = self.now();
         let preparations = &self.preparations;
         let unsettled: Vec<PendingVersion> = self.deps.consensus.read(|m| {
@@ -54,6 +54,9 @@ impl LeaderTerm {
             self.act(action);
         }
         self.provision();
+        let consensus = &self.deps.consensus;
+        !unsettled.is_empty()
+            || consensus.read(|m| !m.state().grants.table().unprovisioned().is_empty())
     }
 
     fn act(&mut self, action: ReconcileAction) {

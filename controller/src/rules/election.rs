@@ -54,6 +54,21 @@ const TIMEOUT_MAX_MS: u64 = 1_200;
 /// two windows.
 const WINDOW_MS: u64 = 10_000;
 
+/// The time without a new log entry after which a Raft group is idle, milliseconds.
+const IDLE_AFTER_MS: u64 = 2_000;
+
+/// Returns the interval of a leader's heartbeats, `quiet_ms` after its last log entry. An idle group
+/// has half as many, if three still fit into a lease. A follower's timeout counts from the last
+/// heartbeat, so a longer interval does not delay an election.
+pub(crate) fn heartbeat_interval_ms(heartbeat_ms: u64, lease_ms: u64, quiet_ms: u64) -> u64 {
+    let idle_ms = 2 * heartbeat_ms;
+    if quiet_ms >= IDLE_AFTER_MS && 3 * idle_ms <= lease_ms {
+        idle_ms
+    } else {
+        heartbeat_ms
+    }
+}
+
 /// The operator's choice of Raft's times, milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimingOptions {
@@ -196,6 +211,21 @@ impl WindowedMax {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_idle_group_has_fewer_heartbeats_and_no_later_elections() {
+        let lease_ms = timing(0).lease_ms;
+        assert_eq!(heartbeat_interval_ms(100, lease_ms, 1_999), 100);
+        assert_eq!(heartbeat_interval_ms(150, lease_ms, 2_000), 150);
+        let gap_ms = heartbeat_interval_ms(HEARTBEAT_MS, lease_ms, 2_000);
+        assert_eq!(gap_ms, 200);
+        assert!(
+            leader_timeout_ms(RecentLatencies {
+                flush_ms: 75,
+                gap_ms
+            }) < ELECTION_MS
+        );
+    }
 
     #[test]
     fn the_options_stretch_the_timeouts_and_leave_room_for_heartbeats() {

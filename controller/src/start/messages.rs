@@ -14,7 +14,7 @@ use crate::messages::lease::Leases;
 use crate::messages::log::{MessageGroup, MessageLog};
 use crate::messages::machine::MessageMachine;
 use crate::messages::service::MessageLogService;
-use crate::messages::{PATH, members, sweep};
+use crate::messages::{PATH, group_count, members, sweep};
 use crate::net_dialer::NetDialer;
 use crate::options::Options;
 use crate::raft::storage::{MessageStorage, Storage};
@@ -37,22 +37,24 @@ impl tonic::server::NamedService for MessageServiceName {
 
 type MessagePeerService = GroupsService<MessageMachine, MessageServiceName>;
 
-/// Starts this controller's node in each Raft group of the message log. The number of groups is
-/// part of the groups' cluster name, so that a log or a controller with a different number is
-/// rejected. Otherwise messages would be looked up in the wrong group.
+/// Starts this controller's node in each Raft group of the message log.
 pub(super) async fn start(
     options: &Options,
     dialer: &NetDialer,
+    metadata_channels: &Arc<Channels>,
     storage: &Arc<dyn Storage>,
     node_env: &NodeEnv,
     shutdown: &Shutdown,
 ) -> Result<MessageLog, StartError> {
-    let (count, channels) = (options.messages.groups, Arc::new(Channels::default()));
+    let count = group_count::resolve(&options.data_dir, options.messages.groups);
+    let count = count.map_err(StartError::Messages)?;
+    let channels = Arc::new(Channels::sharing_control_lane(metadata_channels));
     let mut groups = Vec::new();
     for number in 0..count {
         let storage = Arc::new(MessageStorage(Arc::clone(storage)));
         let mut raft = raft_options(options, dialer.clone(), storage, node_env);
-        raft.cluster_id = format!("{} with {count} message groups", options.cluster_id);
+        raft.cluster_id = group_count::cluster_name(&options.cluster_id, count);
+        raft.server_stop = shutdown.token();
         raft.data_dir = options
             .data_dir
             .join(Path::new(PATH).join(number.to_string()));
@@ -111,8 +113,7 @@ impl ControllerComponents {
         let (log, stop) = (&self.messages, self.shutdown.token());
         for (number, group) in log.groups.iter().enumerate() {
             let (metadata, group) = (self.consensus.clone(), group.consensus.clone());
-            let clock = self.node_env.clock.clone();
-            let following = members::run(metadata, number, group, clock, stop.clone());
+            let following = members::run(metadata, number, log.groups.len(), group, stop.clone());
             self.shutdown.spawn("members of a message group", following);
         }
         let keep = self.options.messages.retention();
@@ -147,6 +148,30 @@ impl Controller {
     pub fn has_purged_message_logs(&self) -> bool {
         let mut groups = self.messages.groups.iter();
         groups.all(|group| group.consensus.purged_index() > 0)
+    }
+
+    /// Completes if this controller is joining a cluster that has another number of groups. Returns
+    /// the reason for its restart.
+    pub(super) async fn adopt_group_count(&self) -> String {
+        let group = &self.messages.groups[0].consensus;
+        let mut foreign = group.watch_foreign_cluster();
+        foreign.mark_changed();
+        while self.options.messages.groups == 0 && foreign.changed().await.is_ok() {
+            let name = foreign.borrow().clone().unwrap_or_default();
+            let mut groups = self.messages.groups.iter();
+            if let Some(count) = group_count::count_in_name(&self.options.cluster_id, &name)
+                && groups.all(|group| group.consensus.members().voters.is_empty())
+            {
+                let dir = self.options.data_dir.clone();
+                let recorded = blocking::run(move || group_count::record(&dir, count)).await;
+                let advice = match recorded {
+                    Ok(Ok(())) => "start this controller again, and it has them too",
+                    _ => "add a new controller with that number in `messages.groups`",
+                };
+                return format!("the cluster has {count} message groups: {advice}");
+            }
+        }
+        std::future::pending().await
     }
 
     /// Completes with the reason why the message log cannot continue, if that ever happens.

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
-use hearth_node::grpc::{self, ClusterRouter};
+use hearth_node::grpc::ClusterIdCheckLayer;
 use hearth_proto::internal::v1 as pb;
 use pb::segment_store_server::SegmentStoreServer;
 use pb::trust_server::TrustServer;
+use tonic::service::Routes;
+use tower::Layer as _;
 
 use super::{BlobStores, ControllerComponents};
 use crate::api::admin::AdminService;
@@ -40,7 +42,7 @@ impl ControllerComponents {
         &self,
         stores: &BlobStores,
         leader: &leader::LeaderWatch,
-    ) -> ClusterRouter {
+    ) -> crate::server::Router {
         let controllers = ControllerChannels::new(
             self.consensus.clone(),
             self.node_env.net.clone(),
@@ -93,8 +95,7 @@ impl ControllerComponents {
             .max_encoding_message_size(max);
         let registry = pb::worker_registry_server::WorkerRegistryServer::new(registry)
             .max_decoding_message_size(max);
-        grpc::server(&self.options.server, &self.identity)
-            .add_service(self.consensus.peer_service())
+        let routes = Routes::new(self.consensus.peer_service())
             .add_service(BlobPeerService::server(
                 self.options.cluster_id.clone(),
                 stores.local.clone(),
@@ -109,7 +110,8 @@ impl ControllerComponents {
             .add_service(self.segments(stores))
             .add_service(trust)
             .add_service(message_peers)
-            .add_service(message_log)
+            .add_service(message_log);
+        ClusterIdCheckLayer::new(self.identity.clone()).layer(routes.prepare())
     }
 
     fn admin(

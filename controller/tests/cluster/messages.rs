@@ -154,7 +154,7 @@ async fn lease_all(cluster: &Cluster, at: u64) -> Vec<(Message, String)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_accepted_message_outlives_a_leader_and_is_leased_once() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with(3, |options| options.messages.groups = 4).await;
     let send = async |from: u64| {
         for n in from..from + 20 {
             let request = message(&format!("r{n}"), &format!("q{n}"), &format!("payload {n}"));
@@ -242,10 +242,55 @@ fn the_number_of_groups_stays() {
         })
     };
     run(2).unwrap();
+    run(0).unwrap();
     for groups in [1, 3] {
         let error = format!("{:?}", run(groups).unwrap_err());
         assert!(error.contains("c with 2 message groups"), "{error}");
     }
+}
+
+/// A cluster of an earlier release has four groups, and no setting that says so.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_controller_that_joins_adopts_the_number_of_groups() {
+    let mut cluster = Cluster::start_with(3, |options| {
+        options.messages.groups = if options.node_id <= 3 { 4 } else { 0 };
+    })
+    .await;
+    append(&cluster, 1, "r", "payload").await;
+    cluster.start_node(4, false).await;
+    let mut client = MessageLogClient::new(cluster.channel(4));
+    let unformed = client.groups(pb::MessageGroupsRequest {}).await;
+    assert_eq!(unformed.unwrap_err().code(), Code::Unavailable);
+    let reason = tokio::select! {
+        reason = cluster.nodes[&4].controller().fatal() => reason,
+        _ = cluster.add(1, 4) => panic!("a controller with one group was added"),
+    };
+    assert!(reason.contains("4 message groups"), "{reason}");
+    // The second start must keep the data of the first.
+    for _ in 0..2 {
+        cluster.stop(4).await;
+        cluster.start_node(4, false).await;
+        until("it votes in all groups", async || {
+            let voters = cluster.nodes[&4].controller().message_voters();
+            (voters == [[1, 2, 3, 4]; 4]).then_some(())
+        })
+        .await;
+        assert!(find(&cluster, 4, "r").await.is_some());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_cluster_has_one_group_with_the_leader_of_the_metadata() {
+    let mut cluster = Cluster::start(3).await;
+    append(&cluster, 1, "r", "payload").await;
+    let first = cluster.leader().await;
+    cluster.kill(first);
+    until("both groups have one leader", async || {
+        let leader = cluster.leader().await;
+        let leaders = cluster.nodes[&leader].controller().message_leaders();
+        (leaders == [Some(leader)]).then_some(())
+    })
+    .await;
 }
 
 const HOUR_MS: i64 = 3_600_000;
