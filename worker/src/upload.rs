@@ -13,6 +13,7 @@ use hearth_core::ids::AccountId;
 use hearth_logstore::segment::{FULL_BYTES, Segment, SegmentKind, SegmentRecord};
 use hearth_logstore::{LogStore, NewEventsIter};
 use hearth_node::blocking;
+use hearth_node::clock::tick;
 use hearth_node::grpc::with_deadline;
 use hearth_proto::internal::v1 as pb;
 use pb::segment_store_client::SegmentStoreClient;
@@ -32,6 +33,8 @@ const CURSORS_FILE: &str = "uploaded.json";
 /// The file with the id of the last restore after which this worker has reset its uploads.
 const RESTORE_FILE: &str = "restore-id";
 /// The number of rounds within the loss window. One may fail, and the next is still in time.
+/// Metrics and usage cost as much for one invocation of a function as for many, so only every second
+/// round takes new ones.
 const ROUNDS: u32 = 4;
 /// The longest time between two rounds while a drain waits for them.
 const DRAIN_INTERVAL: Duration = Duration::from_secs(1);
@@ -99,6 +102,8 @@ enum UploadJob {
 struct RoundOutcome {
     /// Whether records remain that did not fit into this round.
     has_more: bool,
+    /// Whether there was nothing to upload.
+    is_idle: bool,
     failure: Option<Status>,
 }
 
@@ -171,7 +176,8 @@ impl Uploader {
     pub(crate) async fn run(self, stop: CancellationToken) {
         let status = &self.engine.logs.uploads;
         let rounds = async {
-            let mut has_failed = false;
+            let (clock, mut has_failed) = (&self.engine.node_env.clock, false);
+            let mut totals_ms = None;
             loop {
                 let interval = if self.engine.has_final_uploads() {
                     self.interval.min(DRAIN_INTERVAL)
@@ -179,7 +185,13 @@ impl Uploader {
                     self.interval
                 };
                 let next_round = tokio::time::sleep(interval);
-                let outcome = self.round().await;
+                let now_ms = clock.monotonic_ms();
+                let is_due = |at_ms| Duration::from_millis(now_ms - at_ms) > self.interval * 3 / 2;
+                let takes_totals = totals_ms.is_none_or(is_due);
+                if takes_totals {
+                    totals_ms = Some(now_ms);
+                }
+                let outcome = self.round(takes_totals).await;
                 match (&outcome.failure, has_failed) {
                     (Some(failure), false) => warn!(
                         error = failure.message(),
@@ -191,9 +203,15 @@ impl Uploader {
                 has_failed = outcome.failure.is_some();
                 let gauge = &self.engine.metrics.output.upload_failing;
                 gauge.set(i64::from(has_failed));
+                // An idle worker checks when its other periodic tasks wake up.
+                let is_idle = outcome.is_idle && takes_totals && !self.engine.is_draining();
+                if is_idle {
+                    totals_ms = None;
+                }
                 if !outcome.has_more {
                     tokio::select! {
-                        () = next_round => {}
+                        () = next_round, if !is_idle => {}
+                        () = tick(clock, self.interval * 2), if is_idle => {}
                         () = status.wake.notified() => {}
                     }
                 }
@@ -202,7 +220,7 @@ impl Uploader {
         stop.run_until_cancelled(rounds).await;
         let rest = async {
             loop {
-                let outcome = self.round().await;
+                let outcome = self.round(true).await;
                 if !outcome.has_more {
                     return outcome.failure.map_or(Ok(()), Err);
                 }
@@ -215,20 +233,23 @@ impl Uploader {
     }
 
     /// Uploads a limited amount for each account, so that a flood does not delay other accounts.
-    async fn round(&self) -> RoundOutcome {
+    async fn round(&self, takes_totals: bool) -> RoundOutcome {
         let (engine, status) = (&self.engine, &self.engine.logs.uploads);
         let requested = status.requested.load(Ordering::Acquire);
         let is_drained = engine.is_draining() && engine.sandbox_count() == 0;
         if let Some(store) = engine.logs.store() {
             store.flushed().await;
         }
-        engine.write_metrics().await;
-        engine.write_usage().await;
+        if takes_totals || engine.is_draining() {
+            engine.write_counters().await;
+        }
         let mut outcome = RoundOutcome {
             has_more: false,
+            is_idle: false,
             failure: self.reset_after_restore().await.err(),
         };
         let jobs = self.jobs(&mut outcome).await;
+        outcome.is_idle = jobs.is_empty() && outcome.failure.is_none();
         let before = locked(&self.cursors).clone();
         let permits = Semaphore::new(CONCURRENT);
         let mut running = FuturesUnordered::new();
@@ -291,6 +312,9 @@ impl Uploader {
     async fn jobs(&self, outcome: &mut RoundOutcome) -> Vec<(AccountId, UploadJob)> {
         let mut jobs = Vec::new();
         for (kind, source) in self.engine.measured().change_sources() {
+            if !source.may_have_changes() {
+                continue;
+            }
             let listed = Arc::clone(&source);
             match run_blocking(move || listed.accounts()).await {
                 Ok(accounts) => {
@@ -301,10 +325,11 @@ impl Uploader {
             }
         }
         if let Some(store) = self.engine.logs.store() {
-            let mut groups = store.groups_all();
-            groups.dedup_by(|one, other| one.0 == other.0);
-            for (account, _) in groups {
-                jobs.push((account, UploadJob::Logs(store.clone())));
+            let (cursors, written) = (locked(&self.cursors), store.last_written());
+            for account in store.accounts() {
+                if cursors.get(&account).is_none_or(|after| *after < written) {
+                    jobs.push((account, UploadJob::Logs(store.clone())));
+                }
             }
         }
         jobs

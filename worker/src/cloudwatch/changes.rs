@@ -14,10 +14,21 @@ pub(crate) struct ChangedRows {
     /// The number of the last change in the segment. A row that changes again gets a higher one.
     pub(crate) last: i64,
     pub(crate) has_more: bool,
+    bytes: u64,
 }
 
-/// A database whose rows are uploaded. All methods block.
+impl ChangedRows {
+    pub(super) fn add(&mut self, key: &str, record: SegmentRecord) {
+        self.bytes += record.bytes(key);
+        self.has_more = self.bytes >= FULL_BYTES;
+        self.segment.add(key, record);
+    }
+}
+
+/// A database whose rows are uploaded. All methods but the first block.
 pub(crate) trait ChangeSource: Send + Sync {
+    /// Whether [`Self::accounts`] may return any. An idle worker asks nothing else.
+    fn may_have_changes(&self) -> bool;
     /// Returns the accounts with changed rows.
     fn accounts(&self) -> Result<Vec<AccountId>>;
     /// Returns the oldest changes of an account, as many as fill a segment.
@@ -64,14 +75,13 @@ pub(super) fn read(
 ) -> Result<ChangedRows> {
     let mut select = connection.prepare_cached(sql)?;
     let mut rows = select.query([account.as_str()])?;
-    let (mut changed, mut bytes) = (ChangedRows::default(), 0);
+    let mut changed = ChangedRows::default();
     while !changed.has_more
         && let Some(row) = rows.next()?
     {
         let (key, record) = record(row)?;
-        bytes += record.bytes(&key);
-        changed.segment.add(&key, record);
-        (changed.last, changed.has_more) = (row.get(0)?, bytes >= FULL_BYTES);
+        changed.add(&key, record);
+        changed.last = row.get(0)?;
     }
     Ok(changed)
 }

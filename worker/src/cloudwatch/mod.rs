@@ -5,6 +5,7 @@
 //! and read everything ([`serve`]).
 
 pub(crate) mod changes;
+mod recent;
 pub(crate) mod serve;
 mod store;
 pub(crate) mod usage;
@@ -21,7 +22,7 @@ use hearth_core::ids::{AccountId, Version, VersionKey};
 use hearth_core::metrics::{MINUTE_S, Metric, MetricBuffer, Point, Stats, embedded};
 use hearth_logstore::segment::SegmentKind;
 use hearth_node::blocking;
-use hearth_node::clock::SharedClock;
+use hearth_node::clock::{SharedClock, next_multiple};
 use store::MetricDatabase;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -31,12 +32,14 @@ use crate::metrics::FunctionMetrics;
 use crate::options::MetricsOptions;
 use crate::pool::Engine;
 
-/// The time between two writes of the counters.
-const WRITE_EVERY: Duration = Duration::from_secs(10);
+/// The longest time between two writes of the counters. Uploads usually cause more.
+const WRITE_EVERY_MS: u64 = 10_000;
+/// The time between two checks of that limit. They share the wake-ups of the worker's sweep.
+const CHECK_EVERY_MS: u64 = 2_000;
 /// The minimum interval between writes triggered by readers, in milliseconds.
 const READ_EVERY_MS: u64 = 1_000;
-/// The number of writes between two deletions of old values: an hour.
-const CLEAN_EVERY: u32 = 360;
+/// The time between two deletions of old values.
+const CLEAN_EVERY_MS: u64 = 3_600_000;
 /// The name of the file within the data directory.
 const FILE: &str = "metrics.sqlite";
 
@@ -64,6 +67,8 @@ pub(crate) struct InvocationSample {
 /// The invocation counters of one version that have not been written to the store yet.
 type VersionCounts = Arc<Mutex<Vec<InvocationCounts>>>;
 
+type AccountPoints = BTreeMap<AccountId, Vec<Point>>;
+
 /// The metrics of this worker.
 #[derive(Debug)]
 pub(crate) struct MetricsRecorder {
@@ -72,6 +77,8 @@ pub(crate) struct MetricsRecorder {
     clock: SharedClock,
     /// The time of the last write triggered by a reader.
     read_ms: AtomicU64,
+    /// The time of the last write of both metrics and usage.
+    written_ms: AtomicU64,
     /// The values on disk. `None`: this worker stores no metrics.
     store: Option<Arc<MetricDatabase>>,
     /// Billable usage. `None`: this worker stores no metrics.
@@ -133,6 +140,7 @@ impl MetricsRecorder {
             printed: Mutex::default(),
             clock,
             read_ms: AtomicU64::new(0),
+            written_ms: AtomicU64::new(0),
             store,
             usage,
         })
@@ -184,7 +192,7 @@ impl MetricsRecorder {
             is_used
         });
         export(exported, &functions, self.clock.monotonic_ms());
-        let mut table = MetricBuffer::default();
+        let mut table = AccountPoints::new();
         let mut running = busy.clone();
         for (version, all) in &functions {
             let function = (
@@ -210,7 +218,7 @@ impl MetricsRecorder {
         // Embedded metrics from log lines have a separate buffer, so that they cannot crowd out the
         // invocation metrics.
         let mut printed = std::mem::take(&mut *locked(&self.printed));
-        table.take().into_iter().chain(printed.take()).collect()
+        table.into_iter().chain(printed.take()).collect()
     }
 
     /// Writes the counted values to the store.
@@ -321,22 +329,20 @@ fn point(name: &str, unit: &str, dimensions: &[(&str, &str)], at_s: u64, stats: 
 }
 
 fn concurrent(
-    table: &mut MetricBuffer,
+    table: &mut AccountPoints,
     account: &AccountId,
     at_s: u64,
     dimensions: &[(&str, &str)],
     count: u32,
 ) {
     let stats = Stats::from_value(f64::from(count), 1.0);
-    table.add(
-        account,
-        &point("ConcurrentExecutions", "Count", dimensions, at_s, stats),
-    );
+    let point = point("ConcurrentExecutions", "Count", dimensions, at_s, stats);
+    table.entry(account.clone()).or_default().push(point);
 }
 
 /// Adds the metrics of a version's invocations, with AWS's dimensions. Source:
 /// <https://docs.aws.amazon.com/lambda/latest/dg/monitoring-metrics-types.html>
-fn add(table: &mut MetricBuffer, version: &VersionKey, counts: &InvocationCounts) {
+fn add(table: &mut AccountPoints, version: &VersionKey, counts: &InvocationCounts) {
     let function = version.function.as_str();
     let resource = match counts.qualifier.as_str() {
         "" => function.to_owned(),
@@ -358,6 +364,7 @@ fn add(table: &mut MetricBuffer, version: &VersionKey, counts: &InvocationCounts
     let all = counts.durations.count;
     let mut errors = Stats::from_value(0.0, all - counts.errors);
     errors.merge(&Stats::from_value(1.0, counts.errors));
+    let points = table.entry(version.account.clone()).or_default();
     for dimensions in sets {
         let values = [
             (("Invocations", "Count"), Stats::from_value(1.0, all)),
@@ -368,8 +375,7 @@ fn add(table: &mut MetricBuffer, version: &VersionKey, counts: &InvocationCounts
         let provisioned = (provisioned, Stats::from_value(1.0, counts.provisioned));
         let provisioned = Some(provisioned).filter(|_| counts.provisioned > 0.0);
         for ((name, unit), stats) in values.into_iter().chain(provisioned) {
-            let point = point(name, unit, dimensions, counts.at_s, stats);
-            table.add(&version.account, &point);
+            points.push(point(name, unit, dimensions, counts.at_s, stats));
         }
     }
 }
@@ -401,6 +407,14 @@ impl Engine {
         self.measured().write(&busy, exported).await;
     }
 
+    /// Writes the metrics and the usage counted so far.
+    pub(crate) async fn write_counters(&self) {
+        let now_ms = self.node_env.clock.monotonic_ms();
+        self.measured().written_ms.store(now_ms, Ordering::Relaxed);
+        self.write_metrics().await;
+        self.write_usage().await;
+    }
+
     /// Writes the metrics counted so far to the store, so that a read sees them. This happens at
     /// most once a second, however many readers there are.
     pub(crate) async fn write_for_reader(&self) {
@@ -417,9 +431,10 @@ impl Engine {
         let Some(store) = self.measured().store.clone() else {
             return;
         };
-        let (mut round, mut is_last): (u32, bool) = (0, false);
+        let (clock, mut clean_at_ms, mut is_last) = (&self.node_env.clock, 0, false);
         while !is_last {
-            if round.is_multiple_of(CLEAN_EVERY) {
+            if clock.monotonic_ms() >= clean_at_ms {
+                clean_at_ms = clock.monotonic_ms() + CLEAN_EVERY_MS;
                 let (store, now_s) = (Arc::clone(&store), self.node_env.clock.unix_ms() / 1_000);
                 match blocking::run(move || store.clean(now_s)).await {
                     Ok(Ok(())) => {}
@@ -427,13 +442,14 @@ impl Engine {
                     Err(error) => warn!(%error, "old metrics are not deleted"),
                 }
             }
-            round = round.wrapping_add(1);
             tokio::select! {
                 () = token.cancelled() => is_last = true,
-                () = tokio::time::sleep(WRITE_EVERY) => {}
+                () = next_multiple(clock, CHECK_EVERY_MS) => {}
             }
-            self.write_metrics().await;
-            self.write_usage().await;
+            let due_ms = self.measured().written_ms.load(Ordering::Relaxed) + WRITE_EVERY_MS;
+            if clock.monotonic_ms() + CHECK_EVERY_MS > due_ms || is_last {
+                self.write_counters().await;
+            }
         }
     }
 }
