@@ -27,10 +27,10 @@ STATEMENTS = [
 ]
 
 
-def print_costs(what, cases, rounds, seconds=1):
+def print_costs(what, cases, rounds, seconds=1, settle=0.1):
     """Measures the cases by turns, prints them beside the first, and returns their rounds."""
     # A worker writes logs and usage shortly after the responses.
-    found = measure.all_rounds(what, cases, seconds, measure.round_count(rounds), settle=0.1)
+    found = measure.all_rounds(what, cases, seconds, measure.round_count(rounds), settle)
     for name, all in found.items():
         assert not any(one["refused"] or one["broken"] for one in all), f"requests failed: {name}"
     print(f"\n{what}; medians, and ratios to the first row in the same round with their quartiles\n")
@@ -59,19 +59,58 @@ def executables(started, *paths):
     print_warm_path([servers.function(cluster, label, "echo") for label, cluster in clusters.items()], 15)
 
 
-def functions(started):
-    """Each number of functions has its own cluster, so that none pays for the functions of another."""
-    cases = {}
-    for count in (1, 100, measure.FUNCTIONS):
-        cluster = started.cluster()
-        many = servers.functions(cluster, "Hearth", count)
-        pids = [cluster.nodes(role)[0]["pid"] for role in ("gateway", "worker", "controller")]
-        many[0].platform = pids.copy
-        cases[f"{count:,}"] = measure.zipf(many)
-    found = print_costs("Numbers of functions; the CPU time includes the controller's", cases, 3, seconds=8)
-    for name, all in found.items():
-        ratio = report.ratios(all, found["1"], "platform")[1]
-        assert ratio <= MANY_FUNCTIONS_RATIO_MAX, f"{name} functions: {MANY_FUNCTIONS_RATIO_MAX}x is promised"
+def layouts(started, *paths):
+    """The warm path beside the floor, for each way that a gateway can reach its worker. The last executable also runs
+    without local links, as between two machines."""
+    clusters = {}
+    for number, path in enumerate(paths, 1):
+        clusters[f"{number}. one process"] = started.cluster(path, (1, 1, 1))
+        clusters[f"{number}. two processes"] = started.cluster(path)
+    clusters[f"{len(paths)}. TLS"] = started.cluster(paths[-1], options="[worker]\nlocal_links = false\n")
+    hearth = [servers.function(cluster, label, "echo") for label, cluster in clusters.items()]
+    print_warm_path([started.floor(), *hearth], 9)
+
+
+def bursts(started, *paths):
+    """200 requests in 50 ms for the Rust function, after a time of little traffic. Earlier load has started its
+    sandboxes."""
+    all = [servers.function(started.cluster(path), f"{n}. {path}", "echo") for n, path in enumerate(paths, 1)]
+    measure.all_rounds("warm-up", {server: measure.one(server, 64) for server in all}, 1, 1)
+    results = dict.fromkeys(all, b"")
+    for _ in range(measure.round_count(15)):
+        for server in all:
+            requests = [server.request(measure.text(100))]
+            load.opened(requests, 200, 1)
+            results[server] += load.opened(requests, 4_000, 0.05)
+    rows, first = [], None
+    for server, lines in results.items():
+        decoded = load.decoded(lines)
+        assert {one["code"] for one in decoded} == {200}, f"requests failed: {server.name}"
+        ms = statistics.quantiles([one["latency"] / 1e6 for one in decoded], n=100)
+        first = first or ms[49]
+        rows.append([server.name, f"{ms[49]:.1f}", f"{ms[49] / first:.2f}", f"{ms[89]:.1f}", f"{ms[98]:.1f}"])
+    print(report.table(["executable", "p50, ms", "ratio", "p90, ms", "p99, ms"], rows))
+
+
+def functions(started, *paths):
+    """One function and many, on each executable. Each case has its own cluster, so that none pays for the functions of
+    another."""
+    cases, labels = {}, {f"{number}. {path}": path for number, path in enumerate(paths, 1)}
+    shape = (1, servers.workers_for(measure.FUNCTIONS), 2)
+    for label, path in labels.items():
+        for count in (1, measure.FUNCTIONS):
+            cluster = started.cluster(path, shape)
+            many = servers.functions(cluster, "Hearth", count)
+            nodes = [cluster.nodes("gateway")[0], *cluster.nodes("worker"), *cluster.nodes("controller")]
+            many[0].platform = [node["pid"] for node in nodes].copy
+            cases[f"{label}: {count:,}"] = measure.zipf(many)
+    what = f"Numbers of functions; workers: {shape[1]}; the CPU time includes the controller's"
+    # The CPU time of a round includes the uploads that follow it.
+    found = print_costs(what, cases, 3, seconds=10, settle=5)
+    for label in labels:
+        ratio = report.ratios(found[f"{label}: {measure.FUNCTIONS:,}"], found[f"{label}: 1"], "platform")[1]
+        print(f"{label}: CPU with {measure.FUNCTIONS:,} functions / with one: {ratio:.2f}")
+    assert ratio <= MANY_FUNCTIONS_RATIO_MAX, f"{MANY_FUNCTIONS_RATIO_MAX}x is promised"
 
 
 def apis(started):
@@ -190,7 +229,8 @@ def records(started, function_count=10_000, invocation_count=1_000_000):
 
 
 BENCHMARKS = {
-    one.__name__: one for one in (warm, executables, functions, apis, metering, rules, authorization, records)
+    one.__name__: one
+    for one in (warm, executables, layouts, bursts, functions, apis, metering, rules, authorization, records)
 }
 
 if __name__ == "__main__":

@@ -85,7 +85,9 @@ def main(options):
                 streamed = report.streamed(streamers, measure.streamed(streamers))
         found["large"] = measure.large([proxy, floor, *(rust for rust, _ in builds.values())])
         found["throttled"] = measure.throttled(echo, clusters)
-        found["density"] = measure.density(clusters)
+    with servers.Servers() as started:
+        shape = (1, servers.workers_for(measure.FUNCTIONS), 2)
+        found["density"] = measure.density({label: started.cluster(one, shape) for label, one in executables.items()})
     found["idle"] = {label: measure.idle(executable) for label, executable in executables.items()}
     parts = {
         "run": run,

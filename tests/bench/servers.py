@@ -3,8 +3,10 @@
 import contextlib
 import dataclasses
 import json
+import math
 import os
 import pathlib
+import resource
 import signal
 import socket
 import subprocess
@@ -20,7 +22,7 @@ import botocore.awsrequest
 import botocore.credentials
 
 from load import TOOLS, Request, family
-from support.harness import BOOTSTRAP, HEARTH, ROOT, Cluster, create, free_port, until
+from support.harness import BOOTSTRAP, HEARTH, ROLE, ROOT, Cluster, active, create, free_port, until, zipped
 
 HANDLER = {"app.py": "def handler(event, context):\n    return event\n"}
 # Each streamed response has 16 parts of 64 KiB.
@@ -264,7 +266,7 @@ class Servers(contextlib.ExitStack):
 
 def gateway(cluster, request, label="Hearth", language="", stream=None):
     """The first gateway of a cluster, as the server of these requests."""
-    platform = [cluster.nodes(role)[0]["pid"] for role in ("gateway", "worker")]
+    platform = [node["pid"] for node in (cluster.nodes("gateway")[0], *cluster.nodes("worker"))]
     isolation = "namespaces, cgroups and seccomp for each concurrent invocation"
     return Server(label, language, isolation, request, [cluster.process.pid], lambda: platform, stream)
 
@@ -279,11 +281,21 @@ def function(cluster, label, name, language="Rust", memory_mib=ONE_CPU_MIB, clie
     return gateway(cluster, invocation(*call), label, language, stream)
 
 
+def workers_for(function_count):
+    """The workers that keep so many functions warm. A worker has about one sandbox for 25 open files, and busy functions
+    need several sandboxes."""
+    return math.ceil(function_count * 1.2 * 25 / resource.getrlimit(resource.RLIMIT_NOFILE)[1])
+
+
 def functions(cluster, label, count):
-    client = cluster.client()
+    """Deploys so many copies of the Rust function."""
+    client, code = cluster.client(), {"ZipFile": zipped({"bootstrap": BOOTSTRAP.read_bytes()})}
+
+    def deploy(name):
+        members = {"Runtime": "provided.al2023", "Handler": "app.handler", "MemorySize": 128, "Timeout": 30}
+        client.create_function(FunctionName=name, Role=ROLE, Code=code, **members)
+        active(client, name)
+        return gateway(cluster, invocation(cluster.info["endpoint"], name, root_keys(cluster)), label, "Rust")
+
     with ThreadPoolExecutor(8) as pool:
-        return list(
-            pool.map(
-                lambda number: function(cluster, label, f"many-{number}", memory_mib=128, client=client), range(count)
-            )
-        )
+        return list(pool.map(deploy, (f"many-{number}" for number in range(count))))
