@@ -459,7 +459,8 @@ async fn watch_level<M: Machine>(inner: Arc<ConsensusInner<M>>) {
     let (mut known, clock) = (BTreeMap::new(), &inner.measurements.clock);
     let mut leadership = inner.signals.leadership.clone();
     let mut members = inner.signals.members.clone();
-    let mut expects_election = false;
+    // An overloaded leader is often silent. Connect once in a period, to add little to its load.
+    let (mut expects_election, mut has_connected) = (false, false);
     loop {
         let level = inner
             .level(&mut known, std::mem::take(&mut expects_election))
@@ -478,10 +479,12 @@ async fn watch_level<M: Machine>(inner: Arc<ConsensusInner<M>>) {
         };
         tokio::select! {
             () = inner.stop.cancelled() => return,
-            () = tick(clock, pause) => {}
+            () = tick(clock, pause) => has_connected = false,
             Ok(()) = leadership.changed() => {}
             Ok(()) = members.changed() => {}
-            () = inner.signals.leader_silent.notified() => expects_election = true,
+            () = inner.signals.leader_silent.notified(), if !has_connected => {
+                (expects_election, has_connected) = (true, true);
+            }
         }
     }
 }
