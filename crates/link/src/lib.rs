@@ -37,7 +37,7 @@ pub type IncomingFrames<T> = BoxStream<'static, io::Result<T>>;
 /// The future that sends frames. It completes when it has nothing left to do.
 pub type FrameWriter = BoxFuture<'static, io::Result<()>>;
 
-/// What carries the frames of a link. The numbers are part of the handshake.
+/// The medium of a link's frames. The numbers are part of the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
     /// The connection that the gateway opened, with TLS unless the cluster has none.

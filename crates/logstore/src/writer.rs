@@ -66,10 +66,14 @@ pub struct Writer {
     swept_ms: u64,
     /// Whether the last step has checked for expired events.
     is_swept: bool,
-    /// The time of the last message about a failed write.
-    logged_ms: Option<u64>,
-    /// The time of the last message about a full index.
-    index_logged_ms: Option<u64>,
+    warned: WarningTimes,
+}
+
+/// The times of the writer's last warnings.
+#[derive(Debug, Default)]
+struct WarningTimes {
+    failed_write_ms: Option<u64>,
+    full_index_ms: Option<u64>,
 }
 
 impl Drop for Writer {
@@ -100,8 +104,7 @@ impl Writer {
             synced_ms: now_ms,
             swept_ms: now_ms,
             is_swept: true,
-            logged_ms: None,
-            index_logged_ms: None,
+            warned: WarningTimes::default(),
         }
     }
 
@@ -434,7 +437,7 @@ impl Writer {
     /// many times a second.
     fn log_failure(&mut self, operation: &'static str, error: &io::Error) {
         let now_ms = self.shared.clock.monotonic_ms();
-        if is_due(&mut self.logged_ms, now_ms, LOG_INTERVAL_MS) {
+        if is_due(&mut self.warned.failed_write_ms, now_ms, LOG_INTERVAL_MS) {
             error!(operation, %error, "logs cannot be written: the output of functions is lost");
         }
     }
@@ -443,7 +446,11 @@ impl Writer {
     /// space, and the operator should know why.
     fn log_index_full(&mut self, index_bytes: u64) {
         let now_ms = self.shared.clock.monotonic_ms();
-        if is_due(&mut self.index_logged_ms, now_ms, LOG_INDEX_INTERVAL_MS) {
+        if is_due(
+            &mut self.warned.full_index_ms,
+            now_ms,
+            LOG_INDEX_INTERVAL_MS,
+        ) {
             warn!(
                 index_bytes,
                 "the log index is full: the oldest logs are deleted although the disk has space"
@@ -462,7 +469,7 @@ impl Writer {
 
     /// Returns the time of the last message about a full index.
     pub(crate) fn index_logged_ms(&self) -> Option<u64> {
-        self.index_logged_ms
+        self.warned.full_index_ms
     }
 }
 

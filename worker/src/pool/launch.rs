@@ -156,7 +156,7 @@ pub(super) async fn create(
         sandbox.set_pack(&base.pack);
     }
     let is_debugged = engine.sources.development.add_debugger(sandbox, &mut spec);
-    let may_be_prepared = !is_debugged && !sandbox.pool.has_snap_start;
+    let may_be_prepared = !is_debugged && !sandbox.pool.has_snap_start();
     let usable = base.as_ref().filter(|_| may_be_prepared);
     let has_cache = usable.is_some_and(|base| engine.add_start_cache(sandbox, base, &mut spec));
     let prepared = engine.prepared_for(&spec, usable, has_cache);
@@ -165,7 +165,7 @@ pub(super) async fn create(
         // waiting invocation while it starts.
         report_soon_idle(engine, sandbox);
     }
-    let started = if sandbox.pool.has_snap_start {
+    let started = if sandbox.pool.has_snap_start() {
         Box::pin(engine.snap_start(sandbox, spec, base.as_ref())).await
     } else {
         engine.start_sandbox(spec, prepared).await
@@ -320,7 +320,7 @@ fn credentials(engine: &Engine, sandbox: &Sandbox) -> Option<Arc<RoleCredentials
         .saturating_sub(node_env.clock.unix_ms());
     let now = MonotonicMs(node_env.clock.monotonic_ms());
     sandbox.retire_at(retirement_time(now, left_ms, node_env.random.u64()));
-    if sandbox.pool.has_snap_start {
+    if sandbox.pool.has_snap_start() {
         let _ = sandbox.launched.credentials.set(ContainerCredentials {
             role: Arc::clone(&credentials),
             token: engine.sources.snapshots.credentials_token(key),
@@ -375,7 +375,7 @@ fn accept(
 /// concurrency sandboxes are not reported, because no invocation waits for them.
 fn report_soon_idle(engine: &Engine, sandbox: &Sandbox) {
     // The last start says nothing about one that lacks its snapshot.
-    let is_fallback = sandbox.pool.has_snap_start && !sandbox.is_restoring();
+    let is_fallback = sandbox.pool.has_snap_start() && !sandbox.is_restoring();
     if !sandbox.is_provisioned && !is_fallback {
         let starting = engine.starts.slots_total - engine.starts.slots.available_permits();
         let others = starting.saturating_sub(1);

@@ -187,7 +187,7 @@ impl Sandbox {
 
     /// Sets the span of the init phase that is about to begin.
     pub(super) fn on_init_span(&self, span: Span) {
-        self.life().init_span = span;
+        self.life().times.init_span = Some(span);
     }
 
     /// Records that the runtime was started. Returns false when the sandbox was stopped in the
@@ -260,7 +260,7 @@ impl Sandbox {
             life.times.init_us = (!self.is_provisioned && !is_within).then_some(init_us);
             self.start_reports(life, now);
             life.start_slot = None;
-            life.init_span = Span::none();
+            life.times.init_span = None;
             self.metrics.times.init.observe(seconds(init_us));
             todo.cold_start_us = Some(init_us);
             self.launched.initialized.notify_one();

@@ -33,7 +33,6 @@ pub(crate) struct VersionPool {
     pub(crate) version: Arc<FunctionVersion>,
     /// The runtime's version. `None` for an image.
     pub(crate) runtime: Option<RuntimeVersion>,
-    pub(crate) has_snap_start: bool,
     pub(crate) log: Arc<VersionLog>,
     created_at: MonotonicMs,
     pub(super) shared: SharedPoolState,
@@ -69,6 +68,10 @@ pub(crate) enum AcquiredSandbox {
 }
 
 impl VersionPool {
+    pub(crate) fn has_snap_start(&self) -> bool {
+        super::snap_start::has_snap_start(&self.version.config)
+    }
+
     pub(crate) fn new(
         key: VersionKey,
         version: Arc<FunctionVersion>,
@@ -78,7 +81,6 @@ impl VersionPool {
         Arc::new_cyclic(|this| Self {
             log: Arc::new(VersionLog::new(key.to_string())),
             key,
-            has_snap_start: super::snap_start::has_snap_start(&version.config),
             runtime: runtime_version(&version, region),
             version,
             created_at: MonotonicMs(shared.clock.monotonic_ms()),

@@ -34,7 +34,7 @@ impl std::fmt::Debug for ContainerCredentials {
 
 /// Handles `GET /restore/next`, which the runtime calls after its before-snapshot hooks.
 pub(super) async fn restore_next(sandbox: &WeakSandbox) -> HttpResponse {
-    let sandbox = sandbox.upgrade().filter(|one| one.pool.has_snap_start);
+    let sandbox = sandbox.upgrade().filter(|one| one.pool.has_snap_start());
     match sandbox.map(|sandbox| sandbox.on_restore_next()) {
         Some(Ok(true)) => status(StatusCode::OK),
         Some(Ok(false)) => std::future::pending().await,
@@ -49,7 +49,7 @@ pub(super) async fn restore_error(
     headers: &HeaderMap,
     body: Incoming,
 ) -> HttpResponse {
-    let found = sandbox.upgrade().filter(|one| one.pool.has_snap_start);
+    let found = sandbox.upgrade().filter(|one| one.pool.has_snap_start());
     match found.map(|sandbox| sandbox.is_restoring()) {
         Some(true) => init_error(sandbox, headers, body).await,
         Some(false) => rejection_response(RuntimeApiRejection::InvalidState),

@@ -1,7 +1,6 @@
 //! Init phase failures, and how their error reaches an invocation.
 
 use hearth_core::limits::PROVISIONED_INIT_TIMEOUT_MS;
-use tracing::Span;
 
 use super::{
     CompletionCause, CurrentInvocation, DeferredActions, FunctionFailure, INIT_ERROR_GRACE_US,
@@ -23,7 +22,7 @@ impl Sandbox {
     }
 
     pub(crate) fn initialization(&self) -> InitializationType {
-        if self.pool.has_snap_start {
+        if self.pool.has_snap_start() {
             InitializationType::SnapStart
         } else if self.is_provisioned {
             InitializationType::ProvisionedConcurrency
@@ -78,7 +77,7 @@ impl Sandbox {
         sandbox: &Self,
     ) -> DeferredActions {
         life.start_slot = None;
-        life.init_span = Span::none();
+        life.times.init_span = None;
         let mut todo = DeferredActions::default();
         let init_us = now.saturating_sub(life.times.started_us);
         let phase = if life.requests.pending.is_some() {

@@ -35,9 +35,6 @@ pub(crate) struct SandboxInner {
     pub(super) ext: Option<Box<ExtensionState>>,
     /// The semaphore with the sandbox's single [`BodyPermit`](super::BodyHold).
     pub(super) body: Arc<Semaphore>,
-    /// The tracing span of the init phase. It is never entered, and only measures the phase's
-    /// duration.
-    pub(super) init_span: Span,
 }
 
 /// The invocations of a sandbox, and the runtime's request for the next one.
@@ -76,6 +73,9 @@ pub(crate) struct SandboxTimes {
     pub(crate) init_us: Option<u64>,
     /// The duration of the restore phase, kept like `init_us`.
     pub(crate) restore_us: Option<u64>,
+    /// The tracing span of the init phase. It is never entered, and only measures the phase's
+    /// duration.
+    pub(super) init_span: Option<Span>,
     pub(super) reports: ReportState,
 }
 
@@ -104,7 +104,6 @@ impl SandboxInner {
             start_slot: None,
             ext: None,
             body: Arc::new(Semaphore::new(1)),
-            init_span: Span::none(),
         }
     }
 

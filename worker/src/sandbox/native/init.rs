@@ -74,10 +74,16 @@ pub(crate) struct InitPlan {
     pub(crate) supervised: Option<SupervisionPlan>,
     /// For a prepared sandbox, the socket on which the worker later assigns a function to it.
     pub(crate) held: Option<OwnedFd>,
-    /// Whether a snapshot of the sandbox will be taken.
-    pub(crate) is_template: bool,
-    /// The snapshot that replaces the program, if there is one.
-    pub(crate) restore: Option<RestorePlan>,
+    pub(crate) snapshot: Option<SnapshotPlan>,
+}
+
+/// The part of a sandbox in SnapStart.
+#[derive(Debug)]
+pub(crate) enum SnapshotPlan {
+    /// A snapshot of the sandbox will be taken.
+    Template,
+    /// A snapshot replaces the program.
+    Restore(RestorePlan),
 }
 
 /// Runs init. `socket` leads to the spawner.
@@ -88,7 +94,8 @@ pub(crate) fn run(mut plan: InitPlan, socket: OwnedFd) -> ! {
     if let Some(worker) = plan.held.take() {
         standby::run(&plan, worker, socket)
     }
-    if let Some(snapshot) = plan.restore.take() {
+    let is_restore = |plan: &mut SnapshotPlan| matches!(plan, SnapshotPlan::Restore(_));
+    if let Some(SnapshotPlan::Restore(snapshot)) = plan.snapshot.take_if(is_restore) {
         restore::run(&plan, snapshot, socket)
     }
     if let Some(supervised) = plan.supervised.take() {
@@ -175,7 +182,8 @@ pub(super) fn drop_privileges(plan: &InitPlan, socket: &OwnedFd) -> Result<(), S
 
 /// Applies Landlock to this process and all its later descendants.
 pub(super) fn restrict_files(plan: &InitPlan) -> Result<(), StepError> {
-    access::confine(plan.trees.writable(), plan.is_template).map(drop)
+    let is_template = matches!(plan.snapshot, Some(SnapshotPlan::Template));
+    access::confine(plan.trees.writable(), is_template).map(drop)
 }
 
 /// Takes on the function's resource limits and user.

@@ -31,7 +31,7 @@ use nix::unistd::{Gid, Pid, Uid, dup2_stdin, fchown, setsid};
 
 use super::clone::clone_init;
 use super::config::CORE_BYTES;
-use super::init::{self, InitPlan};
+use super::init::{self, InitPlan, SnapshotPlan};
 use super::rootfs::{self, MountTrees, SharedMountDirs, c_string};
 use super::snapshot::restore::RestorePlan;
 use super::step::{StepContext, StepError};
@@ -373,13 +373,14 @@ impl Spawner {
         } else {
             None
         };
-        let restore = match &request.snapshot {
-            SnapshotRole::None | SnapshotRole::Template => None,
-            SnapshotRole::Restore { request } => Some(RestorePlan {
+        let snapshot = match &request.snapshot {
+            SnapshotRole::None => None,
+            SnapshotRole::Template => Some(SnapshotPlan::Template),
+            SnapshotRole::Restore { request } => Some(SnapshotPlan::Restore(RestorePlan {
                 tools: descriptors.next().ok_or_else(missing)?,
                 snapshot: descriptors.next().ok_or_else(missing)?,
                 request: request.clone(),
-            }),
+            })),
         };
         let strings = |list: &[String]| {
             list.iter()
@@ -402,8 +403,7 @@ impl Spawner {
                 Rc::clone(&self.filter)
             },
             held,
-            is_template,
-            restore,
+            snapshot,
             supervised: match supervised {
                 None => None,
                 Some((output, worker)) => Some(SupervisionPlan {
