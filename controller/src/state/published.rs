@@ -57,7 +57,9 @@ fn conflict(text: impl Into<String>) -> Error {
 /// changed nothing counts as an update, as at AWS (getmoto/moto#8379).
 fn is_published(function: &Function) -> bool {
     let last = function.versions.get(&function.last_version);
-    last.is_some_and(|last| last.source == function.latest.generation)
+    last.is_some_and(|last| {
+        last.source == function.latest.generation && !snap_start::has_failed(last)
+    })
 }
 
 /// Approximate bytes of metadata in a function's document.

@@ -23,6 +23,12 @@ pub(super) fn on_publish(version: &mut PublishedVersion, level: u32) {
     }
 }
 
+/// Whether a version with SnapStart has failed. Its init phase may succeed the next time.
+pub(super) fn has_failed(version: &PublishedVersion) -> bool {
+    matches!(version.state, FunctionState::Failed(_))
+        && version.snapshot.config.kept.contains_key(FALLBACK)
+}
+
 pub(super) fn awaits_snapshot(version: &PublishedVersion) -> bool {
     version.state == FunctionState::Pending && version.snapshot.config.kept.contains_key(FALLBACK)
 }

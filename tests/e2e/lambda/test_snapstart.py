@@ -103,13 +103,31 @@ def test_copies_share_the_init_phase_but_no_random_numbers(client, name, runtime
 
 
 @pytest.mark.parametrize("runtime", WITH_HOOKS)
-def test_a_failed_hook_fails_the_version_or_the_invocation(client, name, runtime):
+def test_a_failed_hook_fails_the_version_or_the_invocation(cluster, client, name, runtime):
     document = settled(client, published(client, name, runtime, env={"FAIL": "before"}))
     assert (document["State"], document["StateReasonCode"]) == ("Failed", "FunctionError")
     assert "Runtime.Before" in document["StateReason"]
+    assert client.publish_version(FunctionName=name)["Version"] == "2", "the cause may have passed"
     version = optimized(client, published(client, f"{name}-after", runtime, env={"FAIL": "after"}))
-    with pytest.raises(client.exceptions.SnapStartException):
+    with pytest.raises(client.exceptions.SnapStartException) as failure:
         invoke(client, version)
+    api, request_id = cluster.client(service="hearth"), failure.value.response["ResponseMetadata"]["RequestId"]
+    advice = until(lambda: api.get_invocation(RequestId=request_id)["Advice"], "the record")
+    assert "after-restore hook" in advice[0]["Text"]
+
+
+def test_hanging_init_phases_take_two_slots_and_end_with_their_functions(cluster, client, name):
+    code = {"app.py": "import time\nprint('began', flush=True)\ntime.sleep(999)"}, "app.handler"
+    logs, hanging = cluster.client(service="logs"), [f"{name}-1", f"{name}-2"]
+    for one in hanging:
+        published(client, one, code=code, Timeout=900)
+        until(lambda: logs.filter_log_events(logGroupName=f"/aws/lambda/{one}", filterPattern="began")["events"], one)
+    waiting = published(client, name)
+    cold_start(client, name)
+    assert client.get_function_configuration(FunctionName=waiting)["State"] == "Pending"
+    for one in hanging:
+        client.delete_function(FunctionName=one)
+    optimized(client, waiting)
 
 
 @pytest.mark.slow

@@ -195,6 +195,7 @@ def test_python_that_patches_first_or_needs_no_sdk_runs_without_its_stem(client,
     packages = [
         package("seen = True\nif not seen:\n    import boto3\ndef later():\n    import boto3"),
         package("import green\ngreen.patch()\nimport boto3, ssl\nseen = ssl.SSLSocket.own", green=patch),
+        package("import os\nos.environ['OPENSSL_CONF'] = '/dev/null'\nimport boto3\nseen = True"),
         package("import boto3\nfrom secrets import seen", secrets="seen = True"),
     ]
     importer = package(

@@ -2,6 +2,7 @@ import os
 import random
 import ssl
 import sys
+import tempfile
 import time
 import uuid
 
@@ -9,7 +10,7 @@ init, hooks = str(uuid.uuid4()), []
 
 
 def numbers():
-    return [random.random(), ssl.RAND_bytes(8).hex(), str(uuid.uuid4())]
+    return [random.random(), ssl.RAND_bytes(8).hex(), str(uuid.uuid4()), tempfile.mkdtemp()]
 
 
 def hook(name):

@@ -250,7 +250,7 @@ async fn start_slot(engine: &Engine, sandbox: &Sandbox) -> Result<StartSlot, Lau
         None
     };
     let slots = if sandbox.is_template() {
-        &engine.sources.snapshots.template_slots
+        &engine.sources.snapshots.template_slots.starts
     } else {
         &engine.starts.slots
     };

@@ -21,6 +21,7 @@ use super::prepared_pool::SandboxBase;
 use super::sandbox::{Sandbox, TemplateResult};
 use super::version::VersionPool;
 use super::{Engine, SharedPoolState, launch};
+use crate::catalog::function_of;
 use crate::metrics::{SnapshotEvent, StartKind};
 use crate::runtimes::recipe::CRIU;
 use crate::sandbox::driver::{Checkpointer, DriverError, SandboxSpec, StartedSandbox};
@@ -32,6 +33,9 @@ const SNAPSHOT_SAFE: &str = "var/runtime/snapshot-safe";
 
 /// The maximum wait for a snapshot on disk. After it the sandbox starts normally.
 const DECRYPT_LIMIT: Duration = Duration::from_secs(10);
+
+/// The time between two checks for a free slot, and for the deletion of a template's version.
+const TEMPLATE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Whether a version was published with SnapStart. The controllers set this key
 /// (`controller/src/state/snap_start.rs`).
@@ -241,6 +245,13 @@ impl Engine {
         {
             warn!(reason, "CRIU could not be installed");
         }
+        let slots = &self.sources.snapshots.template_slots;
+        let _slot = loop {
+            if let Some(slot) = slots.try_acquire(&key.account) {
+                break slot;
+            }
+            self.check_template_later(key).await?;
+        };
         // The template has a pool of its own, which no load report includes.
         let shared = SharedPoolState {
             changes: Arc::default(),
@@ -263,13 +274,28 @@ impl Engine {
         result
     }
 
+    /// Waits a moment, and fails if the version was deleted or the worker drains.
+    async fn check_template_later(&self, key: &VersionKey) -> Result<(), BuildError> {
+        let catalog = &self.sources.catalog;
+        // The catalog would otherwise drop a function that has no sandbox.
+        catalog.subscribe(function_of(key));
+        tokio::time::sleep(TEMPLATE_CHECK_INTERVAL).await;
+        let is_wanted = catalog.is_current(key) && !self.is_draining();
+        is_wanted.then_some(()).ok_or(BuildError::Busy)
+    }
+
     async fn take_snapshot(
         &self,
         sandbox: &Sandbox,
-        initialized: oneshot::Receiver<TemplateResult>,
+        mut initialized: oneshot::Receiver<TemplateResult>,
     ) -> Result<(), BuildError> {
-        let resume = initialized.await.map_err(|_| BuildError::Busy)??;
         let (key, store) = (&sandbox.pool.key, &self.sources.snapshots);
+        let resume = loop {
+            tokio::select! {
+                result = &mut initialized => break result.map_err(|_| BuildError::Busy)??,
+                wanted = self.check_template_later(key) => wanted?,
+            }
+        };
         let template = sandbox.launched.template.get().ok_or(BuildError::Busy)?;
         let control = sandbox.launched.control.get().ok_or(BuildError::Busy)?;
         let fingerprint = template.fingerprint.clone()?;

@@ -161,8 +161,10 @@ impl PrepareTasks {
             Ok(()) => String::new(),
             Err(BuildError::Unsupported(reason)) => reason,
             Err(BuildError::Init(error_type)) => {
-                let text =
-                    format!("An error occurred during function initialization: {error_type}");
+                let text = format!(
+                    "An error occurred during function initialization: {error_type}. \
+                     The function's log has the details."
+                );
                 return Some(Err(("FunctionError".to_owned(), text)));
             }
             // The leader repeats its request.

@@ -5,6 +5,7 @@
 //! so most restores decrypt nothing. No snapshot outlives the process, which alone has the keys.
 
 mod files;
+mod slots;
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
@@ -19,7 +20,7 @@ use files::EncryptedFile;
 pub(crate) use files::PlainDir;
 use hearth_core::ids::VersionKey;
 use hearth_node::NodeEnv;
-use tokio::sync::Semaphore;
+use slots::TemplateSlots;
 
 use crate::metrics::SnapshotMetrics;
 use crate::options::Options;
@@ -27,9 +28,6 @@ use crate::pool::memory::{MemoryBudget, MemoryReservation};
 
 /// The places for decrypted snapshots. The tmpfs with the most free space is used.
 const MEMORY_DIRS: [&str; 2] = ["/run/hearth", "/dev/shm"];
-
-/// The number of templates that may be starting at a time.
-const TEMPLATE_SLOTS: usize = 2;
 
 /// The longest pause between two builds for one version.
 const PAUSE_MAX_MS: u64 = 600_000;
@@ -116,8 +114,7 @@ struct Entry {
 #[derive(Debug)]
 pub(crate) struct SnapshotStore {
     pub(crate) is_enabled: bool,
-    /// The start slots of templates, which take none from waiting invocations.
-    pub(crate) template_slots: Arc<Semaphore>,
+    pub(crate) template_slots: TemplateSlots,
     /// Held during a checkpoint, whose size is not in the memory budget until it is known.
     pub(crate) checkpointing: tokio::sync::Mutex<()>,
     entries: Mutex<BTreeMap<VersionKey, Entry>>,
@@ -157,7 +154,7 @@ impl SnapshotStore {
         let options = &options.snapshots;
         Arc::new(Self {
             is_enabled: options.enabled,
-            template_slots: Arc::new(Semaphore::new(TEMPLATE_SLOTS)),
+            template_slots: TemplateSlots::default(),
             checkpointing: tokio::sync::Mutex::default(),
             entries: Mutex::default(),
             disk: MemoryBudget::new(options.max_size.0 >> 20),

@@ -303,6 +303,10 @@ impl Drop for Recording<'_> {
 
 fn summarize(result: &InvokeResult) -> ErrorSummary {
     match result {
+        Ok(response) if response.function_error.starts_with("SnapStart") => ErrorSummary {
+            kind: response.function_error.clone(),
+            ..ErrorSummary::from_document(&response.payload)
+        },
         Ok(response) => ErrorSummary::from_document(&response.payload),
         Err(InvokeError::Throttled { reason }) => ErrorSummary::new(reason, "Rate exceeded"),
         Err(InvokeError::Limited { reason, .. }) => ErrorSummary::new(reason, "Rate exceeded"),

@@ -85,6 +85,12 @@ fn failure(record: &InvocationRecord) -> Option<String> {
     let (kind, message) = (&error.kind, error.message.trim_end_matches('.'));
     Some(match record.outcome {
         Outcome::Success => return None,
+        Outcome::Timeout if kind.starts_with("SnapStart") => {
+            "The after-restore hooks of SnapStart took more than 10 s. Shorten them.".to_owned()
+        }
+        Outcome::InitError if kind.starts_with("SnapStart") => {
+            format!("An after-restore hook of SnapStart failed: {message}.")
+        }
         Outcome::Error if kind == "BatchItemFailures" => format!("{message}. See the log for details."),
         Outcome::Error if kind == "Function.ResponseSizeTooLarge" => {
             format!("{message}. Stream the response, or store it in S3.")
@@ -181,8 +187,13 @@ fn waits(record: &InvocationRecord) -> impl Iterator<Item = Advice> {
     let admission =
         "passed before a sandbox was free. Check the concurrency limits and the workers' memory.";
     let code = "went into fetching the code and creating the sandbox. A smaller package is faster.";
-    let init =
-        "went into the init phase of a cold start. Import less, or use provisioned concurrency.";
+    let init = if record.function.version == "$LATEST" {
+        "went into the init phase of a cold start. Import less, or invoke a published version \
+         with SnapStart."
+    } else {
+        "went into the init or restore phase of a cold start. SnapStart shortens a long init \
+         phase, and provisioned concurrency avoids both."
+    };
     [
         ("Queue", phases.queue_us, queue),
         ("Admission", phases.admission_us, admission),

@@ -12,6 +12,8 @@ use crate::sandbox::driver::CpuUsage;
 #[derive(Debug, Default)]
 pub(super) struct ReportState {
     pub(super) created_us: u64,
+    /// The start of the restore of a snapshot, which counts as the init phase.
+    pub(super) restore_began_us: Option<u64>,
     /// The end of the init phase.
     ready_us: Option<u64>,
     /// The part of the init phase that the first invocation is billed for.
@@ -59,7 +61,8 @@ impl Sandbox {
             ..RunReport::default()
         };
         if !std::mem::replace(&mut state.has_reported, true) {
-            let spawned_us = life.times.started_us.max(state.created_us);
+            let began_us = state.restore_began_us.unwrap_or(life.times.started_us);
+            let spawned_us = began_us.max(state.created_us);
             report.code_us = spawned_us - state.created_us;
             report.init_us = ready_us.saturating_sub(spawned_us);
             report.idle_us = delivered_us - ready_us;

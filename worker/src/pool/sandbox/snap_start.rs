@@ -87,7 +87,9 @@ impl Sandbox {
 
     /// Records that the sandbox's processes come from a snapshot.
     pub(in crate::pool) fn on_restored(&self, began_us: u64, is_discarded: Arc<AtomicBool>) {
-        self.life().snap_start = SnapStartPhase::Restore {
+        let mut life = self.life();
+        life.times.reports.restore_began_us = Some(began_us);
+        life.snap_start = SnapStartPhase::Restore {
             began_us,
             is_discarded,
         };
