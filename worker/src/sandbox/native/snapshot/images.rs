@@ -45,7 +45,7 @@ struct KernelObjects {
 struct Process {
     #[prost(int32, tag = "1")]
     pid: i32,
-    /// The thread of a zombie has the id -1.
+    /// The first thread has the process's id. For a zombie, CRIU writes an arbitrary value there.
     #[prost(int32, repeated, tag = "5")]
     threads: Vec<i32>,
 }
@@ -195,7 +195,10 @@ pub(super) fn detach(directory: &Path, output_inode: u64) -> io::Result<()> {
     let mut last_pid = 0;
     for entry in Image::read(directory, "pstree.img")?.entries {
         let Process { pid, threads } = Process::decode(&*entry)?;
-        last_pid = threads.into_iter().fold(last_pid.max(pid), i32::max);
+        last_pid = threads
+            .into_iter()
+            .skip(1)
+            .fold(last_pid.max(pid), i32::max);
     }
     let manifest = Manifest {
         output_inode,
