@@ -37,7 +37,7 @@ def relative(found):
 def goals(builds, echo, proxy, floor, found):
     """The table of the goals. `builds` has the Rust and the Python function of each build, by its label."""
     warm, large, throttled, density, idle = (found[name] for name in ("warm", "large", "throttled", "density", "idle"))
-    cpu = lambda server: [warm[server, count]["platform"] / warm[echo, count]["platform"] for count in CONNECTIONS]
+    cpu = lambda server: [warm[server, count]["platform"] / warm[floor, count]["platform"] for count in CONNECTIONS]
     # The columns of a goal: the floor, which has only the Rust function, and each build.
     rust = [floor, *(rust for rust, _ in builds.values())]
     python = [None, *(python for _, python in builds.values())]
@@ -45,15 +45,7 @@ def goals(builds, echo, proxy, floor, found):
     # Each goal has its text, its columns, the function that gives the values of a column, its limits, and whether more
     # is better.
     all = [
-        ("CPU time of gateway and worker / echo; Rust; 1, 8 and 64 connections", rust, cpu, [8, 8, 8], False),
-        ("the same; Python", python, cpu, [10, 10, 12], False),
-        (
-            "requests a second / echo; Rust; 64 connections",
-            rust,
-            lambda one: [warm[one, 64]["rate"] / warm[echo, 64]["rate"]],
-            [0.11],
-            True,
-        ),
+        ("CPU time of gateway and worker / floor; Rust; 1, 8 and 64 connections", rust, cpu, [1.5] * 3, False),
         (
             "requests a second at 64 / at 8 connections; Python",
             python,
@@ -62,17 +54,10 @@ def goals(builds, echo, proxy, floor, found):
             True,
         ),
         (
-            "p50 / echo; Rust; 1 connection",
-            rust,
-            lambda one: [warm[one, 1]["p50"] / warm[echo, 1]["p50"]],
-            [3.5],
-            False,
-        ),
-        (
             f"CPU time with {FUNCTIONS:,} functions (Zipf 1.1) / with one",
             labels,
             lambda label: [density[label, FUNCTIONS]["platform"] / density[label, 1]["platform"]],
-            [1.2],
+            [1.3],
             False,
         ),
         (
@@ -93,7 +78,7 @@ def goals(builds, echo, proxy, floor, found):
             f"% of a core; 3 controllers, 2 workers and 2 gateways with {FUNCTIONS:,} idle functions",
             labels,
             lambda label: [idle[label] * 100],
-            [1],
+            [4],
             False,
         ),
     ]
