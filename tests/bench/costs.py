@@ -18,7 +18,7 @@ from support.harness import create, invoke, until
 from support.principals import allow, create_role, create_user, deny, is_denied
 
 # The promised cost of an invocation with many functions, as a multiple of the cost with one.
-MANY_FUNCTIONS_RATIO_MAX = 1.5
+MANY_FUNCTIONS_RATIO_MAX = 1.3
 PAGE = {"app.py": "def handler(event, context):\n    return {'statusCode': 200, 'body': 'hello'}\n"}
 STATEMENTS = [
     allow(["s3:GetObject", "s3:PutObject"], "arn:aws:s3:::reports/*"),
