@@ -8,8 +8,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
-/// The number of heartbeats after which a stream is replaced, so that the follower checks the
-/// leader's certificate again. A follower without streams is asked again after as many.
+/// The number of heartbeats after which a new stream is opened. A follower without streams is then
+/// asked again, because it may have been upgraded.
 const STREAM_HEARTBEATS: u32 = 100;
 
 #[derive(Debug)]

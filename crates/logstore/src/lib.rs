@@ -10,7 +10,7 @@
 //!   function's own output, and never slows an invocation.
 //! - **A power cut loses the last second**, or the time that the disk needs for its syncs. Events
 //!   are written as they arrive: those of all quiet groups to one journal, and large amounts to
-//!   their group's segment. Every second each changed file is made durable
+//!   their group's segment. Each changed file is synced once a second
 //!   ([`StoreOptions::sync_interval_ms`]). If only the process exits, the events in the queue are
 //!   lost.
 //! - **Old events make room for new ones.** A segment is closed when it is large or old. Only whole

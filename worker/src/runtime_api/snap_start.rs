@@ -15,8 +15,8 @@ use crate::pool::sandbox::{RuntimeApiRejection, WeakSandbox};
 
 pub(crate) const CREDENTIALS_PATH: &str = "/2021-04-23/credentials";
 
-/// The lifetime that a template is told for its credentials. It is within the SDKs' refresh window,
-/// so a copy requests its own instead of using those in the snapshot.
+/// The reported lifetime of a template's credentials. It is within the SDKs' refresh window, so a
+/// copy requests its own instead of using those in the snapshot.
 const TEMPLATE_CREDENTIALS_MS: u64 = 120_000;
 
 /// The credentials of a sandbox, and the token that a request for them needs. The token protects

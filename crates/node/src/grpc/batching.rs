@@ -17,7 +17,7 @@ pub struct BatchingStream<S: Stream> {
 }
 
 impl<S: Stream> BatchingStream<S> {
-    /// Wraps the stream that is given to tonic.
+    /// Wraps a stream of outgoing messages.
     pub fn new(inner: S) -> Self {
         Self {
             inner,

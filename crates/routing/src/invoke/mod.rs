@@ -63,7 +63,7 @@ use crate::sharded::ShardedMap;
 use crate::throttles::GatewayLimit;
 
 /// A worker gets no invocations if nothing was heard from it for this long. Connected workers do
-/// not become stale, because the keep-alive shows that they are alive.
+/// not become stale, because a link closes when its heartbeats stop.
 const STALE_AFTER_MS: u64 = 30_000;
 
 /// The platform's time allowance in addition to a function's own timeout, before an invocation is

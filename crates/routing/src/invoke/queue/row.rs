@@ -142,7 +142,7 @@ impl WorkerRow {
             draining: tables.is_draining(),
             health: tables.health(),
             // Treat the worker as just heard from. It reports only when something changes, and the
-            // stream's keep-alive shows that it is alive.
+            // link closes when its heartbeats stop.
             last_heard: now,
         }
     }
