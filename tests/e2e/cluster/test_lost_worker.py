@@ -12,6 +12,7 @@ import zlib
 import pytest
 
 from support.accounts import create_account
+from support.at_rest import holders
 from support.harness import HEARTH, Cluster, alive, create, hearth, invoke, until
 from support.metrics import metric as node_metric
 from support.principals import error_of
@@ -150,7 +151,7 @@ def test_a_worker_is_lost_returns_and_loses_its_disk(start):
         ]
 
     before = {stream: events(stream) for stream in streams()}
-    disk = max(disks(cluster), key=lambda disk: sum(p.stat().st_size for p in disk.dir.glob("logs/**/*.log")))
+    disk = until(lambda: next(one for one in disks(cluster) if holders("line 199", one.dir / "logs")), "a log on disk")
     time.sleep(WINDOW_S)
     disk.lose()
     agree(cluster, 200)

@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from botocore.exceptions import ClientError
 
+from support.at_rest import holders
 from support.harness import Cluster, create, hearth, invoke, until
 from support.iam import TRUST, document
 from support.metrics import metric
@@ -148,7 +149,7 @@ def test_loops_through_each_service_are_stopped_after_sixteen_runs(cluster, aws,
     # The message that would go on with the loop stays in its queue.
     text = "messages would continue a recursive loop"
     until(
-        lambda: text in cluster.output() or any(text in log.read_text() for log in cluster.data_dir.rglob("*.log")),
+        lambda: text in cluster.output() or holders(text, cluster.data_dir / "data" / "logs"),
         "the loop of sqs ends",
         timeout=120,
     )

@@ -15,6 +15,7 @@ import pytest
 import urllib3
 
 from support.accounts import create_account
+from support.at_rest import holders, wait_until_uploaded
 from support.harness import HEARTH, Cluster, create, hearth, invoke, until
 from support.principals import ACCOUNT, Principal, allow, create_role, create_user, deny, error_of, is_denied, policy
 
@@ -153,8 +154,8 @@ def test_a_link_works_once_across_gateways_and_is_stored_nowhere(cluster):
     login = [{"AttributeKey": "EventName", "AttributeValue": "ConsoleLogin"}]
     [event] = until(lambda: root.cloudtrail.lookup_events(LookupAttributes=login)["Events"], "the event", every=0.2)
     assert event["AccessKeyId"] == session["AccessKeyId"]
-    search = ["grep", "-rlsF", "-e", link[-32:], "-e", session["SecretAccessKey"], cluster.data_dir]
-    assert subprocess.run(search, capture_output=True).stdout == b""
+    wait_until_uploaded(event["EventId"], cluster)
+    assert holders(link[-32:], cluster.data_dir) == holders(session["SecretAccessKey"], cluster.data_dir) == []
 
 
 def test_a_link_has_the_permissions_and_the_expiry_of_its_creator(cluster):

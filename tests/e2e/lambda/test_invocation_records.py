@@ -1,12 +1,15 @@
 """Each invocation has a record that explains it, without any set-up."""
 
 import json
+import os
 import shutil
+import signal
 import urllib.request
 
 import pytest
 from botocore.exceptions import ReadTimeoutError
 
+from support.at_rest import holders, wait_until_uploaded
 from support.harness import Cluster, create, hearth, invoke, until
 from support.principals import allow, create_role, create_user, deny, error_of, is_denied
 
@@ -15,7 +18,7 @@ import os, time
 def handler(event, context):
     print("says", event.get("say"))
     exec(event.get("run", ""), globals())
-    return {"token": "hunter2", "id": context.aws_request_id}
+    return {"token": event.get("password", "none"), "id": context.aws_request_id}
 """
 FAIL = "raise ValueError('no way')"
 PAYLOADS = "hearth:record-payloads"
@@ -187,13 +190,16 @@ def test_a_service_that_assumes_a_role_is_named_as_the_trigger(cluster, client, 
 
 def test_payloads_need_an_opt_in_and_a_permission_and_have_no_secrets(cluster, client, api, name):
     arn = create(client, name, {"app.py": APP}, Tags={PAYLOADS: "failures"})["FunctionArn"]
-    succeeded, failed = run(client, name), run(client, name, FAIL, password="hunter2")
+    secret, control = "secret-of-the-payload", "plain-text-of-the-payload"
+    succeeded, failed = run(client, name), run(client, name, FAIL, password=secret)
     client.tag_resource(Resource=arn, Tags={PAYLOADS: "all"})
-    assert json.loads(explain(api, run(client, name))["Response"]["Text"])["token"] == "****"
+    last = run(client, name, password=secret, note=control)
+    assert json.loads(explain(api, last, lambda found: "Response" in found)["Response"]["Text"])["token"] == "****"
     assert explain(api, succeeded)["PayloadStatus"] == "NotRecorded"
-    assert json.loads(explain(api, failed)["Event"]["Text"]) == {"run": FAIL, "password": "****"}
-    stored = b"".join(path.read_bytes() for path in cluster.data_dir.rglob("hearth%3A*/*.log"))
-    assert b"password" in stored and b"hunter2" not in stored
+    event = explain(api, failed, lambda found: "Event" in found)["Event"]
+    assert json.loads(event["Text"]) == {"run": FAIL, "password": "****"}
+    wait_until_uploaded(control, cluster)
+    assert holders(secret, cluster.data_dir) == []
 
     seen = explain(create_user(cluster, allow("hearth:GetInvocation", arn)).hearth, failed)
     assert (seen["PayloadStatus"], seen["LogStatus"], seen["Log"], "Event" in seen) == ("Denied", "Denied", [], False)
@@ -254,11 +260,12 @@ def test_records_outlive_the_disks_of_all_workers(cluster, client, api, name):
     create(client, name, {"app.py": APP}, Tags={PAYLOADS: "all"})
     ids = [run(client, name), run(client, name, FAIL)]
     before = listed(api, name, 2)
+    explain(api, ids[1], lambda found: "Event" in found)
     for worker in cluster.nodes("worker"):
         hearth(cluster, "drain", worker["id"], "--wait")
-    folders = list(cluster.data_dir.rglob("hearth%3A*"))
-    assert folders
-    for folder in folders:
-        shutil.rmtree(folder)
+        # A worker has its newest records in its journal and in memory, so it must lose both.
+        os.kill(worker["pid"], signal.SIGSTOP)
+        shutil.rmtree(cluster.data_dir / "data" / f"worker-{worker['id']}" / "logs")
+        cluster.kill(worker)
     assert listed(api, name, 2) == before
     assert explain(api, ids[1])["PayloadStatus"] == "Recorded"

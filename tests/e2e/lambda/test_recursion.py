@@ -5,6 +5,7 @@ import re
 import pytest
 
 from support.async_invoke import destinations, send
+from support.at_rest import holders
 from support.harness import Cluster, create, invoke, until
 from support.stand_in import Queue, StandIn
 from support.versions import refused
@@ -138,6 +139,6 @@ def test_two_that_tell_each_other_of_their_failures_end_too(cluster, client, nam
     send(client, name, {"n": 0})
     text = "it is a part of the recursive loop that was stopped"
     until(
-        lambda: text in cluster.output() or any(text in log.read_text() for log in cluster.data_dir.rglob("*.log")),
+        lambda: text in cluster.output() or holders(text, cluster.data_dir / "data" / "logs"),
         "its end is said",
     )
