@@ -8,28 +8,25 @@ use hearth_core::ids::{MonotonicMs, NodeId, PoolKey, Version};
 use hearth_core::permits::{
     CapacityNeed, CommittedShare, GrantChange, GrantTable, GrowPlan, LeaderPermits, PermitAction,
 };
+use hearth_core::provider::WorkerPlacement;
 use hearth_proto::internal::v1 as pb;
 use pb::need_capacity_reply::Outcome;
 use pb::worker_order::Order;
 use tokio::sync::oneshot;
 
 use super::commits::GrantCommitQueue;
-use super::needs::{self, NEED_DEADLINE_MS, NeedKey, Waiter};
+use super::needs::{self, NEED_DEADLINE_MS, NeedKey, Waiter, WorkerPreference};
 use super::term::{LeaderTerm, TaskResult};
 use crate::raft::ProposeError;
 use crate::reconcile::observed::ObservedWorkers;
 use crate::state::command::Command;
 use crate::state::reply::Reply;
 
-/// To keep planning cheap, it first examines only this many workers that hold permits of the pool,
-/// and `OTHERS_EXAMINED` other workers. That usually suffices, because most pools have fewer
-/// holders and new permits need far fewer workers. All workers are examined only if these are not
-/// enough.
+/// To keep planning cheap, it first examines the preferred workers, only this many workers that
+/// hold permits of the pool, and `OTHERS_EXAMINED` other workers. All workers are examined only if
+/// these are not enough.
 const HOLDERS_EXAMINED: usize = 64;
-const OTHERS_EXAMINED: usize = 32;
-/// Planning examines one additional worker for every this many waiting invocations, so that a large
-/// burst is spread over more workers.
-const WAITING_EACH: u32 = 32;
+const OTHERS_EXAMINED: usize = 4;
 
 /// The result of planning a capacity request.
 enum PlanOutcome {
@@ -92,9 +89,22 @@ fn may_spare(
     }
 }
 
-fn others_examined(requested: u32) -> usize {
-    let others = usize::try_from(requested / WAITING_EACH);
-    others.map_or(usize::MAX, |others| others.max(OTHERS_EXAMINED))
+/// Returns the workers that hold permits of the pool, but do not satisfy a placement constraint.
+fn holders_outside(
+    table: &GrantTable,
+    pool: &PoolKey,
+    place: Option<&WorkerPlacement>,
+    observed: &ObservedWorkers,
+) -> BTreeSet<NodeId> {
+    let is_outside = |worker: &NodeId| {
+        let known = observed.worker(*worker);
+        known.is_none_or(|worker| !worker.matches_placement(place))
+    };
+    let shares = place.iter().flat_map(|_| table.shares(pool));
+    shares
+        .map(|(worker, _)| worker)
+        .filter(is_outside)
+        .collect()
 }
 
 /// Returns the code and configuration with which invocations of a version run. For `$LATEST`, they are the
@@ -130,6 +140,10 @@ impl LeaderTerm {
             memory_mib: request.memory_mib,
             refused_by: request.refused_by.into_iter().map(NodeId).collect(),
             ejected: request.ejected.into_iter().map(NodeId).collect(),
+            preference: WorkerPreference {
+                workers: request.preferred.into_iter().map(NodeId).collect(),
+                is_exclusive: request.only_preferred,
+            },
             reply,
             until: self.now().plus(NEED_DEADLINE_MS),
         };
@@ -167,7 +181,7 @@ impl LeaderTerm {
     fn plan_need(&mut self, key: &NeedKey, requested: u32, now: MonotonicMs) -> PlanOutcome {
         let since = self.heard_since(now);
         let requested_mib = self.needs.memory_mib(key);
-        let ejected = Some(self.needs.ejected(key));
+        let (mut ejected, preference) = (self.needs.ejected(key), self.needs.preference(key));
         let (permits, observed) = (&mut self.permits, &self.observed);
         self.deps.consensus.read(|m| {
             let state = m.state();
@@ -180,36 +194,34 @@ impl LeaderTerm {
             let place = place.as_deref();
             let table = state.grants.table();
             let pool = function.pool();
-            let is_outside = |worker: &NodeId| {
-                let known = observed.worker(*worker);
-                known.is_none_or(|worker| !worker.matches_placement(place))
-            };
-            let outside = place.iter().flat_map(|_| table.shares(&pool));
-            let outside = outside.map(|(worker, _)| worker).filter(is_outside);
             let need = CapacityNeed {
-                outside: outside.collect(),
+                outside: holders_outside(table, &pool, place, observed),
+                preferred: preference.workers,
+                worker_count: observed.count(),
                 count: requested,
                 pool,
             };
             // If the pool's limit is zero, the function may not run at all. The request is then
             // rejected, however many permits workers still hold.
             let may_run = table.limit(&need.pool) > Some(0);
-            let ejected = ejected.filter(|_| may_run).unwrap_or_default();
             let holders = || table.shares(&need.pool).map(|(worker, _)| worker);
-            let some = observed.candidates(
-                memory_mib,
-                place,
-                since,
-                &ejected,
-                holders().take(HOLDERS_EXAMINED),
-                others_examined(requested),
-            );
+            if !may_run {
+                ejected.clear();
+            } else if preference.is_exclusive {
+                ejected.extend(holders().filter(|id| !need.preferred.contains(id)));
+            }
+            let candidates = |holders_max, others| {
+                let named = holders()
+                    .take(holders_max)
+                    .chain(need.preferred.iter().copied());
+                let others = if preference.is_exclusive { 0 } else { others };
+                observed.candidates(memory_mib, place, since, &ejected, named, others)
+            };
+            let some = candidates(HOLDERS_EXAMINED, OTHERS_EXAMINED);
             let has_holders = holders().nth(HOLDERS_EXAMINED).is_none();
             let plan = permits.plan_grow_with_subset(table, &need, &some, has_holders, now);
             let plan = plan.unwrap_or_else(|| {
-                let all =
-                    observed.candidates(memory_mib, place, since, &ejected, holders(), usize::MAX);
-                permits.plan_grow(table, &need, &all, now)
+                permits.plan_grow(table, &need, &candidates(usize::MAX, usize::MAX), now)
             });
             let is_throttled = plan == GrowPlan::Throttle;
             let unreported = if is_throttled {
@@ -250,8 +262,9 @@ impl LeaderTerm {
         match plan {
             GrowPlan::Commit(changes) => {
                 self.record_granted(&changes);
+                let grantees = changes.iter().map(|change| change.key().0).collect();
                 self.push_urgent(changes);
-                self.needs.await_grant(key, pool, now);
+                self.needs.await_grant(key, pool, grantees, now);
             }
             // These workers' shares have changes waiting to be committed, so the idle permits that
             // they reported are already released. Wait for the commit and plan again.
@@ -533,13 +546,6 @@ mod tests {
             };
             let may_spare = may_spare(id, granted, &table, &pool, &permits, &observed, now);
             assert_eq!(may_spare, expected, "{draining} {ceiling} {in_flight}");
-        }
-    }
-
-    #[test]
-    fn a_large_burst_is_offered_to_many_workers() {
-        for (requested, others) in [(1, 32), (1_055, 32), (1_056, 33), (5_000, 156)] {
-            assert_eq!(others_examined(requested), others, "{requested} wait");
         }
     }
 }

@@ -23,6 +23,9 @@ const REPLAN_AFTER_MS: u64 = 100;
 /// bounds the product of functions and gateways.
 const WAITING_MAX: usize = 10_000;
 
+/// Maximum number of preferred workers in one plan.
+const PREFERRED_MAX: usize = 256;
+
 /// The function version by which capacity requests are grouped. The version is part of the key,
 /// because versions of one function may run on different workers.
 pub(crate) type NeedKey = (AccountId, FunctionName, Version);
@@ -38,8 +41,18 @@ pub(crate) struct Waiter {
     /// Workers that this gateway has ejected from its load balancing, and so sends no invocations
     /// to.
     pub(crate) ejected: BTreeSet<NodeId>,
+    pub(crate) preference: WorkerPreference,
     pub(crate) reply: oneshot::Sender<pb::NeedCapacityReply>,
     pub(crate) until: MonotonicMs,
+}
+
+/// The workers on which gateways want permits.
+#[derive(Debug, Default)]
+pub(crate) struct WorkerPreference {
+    /// Best first.
+    pub(crate) workers: Vec<NodeId>,
+    /// Whether permits on other workers are of no use.
+    pub(crate) is_exclusive: bool,
 }
 
 /// The change to a pool that a group of capacity requests waits for before it is planned again.
@@ -47,14 +60,18 @@ pub(crate) struct Waiter {
 struct AwaitedChange {
     pool: PoolKey,
     since: MonotonicMs,
-    /// `true` if the group waits for a worker to accept a grant that is committed or about to be.
-    /// `false` if no permit could be granted yet.
-    is_grant: bool,
+    /// The workers whose grants are committed or about to be. The group waits for one of them to
+    /// accept. Empty if no permit could be granted yet.
+    grantees: Vec<NodeId>,
 }
 
 impl AwaitedChange {
+    fn is_grant(&self) -> bool {
+        !self.grantees.is_empty()
+    }
+
     fn is_late(&self, now: MonotonicMs) -> bool {
-        let timeout_ms = if self.is_grant {
+        let timeout_ms = if self.is_grant() {
             TAKEN_WITHIN_MS
         } else {
             REPLAN_AFTER_MS
@@ -88,7 +105,7 @@ impl WaiterGroup {
     /// Lets the group be planned again at once, unless it is waiting for a worker to accept a
     /// grant. Returns whether it is still waiting.
     fn allow_replan(&mut self) -> bool {
-        let is_grant = self.awaiting.as_ref().is_some_and(|a| a.is_grant);
+        let is_grant = self.awaiting.as_ref().is_some_and(AwaitedChange::is_grant);
         if !is_grant {
             self.awaiting = None;
         }
@@ -114,7 +131,7 @@ impl CapacityRequests {
             if let Some(group) = self.groups.get_mut(&key) {
                 // If the group could get no permit, plan it again now, because the new gateway may
                 // use workers that the other gateways have ejected.
-                let fruitless = group.awaiting.take_if(|awaited| !awaited.is_grant);
+                let fruitless = group.awaiting.take_if(|awaited| !awaited.is_grant());
                 forget(&mut self.awaiting, &key, fruitless.as_ref());
             }
             self.groups.entry(key).or_default().waiters.push(waiter);
@@ -172,12 +189,33 @@ impl CapacityRequests {
         ejected.unwrap_or_default()
     }
 
+    /// Returns the workers that any waiting gateway prefers.
+    pub(crate) fn preference(&self, key: &NeedKey) -> WorkerPreference {
+        let waiters = || {
+            self.groups
+                .get(key)
+                .into_iter()
+                .flat_map(WaiterGroup::pending)
+        };
+        let workers = waiters().flat_map(|w| &w.preference.workers);
+        WorkerPreference {
+            workers: workers.take(PREFERRED_MAX).copied().collect(),
+            is_exclusive: waiters().all(|w| w.preference.is_exclusive),
+        }
+    }
+
     /// Records that grants of the pool are in flight for this function.
-    pub(crate) fn await_grant(&mut self, key: &NeedKey, pool: PoolKey, now: MonotonicMs) {
+    pub(crate) fn await_grant(
+        &mut self,
+        key: &NeedKey,
+        pool: PoolKey,
+        grantees: Vec<NodeId>,
+        now: MonotonicMs,
+    ) {
         let awaited = AwaitedChange {
             pool,
             since: now,
-            is_grant: true,
+            grantees,
         };
         self.wait(key, awaited);
     }
@@ -188,7 +226,7 @@ impl CapacityRequests {
         let awaited = AwaitedChange {
             pool,
             since: now,
-            is_grant: false,
+            grantees: Vec::new(),
         };
         self.wait(key, awaited);
     }
@@ -223,13 +261,21 @@ impl CapacityRequests {
         }
     }
 
-    /// Records that a worker has accepted a grant of the pool. The gateways that waited for a grant
+    /// Records that a worker has accepted a grant of the pool. The gateways that waited for it
     /// may send now.
     pub(crate) fn on_taken(&mut self, worker: NodeId, pool: &PoolKey) {
         for key in self.awaiting.remove(pool).unwrap_or_default() {
-            let group = self.groups.get_mut(&key);
-            if group.is_some_and(WaiterGroup::allow_replan) {
+            let Some(group) = self.groups.get_mut(&key) else {
+                continue;
+            };
+            if group
+                .awaiting
+                .as_ref()
+                .is_some_and(|a| a.grantees.contains(&worker))
+            {
                 self.respond(&key, |_| granted([worker]));
+            } else if group.allow_replan() {
+                self.awaiting.entry(pool.clone()).or_default().insert(key);
             }
         }
     }
@@ -342,6 +388,7 @@ mod tests {
             memory_mib: 0,
             refused_by: BTreeSet::new(),
             ejected: ejected.iter().copied().map(NodeId).collect(),
+            preference: WorkerPreference::default(),
             reply,
             until: MonotonicMs(NEED_DEADLINE_MS),
         };
@@ -358,8 +405,10 @@ mod tests {
             request_capacity(&mut needs, 3),
         ];
         assert_eq!(needs.plannable(MonotonicMs(0)), [(key(), 6)]);
-        needs.await_grant(&key(), pool(), MonotonicMs(0));
+        needs.await_grant(&key(), pool(), vec![NodeId(7)], MonotonicMs(0));
         assert_eq!(needs.plannable(MonotonicMs(TAKEN_WITHIN_MS - 1)), []);
+        // This grant is for another function of the pool.
+        needs.on_taken(NodeId(8), &pool());
         needs.on_taken(NodeId(7), &pool());
         for response in &mut responses {
             assert_eq!(response.try_recv().unwrap(), granted([NodeId(7)]));
@@ -371,9 +420,14 @@ mod tests {
     fn a_grant_that_was_lost_is_planned_again() {
         let mut needs = CapacityRequests::default();
         let _response = request_capacity(&mut needs, 1);
-        needs.await_grant(&key(), pool(), MonotonicMs(0));
+        needs.await_grant(&key(), pool(), vec![NodeId(7)], MonotonicMs(0));
         assert_eq!(needs.plannable(MonotonicMs(TAKEN_WITHIN_MS)).len(), 1);
-        needs.await_grant(&key(), pool(), MonotonicMs(TAKEN_WITHIN_MS));
+        needs.await_grant(
+            &key(),
+            pool(),
+            vec![NodeId(7)],
+            MonotonicMs(TAKEN_WITHIN_MS),
+        );
         needs.on_commit_failed(&pool());
         assert_eq!(needs.plannable(MonotonicMs(TAKEN_WITHIN_MS)).len(), 1);
     }
@@ -402,7 +456,7 @@ mod tests {
         needs.await_change(&key(), pool(), at(0));
         needs.on_taken(NodeId(7), &pool());
         assert!(first.try_recv().is_err(), "the grant was for another");
-        needs.await_grant(&key(), pool(), at(0));
+        needs.await_grant(&key(), pool(), vec![NodeId(7)], at(0));
         needs.on_committed(&pool());
         assert_eq!(
             needs.missing_permits(&key(), at(0)),
@@ -438,11 +492,12 @@ mod tests {
         let mut needs = CapacityRequests::default();
         let _response = request_capacity(&mut needs, 1);
         assert_eq!(needs.missing_permits(&key(), MonotonicMs(0)), Some(1));
-        needs.await_grant(&key(), pool(), MonotonicMs(0));
+        needs.await_grant(&key(), pool(), vec![NodeId(7)], MonotonicMs(0));
         assert_eq!(needs.missing_permits(&key(), MonotonicMs(0)), None);
         needs.await_grant(
             &key(),
             PoolKey::reserved(&key().0, &key().1),
+            vec![NodeId(7)],
             MonotonicMs(0),
         );
         assert_eq!(needs.awaiting.len(), 1);

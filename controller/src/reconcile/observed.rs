@@ -10,10 +10,6 @@ use hearth_core::runtime::WorkerRuntimes;
 
 use super::plan::CandidateHost;
 
-/// Minimum number of workers over which a pool's permits are spread: "A pool with more than one
-/// permit is granted to at least two workers" (`hearth_core::permits`).
-const HOLDERS_MIN: usize = 2;
-
 /// A worker with an open session.
 #[derive(Clone, Debug)]
 pub(crate) struct ObservedWorker {
@@ -133,63 +129,45 @@ impl ObservedWorkers {
         self.iter().filter(move |(_, w)| is_available(w, since))
     }
 
-    /// Returns the candidate workers for `LeaderPermits::plan_grow`: the `holders`, which already
-    /// have permits, and up to `others` workers with capacity, least loaded first.
+    /// Returns the number of workers.
+    pub(crate) fn count(&self) -> u32 {
+        u32::try_from(self.workers.len()).unwrap_or(u32::MAX)
+    }
+
+    /// Returns the candidate workers for `LeaderPermits::plan_grow`: the `named` ones, which have
+    /// permits or are preferred, and the least loaded `others` that are large enough.
     ///
-    /// A worker has capacity if it has free memory. If none does, every worker that is large enough
-    /// counts, because it can terminate idle sandboxes of other functions. Workers outside the
-    /// function's `place` and `ejected` workers have no capacity, because no requesting gateway
-    /// would use them, but their idle permits may move to other workers.
+    /// Workers outside the function's `place` and `ejected` workers have no capacity, because no
+    /// requesting gateway would use them, but their idle permits may move to other workers.
     pub(crate) fn candidates(
         &self,
         memory_mib: u32,
         place: Option<&WorkerPlacement>,
         since: MonotonicMs,
         ejected: &BTreeSet<NodeId>,
-        holders: impl IntoIterator<Item = NodeId>,
+        named: impl IntoIterator<Item = NodeId>,
         others: usize,
     ) -> Vec<Candidate> {
         let memory_mib = u64::from(memory_mib);
-        let is_free =
-            |w: &ObservedWorker| w.free_memory_mib >= memory_mib && w.matches_placement(place);
-        let is_large =
-            |w: &ObservedWorker| w.memory_mib >= memory_mib && w.matches_placement(place);
-        let usable = || {
-            let all = self.least_loaded(since);
-            all.filter(move |(id, _)| !ejected.contains(id))
+        let is_usable = |id: NodeId, worker: &ObservedWorker| {
+            !ejected.contains(&id) && worker.matches_placement(place)
         };
-        let mut chosen: BTreeMap<NodeId, &ObservedWorker> =
-            usable().filter(|(_, w)| is_free(w)).take(others).collect();
-        let anyone_free = !chosen.is_empty();
-        // If too few workers have free memory, add workers that are large enough but full, so that
-        // the pool can still be spread over two workers.
-        if chosen.len() < HOLDERS_MIN.min(others) {
-            let large = usable().filter(|(_, w)| is_large(w));
-            let lacking = if anyone_free { HOLDERS_MIN } else { others };
-            chosen.extend(large.take(lacking));
-        }
-        let held = holders.into_iter().filter_map(|id| {
+        let usable = self
+            .least_loaded(since)
+            .filter(|(id, w)| is_usable(*id, w) && w.memory_mib >= memory_mib);
+        let named = named.into_iter().filter_map(|id| {
             let worker = self.workers.get(&id)?;
             is_available(worker, since).then_some((id, worker))
         });
-        chosen.extend(held);
-        let candidate = |(worker, observed): (NodeId, &ObservedWorker)| {
-            let is_usable = !ejected.contains(&worker);
-            let has_capacity = if anyone_free {
-                is_free(observed)
-            } else {
-                is_large(observed)
-            };
-            let has_idle = observed.sandboxes > observed.in_flight;
-            Candidate {
-                worker,
-                incarnation: observed.incarnation,
-                load: self.loads.get(&worker).copied().unwrap_or(0),
-                can_evict: is_usable && is_large(observed) && has_idle,
-                // A placeholder: `LeaderPermits` computes the number of idle permits.
-                idle_permits: 0,
-                has_capacity: is_usable && has_capacity,
-            }
+        let chosen: BTreeMap<NodeId, &ObservedWorker> = usable.take(others).chain(named).collect();
+        let candidate = |(worker, observed): (NodeId, &ObservedWorker)| Candidate {
+            worker,
+            incarnation: observed.incarnation,
+            load: self.loads.get(&worker).copied().unwrap_or(0),
+            // A placeholder: `LeaderPermits` computes the number of idle permits.
+            idle_permits: 0,
+            has_capacity: is_usable(worker, observed),
+            has_free_memory: observed.free_memory_mib >= memory_mib,
         };
         chosen.into_iter().map(candidate).collect()
     }
@@ -205,7 +183,6 @@ impl ObservedWorkers {
         self.available(since)
             .map(|(id, worker)| CandidateHost {
                 worker: id,
-                free_memory_mib: worker.free_memory_mib,
                 memory_mib: worker.memory_mib,
                 runtimes: worker.runtimes.names.clone(),
                 labels: worker.labels.clone(),
@@ -257,15 +234,15 @@ mod tests {
     }
 
     #[test]
-    fn the_least_loaded_with_room_and_all_holders_are_candidates() {
+    fn the_least_loaded_and_all_named_workers_are_candidates_even_if_full() {
         let mut observed = observed(&[500, 500, 500, 100, 500]);
         observed.on_load(NodeId(1), 7);
         observed.on_load(NodeId(2), 1);
-        assert_eq!(chosen(&observed, &[], 2), [(3, true), (5, true)]);
-        assert_eq!(chosen(&observed, &[4, 77], 1), [(3, true), (4, false)]);
+        assert_eq!(chosen(&observed, &[], 2), [(3, true), (4, true)]);
+        assert_eq!(chosen(&observed, &[4, 77], 1), [(3, true), (4, true)]);
         observed.remove(NodeId(3));
         observed.worker_mut(NodeId(5)).unwrap().draining = true;
-        assert_eq!(chosen(&observed, &[], 9), [(1, true), (2, true)]);
+        assert_eq!(chosen(&observed, &[], 9), [(1, true), (2, true), (4, true)]);
     }
 
     #[test]
@@ -296,7 +273,7 @@ mod tests {
             let found = observed.candidates(128, Some(&place), NOW, &BTreeSet::new(), holders, 9);
             found.iter().map(|c| (c.worker.0, c.has_capacity)).collect()
         };
-        assert_eq!(chosen(&observed, &[1]), [(1, false), (2, true), (3, false)]);
+        assert_eq!(chosen(&observed, &[1]), [(1, false), (2, true), (3, true)]);
         observed.worker_mut(NodeId(2)).unwrap().free_memory_mib = 0;
         assert_eq!(chosen(&observed, &[]), [(2, true), (3, true)]);
         observed.remove(NodeId(2));

@@ -13,12 +13,12 @@
 //! Without any worker connected the version waits: a cluster that is starting proves nothing about
 //! the function.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use hearth_core::function::StateReason;
 use hearth_core::ids::{AccountId, MonotonicMs, NodeId, Version, VersionKey};
 use hearth_core::provider::{Labels, WorkerPlacement};
+use hearth_core::rendezvous::{PREPARED_WORKERS, WorkerRanking};
 use hearth_core::runtime::install_command;
 
 use crate::state::command::SettleOutcome;
@@ -41,9 +41,6 @@ const NOBODY_SUITS_MS: u64 = 3_000;
 /// Delay before the command that completes a creation or update is proposed again, if it is still
 /// not in the state.
 const PROPOSE_AGAIN_MS: u64 = 1_000;
-/// Number of workers that are asked to prepare a version at the same time. Asking two means that
-/// one lost host does not delay a deployment.
-const CONCURRENT_WORKERS: usize = 2;
 /// Maximum concurrent preparations of images, and separately of archives. It bounds the orders that
 /// one tick sends. The two kinds are counted separately so that images, which may take minutes, do
 /// not delay archives.
@@ -68,8 +65,6 @@ pub(crate) struct PendingVersion {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CandidateHost {
     pub worker: NodeId,
-    /// Memory not allocated to sandboxes, MB.
-    pub free_memory_mib: u64,
     /// Total memory that the worker provides for sandboxes, MB.
     pub memory_mib: u64,
     /// The Lambda runtimes that the worker supports.
@@ -187,40 +182,10 @@ struct Preparation {
     fallback: Option<String>,
 }
 
-/// The connected workers and their outstanding preparations, for one planning pass.
+/// The connected workers, for one planning pass.
 struct WorkerSnapshot<'a> {
     hosts: &'a [CandidateHost],
     present: BTreeSet<NodeId>,
-    /// The number of unfinished preparations on each worker.
-    preparing: BTreeMap<NodeId, usize>,
-}
-
-impl<'a> WorkerSnapshot<'a> {
-    fn new<'p>(
-        hosts: &'a [CandidateHost],
-        under_way: impl Iterator<Item = &'p Preparation>,
-    ) -> Self {
-        let mut workers = Self {
-            hosts,
-            present: hosts.iter().map(|host| host.worker).collect(),
-            preparing: BTreeMap::new(),
-        };
-        for preparation in under_way {
-            let request = preparation.attempts.iter();
-            for (worker, _) in request.filter(|(_, request)| request.prepare_result.is_none()) {
-                workers.on_requested(*worker);
-            }
-        }
-        workers
-    }
-
-    fn on_requested(&mut self, worker: NodeId) {
-        *self.preparing.entry(worker).or_default() += 1;
-    }
-
-    fn preparing(&self, worker: NodeId) -> usize {
-        self.preparing.get(&worker).copied().unwrap_or(0)
-    }
 }
 
 /// Counts the preparations in progress, to enforce the limits on concurrent preparations.
@@ -325,7 +290,8 @@ impl Preparations {
         self.unsuited
             .retain(|key, _| keys.contains(key) && !hosts.is_empty());
         let mut actions = Vec::new();
-        let mut workers = WorkerSnapshot::new(hosts, self.under_way.values());
+        let present = hosts.iter().map(|host| host.worker).collect();
+        let workers = WorkerSnapshot { hosts, present };
         let mut places = PreparationSlots::default();
         let is_under_way = |w: &&PendingVersion| self.under_way.contains_key(&w.key);
         for pending in pending.iter().filter(is_under_way) {
@@ -348,7 +314,7 @@ impl Preparations {
                 .under_way
                 .entry(pending.key.clone())
                 .or_insert_with(|| Preparation::since(now));
-            preparation.plan(pending, &mut workers, now, &mut actions);
+            preparation.plan(pending, &workers, now, &mut actions);
             // Release the preparation slot if no worker could be asked, so that this version does
             // not block one that can be prepared.
             if preparation.attempts.is_empty() {
@@ -408,7 +374,7 @@ impl Preparation {
     fn plan(
         &mut self,
         pending: &PendingVersion,
-        workers: &mut WorkerSnapshot<'_>,
+        workers: &WorkerSnapshot<'_>,
         now: MonotonicMs,
         actions: &mut Vec<ReconcileAction>,
     ) {
@@ -435,21 +401,16 @@ impl Preparation {
         self.resend_orders(pending, timeout_ms, now, actions);
         let is_awaited = |a: &&PrepareAttempt| a.is_awaited(timeout_ms, now);
         let waiting = self.attempts.values().filter(is_awaited).count();
-        let mut missing = CONCURRENT_WORKERS.saturating_sub(waiting);
+        let missing = PREPARED_WORKERS.saturating_sub(waiting);
         if missing == 0 {
             return;
         }
-        let suitable: Vec<&CandidateHost> =
-            workers.hosts.iter().filter(|h| h.suits(pending)).collect();
-        if let Some(reason) = self.failure(&suitable, waiting, now) {
+        let suitable = workers.hosts.iter().filter(|h| h.suits(pending));
+        if let Some(reason) = self.failure(suitable, waiting, now) {
             actions.extend(self.settle(pending, SettleOutcome::Failed(reason), now));
             return;
         }
-        for host in self.ranked_workers(suitable, workers, timeout_ms, now) {
-            if missing == 0 {
-                break;
-            }
-            missing -= 1;
+        for host in self.next_workers(pending, workers.hosts, missing, now) {
             let times = self.attempts.get(&host.worker).map_or(0, |a| a.times);
             let request = PrepareAttempt {
                 since: now,
@@ -458,7 +419,6 @@ impl Preparation {
                 prepare_result: None,
             };
             self.attempts.insert(host.worker, request);
-            workers.on_requested(host.worker);
             actions.push(ReconcileAction::Prepare {
                 worker: host.worker,
                 key: pending.key.clone(),
@@ -488,32 +448,32 @@ impl Preparation {
         }
     }
 
-    /// Returns the workers that can be asked now. Workers that were never asked come first, then
-    /// those with the fewest preparations, then those with the most memory.
-    fn ranked_workers<'a>(
+    /// Returns up to `count` workers to ask now, in the function's order. Workers that have not
+    /// responded in time come last, the least often asked first.
+    fn next_workers<'a>(
         &self,
-        mut hosts: Vec<&'a CandidateHost>,
-        workers: &WorkerSnapshot<'_>,
-        timeout_ms: u64,
+        pending: &PendingVersion,
+        hosts: &'a [CandidateHost],
+        count: usize,
         now: MonotonicMs,
     ) -> Vec<&'a CandidateHost> {
-        hosts.retain(|host| {
-            self.attempts
-                .get(&host.worker)
-                .is_none_or(|a| a.prepare_result.is_none() && !a.is_awaited(timeout_ms, now))
+        let is_overdue = |attempt: &PrepareAttempt| {
+            attempt.prepare_result.is_none() && !attempt.is_awaited(pending.timeout_ms(), now)
+        };
+        let ranking = WorkerRanking::new(&pending.key.account, &pending.key.function);
+        let hosts = hosts.iter().map(|host| (host.worker, host));
+        let mut next = ranking.first(count + self.attempts.len(), hosts, |host| {
+            host.suits(pending) && self.attempts.get(&host.worker).is_none_or(is_overdue)
         });
-        hosts.sort_by_cached_key(|host| {
-            let times = self.attempts.get(&host.worker).map_or(0, |a| a.times);
-            let memory = Reverse(host.free_memory_mib);
-            (times, workers.preparing(host.worker), memory, host.worker)
-        });
-        hosts
+        next.sort_by_key(|host| self.attempts.get(&host.worker).map_or(0, |a| a.times));
+        next.truncate(count);
+        next
     }
 
     /// Returns the reason why the version cannot be prepared, or `None` if it may still succeed.
-    fn failure(
+    fn failure<'a>(
         &self,
-        suitable: &[&CandidateHost],
+        mut suitable: impl Iterator<Item = &'a CandidateHost>,
         waiting: usize,
         now: MonotonicMs,
     ) -> Option<StateReason> {
@@ -527,10 +487,8 @@ impl Preparation {
         let failures = responses().count();
         let is_hopeless = now.since(self.since) >= LATE_MS;
         let is_over = |request: &PrepareAttempt| request.prepare_result.is_some() || is_hopeless;
-        let nobody_else = suitable
-            .iter()
-            .all(|h| self.attempts.get(&h.worker).is_some_and(is_over));
-        let is_final = waiting == 0 && (failures >= CONCURRENT_WORKERS || nobody_else);
+        let nobody_else = suitable.all(|h| self.attempts.get(&h.worker).is_some_and(is_over));
+        let is_final = waiting == 0 && (failures >= PREPARED_WORKERS || nobody_else);
         let reason = responses().find_map(|a| a.as_ref().err())?;
         is_final.then(|| reason.clone())
     }
@@ -562,7 +520,8 @@ mod tests {
     fn pending_version(name: &str) -> PendingVersion {
         PendingVersion {
             key: VersionKey {
-                account: "123456789012".parse().unwrap(),
+                // In this account, the function `f` ranks the workers 1 to 6 in that order.
+                account: "123456789167".parse().unwrap(),
                 function: name.parse().unwrap(),
                 version: Version::Latest,
                 generation: 1,
@@ -577,7 +536,6 @@ mod tests {
     fn host(id: u64) -> CandidateHost {
         CandidateHost {
             worker: NodeId(id),
-            free_memory_mib: 10_000 - id,
             memory_mib: 10_000,
             runtimes: vec!["python3.11".into()],
             labels: Labels::new(),
@@ -841,13 +799,14 @@ mod tests {
     }
 
     #[test]
-    fn preparations_are_spread_over_the_workers() {
-        let mut plan = Preparations::default();
-        let many: Vec<PendingVersion> = (0..6).map(|i| pending_version(&format!("f{i}"))).collect();
-        let hosts: Vec<CandidateHost> = (1..=4).map(host).collect();
-        let mut attempts = requested_workers(&plan.plan(&many, &hosts, at(0)));
-        attempts.sort_unstable();
-        assert_eq!(attempts, [1, 1, 1, 2, 2, 2, 3, 3, 3, 4, 4, 4]);
+    fn the_first_two_workers_of_a_functions_order_prepare_it() {
+        let hosts: Vec<CandidateHost> = (1..=50).map(host).collect();
+        for pending in waiting(2, 5) {
+            let ranking = WorkerRanking::new(&pending.key.account, &pending.key.function);
+            let expected = ranking.first(2, (1..=50).map(|id| (NodeId(id), id)), |_| true);
+            let actions = Preparations::default().plan(&[pending], &hosts, at(0));
+            assert_eq!(requested_workers(&actions), expected);
+        }
     }
 
     /// Returns the given number of functions for each of the given number of accounts.

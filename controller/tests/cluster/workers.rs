@@ -45,7 +45,7 @@ pub(crate) async fn need(
         wanted: expected,
         refused_by: refused_by.to_vec(),
         ejected: Vec::new(),
-        memory_mib: 0,
+        ..pb::NeedCapacityRequest::default()
     };
     request_capacity(cluster, id, request).await
 }
@@ -165,7 +165,7 @@ async fn an_idle_permit_moves_away_from_a_worker_that_does_not_keep_up() {
         wanted: 1,
         refused_by: vec![11],
         ejected: vec![11],
-        memory_mib: 0,
+        ..pb::NeedCapacityRequest::default()
     };
     let response = until("a worker with a permit", async || {
         let response = request_capacity(&cluster, 1, request.clone()).await;
@@ -174,6 +174,31 @@ async fn an_idle_permit_moves_away_from_a_worker_that_does_not_keep_up() {
     .await;
     assert_eq!(response.workers, [12]);
     assert_eq!((first.ceiling(&pool), second.ceiling(&pool)), (0, 1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_only_permit_goes_to_the_preferred_worker_and_moves_only_for_an_idle_sandbox() {
+    let cluster = Cluster::start(1).await;
+    let first = ScriptedWorker::start(&cluster, 11, 1).await;
+    let second = ScriptedWorker::start(&cluster, 12, 1).await;
+    cluster.function(1, &create("f")).await;
+    active(&cluster, 1, "f").await;
+    cluster.function(1, &reserve("f", Some(1))).await;
+    for (preferred, only_preferred, holder) in [(12, false, 12), (11, false, 12), (11, true, 11)] {
+        let request = pb::NeedCapacityRequest {
+            gateway_id: 5,
+            account: account().as_str().into(),
+            function: "f".into(),
+            wanted: 1,
+            preferred: vec![preferred],
+            only_preferred,
+            ..pb::NeedCapacityRequest::default()
+        };
+        let response = request_capacity(&cluster, 1, request).await;
+        assert_eq!(response.workers, [holder], "{preferred} {only_preferred}");
+    }
+    let pool = reserved_pool("f");
+    assert_eq!((first.ceiling(&pool), second.ceiling(&pool)), (1, 0));
 }
 
 /// A worker reports that it has released an idle permit, and capacity requests keep arriving before

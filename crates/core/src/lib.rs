@@ -26,6 +26,7 @@ pub mod planted;
 pub mod policy;
 pub mod provider;
 pub mod public_layer;
+pub mod rendezvous;
 pub mod runtime;
 pub mod signing;
 pub mod source_assignment;

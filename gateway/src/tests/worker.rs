@@ -138,6 +138,7 @@ impl FakeWorker {
                     busy: 0,
                     received: self.received(function),
                     begun: 0,
+                    charge_mib: 0,
                 })
                 .collect(),
             pools: vec![pb::PoolUse {

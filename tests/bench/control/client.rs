@@ -140,7 +140,7 @@ impl ControllerClients {
             wanted: 1,
             refused_by: Vec::new(),
             ejected: Vec::new(),
-            memory_mib: 0,
+            ..pb::NeedCapacityRequest::default()
         };
         for _ in 0..NEED_TRIES {
             let mut control = self.control(turn);

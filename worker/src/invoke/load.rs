@@ -143,6 +143,7 @@ fn version_load(pool: &VersionPool, outbox: &Outbox) -> (RequestCounter, pb::Ver
         busy: counts.busy,
         received: free.received,
         begun: pool.started_count(),
+        charge_mib: pool.memory_mib(),
     };
     (received, load)
 }

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use super::{GrantChange, GrantTable};
 use crate::ids::{Incarnation, NodeId, PoolKey};
 
-/// A function that scales up is granted an eighth of its limit at a time, so that it does not need
-/// a Raft commit for each new sandbox.
+/// A function that scales up is granted up to an eighth of its limit at a time, so that it does not
+/// need a Raft commit for each new sandbox.
 const CHUNKS_PER_LIMIT: u32 = 8;
 
 /// The number of permits that a worker may get at once, even if an even split would give it fewer.
@@ -28,6 +28,10 @@ pub struct CapacityNeed {
     /// Workers that hold permits of the pool but may not run the function. They do not count when
     /// the function is spread over several workers.
     pub outside: BTreeSet<NodeId>,
+    /// The workers on which the gateways want the permits, best first.
+    pub preferred: Vec<NodeId>,
+    /// The number of workers in the cluster.
+    pub worker_count: u32,
 }
 
 /// A live worker that is not draining and could run the function.
@@ -40,11 +44,11 @@ pub struct Candidate {
     pub load: u32,
     /// Permits of the pool that the worker held and did not use at its last report.
     pub idle_permits: u32,
-    /// Whether the worker has a warm sandbox of the function, or memory for one.
+    /// Whether the gateways could use permits on the worker.
     pub has_capacity: bool,
-    /// Whether the worker has no room now, but could make room by evicting idle sandboxes of other
-    /// functions. This is used only to spread a function over a second worker.
-    pub can_evict: bool,
+    /// Whether the worker reports free memory for a sandbox. This only ranks it, because the worker
+    /// alone decides whether a sandbox fits.
+    pub has_free_memory: bool,
 }
 
 /// The plan for a [`CapacityNeed`].
@@ -75,17 +79,19 @@ pub(super) fn plan_grow(
     need: &CapacityNeed,
     candidates: &[Candidate],
 ) -> GrowPlan {
-    let usable = by_load(candidates.iter().filter(|c| c.has_capacity));
-    let crowded = by_load(candidates.iter().filter(|c| !c.has_capacity && c.can_evict));
+    let usable = ranked(need, candidates);
     let free = table.free(&need.pool);
     if free > 0 {
         if usable.is_empty() {
             return GrowPlan::NoRoom;
         }
-        let changes = share_out(table, need, &usable, &crowded, free);
+        let changes = share_out(table, need, &usable, free);
         if !changes.is_empty() {
             return GrowPlan::Commit(changes);
         }
+    }
+    if let Some(donor) = donor_for_preferred(table, need, &usable) {
+        return GrowPlan::Move(vec![donor]);
     }
     let idle: Vec<NodeId> = usable
         .iter()
@@ -130,9 +136,40 @@ fn moves(table: &GrantTable, need: &CapacityNeed, candidates: &[Candidate]) -> V
     moves
 }
 
-fn by_load<'a>(candidates: impl Iterator<Item = &'a Candidate>) -> Vec<&'a Candidate> {
-    let mut sorted: Vec<&Candidate> = candidates.collect();
-    sorted.sort_by_key(|c| (c.load, c.worker));
+/// Returns a worker that can spare permits for a preferred worker that has none, with the new size
+/// of its share. Otherwise one burst would tie all functions of an account to the workers that it
+/// used. A reserved pool needs no such move, because it was granted in its function's own order.
+fn donor_for_preferred(
+    table: &GrantTable,
+    need: &CapacityNeed,
+    usable: &[&Candidate],
+) -> Option<(NodeId, u32)> {
+    let best = usable.first()?.worker;
+    let is_lacking = need.preferred.contains(&best) && table.granted(best, &need.pool).is_none();
+    if !is_lacking || need.pool.function.is_some() {
+        return None;
+    }
+    let holders = usable.iter().filter_map(|c| {
+        let has = table.granted(c.worker, &need.pool)?.n;
+        Some((c.idle_permits.min(has) / 2, c.worker, has))
+    });
+    let (spare, worker, has) = holders.max()?;
+    (spare >= need.count.max(1)).then_some((worker, has - spare))
+}
+
+/// Returns the workers that could use permits: first the preferred ones, then those with free
+/// memory, and among equals the least loaded.
+fn ranked<'a>(need: &CapacityNeed, candidates: &'a [Candidate]) -> Vec<&'a Candidate> {
+    let mut sorted: Vec<&Candidate> = candidates.iter().filter(|c| c.has_capacity).collect();
+    sorted.sort_by_cached_key(|c| {
+        let position = need.preferred.iter().position(|id| *id == c.worker);
+        (
+            position.unwrap_or(usize::MAX),
+            !c.has_free_memory,
+            c.load,
+            c.worker,
+        )
+    });
     sorted.dedup_by_key(|c| c.worker);
     sorted
 }
@@ -141,17 +178,16 @@ fn share_out(
     table: &GrantTable,
     need: &CapacityNeed,
     usable: &[&Candidate],
-    crowded: &[&Candidate],
     mut free: u32,
 ) -> Vec<GrantChange> {
     let limit = table.limit(&need.pool).unwrap_or(0);
-    let chunk = (limit / CHUNKS_PER_LIMIT).max(1);
+    // A first chunk for every worker takes at most half of the pool.
+    let chunk = (limit / CHUNKS_PER_LIMIT.max(need.worker_count.saturating_mul(2))).max(1);
     // No worker gets all permits of a pool while a second worker could use some: "A pool with more
     // than one permit is granted to at least two workers, so that a lost host never silences a
     // function; a limit of 1 has one holder." Leaving one permit free is enough for that, because
-    // the next request grants it to a live worker. If no second worker has room, one that would
-    // have to evict idle sandboxes gets the last permit.
-    let max = if limit > 1 && usable.len() + crowded.len() > 1 {
+    // the next request grants it to a live worker.
+    let max = if limit > 1 && usable.len() > 1 {
         limit - 1
     } else {
         limit
@@ -163,6 +199,14 @@ fn share_out(
     let is_inside = |(worker, _): &(NodeId, _)| !need.outside.contains(worker);
     let mut holders = table.shares(&need.pool).filter(is_inside).count();
     let mut waiting = need.count.max(1);
+    // The preferred workers get equal parts of the demand.
+    let preferred = usable
+        .iter()
+        .take_while(|c| need.preferred.contains(&c.worker));
+    let part = match u32::try_from(preferred.count()) {
+        Ok(0) | Err(_) => u32::MAX,
+        Ok(count) => waiting.min(free).div_ceil(count),
+    };
     let mut changes = Vec::new();
     for candidate in usable {
         let is_spread = limit < 2 || holders >= 2;
@@ -173,12 +217,11 @@ fn share_out(
             .granted(candidate.worker, &need.pool)
             .map_or(0, |g| g.n);
         let kept_for_second = u32::from(!is_spread && has == 0 && holders == 0 && max < limit);
-        // Grant at least as many permits as the worker has, so that its share doubles each time.
-        // `waiting` alone underestimates the demand, because gateways at the limit reject
-        // invocations instead of queueing them.
+        // A small share doubles each time. `waiting` alone underestimates the demand, because
+        // gateways at the limit reject invocations instead of queueing them.
         let give = chunk
-            .max(waiting)
-            .max(has)
+            .max(waiting.min(part))
+            .max(has.min(SHARE_MIN))
             .min(has.max(even))
             .min(free.saturating_sub(kept_for_second).max(1))
             .min(max.saturating_sub(has));
@@ -193,20 +236,7 @@ fn share_out(
         });
         holders += usize::from(has == 0);
         free -= give;
-        waiting = waiting.saturating_sub(give);
-    }
-    let is_held = |candidate: &&&Candidate| table.granted(candidate.worker, &need.pool).is_some();
-    if limit > 1
-        && holders < 2
-        && free > 0
-        && let Some(second) = crowded.iter().find(|candidate| !is_held(candidate))
-    {
-        changes.push(GrantChange::Grow {
-            worker: second.worker,
-            pool: need.pool.clone(),
-            n: 1,
-            incarnation: second.incarnation,
-        });
+        waiting = waiting.saturating_sub(give.min(part));
     }
     changes
 }
@@ -258,7 +288,7 @@ mod tests {
             load,
             idle_permits,
             has_capacity: true,
-            can_evict: false,
+            has_free_memory: true,
         }
     }
 
@@ -274,6 +304,8 @@ mod tests {
             pool: pool(),
             count,
             outside: BTreeSet::new(),
+            preferred: Vec::new(),
+            worker_count: 2,
         };
         plan_grow(table, &need, candidates)
     }
@@ -478,8 +510,8 @@ mod tests {
     #[test]
     fn a_crowded_worker_is_the_second_holder_for_want_of_a_better_one() {
         let crowded = |id| Candidate {
-            can_evict: true,
-            ..full(id, 0)
+            has_free_memory: false,
+            ..candidate(id, 0, 0)
         };
         let two = [candidate(1, 0, 0), crowded(2)];
         let all = table(4, &[(1, 3)]);
@@ -511,10 +543,63 @@ mod tests {
             pool: pool(),
             count: 1,
             outside: outside.iter().map(|id| NodeId(*id)).collect(),
+            preferred: Vec::new(),
+            worker_count: 4,
         };
         let two = GrowPlan::Commit(vec![grow(3, 10), grow(4, 10)]);
         assert_eq!(plan_grow(&table, &need(&[1, 2]), &candidates), two);
         let one = GrowPlan::Commit(vec![grow(3, 10)]);
         assert_eq!(plan_grow(&table, &need(&[]), &candidates), one);
+    }
+
+    fn preferring(preferred: &[u64], count: u32) -> CapacityNeed {
+        CapacityNeed {
+            pool: pool(),
+            count,
+            outside: BTreeSet::new(),
+            preferred: preferred.iter().copied().map(NodeId).collect(),
+            worker_count: 100,
+        }
+    }
+
+    #[test]
+    fn preferred_workers_share_the_demand_whatever_they_report() {
+        let table = table(1_000, &[(1, 5), (2, 5)]);
+        let mut candidates = [1, 2, 3, 4].map(|id| candidate(id, 0, 0));
+        (candidates[3].load, candidates[3].has_free_memory) = (50, false);
+        for (count, expected) in [
+            (1, vec![grow(4, 5)]),
+            (2, vec![grow(4, 5), grow(3, 5)]),
+            (40, vec![grow(4, 20), grow(3, 20)]),
+        ] {
+            let plan = plan_grow(&table, &preferring(&[4, 77, 3], count), &candidates);
+            assert_eq!(plan, GrowPlan::Commit(expected), "{count}");
+        }
+    }
+
+    #[test]
+    fn spare_permits_of_an_account_move_to_a_preferred_worker_without_any() {
+        let pool = PoolKey::unreserved(&pool().account);
+        let mut table = table(0, &[]);
+        table.set_limit(&pool, 10, GrantSequence(2));
+        let all = GrantChange::Grow {
+            worker: NodeId(1),
+            pool: pool.clone(),
+            n: 10,
+            incarnation: LIFE,
+        };
+        table.apply(&all, GrantSequence(3)).unwrap();
+        let need = CapacityNeed {
+            pool,
+            ..preferring(&[2], 1)
+        };
+        for (idle, expected) in [
+            (8, GrowPlan::Move(vec![(NodeId(1), 6)])),
+            (1, GrowPlan::UseIdle(vec![NodeId(1)])),
+            (0, GrowPlan::Throttle),
+        ] {
+            let candidates = [candidate(1, 0, idle), candidate(2, 0, 0)];
+            assert_eq!(plan_grow(&table, &need, &candidates), expected);
+        }
     }
 }

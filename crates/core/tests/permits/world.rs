@@ -369,7 +369,7 @@ impl SimulatedCluster {
                 load: n.in_flight(&pool),
                 idle_permits: 0,
                 has_capacity: n.id.0 != 1 + self.now / 4_000 % WORKERS,
-                can_evict: (self.now / 1_000).is_multiple_of(2),
+                has_free_memory: (self.now / 1_000).is_multiple_of(2),
             })
             .collect();
         let leader = &mut self.leaders[i];
@@ -386,6 +386,12 @@ impl SimulatedCluster {
             pool,
             count,
             outside: BTreeSet::new(),
+            preferred: candidates
+                .iter()
+                .map(|c| c.worker)
+                .filter(|id| id.0 == self.now / 700 % (WORKERS + 1))
+                .collect(),
+            worker_count: u32::try_from(WORKERS).expect("small"),
         };
         let plan = leader
             .permits

@@ -180,6 +180,8 @@ impl CapacityClient {
             memory_mib: need.memory_mib,
             refused_by: need.refused_by.iter().map(|id| id.0).collect(),
             ejected: need.ejected.iter().map(|id| id.0).collect(),
+            preferred: need.preferred.iter().map(|id| id.0).collect(),
+            only_preferred: need.only_preferred,
         };
         let controllers = Arc::clone(&self.controllers);
         let requesting = async move {
@@ -206,7 +208,6 @@ fn outcome(reply: pb::NeedCapacityReply) -> CapacityOutcome {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
     use std::time::Duration;
 
     use hearth_core::ids::Version;
@@ -315,7 +316,8 @@ mod tests {
                 memory_mib: question.memory_mib,
                 refused_by: Vec::new(),
                 ejected: Vec::new(),
-                free: BTreeSet::new(),
+                preferred: Vec::new(),
+                only_preferred: false,
             };
             let outcome = capacity.request(NodeId(9), &question.version, need).await;
             assert_eq!(outcome, rejection);

@@ -2,19 +2,33 @@
 //! data are hints from the workers' reports and the leader's responses. `tables` has the number of
 //! permits of each worker.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hearth_core::ids::{NodeId, PoolKey};
+use hearth_core::rendezvous::WorkerRanking;
 use hearth_core::versions::Pools;
 
+use super::VersionSettings;
 use super::worker::Worker;
+use crate::rules::placement::MemoryFit;
 
-/// The maximum number of permit holders, and separately of other workers, that a queue considers at
-/// a time. The subset changes each time. Far fewer are enough to find a good worker for a cold
-/// start.
-const HOLDERS_EXAMINED: usize = 48;
-const OTHERS_EXAMINED: usize = 24;
+/// The bounds on the number of workers of each kind that a queue considers at a time. Between them,
+/// it is the number of waiting invocations.
+const EXAMINED_MIN: usize = 4;
+const EXAMINED_MAX: usize = 32;
+/// In a cluster with at most this many workers, a queue considers all.
+const SMALL_CLUSTER: usize = 16;
+
+/// The state of a queue that determines which workers it considers.
+#[derive(Debug)]
+pub(super) struct CandidateQuery {
+    pub(super) ranking: WorkerRanking,
+    pub(super) terms: VersionSettings,
+    pub(super) waiting: usize,
+    /// The workers that recently rejected a start.
+    pub(super) rejected: BTreeSet<NodeId>,
+}
 
 type ById = BTreeMap<NodeId, Arc<Worker>>;
 
@@ -68,31 +82,37 @@ impl PermitHolders {
         all.into_values().collect()
     }
 
-    /// Returns the workers to consider for an invocation that draws from `pools`: a sample of the
-    /// permit holders and a sample of all workers. If there are few workers, all are returned.
-    /// `turn` selects where the samples start.
-    pub(crate) fn candidates(
+    /// Returns the workers to consider for new sandboxes: the first ones in the function's order,
+    /// the first ones with memory, and the first ones with a free permit. A worker may repeat.
+    pub(super) fn candidates(
         &self,
-        pools: &Pools,
+        query: &CandidateQuery,
         all: &[Arc<Worker>],
-        turn: u64,
     ) -> Vec<Arc<Worker>> {
-        let mut nearby = Vec::new();
-        if all.len() > HOLDERS_EXAMINED + OTHERS_EXAMINED {
-            let known = self.pools();
-            for holders in pools.iter().filter_map(|pool| known.get(pool)) {
-                let first = index_for_turn(turn, holders.len());
-                let around = holders.values().cycle().skip(first);
-                let examined = holders.len().min(HOLDERS_EXAMINED);
-                nearby.extend(around.take(examined).cloned());
-            }
-            drop(known);
-            let around = all.iter().cycle().skip(index_for_turn(turn, all.len()));
-            nearby.extend(around.take(OTHERS_EXAMINED).cloned());
-        } else {
-            nearby.extend_from_slice(all);
+        if all.len() <= SMALL_CLUSTER {
+            return all.to_vec();
         }
-        nearby
+        let (ranking, terms) = (query.ranking, &query.terms);
+        let count = query.waiting.clamp(EXAMINED_MIN, EXAMINED_MAX);
+        let all = || all.iter().map(|worker| (worker.id, worker));
+        let is_open = |w: &Worker| w.tables.accepts_work() && !query.rejected.contains(&w.id);
+        let mut nearby = ranking.first(count, all(), |w| w.tables.accepts_work());
+        for fit in [MemoryFit::Free, MemoryFit::AfterEviction] {
+            let fits = |w: &&Arc<Worker>| {
+                is_open(w) && w.tables.start_capacity().fit(terms.memory_mib) <= fit
+            };
+            if nearby.iter().copied().filter(fits).count() < count {
+                nearby.extend(ranking.first(count, all(), fits));
+            }
+        }
+        let known = self.pools();
+        for holders in terms.pools.iter().filter_map(|pool| known.get(pool)) {
+            let holders = holders.iter().map(|(id, worker)| (*id, worker));
+            nearby.extend(ranking.first(count, holders, |w| {
+                is_open(w) && terms.allow(w) && w.tables.permits_free(&terms.pools) > 0
+            }));
+        }
+        nearby.into_iter().cloned().collect()
     }
 }
 
@@ -103,57 +123,58 @@ pub(super) fn index_for_turn(turn: u64, count: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use hearth_core::ids::Incarnation;
+    use hearth_core::ids::{Incarnation, MonotonicMs, Version};
 
     use super::*;
+    use crate::invoke::Quotas;
+    use crate::invoke::tables::WorkerLoadReport;
+    use crate::testing::function;
 
-    fn workers(count: u64) -> Vec<Arc<Worker>> {
-        let worker = |id| Arc::new(Worker::new(NodeId(id), Incarnation(1), String::new()));
-        (1..=count).map(worker).collect()
-    }
-
-    fn pools() -> Pools {
-        let account = "000000000000".parse().unwrap();
-        Pools {
-            provisioned: None,
-            on_demand: PoolKey::reserved(&account, &"f".parse().unwrap()),
-        }
-    }
-
-    fn ids(workers: &[Arc<Worker>]) -> Vec<u64> {
-        workers.iter().map(|worker| worker.id.0).collect()
+    fn worker(id: u64) -> Arc<Worker> {
+        let worker = Worker::new(NodeId(id), Incarnation(1), String::new());
+        worker.tables.set_connected(true, MonotonicMs(1));
+        Arc::new(worker)
     }
 
     #[test]
-    fn of_few_workers_all_are_looked_at() {
-        let all = workers(72);
-        assert_eq!(
-            ids(&PermitHolders::default().candidates(&pools(), &all, 7)),
-            ids(&all)
-        );
-    }
+    fn of_many_workers_the_first_and_those_with_memory_or_permits_are_considered() {
+        let (holders, function) = (PermitHolders::default(), function("f", 1));
+        let mut query = CandidateQuery {
+            ranking: WorkerRanking::new(&function.account, &function.name),
+            terms: Quotas::default().terms(&function, Version::Latest, 128),
+            waiting: 1,
+            rejected: BTreeSet::new(),
+        };
+        let all = (1..=1_000).map(|id| (NodeId(id), worker(id)));
+        let all = query.ranking.first(1_000, all, |_| true);
+        assert_eq!(holders.candidates(&query, &all[..16]).len(), 16);
+        let ranks = |query: &CandidateQuery| -> Vec<usize> {
+            let nearby = holders.candidates(query, &all);
+            (0..1_000)
+                .filter(|rank| nearby.iter().any(|w| w.id == all[*rank].id))
+                .collect()
+        };
+        assert_eq!(ranks(&query), [0, 1, 2, 3]);
 
-    #[test]
-    fn of_many_workers_the_holders_and_some_others_in_turn_are_looked_at() {
-        let (holders, all, pool) = (PermitHolders::default(), workers(1_000), pools().on_demand);
-        holders.on_gained(&pool, &all[899]);
-        let nearby = holders.candidates(&pools(), &all, 7);
-        assert_eq!((nearby.len(), nearby[0].id.0), (1 + OTHERS_EXAMINED, 900));
-        assert_eq!(nearby[1].id.0, 8);
-        assert_eq!(ids(&holders.for_pools(&pools())), [900]);
-        holders.on_lost([pool.clone()], &workers(900)[899]);
-        assert_eq!(
-            holders.candidates(&pools(), &all, 7).len(),
-            nearby.len(),
-            "another life"
-        );
-        holders.on_lost([pool.clone()], &all[899]);
-        assert_eq!(holders.candidates(&pools(), &all, 7).len(), OTHERS_EXAMINED);
-        for worker in &all {
-            holders.on_gained(&pool, worker);
+        let pool = query.terms.pools.on_demand.clone();
+        all[900].tables.on_granted(&pool);
+        holders.on_gained(&pool, &all[900]);
+        holders.on_lost([pool.clone()], &worker(all[900].id.0));
+        assert_eq!(ranks(&query), [0, 1, 2, 3, 900], "another incarnation");
+        assert_eq!(holders.for_pools(&query.terms.pools).len(), 1);
+        holders.on_lost([pool], &all[900]);
+
+        for worker in &all[500..] {
+            worker.tables.on_report(WorkerLoadReport {
+                free_memory_mib: 128,
+                idle_memory_mib: 0,
+                start_budget: 1,
+                draining: false,
+                pools: Vec::new(),
+                complete: false,
+            });
         }
-        let nearby = holders.candidates(&pools(), &all, 999);
-        assert_eq!(nearby.len(), HOLDERS_EXAMINED + OTHERS_EXAMINED);
-        assert_eq!(ids(&nearby)[..2], [1_000, 1]);
+        query.rejected.insert(all[500].id);
+        assert_eq!(ranks(&query), [0, 1, 2, 3, 501, 502, 503, 504]);
     }
 }

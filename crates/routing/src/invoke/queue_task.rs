@@ -11,6 +11,7 @@ use hearth_core::ids::{MonotonicMs, VersionKey};
 
 use super::capacity::CapacityOutcome;
 use super::queue::{PermitRequest, QueuePlan, VersionQueue};
+use super::worker::Worker;
 use super::{InvokeError, Invoker};
 use crate::catalog::FunctionKey;
 use crate::rules::queue::poll_interval_ms;
@@ -34,6 +35,19 @@ const WHILE_SERVED: Duration = Duration::from_millis(4);
 
 /// The time limit for a controller's response about the state of a function.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time for which a queue's task reuses its selection of workers, in milliseconds.
+const SELECTION_TTL_MS: u64 = 50;
+
+/// The workers that a queue considers. Plans share it, because it takes a pass over all workers.
+#[derive(Default)]
+struct WorkerSelection {
+    /// The list from which the workers were selected.
+    all: Arc<Vec<Arc<Worker>>>,
+    allowed: Arc<Vec<Arc<Worker>>>,
+    nearby: Vec<Arc<Worker>>,
+    until: MonotonicMs,
+}
 
 impl Invoker {
     /// Starts the task for a queue. `traceparent` is that of the invocation that started waiting.
@@ -59,6 +73,7 @@ impl Invoker {
     }
 
     async fn supervise(self: &Arc<Self>, queue: &Arc<VersionQueue>, traceparent: &str) {
+        let mut selection = WorkerSelection::default();
         loop {
             let serving = self.parts.catalog.serving(&queue.key);
             let is_serving = serving.is_some_and(|entry| entry.key == *queue.key.without_tenant());
@@ -68,7 +83,9 @@ impl Invoker {
             if !is_serving || !self.ensure_registered(queue) {
                 queue.reject_all(|| InvokeError::Superseded);
             }
-            let Some(plan) = self.plan(queue) else { return };
+            let Some(plan) = self.plan(queue, &mut selection) else {
+                return;
+            };
             for (worker, count) in plan.starts {
                 self.parts.metrics.starts_requested.inc_by(u64::from(count));
                 worker.start_sandboxes(&queue.key, count, traceparent);
@@ -99,11 +116,24 @@ impl Invoker {
         Duration::from_millis(poll_interval_ms(self.active().len()))
     }
 
-    fn plan(&self, queue: &Arc<VersionQueue>) -> Option<QueuePlan> {
-        let (workers, turn) = (self.workers.load_full(), self.parts.node_env.random.u64());
-        let workers = queue.allowed(workers);
-        let nearby = self.holders.candidates(&queue.pools(), &workers, turn);
-        queue.plan(&workers, &nearby, self.now())
+    fn plan(
+        &self,
+        queue: &Arc<VersionQueue>,
+        selection: &mut WorkerSelection,
+    ) -> Option<QueuePlan> {
+        let (all, now) = (self.workers.load_full(), self.now());
+        if now >= selection.until || !Arc::ptr_eq(&all, &selection.all) {
+            let allowed = queue.allowed(Arc::clone(&all));
+            *selection = WorkerSelection {
+                nearby: self
+                    .holders
+                    .candidates(&queue.candidate_query(now), &allowed),
+                until: now.plus(SELECTION_TTL_MS),
+                all,
+                allowed,
+            };
+        }
+        queue.plan(&selection.allowed, &selection.nearby, now)
     }
 
     fn request_from_leader(self: &Arc<Self>, queue: &Arc<VersionQueue>, need: PermitRequest) {
@@ -124,7 +154,7 @@ impl Invoker {
     /// Asks the leader and passes the response to the queue. Returns the pause before the next
     /// request.
     async fn request_permits(&self, queue: &VersionQueue, need: PermitRequest) -> Option<Duration> {
-        let pool = Arc::clone(&need.pool);
+        let (pool, preferred) = (Arc::clone(&need.pool), need.preferred.clone());
         let requesting = self
             .parts
             .capacity
@@ -132,6 +162,10 @@ impl Invoker {
         let outcome = requesting.await;
         if outcome != CapacityOutcome::Unreachable {
             queue.responses.fetch_add(1, Ordering::Relaxed);
+        }
+        let is_preferred = |id| preferred.contains(id);
+        if !matches!(&outcome, CapacityOutcome::Granted(ids) if ids.iter().any(is_preferred)) {
+            queue.on_preference_denied(self.now());
         }
         match outcome {
             CapacityOutcome::Granted(workers) => {

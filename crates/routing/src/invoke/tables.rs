@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
-use hearth_core::ids::{MonotonicMs, NodeId, PoolKey};
+use hearth_core::ids::{MonotonicMs, PoolKey};
 use hearth_core::versions::Pools;
 use hearth_core::worker_health::WorkerHealth;
 
@@ -372,9 +372,13 @@ impl WorkerTables {
         self.connected.load(Relaxed)
     }
 
-    /// Whether the worker has sent a report.
-    pub(crate) fn is_reported(&self) -> bool {
-        self.memory.free.load(Relaxed) > 0 || !self.pools.load().is_empty()
+    pub(crate) fn disk_stalls(&self) -> bool {
+        self.disk_stalls.load(Relaxed)
+    }
+
+    /// Whether the worker is trusted and not draining.
+    pub(crate) fn accepts_work(&self) -> bool {
+        self.is_trusted() && !self.is_draining()
     }
 
     pub(crate) fn is_draining(&self) -> bool {
@@ -390,15 +394,11 @@ impl WorkerTables {
     }
 
     /// Returns the worker's capacity for cold starts.
-    pub(crate) fn start_capacity(&self, worker: NodeId, code_cached: bool) -> StartCapacity {
+    pub(crate) fn start_capacity(&self) -> StartCapacity {
         StartCapacity {
-            worker,
             free_memory_mib: self.memory.free.load(Relaxed),
             idle_memory_mib: self.memory.idle.load(Relaxed),
             start_budget: self.start_budget.load(Relaxed),
-            code_cached,
-            draining: self.is_draining(),
-            disk_stalls: self.disk_stalls.load(Relaxed),
         }
     }
 }
@@ -505,7 +505,7 @@ mod tests {
         tables.on_report(report(1, 0, true));
         tables.on_start_requested(600);
         tables.on_start_requested(600);
-        let capacity = tables.start_capacity(NodeId(1), false);
+        let capacity = tables.start_capacity();
         assert_eq!((capacity.free_memory_mib, capacity.start_budget), (0, 0));
         assert_eq!(capacity.idle_memory_mib, 100, "idle ones give way for 200");
     }

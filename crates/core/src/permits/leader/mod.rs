@@ -813,13 +813,15 @@ mod tests {
             load: 0,
             idle_permits: 0,
             has_capacity,
-            can_evict: false,
+            has_free_memory: true,
         };
         let candidates = [candidate(1, false), candidate(2, true)];
         let need = CapacityNeed {
             pool: pool(),
             count: 1,
             outside: BTreeSet::new(),
+            preferred: Vec::new(),
+            worker_count: 2,
         };
         let plan = leader.plan_grow(&table, &need, &candidates, ms(2));
         assert_eq!(plan, GrowPlan::Move(vec![(NodeId(1), 2)]));
@@ -868,13 +870,15 @@ mod tests {
             load: 0,
             idle_permits: 0,
             has_capacity,
-            can_evict: false,
+            has_free_memory: true,
         };
         let candidates = [candidate(1, false), candidate(2, true)];
         let need = CapacityNeed {
             pool: pool(),
             count: 1,
             outside: BTreeSet::new(),
+            preferred: Vec::new(),
+            worker_count: 2,
         };
         for (at, request) in [(3, 1), (4, 0), (1_002, 0), (1_003, 1)] {
             let plan = leader.plan_grow(&table, &need, &candidates, ms(at));

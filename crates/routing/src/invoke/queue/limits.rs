@@ -170,25 +170,13 @@ impl State {
         usize::try_from(free.fold(0, u32::saturating_add)).unwrap_or(usize::MAX)
     }
 
-    /// Updates whether the queue is saturated, given that `unplaced` sandboxes could not be placed.
-    /// It is saturated only if every available worker has reported and lacks the memory for one
-    /// more sandbox. A worker that has the memory counts even if it cannot start a sandbox right
-    /// now.
-    pub(super) fn record_saturation(&mut self, unplaced: u32, memory_mib: u32, now: MonotonicMs) {
-        let mut open = self
-            .rows
-            .values()
-            .filter(|row| row.worker.tables.is_connected() && !row.worker.tables.is_draining())
-            .peekable();
-        let has_workers = open.peek().is_some();
-        let has_hope = open.any(|row| {
-            let capacity = row.start_capacity(memory_mib);
-            let memory_left = capacity
-                .free_memory_mib
-                .saturating_add(capacity.idle_memory_mib);
-            memory_left >= u64::from(memory_mib) || !row.worker.tables.is_reported()
-        });
-        self.saturated = if unplaced > 0 && has_workers && !has_hope {
+    /// Updates whether the queue is saturated: every considered worker that could run the version
+    /// has rejected its last start for lack of memory.
+    pub(super) fn record_saturation(&mut self, now: MonotonicMs) {
+        let is_open = |row: &&WorkerRow| !row.worker.tables.is_draining() && !row.cannot_run(now);
+        let open = || self.usable().filter(is_open);
+        let is_full = open().next().is_some() && open().all(|row| row.is_full(now));
+        self.saturated = if is_full {
             self.saturated.or(Some(now))
         } else {
             None

@@ -10,14 +10,15 @@ mod slot;
 mod starts;
 mod terms;
 
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hearth_core::ids::{MonotonicMs, NodeId, PoolKey, VersionKey};
 use hearth_core::limits::{MEMORY_DEFAULT_MIB, QUEUE_PER_FUNCTION};
 use hearth_core::provider::WorkerPlacement;
+use hearth_core::rendezvous::WorkerRanking;
 use hearth_core::versions::Pools;
 use tokio::sync::{Notify, oneshot};
 
@@ -26,9 +27,11 @@ use self::row::WorkerRow;
 pub(crate) use self::slot::SandboxSlot;
 pub(crate) use self::terms::VersionSettings;
 use super::InvokeError;
+use super::holders::CandidateQuery;
 use super::worker::Worker;
 use crate::rules::burst::BurstTracker;
 use crate::rules::overload::ServiceRate;
+use crate::rules::placement::PermitWait;
 use crate::rules::queue::{SOON_MS, Ticket, WaitQueue};
 
 /// The time after which a requested sandbox start that has not appeared in a worker's report is
@@ -65,6 +68,8 @@ struct State {
     tickets: WaitQueue,
     waiters: BTreeMap<Ticket, Waiter>,
     rows: BTreeMap<NodeId, WorkerRow>,
+    ranking: WorkerRanking,
+    permit_wait: PermitWait,
     terms: VersionSettings,
     /// Whether a task is managing the waiting invocations.
     has_task: bool,
@@ -119,9 +124,10 @@ pub(crate) struct PermitRequest {
     pub(crate) refused_by: Vec<NodeId>,
     /// The subset of `refused_by` that is lagging or otherwise unusable for this version.
     pub(crate) ejected: Vec<NodeId>,
-    /// The workers that have an idle sandbox but no permit for it. If this set is not empty, the
-    /// permits must go to these workers only.
-    pub(crate) free: BTreeSet<NodeId>,
+    /// The workers on which the permits are wanted, best first.
+    pub(crate) preferred: Vec<NodeId>,
+    /// Whether the permits are for idle sandboxes, and so must go to the `preferred` workers.
+    pub(crate) only_preferred: bool,
 }
 
 /// The queue of one function version.
@@ -150,6 +156,7 @@ impl VersionQueue {
             quota: Arc::default(),
             scale_out: Arc::default(),
         };
+        let ranking = WorkerRanking::new(&key.account, &key.function);
         Self {
             key,
             changed: Notify::new(),
@@ -159,6 +166,8 @@ impl VersionQueue {
                 tickets: WaitQueue::new(QUEUE_PER_FUNCTION),
                 waiters: BTreeMap::new(),
                 rows: BTreeMap::new(),
+                ranking,
+                permit_wait: PermitWait::default(),
                 terms,
                 has_task: false,
                 saturated: None,
@@ -325,6 +334,28 @@ impl VersionQueue {
         drop(state);
         self.changed.notify_one();
         is_doubtful
+    }
+
+    /// Records the memory that the worker would charge for one more sandbox. 0 means unknown.
+    pub(crate) fn on_charge(&self, worker: &Arc<Worker>, charge_mib: u32) {
+        self.state().row(worker).charge_mib = (charge_mib > 0).then_some(charge_mib);
+    }
+
+    /// Records that none of the preferred workers got a permit, so that starts use other workers.
+    pub(crate) fn on_preference_denied(&self, now: MonotonicMs) {
+        self.state().permit_wait.on_denied(now);
+    }
+
+    /// Returns what determines the workers that this queue considers.
+    pub(super) fn candidate_query(&self, now: MonotonicMs) -> CandidateQuery {
+        let state = self.state();
+        let rejected = state.rows.values().filter(|row| row.has_rejected(now));
+        CandidateQuery {
+            ranking: state.ranking,
+            terms: state.terms.clone(),
+            waiting: state.tickets.len(),
+            rejected: rejected.map(|row| row.worker.id).collect(),
+        }
     }
 
     /// Removes the state of a lost worker.

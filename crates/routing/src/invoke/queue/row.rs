@@ -6,10 +6,14 @@ use hearth_core::ids::MonotonicMs;
 use hearth_core::versions::Pools;
 
 use super::super::worker::Worker;
-use super::{START_REQUEST_TTL_MS, StartRejection};
+use super::{START_REQUEST_TTL_MS, StartRejection, VersionSettings};
 use crate::rules::choice::Candidate;
-use crate::rules::placement::StartCapacity;
+use crate::rules::placement::StartCandidate;
 use crate::rules::rate::RemoteCountTracker;
+
+/// The time after its pause for which a worker that lacked memory still counts as full, in
+/// milliseconds. It is long enough for a permit to move to other workers and back.
+const FULL_FOR_MS: u64 = 5_000;
 
 /// The free sandboxes of the version on a worker.
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,6 +51,8 @@ pub(super) struct WorkerRow {
     pub(super) local_started: u64,
     pub(super) others_started: RemoteCountTracker,
     pub(super) last_rejection: Option<(StartRejection, MonotonicMs)>,
+    /// The memory that the worker would charge for one more sandbox, if it has reported that, MB.
+    pub(super) charge_mib: Option<u32>,
 }
 
 /// The sandbox starts that this gateway has requested, but that have not appeared in the worker's
@@ -73,13 +79,14 @@ impl WorkerRow {
             local_started: 0,
             others_started: RemoteCountTracker::default(),
             last_rejection: None,
+            charge_mib: None,
         }
     }
 
     /// Whether the row can be dropped without loss: no sandbox, nothing in flight to the worker,
     /// and no recent rejection.
     pub(super) fn is_blank(&self, now: MonotonicMs) -> bool {
-        self.sandboxes() == 0 && self.sent <= self.received.unwrap_or(0) && self.may_start(now)
+        self.sandboxes() == 0 && self.sent <= self.received.unwrap_or(0) && !self.has_rejected(now)
     }
 
     /// Whether the worker has no sandbox of the version, and no requested start is outstanding.
@@ -105,6 +112,9 @@ impl WorkerRow {
     pub(super) fn on_report(&mut self, free: FreeSandboxes, [starting, busy]: [u32; 2]) {
         let shown = free.idle.saturating_add(starting).saturating_add(busy);
         let more = shown.saturating_sub(self.shown);
+        if more > 0 && self.requested.starts > 0 {
+            self.last_rejection = None;
+        }
         self.requested.starts = self.requested.starts.saturating_sub(more);
         self.on_free(free);
         // Count sandboxes as busy if an invoke is in flight to them, although the report still
@@ -155,22 +165,51 @@ impl WorkerRow {
         request
     }
 
-    /// Returns the worker's capacity to start one more sandbox. The memory of this version's own
-    /// idle sandboxes is excluded, because they are not evicted for another sandbox of the same
-    /// version.
-    pub(super) fn start_capacity(&self, memory_mib: u32) -> StartCapacity {
-        let has_code = self.idle() + self.busy + self.starting > 0;
-        let capacity = self.worker.tables.start_capacity(self.worker.id, has_code);
-        let own_idle = u64::from(self.reported) * u64::from(memory_mib);
-        StartCapacity {
-            idle_memory_mib: capacity.idle_memory_mib.saturating_sub(own_idle),
-            ..capacity
+    /// Returns the worker as a candidate for new sandboxes. The memory of this version's own idle
+    /// sandboxes is excluded, because they are not evicted for another sandbox of the same version.
+    pub(super) fn start_candidate(
+        &self,
+        terms: &VersionSettings,
+        now: MonotonicMs,
+    ) -> StartCandidate {
+        let charge_mib = self.charge_mib.unwrap_or(terms.memory_mib);
+        let mut capacity = self.worker.tables.start_capacity();
+        let own_idle = u64::from(self.reported) * u64::from(charge_mib);
+        capacity.idle_memory_mib = capacity.idle_memory_mib.saturating_sub(own_idle);
+        StartCandidate {
+            worker: self.worker.id,
+            capacity,
+            charge_mib,
+            rejected_until: self.memory_rejection(now),
+            has_saturated_cpus: self.worker.tables.saturated_cpus() > 0,
+            permits: self.spare_permits(&terms.pools),
+            sandboxes: self.sandboxes(),
+            starting: self.starting,
+            requested: self.requested.starts,
         }
     }
 
-    /// Whether the worker has a free permit beyond those that its starting sandboxes will need.
-    pub(super) fn has_permit(&self, pools: &Pools) -> bool {
-        self.worker.tables.permits_free(pools) > self.starting + self.requested.starts
+    /// Returns the worker's free permits beyond those that its starting sandboxes will need.
+    pub(super) fn spare_permits(&self, pools: &Pools) -> u32 {
+        let free = self.worker.tables.permits_free(pools);
+        free.saturating_sub(self.starting + self.requested.starts)
+    }
+
+    /// Returns the end of the pause, if the worker recently rejected a start for lack of memory and
+    /// has accepted none since.
+    fn memory_rejection(&self, now: MonotonicMs) -> Option<MonotonicMs> {
+        let (why, until) = self.last_rejection.as_ref()?;
+        (*why == StartRejection::NoMemory && now.since(*until) < FULL_FOR_MS).then_some(*until)
+    }
+
+    /// Whether the worker lacked the memory for the last start. This stays true during a retry.
+    pub(super) fn is_full(&self, now: MonotonicMs) -> bool {
+        self.memory_rejection(now).is_some()
+    }
+
+    /// Whether the worker recently rejected a start, for any reason.
+    pub(super) fn has_rejected(&self, now: MonotonicMs) -> bool {
+        !self.may_start(now) || self.is_full(now)
     }
 
     /// Whether the worker has no sandbox of the version, and recently reported that it cannot have

@@ -1,16 +1,15 @@
-//! Plans what a queue requests for its waiting invocations. Workers with permits and memory are
+//! Plans what a queue requests for its waiting invocations. Workers with permits are
 //! asked to start sandboxes. The leader is asked for permits for workers that could run sandboxes.
 //! The rules are in `crate::rules::{queue, placement}`.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use hearth_core::ids::{MonotonicMs, NodeId};
-use hearth_core::versions::Pools;
 
 use super::super::worker::Worker;
 use super::{PermitRequest, QueuePlan, START_REQUEST_TTL_MS, StartRejection, State, WorkerRow};
-use crate::rules::placement::{StartCapacity, place, stalled};
+use crate::rules::placement::{Placement, place};
 use crate::rules::queue::{PER_SATURATED_CPU, SandboxDemand, is_served_soon, may_be_saturated};
 
 /// How long a version's invocations wait while no worker of its capacity provider is connected, in
@@ -64,7 +63,6 @@ impl State {
 
     /// Returns the requests to workers and to the leader for the waiting invocations.
     pub(super) fn plan_starts(&mut self, now: MonotonicMs) -> QueuePlan {
-        let memory_mib = self.terms.memory_mib;
         let pools = Arc::clone(&self.terms.pools);
         for row in self.rows.values_mut() {
             if now.since(row.requested.at) >= START_REQUEST_TTL_MS {
@@ -78,22 +76,18 @@ impl State {
         let mut requested = requested.min(self.sandboxes_left(now));
         let mut starts: Vec<(Arc<Worker>, u32)> = Vec::new();
         let saturated = self.saturated(now);
-        let mut rooms = if requested > 0 {
-            self.start_candidates(&pools, &[stalled.as_slice(), &saturated].concat(), now)
-        } else {
-            Vec::new()
-        };
-        while requested > 0
-            && self.terms.scale_out.allows_start(now)
-            && let Some(worker) = self.place_one(&pools, &mut rooms, now)
-        {
+        let placement = self.place(requested, &[stalled.as_slice(), &saturated].concat(), now);
+        for id in placement.starts {
+            let Some(worker) = self.request_start(id, now) else {
+                break;
+            };
             requested -= 1;
             match starts.iter_mut().find(|(w, _)| w.id == worker.id) {
                 Some((_, count)) => *count += 1,
                 None => starts.push((worker, 1)),
             }
         }
-        self.record_saturation(requested, memory_mib, now);
+        self.record_saturation(now);
         // An invocation that waits for a busy sandbox needs a free permit too. Without one, the
         // leader must decide whether it may wait at all.
         let rows = saturated.iter().filter_map(|id| self.rows.get(id));
@@ -102,7 +96,13 @@ impl State {
         let exhausted = if unplaced > 0 { &saturated[..] } else { &[] };
         QueuePlan {
             starts,
-            need: self.permit_request(&pools, &stalled, exhausted, unplaced, now),
+            need: self.permit_request(
+                &placement.lacking_permits,
+                &stalled,
+                exhausted,
+                unplaced,
+                now,
+            ),
             is_served_soon: !saturated.is_empty(),
         }
     }
@@ -110,17 +110,18 @@ impl State {
     /// Returns the workers whose disks stall, provided that other workers could start sandboxes
     /// instead. The queue does not wait for starts on the returned workers.
     pub(super) fn stalled(&self, now: MonotonicMs) -> Vec<NodeId> {
-        let memory_mib = self.terms.memory_mib;
-        let could = |row: &WorkerRow| {
-            row.worker.tables.is_trusted() && row.may_start(now) && self.terms.allow(&row.worker)
-        };
-        let rooms = self
-            .rows
-            .values()
-            .map(|row| (row, row.start_capacity(memory_mib)));
-        let rooms = rooms.filter(|(row, capacity)| capacity.disk_stalls || could(row));
-        let rooms: Vec<_> = rooms.map(|(_, capacity)| capacity).collect();
-        stalled(&rooms, memory_mib)
+        let stalls = |row: &&WorkerRow| row.worker.tables.disk_stalls();
+        let mut others = self.rows.values().filter(|row| !stalls(row));
+        if !others.any(|row| self.may_ask(row, now) && !row.is_full(now)) {
+            return Vec::new();
+        }
+        let stalled = self.rows.values().filter(stalls);
+        stalled.map(|row| row.worker.id).collect()
+    }
+
+    /// Whether the worker may be asked for a sandbox now.
+    fn may_ask(&self, row: &WorkerRow, now: MonotonicMs) -> bool {
+        row.worker.tables.accepts_work() && row.may_start(now) && self.terms.allow(&row.worker)
     }
 
     /// Returns the workers that should get no new sandboxes, because their CPUs may be saturated
@@ -163,106 +164,83 @@ impl State {
         }
     }
 
-    /// Returns the workers with a permit for one more sandbox, excluding those in `left_out`.
-    fn start_candidates(
-        &self,
-        pools: &Pools,
-        left_out: &[NodeId],
-        now: MonotonicMs,
-    ) -> Vec<StartCapacity> {
-        self.rows
-            .values()
-            .filter(|row| row.worker.tables.is_trusted() && row.may_start(now))
-            .filter(|row| self.terms.allow(&row.worker) && !left_out.contains(&row.worker.id))
-            .filter(|row| row.has_permit(pools))
-            .map(|row| row.start_capacity(self.terms.memory_mib))
-            .collect()
+    /// Places up to `count` sandboxes on workers that are not in `left_out`.
+    fn place(&mut self, count: u32, left_out: &[NodeId], now: MonotonicMs) -> Placement {
+        let rows = self.rows.values().filter(|row| {
+            count > 0 && self.may_ask(row, now) && !left_out.contains(&row.worker.id)
+        });
+        let mut candidates: Vec<_> = rows
+            .map(|row| row.start_candidate(&self.terms, now))
+            .collect();
+        candidates.sort_by_key(|candidate| Reverse(self.ranking.weight(candidate.worker)));
+        let placement = place(candidates, count, self.permit_wait.may_wait(now));
+        self.permit_wait.on_placed(&placement, now);
+        placement
     }
 
-    /// Returns one of the workers with capacity for one more sandbox. The start is recorded as
-    /// requested, and deducted from the worker's capacity.
-    fn place_one(
-        &mut self,
-        pools: &Pools,
-        rooms: &mut Vec<StartCapacity>,
-        now: MonotonicMs,
-    ) -> Option<Arc<Worker>> {
-        let memory_mib = self.terms.memory_mib;
-        let id = place(rooms, memory_mib)?;
+    /// Records a start as requested, and deducts it from the worker's capacity. Returns `None` if
+    /// the function may not scale out any faster.
+    fn request_start(&mut self, id: NodeId, now: MonotonicMs) -> Option<Arc<Worker>> {
+        if !self.terms.scale_out.allows_start(now) {
+            return None;
+        }
         let row = self.rows.get_mut(&id)?;
         row.requested.starts += 1;
         row.requested.at = now;
         row.local_started += 1;
         self.terms.scale_out.on_requested(now);
-        row.worker.tables.on_start_requested(memory_mib);
-        rooms.retain(|capacity| capacity.worker != id);
-        if row.has_permit(pools) {
-            rooms.push(row.start_capacity(memory_mib));
-        }
+        let charge_mib = row.charge_mib.unwrap_or(self.terms.memory_mib);
+        row.worker.tables.on_start_requested(charge_mib);
         Some(Arc::clone(&row.worker))
     }
 
     /// Returns the request for permits of the on-demand pool. Provisioned permits need no request.
-    /// Permits are requested where sandboxes are idle, or could be started, but have no permit. The
+    /// Permits are requested for idle sandboxes that have none, and on the workers `for_starts`. The
     /// free permits of the `exhausted` workers are all needed for waiting invocations.
     fn permit_request(
         &self,
-        pools: &Pools,
+        for_starts: &[NodeId],
         stalled: &[NodeId],
         exhausted: &[NodeId],
         unplaced: u32,
         now: MonotonicMs,
     ) -> Option<PermitRequest> {
-        let memory_mib = self.terms.memory_mib;
+        let pools = &self.terms.pools;
         // A stalled disk matters only for starts, so a worker with a free sandbox does not count as
         // stalled.
         let is_stalled = |row: &WorkerRow| row.idle() == 0 && stalled.contains(&row.worker.id);
-        let lacks = |row: &&WorkerRow| !row.has_permit(pools) || exhausted.contains(&row.worker.id);
-        let has_room =
-            |row: &WorkerRow| place(&[row.start_capacity(memory_mib)], memory_mib).is_some();
-        let could = |row: &&WorkerRow| row.idle() > 0 || (!is_stalled(row) && has_room(row));
+        let lacks =
+            |row: &&WorkerRow| row.spare_permits(pools) == 0 || exhausted.contains(&row.worker.id);
         let reachable = || {
             self.rows
                 .values()
                 .filter(|row| row.worker.tables.is_connected() && self.terms.allow(&row.worker))
         };
-        // A free sandbox is usable only on a worker that accepts invocations: one that is trusted
-        // and not draining.
-        let is_open = |row: &&WorkerRow| {
-            let tables = &row.worker.tables;
-            row.idle() > 0 && tables.is_trusted() && !tables.is_draining()
-        };
-        // As long as any worker has free memory, the leader grants permits only to such workers. So
-        // a free sandbox on a full worker can get a permit only if all workers are full.
-        let has_memory = |row: &&WorkerRow| {
-            row.start_capacity(memory_mib).free_memory_mib >= u64::from(memory_mib)
-        };
-        let is_short = !reachable().any(|row| has_memory(&row));
-        let mut free: Vec<&WorkerRow> = reachable()
-            .filter(|row| is_open(row) && lacks(row) && (is_short || has_memory(row)))
-            .collect();
-        if unplaced == 0 && free.is_empty() {
-            return None;
-        }
-        if !reachable().filter(lacks).any(|row| could(&row)) {
-            return None;
-        }
+        let is_open = |row: &&WorkerRow| row.idle() > 0 && row.worker.tables.accepts_work();
+        let free = || reachable().filter(is_open).filter(lacks);
+        let mut preferred: Vec<NodeId> = free().map(|row| row.worker.id).collect();
         // If no worker has both a free sandbox and a permit, direct the permit to a free sandbox,
         // which can use it sooner than a starting one. Do not do so while any sandbox is busy,
         // because its permit is needed there. Otherwise the permits of a busy function would
         // accumulate on one worker, and be lost with it.
-        if reachable().any(|row| row.busy > 0 || (is_open(&row) && !lacks(&row))) {
-            free.clear();
+        let only_preferred = !preferred.is_empty()
+            && !reachable().any(|row| row.busy > 0 || (is_open(&row) && !lacks(&row)));
+        let mut wanted = unplaced.max(1);
+        if only_preferred {
+            wanted = wanted.min(free().map(WorkerRow::idle).fold(0, u32::saturating_add));
+        } else if unplaced > 0 {
+            preferred.extend(for_starts.iter().chain(exhausted));
         }
-        let idle = free.iter().map(|row| row.idle());
-        let idle = idle.fold(0, u32::saturating_add);
-        let max = if idle > 0 { idle } else { u32::MAX };
-        let free: BTreeSet<NodeId> = free.iter().map(|row| row.worker.id).collect();
-        let starts_only = |row: &WorkerRow| !free.is_empty() && !free.contains(&row.worker.id);
+        if preferred.is_empty() {
+            return None;
+        }
         // Exclude workers that do not keep up or have a stalled disk, even if they did not reject
         // anything, because permits are useless there. Also exclude workers that cannot run the
-        // version, or the leader would pick them again and again.
-        let is_unfit = |row: &WorkerRow| row.cannot_run(now) || starts_only(row);
+        // version or are full, so that their idle permits move.
+        let is_unfit = |row: &WorkerRow| {
+            let is_needed = row.idle() + row.starting > 0 || preferred.contains(&row.worker.id);
+            row.cannot_run(now) || (row.is_full(now) && !is_needed)
+        };
         let ejected =
             |row: &&WorkerRow| !row.worker.tables.is_trusted() || is_stalled(row) || is_unfit(row);
         let rejected = |row: &&WorkerRow| {
@@ -276,11 +254,12 @@ impl State {
         Some(PermitRequest {
             pool: Arc::new(pools.on_demand.clone()),
             place: self.terms.place.clone(),
-            wanted: max.min(unplaced.max(1)),
-            memory_mib,
+            wanted,
+            memory_mib: self.terms.memory_mib,
             refused_by: ids(&rejected),
             ejected: ids(&ejected),
-            free,
+            preferred,
+            only_preferred,
         })
     }
 }
@@ -289,11 +268,9 @@ impl PermitRequest {
     /// Adds all workers on which permits are useless to the request's exclusion lists. This is
     /// needed because the queue has built the request from only a sample of the workers.
     pub(crate) fn add_unusable_workers(&mut self, workers: &[Arc<Worker>], now: MonotonicMs) {
-        let free = &self.free;
-        let starts_only = |worker: &Worker| !free.is_empty() && !free.contains(&worker.id);
         let useless = workers
             .iter()
-            .filter(|worker| worker.tables.is_useless(now) || starts_only(worker));
+            .filter(|worker| worker.tables.is_useless(now));
         let useless: Vec<NodeId> = useless.map(|worker| worker.id).collect();
         for named in [&mut self.refused_by, &mut self.ejected] {
             named.extend(&useless);

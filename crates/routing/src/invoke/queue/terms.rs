@@ -28,7 +28,7 @@ pub(crate) struct VersionSettings {
 
 impl VersionSettings {
     /// Whether the version may run on the worker.
-    pub(super) fn allow(&self, worker: &Worker) -> bool {
+    pub(crate) fn allow(&self, worker: &Worker) -> bool {
         WorkerPlacement::allows(self.place.as_deref(), &worker.labels)
     }
 }

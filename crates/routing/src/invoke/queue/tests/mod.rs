@@ -2,6 +2,7 @@
 //! and no async runtime, only oneshot channels.
 
 mod many;
+mod placement;
 mod starts;
 
 use std::slice::from_ref;
@@ -39,7 +40,8 @@ fn terms() -> VersionSettings {
 fn queue() -> Arc<VersionQueue> {
     Arc::new(VersionQueue::new(VersionKey {
         account: "000000000000".parse().unwrap(),
-        function: "f".parse().unwrap(),
+        // This function ranks the workers 1 to 4 in that order.
+        function: "f10".parse().unwrap(),
         version: Version::Latest,
         generation: 1,
         tenant: None,
@@ -121,6 +123,7 @@ fn sandboxes_are_asked_for_once_where_permits_and_memory_are() {
     let (queue, a, b) = (queue(), worker(1, 0, 8_192), worker(2, 10, 1_024));
     let _waiting = [wait(&queue), wait(&queue)];
     let workers = [a, b];
+    queue.on_preference_denied(NOW);
     let plan = queue.plan(&workers, &workers, NOW).unwrap();
     let starts: Vec<_> = plan.starts.iter().map(|(w, n)| (w.id.0, *n)).collect();
     assert_eq!(starts, [(2, 2)]);
@@ -358,30 +361,6 @@ fn one_that_waits_again_is_served_first() {
     assert_eq!(bound(&mut waiting), Some(Ok(1)));
 }
 
-/// Idle sandboxes of other versions fill the worker. They can be evicted, so the worker is asked.
-#[test]
-fn a_worker_full_of_idle_sandboxes_is_asked_to_start() {
-    let (queue, a) = (queue(), worker(1, 10, 0));
-    let _waiting = wait(&queue);
-    let workers = [Arc::clone(&a)];
-    assert!(
-        queue
-            .plan(&workers, &workers, NOW)
-            .unwrap()
-            .starts
-            .is_empty()
-    );
-    a.tables.on_report(WorkerLoadReport {
-        free_memory_mib: 0,
-        idle_memory_mib: 128,
-        start_budget: 8,
-        draining: false,
-        pools: vec![(terms().pools.on_demand.clone(), 10, 0)],
-        complete: true,
-    });
-    assert_eq!(queue.plan(&workers, &workers, NOW).unwrap().starts.len(), 1);
-}
-
 #[test]
 fn no_request_waits_after_the_leader_rejected() {
     let (queue, a, terms) = (queue(), worker(1, 1, 8_192), terms());
@@ -407,9 +386,11 @@ fn only_so_many_wait_for_memory_that_is_at_work() {
     let waiting: Vec<_> = (0..10).map(|_| acquire(NOW)).collect();
     assert_eq!(queue.plan(&workers, &workers, NOW).unwrap().starts[0].1, 2);
     queue.on_report(&a, free(0, 0), [0, 2], NOW);
+    queue.on_start_rejected(&a, StartRejection::NoMemory, NOW);
     queue.plan(&workers, &workers, NOW);
     assert_eq!(queue.waiting(), 10, "it may be for a moment only");
     let later = NOW.plus(600);
+    queue.on_start_rejected(&a, StartRejection::NoMemory, later);
     queue.plan(&workers, &workers, later);
     assert_eq!(queue.waiting(), 2, "one behind each sandbox");
     assert!(matches!(
@@ -480,13 +461,11 @@ fn sandboxes_between_two_invocations_are_no_room_for_more_of_the_same() {
     });
     queue.on_report(&a, free(2, 0), [0, 0], NOW);
     assert_eq!(queue.waiting(), 1);
-    assert!(
-        queue
-            .plan(&[Arc::clone(&a)], &[Arc::clone(&a)], NOW)
-            .unwrap()
-            .starts
-            .is_empty()
-    );
+    let evictable_mib = || {
+        let candidate = queue.state().rows[&a.id].start_candidate(&terms(), NOW);
+        candidate.capacity.idle_memory_mib
+    };
+    assert_eq!(evictable_mib(), 0);
     a.tables.on_report(WorkerLoadReport {
         free_memory_mib: 0,
         idle_memory_mib: 384,
@@ -495,8 +474,7 @@ fn sandboxes_between_two_invocations_are_no_room_for_more_of_the_same() {
         pools: Vec::new(),
         complete: false,
     });
-    let plan = queue.plan(&[], from_ref(&a), NOW).unwrap();
-    assert_eq!(plan.starts[0].1, 1, "another version's gives way");
+    assert_eq!(evictable_mib(), 128, "another version's gives way");
 }
 
 /// Regression test for a bug that the simulation found. The task of a replaced version rejects

@@ -215,10 +215,11 @@ fn the_only_permit_moves_from_a_start_to_a_free_sandbox() {
     queue.on_report(&b, free(0, 0), [1, 0], NOW);
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
     let plan = queue.plan(&workers, &workers, NOW).unwrap();
-    assert_eq!(plan.need.unwrap().ejected, [b.id]);
+    let need = plan.need.unwrap();
+    assert_eq!((need.preferred, need.only_preferred), (vec![a.id], true));
     queue.on_report(&b, free(0, 0), [0, 1], NOW);
     let plan = queue.plan(&workers, &workers, NOW).unwrap();
-    assert_eq!(plan.need.unwrap().ejected, [], "b is at work with it");
+    assert!(!plan.need.unwrap().only_preferred, "b is at work with it");
     a.tables.set_health(WorkerHealth::Ejected);
     let plan = queue.plan(&workers, &workers, NOW).unwrap();
     assert_eq!(plan.need, None, "nobody would send there");
@@ -227,34 +228,14 @@ fn the_only_permit_moves_from_a_start_to_a_free_sandbox() {
 /// The permit request must exclude all other workers. Otherwise the leader would grant the permit
 /// to one of them, and then have to revoke it.
 #[test]
-fn while_a_free_sandbox_lacks_a_permit_all_others_are_named() {
-    let (queue, a) = (queue(), worker(1, 0, 8_192));
-    let others = (2..=100).map(|id| worker(id, 0, 8_192));
-    let workers: Vec<_> = std::iter::once(Arc::clone(&a)).chain(others).collect();
+fn a_permit_for_a_free_sandbox_goes_only_to_its_worker_even_if_that_is_full() {
+    let (queue, a) = (queue(), worker(1, 0, 0));
+    let workers = [Arc::clone(&a), worker(2, 0, 8_192)];
     let _waiting = [wait(&queue), wait(&queue)];
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
-    let named = || {
-        let plan = queue.plan(&workers, &workers[..24], NOW).unwrap();
-        let mut need = plan.need.unwrap();
-        need.add_unusable_workers(&workers, NOW);
-        assert_eq!(need.refused_by, need.ejected);
-        (
-            need.wanted,
-            need.ejected.len(),
-            need.ejected.contains(&a.id),
-        )
-    };
-    assert_eq!(named(), (1, 99, false));
-    // The worker now has no free memory, so the leader would not give it a permit.
-    a.tables.on_report(WorkerLoadReport {
-        free_memory_mib: 0,
-        idle_memory_mib: 8_192,
-        start_budget: 8,
-        draining: false,
-        pools: Vec::new(),
-        complete: false,
-    });
-    assert_eq!(named(), (2, 0, false));
+    let need = queue.plan(&workers, &workers, NOW).unwrap().need.unwrap();
+    assert!(need.only_preferred);
+    assert_eq!((need.wanted, need.preferred), (1, vec![a.id]));
 }
 
 #[test]
