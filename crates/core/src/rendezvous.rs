@@ -12,11 +12,6 @@ use crate::name::FunctionName;
 /// and its snapshot. With two, the loss of one delays neither a deployment nor a cold start.
 pub const PREPARED_WORKERS: usize = 2;
 
-/// Returns a worker's weight for a function. The function prefers the highest weight.
-pub fn weight(account: &AccountId, function: &FunctionName, worker: NodeId) -> u64 {
-    WorkerRanking::new(account, function).weight(worker)
-}
-
 /// One function's order of the workers. It hashes the name only once for all workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WorkerRanking(u64);
@@ -30,7 +25,8 @@ impl WorkerRanking {
         }))
     }
 
-    /// Returns the worker's weight. This is `SplitMix64`, so no two workers have the same weight.
+    /// Returns the worker's weight. The function prefers the highest. This is `SplitMix64`, so no
+    /// two workers have the same weight.
     pub fn weight(self, worker: NodeId) -> u64 {
         let step = worker.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let mixed = self.0.wrapping_add(step);
@@ -70,7 +66,7 @@ mod tests {
         let account = "000000000000".parse().unwrap();
         let first = |n| {
             let function = format!("f{n}").parse().unwrap();
-            (1..=8).max_by_key(|id| weight(&account, &function, NodeId(*id)))
+            (1..=8).max_by_key(|id| WorkerRanking::new(&account, &function).weight(NodeId(*id)))
         };
         let firsts: Vec<u64> = (0..8_000).filter_map(first).collect();
         for id in 1..=8 {

@@ -77,6 +77,8 @@ pub struct LeaderPermits {
     lowered: BTreeSet<PoolKey>,
     /// Provisioned pools with uneven shares, and when they became uneven.
     pub(super) uneven: BTreeMap<PoolKey, MonotonicMs>,
+    /// Reserved pools with more than two holders and no invocation in flight, and since when.
+    idle_since: BTreeMap<PoolKey, MonotonicMs>,
     /// Shares for which a reclaim was proposed, with the reclaimed sequence number. A grant up to
     /// that sequence number must not be sent any more.
     reclaiming: BTreeMap<ShareKey, GrantSequence>,
@@ -98,6 +100,7 @@ impl LeaderPermits {
             moves: BTreeMap::new(),
             lowered: BTreeSet::new(),
             uneven: BTreeMap::new(),
+            idle_since: BTreeMap::new(),
             reclaiming: BTreeMap::new(),
             committing: BTreeMap::new(),
         };
@@ -422,8 +425,11 @@ impl LeaderPermits {
                     .workers
                     .get(&worker)
                     .map_or(self.elected_at, |h| h.last_heard);
+                if now.since(silent_since) < wait_ms {
+                    continue;
+                }
                 let key = (worker, pool.clone());
-                if now.since(silent_since) < wait_ms || self.is_recent(&key, now) {
+                if self.is_recent(&key, now) {
                     continue;
                 }
                 if let Some(liveness) = self.workers.get_mut(&worker) {
@@ -476,19 +482,16 @@ impl LeaderPermits {
         let mut counts = BTreeMap::new();
         let excess = table.pools().flat_map(|(pool, _)| table.excess(pool));
         let excess: BTreeSet<ShareKey> = excess.map(|e| (e.worker, e.pool)).collect();
-        for (key, share) in self.shares_and_reports(table) {
+        for (key, share) in self.mismatched_shares(table) {
             if !self.is_live(key.0, now) || self.is_recent(&key, now) {
                 continue;
             }
             let Some(liveness) = self.workers.get(&key.0) else {
                 continue;
             };
-            let report = liveness.reports.get(&key.1).copied().unwrap_or_default();
             match share {
-                Some((n, sequence)) => {
-                    let agrees = report.sequence == sequence && report.ceiling == n;
-                    let is_to_fall = self.shrinking.contains_key(&key) || excess.contains(&key);
-                    if agrees || is_to_fall {
+                Some(n) => {
+                    if self.shrinking.contains_key(&key) || excess.contains(&key) {
                         continue;
                     }
                     commits.push(GrantChange::Grow {
@@ -498,7 +501,7 @@ impl LeaderPermits {
                         incarnation: liveness.incarnation,
                     });
                 }
-                None if report.ceiling == 0 || !shrinks::fits_in_plan(&mut counts, key.0) => {
+                None if !shrinks::fits_in_plan(&mut counts, key.0) => {
                     continue;
                 }
                 // The worker has no committed share. Tell it so with the table's newest sequence
@@ -518,26 +521,26 @@ impl LeaderPermits {
         sends
     }
 
-    /// Returns every (worker, pool) that is in the grant table or in a worker's report, with its
+    /// Returns every (worker, pool) whose report differs from the grant table, with the size of its
     /// committed share.
-    fn shares_and_reports(
-        &self,
-        table: &GrantTable,
-    ) -> BTreeMap<ShareKey, Option<(u32, GrantSequence)>> {
-        let reported = self.workers.iter().flat_map(|(worker, liveness)| {
-            liveness
-                .reports
-                .keys()
-                .map(|pool| ((*worker, pool.clone()), None))
-        });
-        let mut all: BTreeMap<_, _> = reported.collect();
-        for (pool, _) in table.pools() {
-            for (worker, granted) in table.shares(pool) {
-                let share = Some((granted.n, granted.sequence));
-                all.insert((worker, pool.clone()), share);
+    fn mismatched_shares(&self, table: &GrantTable) -> BTreeMap<ShareKey, Option<u32>> {
+        let mut mismatched = BTreeMap::new();
+        for (worker, liveness) in &self.workers {
+            for (pool, report) in &liveness.reports {
+                if report.ceiling > 0 && table.granted(*worker, pool).is_none() {
+                    mismatched.insert((*worker, pool.clone()), None);
+                }
             }
         }
-        all
+        for (pool, _) in table.pools() {
+            for (worker, granted) in table.shares(pool) {
+                let report = self.report(worker, pool).unwrap_or_default();
+                if report.sequence != granted.sequence || report.ceiling != granted.n {
+                    mismatched.insert((worker, pool.clone()), Some(granted.n));
+                }
+            }
+        }
+        mismatched
     }
 }
 
@@ -1057,5 +1060,48 @@ mod tests {
         assert!(worker.report(&pool(), ms(4)).ceiling <= 2);
         let granted = table.granted(NodeId(1), &pool()).unwrap().n;
         assert!(granted < 5, "{granted} committed");
+    }
+
+    #[test]
+    fn an_idle_reserved_pool_keeps_its_first_two_holders() {
+        let (mut table, mut leader) = setup();
+        for worker in [2, 3].map(NodeId) {
+            table
+                .register_worker(worker, LIFE, GrantSequence(2))
+                .unwrap();
+            let grow = GrantChange::Grow {
+                worker,
+                pool: pool(),
+                n: 1,
+                incarnation: LIFE,
+            };
+            table.apply(&grow, GrantSequence(10)).unwrap();
+        }
+        let mut shrinks = |at, in_flight| {
+            for id in 1..=3 {
+                let renewal = Renewal {
+                    sent_at: ms(at),
+                    ..renewal(id, 1, report(1, in_flight, 10))
+                };
+                leader.on_renewal(&table, renewal, ms(at));
+            }
+            leader.plan_shrinks(&table, ms(at))
+        };
+        let idle_ms = shrinks::RETURN_IDLE_AFTER_MS;
+        for (at, in_flight) in [(1, 0), (2, 1), (3, 0), (idle_ms + 2, 0)] {
+            assert_eq!(shrinks(at, in_flight), [], "at {at}");
+        }
+        let actions = shrinks(idle_ms + 3, 0);
+        let [PermitAction::SendShrink { worker, shrink }] = actions.as_slice() else {
+            panic!("{actions:?}");
+        };
+        let weight = |id: &NodeId| {
+            crate::rendezvous::WorkerRanking::new(&pool().account, &pool().function.unwrap())
+                .weight(*id)
+        };
+        assert_eq!(
+            (Some(*worker), shrink.n),
+            ((1..=3).map(NodeId).min_by_key(weight), 0)
+        );
     }
 }

@@ -6,6 +6,11 @@ use std::collections::BTreeMap;
 use super::{LeaderPermits, PermitAction, ShareKey};
 use crate::ids::{MonotonicMs, NodeId, PoolKey};
 use crate::permits::{GrantChange, GrantOutcome, GrantTable, ShrinkRequest};
+use crate::rendezvous::{PREPARED_WORKERS, WorkerRanking};
+
+/// The time without a reported invocation after which a reserved pool keeps only two holders, in
+/// milliseconds. It is long, because a warm sandbox without a permit causes a cold start.
+pub(super) const RETURN_IDLE_AFTER_MS: u64 = 60 * 60 * 1_000;
 
 /// The maximum number of one worker's shares in one plan. The others wait for the next plan. The
 /// limit exists because a worker's connection is closed when it falls behind by 1,024 commands or
@@ -90,6 +95,7 @@ impl LeaderPermits {
         self.uneven.retain(|pool, _| table.limit(pool).is_some());
         self.forget_old_attempts(table, now);
         self.lowered.clear();
+        self.return_idle_shares(table, now);
         let desired = self.target_sizes(table, table.pools(), now);
         self.shrinking.clone_from(&desired);
         self.request_shrink(table, desired, now)
@@ -113,6 +119,34 @@ impl LeaderPermits {
         self.shrinking.retain(|(_, pool), _| !pools.contains(pool));
         self.shrinking.extend(desired.clone());
         self.request_shrink(table, desired, now)
+    }
+
+    /// Takes back the shares of idle reserved pools, except from the first two holders in the
+    /// function's order. Otherwise bursts would leave a grant for each worker and function, in every
+    /// heartbeat. Unreserved pools keep their shares, which serve while there is no leader.
+    fn return_idle_shares(&mut self, table: &GrantTable, now: MonotonicMs) {
+        let before = std::mem::take(&mut self.idle_since);
+        for (pool, _) in table.pools() {
+            let (Some(function), None) = (&pool.function, pool.provisioned) else {
+                continue;
+            };
+            let holders = || table.shares(pool).map(|(worker, _)| worker);
+            let is_in_use = |id| self.report(id, pool).is_none_or(|r| r.in_flight > 0);
+            if holders().count() <= PREPARED_WORKERS || holders().any(is_in_use) {
+                continue;
+            }
+            let since = before.get(pool).copied().unwrap_or(now);
+            self.idle_since.insert(pool.clone(), since);
+            if now.since(since) >= RETURN_IDLE_AFTER_MS {
+                let ranking = WorkerRanking::new(&pool.account, function);
+                let is_live = |id: &NodeId| self.is_live(*id, now);
+                let kept = ranking.first(PREPARED_WORKERS, holders().map(|id| (id, id)), is_live);
+                let until = now.plus(self.timing.resend_ms);
+                for worker in holders().filter(|id| !kept.contains(id)) {
+                    self.moves.insert((worker, pool.clone()), (0, until));
+                }
+            }
+        }
     }
 
     /// Drops the last-attempt times of shares that no longer exist. Those of existing shares are
