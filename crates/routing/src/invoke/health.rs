@@ -48,6 +48,9 @@ impl Invoker {
             if last.since(due) < LOCAL_STALL_MS {
                 self.evaluate_workers(&mut records, last);
             }
+            let workers = self.workers.load();
+            let untrusted = workers.iter().filter(|w| !w.tables.is_trusted());
+            self.untrusted.store(Arc::new(untrusted.cloned().collect()));
         }
     }
 

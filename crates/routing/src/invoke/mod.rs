@@ -170,7 +170,10 @@ pub struct Invoker {
     /// Whether a debugger may hold a function at a breakpoint, so that timeouts do not apply.
     pub is_debugging: std::sync::atomic::AtomicBool,
     queues: ShardedMap<VersionKey, Arc<VersionQueue>>,
+    /// All workers, sorted by id.
     workers: ArcSwap<Vec<Arc<Worker>>>,
+    /// The workers that were disconnected or ejected at the last health check.
+    untrusted: ArcSwap<Vec<Arc<Worker>>>,
     holders: PermitHolders,
     /// The tokens that cancel the stream task of each worker.
     streams: Mutex<HashMap<NodeId, tokio_util::sync::CancellationToken>>,
@@ -220,6 +223,7 @@ impl Invoker {
             heartbeats: tokio::sync::Notify::new(),
             queues: ShardedMap::default(),
             workers: ArcSwap::default(),
+            untrusted: ArcSwap::default(),
             holders: PermitHolders::default(),
             streams: Mutex::default(),
             active: Mutex::default(),

@@ -93,7 +93,7 @@ impl Invoker {
             if let Some(mut need) = plan.need
                 && !queue.requesting.swap(true, Ordering::AcqRel)
             {
-                need.add_unusable_workers(&self.workers.load_full(), self.now());
+                need.add_unusable_workers(&self.untrusted.load(), self.now());
                 self.request_from_leader(queue, need);
             }
             if plan.is_served_soon {
@@ -107,7 +107,7 @@ impl Invoker {
         }
     }
 
-    fn active(&self) -> MutexGuard<'_, HashMap<VersionKey, Arc<VersionQueue>>> {
+    pub(super) fn active(&self) -> MutexGuard<'_, HashMap<VersionKey, Arc<VersionQueue>>> {
         self.active.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -169,14 +169,9 @@ impl Invoker {
         }
         match outcome {
             CapacityOutcome::Granted(workers) => {
-                for worker in self
-                    .workers
-                    .load()
-                    .iter()
-                    .filter(|w| workers.contains(&w.id))
-                {
+                for worker in workers.into_iter().filter_map(|id| self.worker(id)) {
                     worker.tables.on_granted(&pool);
-                    self.holders.on_gained(&pool, worker);
+                    self.holders.on_gained(&pool, &worker);
                 }
                 Some(AFTER_GRANT)
             }

@@ -38,19 +38,22 @@ const LAST_FRAMES: Duration = Duration::from_millis(250);
 /// Keeps the stream open until the worker is removed or the gateway shuts down.
 pub(super) async fn run(invoker: Arc<Invoker>, worker: Arc<Worker>, token: CancellationToken) {
     let mut backoff = BACKOFF_MIN;
+    // The versions that the worker has reported on the current link.
+    let mut known = HashSet::new();
     // Mark the worker as disconnected, which starts the timer after which it counts as unreachable.
     worker.tables.set_connected(false, invoker.now());
     loop {
         let began = invoker.now();
         tokio::select! {
             () = token.cancelled() => break,
-            end = exchange(&invoker, &worker) => {
+            end = exchange(&invoker, &worker, &mut known) => {
                 if let Err(error) = end {
                     debug!(worker = %worker.id, addr = worker.addr, %error, "the stream to a worker failed");
                 }
             }
         }
-        lost(&invoker, &worker);
+        lost(&invoker, &worker, &known);
+        known.clear();
         if !worker.tables.is_listed() && !token.is_cancelled() {
             // The worker is no longer in the catalog, so this task exits on its own. Removing the
             // worker also drops the task's cancellation token.
@@ -68,10 +71,10 @@ pub(super) async fn run(invoker: Arc<Invoker>, worker: Arc<Worker>, token: Cance
             () = tokio::time::sleep(backoff) => {}
         }
     }
-    lost(&invoker, &worker);
+    lost(&invoker, &worker, &known);
 }
 
-pub(super) fn lost(invoker: &Arc<Invoker>, worker: &Arc<Worker>) {
+pub(super) fn lost(invoker: &Arc<Invoker>, worker: &Arc<Worker>, known: &HashSet<VersionKey>) {
     let was_connected = worker.tables.is_connected();
     if was_connected {
         info!(worker = %worker.id, "the stream to a worker was lost");
@@ -80,18 +83,22 @@ pub(super) fn lost(invoker: &Arc<Invoker>, worker: &Arc<Worker>) {
     invoker.holders.on_lost(lost, worker);
     // The worker was marked as disconnected above, before its invocations are retried, so that they
     // do not return to it. Remove it from the queues only if its stream had been open. Otherwise
-    // each failed attempt to connect would scan all queues.
+    // each failed attempt to connect would wake the waiting queues.
     if was_connected {
-        invoker.forget_worker(worker.id);
+        invoker.forget_worker(worker.id, known);
     }
     worker.on_lost();
     invoker.on_connections_changed();
 }
 
-async fn exchange(invoker: &Arc<Invoker>, worker: &Arc<Worker>) -> io::Result<()> {
+async fn exchange(
+    invoker: &Arc<Invoker>,
+    worker: &Arc<Worker>,
+    known: &mut HashSet<VersionKey>,
+) -> io::Result<()> {
     let Some(link) = invoker.parts.dialer.link(&worker.addr).await? else {
         let frames = open_grpc(invoker, worker).await.map_err(io::Error::other)?;
-        return read(invoker, worker, frames, None).await;
+        return read(invoker, worker, known, frames, None).await;
     };
     let transport = link.transport();
     let outgoing = open_outbox(invoker, worker, transport).boxed();
@@ -102,7 +109,7 @@ async fn exchange(invoker: &Arc<Invoker>, worker: &Arc<Worker>) -> io::Result<()
         Some(error)
     };
     tokio::select! {
-        end = read(invoker, worker, frames, Some(transport)) => end,
+        end = read(invoker, worker, known, frames, Some(transport)) => end,
         Some(error) = writing => Err(error),
     }
 }
@@ -135,6 +142,7 @@ fn open_outbox(invoker: &Invoker, worker: &Worker, transport: Transport) -> Outb
 async fn read(
     invoker: &Arc<Invoker>,
     worker: &Arc<Worker>,
+    known: &mut HashSet<VersionKey>,
     mut frames: IncomingFrames<pb::WorkerFrame>,
     transport: Option<Transport>,
 ) -> io::Result<()> {
@@ -143,10 +151,9 @@ async fn read(
     invoker.on_connections_changed();
     let transport = transport.map_or_else(|| "gRPC".to_owned(), |link| format!("{link:?}"));
     info!(worker = %worker.id, addr = worker.addr, %transport, "the stream to a worker is open");
-    let mut known = HashSet::new();
     while let Some(frame) = frames.try_next().await? {
         if let Some(frame) = frame.frame {
-            on_frame(invoker, worker, &mut known, frame);
+            on_frame(invoker, worker, known, frame);
         }
     }
     Ok(())

@@ -96,9 +96,7 @@ impl PoolSlot {
 #[derive(Debug, Default)]
 pub(crate) struct WorkerTables {
     connected: AtomicBool,
-    /// The time since which there is no stream to the worker, in milliseconds of this gateway's
-    /// clock. 0 while there is a stream.
-    lost_at: AtomicU64,
+    losses: LinkLosses,
     /// Whether the worker reports that it is draining.
     draining: AtomicBool,
     /// Whether the catalog, as opposed to the worker's own report, says that the worker is
@@ -116,6 +114,15 @@ pub(crate) struct WorkerTables {
     start_budget: AtomicU32,
     in_flight: InFlightCounts,
     pools: ArcSwap<HashMap<PoolKey, Arc<PoolSlot>>>,
+}
+
+/// The lost links to a worker.
+#[derive(Debug, Default)]
+struct LinkLosses {
+    count: AtomicU64,
+    /// The time since which there is no stream to the worker, in milliseconds of this gateway's
+    /// clock. 0 while there is a stream.
+    since: AtomicU64,
 }
 
 /// The memory of a worker, in MB.
@@ -209,13 +216,15 @@ impl WorkerTables {
     /// Records whether the worker is connected. On a disconnect, the worker's known permits are
     /// cleared, and the pools that they belonged to are returned.
     pub(crate) fn set_connected(&self, connected: bool, now: MonotonicMs) -> Vec<PoolKey> {
-        self.connected.store(connected, Relaxed);
-        let lost_at = match self.lost_at.load(Relaxed) {
+        if self.connected.swap(connected, Relaxed) && !connected {
+            self.losses.count.fetch_add(1, Relaxed);
+        }
+        let lost_at = match self.losses.since.load(Relaxed) {
             _ if connected => 0,
             0 => now.0,
             earlier => earlier,
         };
-        self.lost_at.store(lost_at, Relaxed);
+        self.losses.since.store(lost_at, Relaxed);
         let mut lost = Vec::new();
         if !connected {
             lost.extend(self.pools.load().keys().cloned());
@@ -287,7 +296,7 @@ impl WorkerTables {
         if self.is_connected() {
             return !self.is_trusted();
         }
-        let lost_at = self.lost_at.load(Relaxed);
+        let lost_at = self.losses.since.load(Relaxed);
         lost_at > 0 && now.since(MonotonicMs(lost_at)) >= OUT_OF_REACH_AFTER_MS
     }
 
@@ -370,6 +379,11 @@ impl WorkerTables {
 
     pub(crate) fn is_connected(&self) -> bool {
         self.connected.load(Relaxed)
+    }
+
+    /// Returns the number of links to the worker that were lost so far.
+    pub(crate) fn lost_links(&self) -> u64 {
+        self.losses.count.load(Relaxed)
     }
 
     pub(crate) fn disk_stalls(&self) -> bool {

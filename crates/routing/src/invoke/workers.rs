@@ -1,9 +1,10 @@
 //! The workers of the catalog and their streams. This module also removes queues that are not used
 //! any more.
 
+use std::collections::HashSet;
 use std::sync::{Arc, PoisonError};
 
-use hearth_core::ids::{Incarnation, NodeId};
+use hearth_core::ids::{Incarnation, NodeId, VersionKey};
 use hearth_core::provider::Labels;
 use hearth_core::worker_health::WorkerHealth;
 
@@ -38,30 +39,36 @@ impl Invoker {
         self.parts.catalog.is_complete()
     }
 
+    pub(super) fn worker(&self, id: NodeId) -> Option<Arc<Worker>> {
+        let workers = self.workers.load();
+        let index = workers.binary_search_by_key(&id, |worker| worker.id).ok()?;
+        Some(Arc::clone(&workers[index]))
+    }
+
     /// Applies a catalog update: a worker joined, returned, moved or is draining.
     pub(crate) fn set_worker(self: &Arc<Self>, address: WorkerAddress) {
-        let workers = self.workers.load();
-        let known = workers.iter().find(|w| w.id == address.id);
-        if known.is_some_and(|worker| worker.incarnation() > address.incarnation) {
-            // The update is stale: that incarnation of the worker has exited.
-            return;
+        if let Some(worker) = self.worker(address.id) {
+            if worker.incarnation() > address.incarnation {
+                // The update is stale: that incarnation of the worker has exited.
+                return;
+            }
+            if worker.addr == address.addr
+                && worker.labels == address.labels
+                && worker.adopt_incarnation(address.incarnation)
+            {
+                worker.tables.set_draining(address.draining);
+                worker.tables.set_listed(true);
+                return;
+            }
+            self.remove_worker(address.id);
         }
-        if let Some(worker) = known
-            && worker.addr == address.addr
-            && worker.labels == address.labels
-            && worker.adopt_incarnation(address.incarnation)
-        {
-            worker.tables.set_draining(address.draining);
-            worker.tables.set_listed(true);
-            return;
-        }
-        self.remove_worker(address.id);
         let worker = Worker::new(address.id, address.incarnation, address.addr);
         let worker = Arc::new(worker.with_labels(address.labels));
         worker.tables.set_draining(address.draining);
         self.workers.rcu(|workers| {
             let mut workers = Vec::clone(workers);
-            workers.push(Arc::clone(&worker));
+            let index = workers.partition_point(|other| other.id < worker.id);
+            workers.insert(index, Arc::clone(&worker));
             workers
         });
         let token = self.parts.shutdown.token().child_token();
@@ -76,8 +83,7 @@ impl Invoker {
     /// from it. If this gateway still hears from the worker, its running invocations may finish.
     /// The worker gets no new ones, and is dropped when its stream ends.
     pub(crate) fn unlist_worker(&self, id: NodeId) {
-        let workers = self.workers.load();
-        let Some(worker) = workers.iter().find(|w| w.id == id) else {
+        let Some(worker) = self.worker(id) else {
             return;
         };
         let is_heard =
@@ -145,9 +151,12 @@ impl Invoker {
         self.wake_waiting();
     }
 
-    /// Removes an unreachable worker's sandboxes from the queues.
-    pub(super) fn forget_worker(&self, id: NodeId) {
-        self.queues.for_each(|_, queue| queue.forget(id));
+    /// Removes an unreachable worker from the queues of the versions that it has `reported`, and
+    /// from those that may be waiting for a start on it.
+    pub(super) fn forget_worker(&self, id: NodeId, reported: &HashSet<VersionKey>) {
+        let waiting: Vec<_> = self.active().values().cloned().collect();
+        let reported = reported.iter().filter_map(|key| self.queues.get(key));
+        reported.chain(waiting).for_each(|queue| queue.forget(id));
     }
 
     /// Makes sure that the queue is registered, so that worker reports reach it. The periodic sweep
@@ -180,11 +189,10 @@ impl Invoker {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashSet;
     use std::time::Duration;
 
     use futures::FutureExt as _;
-    use hearth_core::ids::{Version, VersionKey};
+    use hearth_core::ids::Version;
     use hearth_node::NodeEnv;
     use hearth_node::clock::ManualClock;
     use hearth_node::grpc::ClusterIdentity;
@@ -286,13 +294,14 @@ mod tests {
         let invoker = invoker();
         let worker = Arc::new(Worker::new(NodeId(1), Incarnation(1), String::new()));
         let queue = invoker.queue(&key());
+        let known = HashSet::from([key()]);
         let is_notified = || queue.changed.notified().now_or_never().is_some();
-        stream::lost(&invoker, &worker);
+        stream::lost(&invoker, &worker, &known);
         assert!(!is_notified());
         worker.tables.set_connected(true, invoker.now());
-        stream::lost(&invoker, &worker);
+        stream::lost(&invoker, &worker, &known);
         assert!(is_notified());
-        stream::lost(&invoker, &worker);
+        stream::lost(&invoker, &worker, &known);
         assert!(!is_notified());
     }
 

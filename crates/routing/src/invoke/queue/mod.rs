@@ -447,8 +447,7 @@ impl VersionQueue {
 
 impl State {
     fn row(&mut self, worker: &Arc<Worker>) -> &mut WorkerRow {
-        // A restarted worker is a different `Worker` value, so the row of its previous incarnation
-        // is replaced.
+        // A row of an earlier link is replaced, because the counts of invokes restart on each link.
         let streams = &mut self.streams;
         let mut build = || {
             *streams += 1;
@@ -457,7 +456,7 @@ impl State {
         match self.rows.entry(worker.id) {
             Entry::Vacant(vacant) => vacant.insert(build()),
             Entry::Occupied(mut known) => {
-                if !Arc::ptr_eq(&known.get().worker, worker) {
+                if !known.get().is_current(worker) {
                     known.insert(build());
                 }
                 known.into_mut()

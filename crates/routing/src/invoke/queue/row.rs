@@ -30,6 +30,8 @@ pub(super) struct WorkerRow {
     pub(super) worker: Arc<Worker>,
     /// The number that distinguishes this row from one of an earlier stream to the worker.
     pub(super) stream: u64,
+    /// The worker's number of lost links when the row was created.
+    lost_links: u64,
     /// The number of free sandboxes in the last report.
     pub(super) reported: u32,
     /// The number of invokes on this stream that the report includes, or `None` before the first
@@ -67,6 +69,7 @@ pub(super) struct RequestedStarts {
 impl WorkerRow {
     pub(super) fn new(worker: Arc<Worker>, stream: u64) -> Self {
         Self {
+            lost_links: worker.tables.lost_links(),
             worker,
             stream,
             reported: 0,
@@ -81,6 +84,11 @@ impl WorkerRow {
             last_rejection: None,
             charge_mib: None,
         }
+    }
+
+    /// Whether the row belongs to this incarnation of the worker, and to its current link.
+    pub(super) fn is_current(&self, worker: &Arc<Worker>) -> bool {
+        Arc::ptr_eq(&self.worker, worker) && self.lost_links == worker.tables.lost_links()
     }
 
     /// Whether the row can be dropped without loss: no sandbox, nothing in flight to the worker,

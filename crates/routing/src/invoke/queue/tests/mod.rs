@@ -285,6 +285,17 @@ fn a_lost_worker_is_not_chosen() {
     ));
 }
 
+/// A queue without a sandbox on the worker is not notified of the loss.
+#[test]
+fn the_counts_of_a_lost_link_do_not_hide_sandboxes_on_the_next() {
+    let (queue, a) = (queue(), worker(1, 9, 8_192));
+    queue.on_report(&a, free(0, 70), [0, 0], NOW);
+    a.tables.set_connected(false, NOW);
+    a.tables.set_connected(true, NOW);
+    queue.on_report(&a, free(1, 0), [0, 0], NOW);
+    assert_eq!(queue.state().rows[&a.id].idle(), 1);
+}
+
 /// The gateway's permit counts may be out of date. So a free sandbox is tried once even if no
 /// permit seems free, but not again after the worker has rejected it.
 #[test]
