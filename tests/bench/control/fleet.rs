@@ -17,8 +17,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 const START_STEP: usize = 50;
 /// The node id of the first worker, the same as in `hearth up`.
 const FIRST_ID: u64 = 101;
-/// The memory that each worker offers, in MB.
-const MEMORY_MIB: u64 = 16_384;
+/// The memory that each worker offers, in MB. Ten workers hold all sandboxes without eviction.
+const MEMORY_MIB: u64 = 131_072;
 
 /// The arguments of the process that runs the simulated workers.
 #[derive(Debug, Serialize, Deserialize)]

@@ -4,15 +4,10 @@
 //!
 //! The bench measures metadata writes, and cold-start decisions with quotas that are durable on a
 //! quorum. It also measures the time until a change reaches all watchers of the catalog, and the
-//! leader's memory and CPU. All of these numbers are printed and written before the gateway starts.
-//! Then the bench measures cold starts end to end, for a minute at most.
-//!
-//! On two cores shared by all processes, all of 300 workers and 3,000 functions start. With 1,000
-//! workers and 10,000 functions, some of the cold starts through the gateway fail or are never
-//! attempted. The report shows them next to the cold starts that got a response. To start all of
-//! them takes more cores.
+//! leader's memory and CPU. With the argument `placement`, it measures [`cold_starts`] instead.
 
 mod client;
+mod cold_starts;
 mod cpu;
 mod fleet;
 mod measure;
@@ -32,19 +27,20 @@ pub(crate) struct ClusterScale {
 impl ClusterScale {
     /// Reads the size from `WORKERS` and `FUNCTIONS`. The defaults are 1,000 and 10,000.
     fn from_environment() -> anyhow::Result<Self> {
-        fn number<T: std::str::FromStr>(name: &str, default: T) -> anyhow::Result<T> {
-            match std::env::var(name) {
-                Ok(text) => text
-                    .parse()
-                    .ok()
-                    .with_context(|| format!("{name}={text} is not a number")),
-                Err(_) => Ok(default),
-            }
-        }
         Ok(Self {
             workers: number("WORKERS", 1_000)?,
             functions: number("FUNCTIONS", 10_000)?,
         })
+    }
+}
+
+fn number<T: std::str::FromStr>(name: &str, default: T) -> anyhow::Result<T> {
+    match std::env::var(name) {
+        Ok(text) => text
+            .parse()
+            .ok()
+            .with_context(|| format!("{name}={text} is not a number")),
+        Err(_) => Ok(default),
     }
 }
 
@@ -56,15 +52,17 @@ fn main() -> anyhow::Result<()> {
         .enable_all()
         .build()
         .context("starting tokio")?;
+    let out = repository().join("target/bench");
     match arguments.next().as_deref() {
         Some("fleet") => {
             let file = arguments.next().context("fleet needs its file")?;
             runtime.block_on(fleet::run(std::path::Path::new(&file)))
         }
-        Some(other) => anyhow::bail!("unknown argument {other:?}; run without arguments"),
-        None => {
-            let out = repository().join("target/bench");
-            runtime.block_on(measure::run(ClusterScale::from_environment()?, &out))
+        Some("placement") => {
+            let (workers, rate) = (number("WORKERS", 1_000)?, number("RATE", 100)?);
+            runtime.block_on(cold_starts::run(workers, rate, &out))
         }
+        Some(other) => anyhow::bail!("unknown argument {other:?}; use `placement` or none"),
+        None => runtime.block_on(measure::run(ClusterScale::from_environment()?, &out)),
     }
 }

@@ -4,22 +4,21 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::io::Write as _;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, bail};
 use futures::StreamExt as _;
 use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_core::function::State;
 use hearth_core::name::FunctionName;
 use hearth_node::NodeEnv;
-use hearth_tests::http::{Connection, RawResponse, signed};
 use tokio::sync::mpsc;
 
 use super::client::ControllerClients;
 use super::nodes::{BenchProcesses, resident_bytes};
-use super::report::{self, CatalogPropagation, GatewayReport, LeaderCost, Report, Throughput};
+use super::report::{self, CatalogPropagation, LeaderCost, Report, Throughput};
 use super::{ClusterScale, cpu};
 
 /// The number of concurrent operations, as from several gateways.
@@ -34,45 +33,49 @@ const WATCHERS: usize = 24;
 const CHANGES: usize = 50;
 /// The time for which the idle leader is measured. It only receives heartbeats from its workers.
 const QUIET: Duration = Duration::from_secs(5);
-/// The time after which the cold starts through the gateway stop, even if some are left.
-const COLD_STARTS: Duration = Duration::from_secs(60);
 
-struct Bench {
-    nodes: BenchProcesses,
+pub(crate) struct Bench {
+    pub(crate) nodes: BenchProcesses,
     controllers: ControllerClients,
     scale: ClusterScale,
 }
 
-/// Prints the figures as they come and writes them to `out`.
+/// Measures the control plane without a gateway, prints the figures and writes them to `out`.
 pub(crate) async fn run(scale: ClusterScale, out: &Path) -> anyhow::Result<()> {
-    let dir = tempfile::tempdir().context("making a directory")?;
-    let nodes = BenchProcesses::start(dir.path(), scale)?;
-    let controllers = ControllerClients::new(&nodes.addresses(), &nodes.ready.account_id)?;
-    let mut bench = Bench {
-        nodes,
-        controllers,
-        scale,
-    };
-    let Err(error) = bench.measure(dir.path(), out).await else {
-        return Ok(());
-    };
-    let retained = dir.keep();
-    Err(error.context(format!("logs are in {}", retained.display())))
+    let names = names(scale.functions)?;
+    let decided = &names[..names.len() / 2];
+    let report = Bench::with(scale, async |bench, dir| {
+        bench.control_plane(dir, &names, decided).await
+    })
+    .await?;
+    println!("{}", report::table(&report));
+    report::write(&report, out, "control.json")
 }
 
 impl Bench {
-    /// Runs the measurements. The control plane's numbers are measured and saved first, because the
-    /// gateway phase may not finish with many workers on few cores.
-    async fn measure(&mut self, dir: &Path, out: &Path) -> anyhow::Result<()> {
-        let names = names(self.scale.functions)?;
-        let (decided, invoked) = names.split_at(names.len() / 2);
-        let mut report = self.control_plane(dir, &names, decided).await?;
-        println!("{}", report::table(&report));
-        report::write(&report, out)?;
-        let gateway = self.through_gateway(dir, invoked).await?;
-        println!("{}", report::gateway_table(&gateway));
-        report.gateway = Some(gateway);
-        report::write(&report, out)
+    /// Runs `measure` on new controllers that have a leader. Their logs are kept if it fails.
+    pub(crate) async fn with<T>(
+        scale: ClusterScale,
+        measure: impl AsyncFnOnce(&mut Self, &Path) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let dir = tempfile::tempdir().context("making a directory")?;
+        let nodes = BenchProcesses::start(dir.path(), scale)?;
+        let controllers = ControllerClients::new(&nodes.addresses(), &nodes.ready.account_id)?;
+        let mut bench = Self {
+            nodes,
+            controllers,
+            scale,
+        };
+        let measuring = async {
+            until("the controllers have a leader", async || {
+                let status = bench.controllers.cluster(0).await;
+                Ok(status.is_ok_and(|s| s.leader.is_some()))
+            })
+            .await?;
+            measure(&mut bench, dir.path()).await
+        };
+        let result = Box::pin(measuring).await;
+        result.with_context(|| format!("logs are in {}", dir.keep().display()))
     }
 
     /// Measures everything that does not involve the gateway. A cold-start decision is requested
@@ -83,11 +86,6 @@ impl Bench {
         names: &[FunctionName],
         decided: &[FunctionName],
     ) -> anyhow::Result<Report> {
-        until("the controllers have a leader", async || {
-            let status = self.controllers.cluster(0).await;
-            Ok(status.is_ok_and(|s| s.leader.is_some()))
-        })
-        .await?;
         let first_term = self.controllers.cluster(0).await?.term;
         let pid = self.leader().await?;
         let empty = resident_bytes(pid)?;
@@ -137,41 +135,27 @@ impl Bench {
             catalog,
             leader,
             fleet_bytes_per_worker: per(resident_bytes(self.nodes.fleet_pid)?, self.scale.workers),
-            gateway: None,
         })
     }
 
-    /// Measures cold starts end to end. A cold start that fails is counted and does not stop the
-    /// run.
-    async fn through_gateway(
+    /// Starts the workers and the gateway, and creates the functions.
+    pub(crate) async fn deploy(
         &mut self,
         dir: &Path,
         names: &[FunctionName],
-    ) -> anyhow::Result<GatewayReport> {
+        reserved: &[FunctionName],
+    ) -> anyhow::Result<()> {
+        log_progress(&format!("starting {} workers", self.scale.workers));
+        self.nodes.start_fleet(dir, self.scale.workers)?;
+        self.all_workers().await?;
+        self.create(names).await?;
+        self.all_active(names).await?;
+        let reserve = |name| self.controllers.reserve(name, 1);
+        self.operations(reserved.iter().map(reserve).collect())
+            .await?;
         log_progress("starting the gateway");
         self.nodes.start_gateway(dir)?;
-        self.gateway_is_ready().await?;
-        log_progress("cold starts through the gateway");
-        let pid = self.leader().await?;
-        let before = cpu::micros(pid)?;
-        let (results, took) = self.cold_starts(names).await;
-        let leader_us = cpu::micros(pid)? - before;
-        let mut served = Vec::new();
-        let mut failures: BTreeMap<String, usize> = BTreeMap::new();
-        for result in results {
-            match result {
-                Ok(latency) => served.push(latency),
-                Err(error) => *failures.entry(error.root_cause().to_string()).or_default() += 1,
-            }
-        }
-        Ok(GatewayReport {
-            wanted: names.len(),
-            failed: failures.values().sum(),
-            failures,
-            leader_us_per_cold_start: per(leader_us, served.len() as u64),
-            cold_starts: Throughput::of(served, took),
-            resident_bytes: resident_bytes(self.nodes.gateway_pid)?,
-        })
+        self.gateway_is_ready().await
     }
 
     /// Creates all functions.
@@ -276,30 +260,6 @@ impl Bench {
         .await
     }
 
-    /// Invokes each function once, over keep-alive connections, until the time is over.
-    async fn cold_starts(&self, names: &[FunctionName]) -> (Vec<anyhow::Result<u64>>, Duration) {
-        let ready = &self.nodes.ready;
-        let idle: Mutex<Vec<Connection>> = Mutex::default();
-        let idle = &idle;
-        run_for(COLD_STARTS, names.to_vec(), |_, name| async move {
-            let path = format!("/2015-03-31/functions/{name}/invocations");
-            let request = signed(ready, "POST", &path, b"{}")?;
-            let open = idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
-            let mut connection = match open {
-                Some(connection) => connection,
-                None => Connection::open(&ready.endpoint).await?,
-            };
-            let response = connection.send(&request).await?;
-            if response.status != 200 {
-                return Err(rejection(&response));
-            }
-            let mut idle = idle.lock().unwrap_or_else(PoisonError::into_inner);
-            idle.push(connection);
-            Ok(())
-        })
-        .await
-    }
-
     /// Measures the time until a change is acknowledged, and until it reaches every watcher.
     async fn catalog(&self, name: &FunctionName) -> anyhow::Result<CatalogPropagation> {
         let (seen, mut arrivals) = mpsc::channel(WATCHERS * CHANGES);
@@ -376,16 +336,6 @@ async fn watch(
     Ok(())
 }
 
-/// Converts an error response to an error with its HTTP status and its `Reason` member, or its
-/// message if it has no `Reason`.
-fn rejection(response: &RawResponse) -> anyhow::Error {
-    let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
-    let text = ["Reason", "message", "Message"]
-        .into_iter()
-        .find_map(|key| body.get(key)?.as_str());
-    anyhow!("{} {}", response.status, text.unwrap_or("without a word"))
-}
-
 fn per(total: u64, count: u64) -> u64 {
     total / count.max(1)
 }
@@ -395,21 +345,6 @@ async fn run_concurrently<T, F>(
     items: Vec<T>,
     work: impl Fn(usize, T) -> F,
 ) -> anyhow::Result<Throughput>
-where
-    F: Future<Output = anyhow::Result<()>>,
-{
-    let (results, took) = run_for(Duration::MAX, items, work).await;
-    let latencies = results.into_iter().collect::<anyhow::Result<Vec<u64>>>()?;
-    Ok(Throughput::of(latencies, took))
-}
-
-/// Runs the work for all items, with a limited number at a time, until the time is up. Returns the
-/// latencies and failures of the items that completed, and the time taken.
-async fn run_for<T, F>(
-    span: Duration,
-    items: Vec<T>,
-    work: impl Fn(usize, T) -> F,
-) -> (Vec<anyhow::Result<u64>>, Duration)
 where
     F: Future<Output = anyhow::Result<()>>,
 {
@@ -432,13 +367,13 @@ where
                 log_progress(&format!("  {done} of {total} in {seconds:.1} s"));
             }
         })
-        .take_until(tokio::time::sleep(span))
         .collect()
         .await;
-    (results, begin.elapsed())
+    let latencies = results.into_iter().collect::<anyhow::Result<Vec<u64>>>()?;
+    Ok(Throughput::of(latencies, begin.elapsed()))
 }
 
-fn names(count: usize) -> anyhow::Result<Vec<FunctionName>> {
+pub(crate) fn names(count: usize) -> anyhow::Result<Vec<FunctionName>> {
     (0..count)
         .map(|n| format!("f{n:06}").parse().context("naming a function"))
         .collect()
@@ -464,11 +399,11 @@ fn log_progress(what: &str) {
     clippy::disallowed_methods,
     reason = "a benchmark measures with microseconds, which the clock seam does not give"
 )]
-fn now() -> std::time::Instant {
+pub(crate) fn now() -> std::time::Instant {
     std::time::Instant::now()
 }
 
-fn micros(begin: std::time::Instant) -> u64 {
+pub(crate) fn micros(begin: std::time::Instant) -> u64 {
     u64::try_from(begin.elapsed().as_micros()).unwrap_or(u64::MAX)
 }
 

@@ -1,6 +1,5 @@
 //! The numbers as a table for people and as JSON for programs.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -24,23 +23,6 @@ pub(crate) struct Report {
     pub(crate) catalog: CatalogPropagation,
     pub(crate) leader: LeaderCost,
     pub(crate) fleet_bytes_per_worker: u64,
-    /// The numbers of the gateway, which are measured last. `None` if the run did not get that far.
-    pub(crate) gateway: Option<GatewayReport>,
-}
-
-/// Cold starts end to end, through one gateway.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct GatewayReport {
-    /// The number of functions to be started. Functions beyond `cold_starts` and `failed` were
-    /// never attempted, or got no response in time.
-    pub(crate) wanted: usize,
-    /// The cold starts with a successful response.
-    pub(crate) cold_starts: Throughput,
-    pub(crate) failed: usize,
-    /// The number of failures by status and reason.
-    pub(crate) failures: BTreeMap<String, usize>,
-    pub(crate) leader_us_per_cold_start: u64,
-    pub(crate) resident_bytes: u64,
 }
 
 /// The measurements of a set of concurrent operations.
@@ -108,9 +90,9 @@ fn at(sorted: &[u64], per_mille: usize) -> u64 {
     sorted.get(last * per_mille / 1_000).copied().unwrap_or(0)
 }
 
-pub(crate) fn write(report: &Report, dir: &Path) -> anyhow::Result<()> {
+pub(crate) fn write(report: &impl Serialize, dir: &Path, name: &str) -> anyhow::Result<()> {
     std::fs::create_dir_all(dir).with_context(|| format!("making {}", dir.display()))?;
-    let file = dir.join("control.json");
+    let file = dir.join(name);
     let json = serde_json::to_vec_pretty(report).context("encoding the report")?;
     std::fs::write(&file, json).with_context(|| format!("writing {}", file.display()))?;
     println!("JSON: {}", file.display());
@@ -154,22 +136,6 @@ pub(crate) fn table(report: &Report) -> String {
     out
 }
 
-pub(crate) fn gateway_table(gateway: &GatewayReport) -> String {
-    let mut out = format!(
-        "{}of {} functions; {} failed\n\
-         leader: {} us CPU a cold start; gateway: {:.0} MB\n",
-        line("cold starts through the gateway", &gateway.cold_starts),
-        gateway.wanted,
-        gateway.failed,
-        gateway.leader_us_per_cold_start,
-        ms(gateway.resident_bytes) / 1_000.0,
-    );
-    for (what, count) in &gateway.failures {
-        out.push_str(&format!("failed {count} times: {what}\n"));
-    }
-    out
-}
-
 fn line(what: &str, rate: &Throughput) -> String {
     format!(
         "{what:<38} {:>7} {:>11.0} {:>8.1} {:>8.1}\n",
@@ -181,7 +147,7 @@ fn line(what: &str, rate: &Throughput) -> String {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "a number for reading")]
-fn ms(thousandths: u64) -> f64 {
+pub(crate) fn ms(thousandths: u64) -> f64 {
     thousandths as f64 / 1_000.0
 }
 
