@@ -27,6 +27,9 @@ const GOES_ON: SaturationThreshold = SaturationThreshold {
     idle_percent: 30,
 };
 
+/// The time over which the CPU use is averaged for operators, in microseconds.
+const AVERAGE_US: u64 = 5_000_000;
+
 /// Detects whether the CPUs that the worker may use are saturated.
 #[derive(Debug)]
 pub(crate) struct CpuMonitor {
@@ -39,6 +42,7 @@ struct CpuSample {
     at_us: u64,
     idle_us: u64,
     is_saturated: bool,
+    busy_per_mille: u64,
 }
 
 impl CpuMonitor {
@@ -48,6 +52,18 @@ impl CpuMonitor {
             count: u64::try_from(count).unwrap_or(u64::MAX).max(1),
             last: Mutex::default(),
         }
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// Returns the moving average of the CPU use.
+    pub(crate) fn busy_per_mille(&self) -> u64 {
+        self.last
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .busy_per_mille
     }
 
     /// Returns the number of CPUs if they were saturated at the last reading, or else 0. `idle_us`
@@ -61,7 +77,13 @@ impl CpuMonitor {
         {
             let could_us = passed_us.saturating_mul(self.count);
             let idle_percent = idle_us.saturating_sub(last.idle_us).saturating_mul(100) / could_us;
+            let busy = 100_u64.saturating_sub(idle_percent) * 10;
+            let (sum, weight) = (
+                last.busy_per_mille * AVERAGE_US + busy * passed_us,
+                AVERAGE_US + passed_us,
+            );
             *last = CpuSample {
+                busy_per_mille: (sum + weight / 2) / weight,
                 at_us: now_us,
                 idle_us,
                 is_saturated: idle_percent < test.idle_percent,

@@ -94,7 +94,7 @@ impl Engine {
     /// Records whether the disk is stalled. The gateways are notified immediately.
     pub(crate) fn on_disk(&self, stalls: bool) {
         self.condition.disk_stalls.store(stalls, Ordering::Release);
-        self.metrics.disk_stalls.set(i64::from(stalls));
+        self.metrics.capacity.disk_stalls.set(i64::from(stalls));
         self.shared.changes.next();
         self.shared.changes.notify_urgent();
         if stalls {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use hearth_core::usage::BillableItem;
 use hearth_node::metrics::Metrics;
@@ -12,6 +13,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 
+use crate::pool::capacity::CapacityReport;
+
 /// The metric label for the result of an invocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
 pub(crate) enum OutcomeLabel {
@@ -20,6 +23,7 @@ pub(crate) enum OutcomeLabel {
     Timeout,
     Exit,
     InitError,
+    MemoryPressure,
     Refused,
 }
 
@@ -55,7 +59,7 @@ pub(crate) struct WorkerMetrics {
     pub(crate) times: PhaseDurations,
     pub(crate) in_flight: Gauge,
     pub(crate) sandboxes: Gauge,
-    pub(crate) disk_stalls: Gauge,
+    pub(crate) capacity: CapacityMetrics,
     pub(crate) cache: CacheMetrics,
     pub(crate) snapshots: SnapshotMetrics,
     pub(crate) output: OutputMetrics,
@@ -63,6 +67,49 @@ pub(crate) struct WorkerMetrics {
     invocations: Family<OutcomeLabels, Counter>,
     starts: Family<StartLabel, Counter>,
     usage: Family<ItemLabel, Counter>,
+}
+
+/// The metrics of the worker's ability to take more work.
+#[derive(Debug, Clone)]
+pub(crate) struct CapacityMetrics {
+    pub(crate) disk_stalls: Gauge,
+    used: Gauge,
+    charged: Gauge,
+    reserved: Gauge,
+    free: Gauge,
+    saturation: Gauge<f64, AtomicU64>,
+}
+
+impl CapacityMetrics {
+    fn new(metrics: &Metrics) -> Self {
+        let memory =
+            |name, help| metrics.register_gauge(&format!("worker_memory_{name}_bytes"), help);
+        Self {
+            disk_stalls: metrics.register_gauge(
+                "worker_disk_stalls",
+                "1 while the worker's disk stalls and others are asked for cold starts",
+            ),
+            used: memory("used", "Memory that sandboxes hold, without the file cache"),
+            charged: memory("charged", "Memory charged to running and idle sandboxes"),
+            reserved: memory("reserved", "Memory held back for reserved concurrency"),
+            free: memory("free", "Memory that is neither charged nor reserved"),
+            saturation: metrics.register(
+                "worker_saturation",
+                "The larger of CPU use and memory that cannot be reclaimed; 1 is full",
+                Gauge::default(),
+            ),
+        }
+    }
+
+    pub(crate) fn set(&self, report: CapacityReport) {
+        let bytes = |mib: u64| i64::try_from(mib << 20).unwrap_or(i64::MAX);
+        self.used.set(bytes(report.used_mib));
+        self.charged.set(bytes(report.charged_mib));
+        self.reserved.set(bytes(report.reserved_mib));
+        self.free.set(bytes(report.free_mib));
+        self.saturation
+            .set(f64::from(report.saturation_per_mille) / 1_000.0);
+    }
 }
 
 /// The durations of the phases of an invocation.
@@ -190,10 +237,7 @@ impl WorkerMetrics {
             in_flight: metrics
                 .register_gauge("invocations_in_flight", "Invocations that hold a permit"),
             sandboxes: metrics.register_gauge("sandboxes", "Sandboxes of all states"),
-            disk_stalls: metrics.register_gauge(
-                "worker_disk_stalls",
-                "1 while the worker's disk stalls and others are asked for cold starts",
-            ),
+            capacity: CapacityMetrics::new(metrics),
             snapshots: SnapshotMetrics::new(metrics),
             cache: CacheMetrics {
                 bytes: metrics.register_gauge("code_cache_bytes", "Unpacked code in the cache"),

@@ -63,12 +63,16 @@ pub struct Options {
     /// The memory offered to sandboxes, in MB. Default 80 % of the host's memory, or of the
     /// container's limit.
     pub memory_mib: Option<u64>,
+    /// The largest ratio of a running sandbox's memory limit to the memory that it is charged, from
+    /// 1 to 100. With 1, each sandbox is charged its limit. Default 16.
+    pub memory_overcommit: f64,
     /// The disk space for caching unpacked code that no sandbox currently uses. Default 10GiB.
     pub code_cache: HumanSize,
-    /// The idle time after which a sandbox is stopped. It can be stopped sooner if the function's
-    /// history suggests it. Default 10m.
+    /// The idle time after which a sandbox is stopped. It is stopped sooner if memory is scarce, or
+    /// if its function has others. Default 4h.
     pub idle_timeout: HumanDuration,
-    /// The maximum number of concurrent sandbox starts. Default: two for each CPU.
+    /// The number of concurrent sandbox starts, which is halved on saturated CPUs. A function's
+    /// first start may exceed it. Default: two for each CPU.
     pub max_cold_starts: Option<u32>,
     /// The init phase timeout. An init phase that takes longer is run again within the first
     /// invocation. Default 10s, as on AWS. For provisioned concurrency the timeout is 130s or the
@@ -136,8 +140,9 @@ impl Default for Options {
             install_runtimes: false,
             development_dir: None,
             memory_mib: None,
+            memory_overcommit: 16.0,
             code_cache: HumanSize::from_mib(10 * 1024),
-            idle_timeout: HumanDuration::from_secs(600),
+            idle_timeout: HumanDuration::from_secs(4 * 3_600),
             max_cold_starts: None,
             init_timeout: HumanDuration::from_millis(INIT_TIMEOUT_MS),
             freeze_after: HumanDuration::from_millis(50),
@@ -189,11 +194,14 @@ install_runtimes = false
 # development_dir = "/var/lib/hearth/cluster/development"
 # Memory offered to sandboxes, MB; by default 80 % of the host's, in a container of the container's.
 # memory_mib = 8192
+# A running sandbox is charged its measured peak plus a margin, and at least its limit divided by this ratio.
+# 1: always its limit (docs/operate/capacity.md).
+memory_overcommit = 16.0
 # Unpacked code kept beyond what is in use.
 code_cache = "10GiB"
-# A sandbox that was idle for so long is stopped; sooner where the function's past says so.
-idle_timeout = "10m"
-# Sandboxes that may be starting at a time; by default two for each CPU.
+# A sandbox that was idle for so long is stopped; sooner if memory is scarce, or if its function has others.
+idle_timeout = "4h"
+# Concurrent starts, by default two for each CPU; half as many on saturated CPUs. A function's first start may exceed it.
 # max_cold_starts = 8
 # Longest init phase; one that takes longer is run again within the first invocation. For provisioned concurrency it is 130s or the
 # function's timeout, if that is longer.
@@ -348,6 +356,11 @@ impl Options {
             (!self.region.is_empty(), "region", "must not be empty"),
             (self.memory_mib != Some(0), "memory_mib", "must not be 0"),
             (
+                (1.0..=100.0).contains(&self.memory_overcommit),
+                "memory_overcommit",
+                "must be from 1 to 100",
+            ),
+            (
                 self.max_cold_starts != Some(0),
                 "max_cold_starts",
                 "must not be 0",
@@ -379,6 +392,11 @@ impl Options {
         let known = labels.entry(ARCHITECTURE_LABEL.to_owned());
         known.or_insert_with(|| hearth_core::architecture::NATIVE.to_owned());
         labels
+    }
+
+    #[expect(clippy::cast_possible_truncation, reason = "the range is validated")]
+    pub(crate) fn overcommit_percent(&self) -> u64 {
+        (self.memory_overcommit * 100.0).round() as u64
     }
 
     /// Returns the memory offered to sandboxes, on a host with `host_mib` of memory.
@@ -414,13 +432,12 @@ fn within_limits(host_mib: u64, limits: &[String]) -> u64 {
 /// Returns the memory of this host in MB, or 0 when /proc has no value.
 pub(crate) fn host_memory_mib() -> u64 {
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    parse_meminfo(&text).unwrap_or(0)
+    parse_meminfo(&text, "MemTotal:").unwrap_or(0)
 }
 
-fn parse_meminfo(text: &str) -> Option<u64> {
-    let line = text
-        .lines()
-        .find_map(|line| line.strip_prefix("MemTotal:"))?;
+/// Returns a field of `/proc/meminfo` in MB.
+pub(crate) fn parse_meminfo(text: &str, field: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(field))?;
     let kib: u64 = line.trim().strip_suffix(" kB")?.trim().parse().ok()?;
     Some(kib / 1_024)
 }
@@ -458,7 +475,8 @@ mod tests {
 
     #[test]
     fn memory_is_a_share_of_the_hosts_unless_named() {
-        let host = parse_meminfo("MemFree: 1 kB\nMemTotal:       10240000 kB\n").unwrap();
+        let host =
+            parse_meminfo("MemFree: 1 kB\nMemTotal:       10240000 kB\n", "MemTotal:").unwrap();
         assert_eq!(host, 10_000);
         let mut options = Options::default();
         assert_eq!(options.offered_mib(host), 8_000);

@@ -5,7 +5,7 @@ mod tasks;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hearth_core::function::Function;
@@ -23,7 +23,6 @@ use hearth_node::shutdown::Shutdown;
 use hearth_node::tls::{NodeRole, Tls, TlsError};
 use hearth_node::{NodeEnv, blocking};
 use hearth_oci_registry::Registry;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
@@ -33,7 +32,6 @@ use crate::cloudwatch::serve::MetricService;
 use crate::code::fetch::RemotePackageSource;
 use crate::code::{CodeError, CodeStore, PackageSource};
 use crate::controllers::Controllers;
-use crate::cpu::CpuMonitor;
 use crate::endpoint::Endpoint;
 use crate::invoke::InvocationService;
 use crate::logs::serve::LogService;
@@ -45,12 +43,13 @@ use crate::pool::compile::CompileQueue;
 use crate::pool::development::Development;
 use crate::pool::gates::PermitGates;
 use crate::pool::identity::TokenFiles;
-use crate::pool::memory::MemoryBudget;
+use crate::pool::memory::MemoryLedger;
 use crate::pool::prepared_pool::PreparedPool;
 use crate::pool::{
     BackgroundTasks, ColdStartState, Engine, EngineSettings, SandboxSources, SharedPoolState,
     VersionPools, WorkerStatusFlags,
 };
+use crate::rules::memory::MemoryPolicy;
 use crate::runtimes::RuntimePacks;
 use crate::runtimes::automatic::AutomaticInstaller;
 use crate::sandbox::driver::Driver;
@@ -344,7 +343,7 @@ fn engine(
     .map_err(StartError::Code)?;
     let changes = Arc::new(ChangeTracker::default());
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-    let offered_mib = options.offered_mib(usable_memory_mib());
+    let policy = memory_policy(options, &*driver);
     let gates = PermitGates::new(
         NodeId(options.node_id),
         incarnation,
@@ -370,7 +369,7 @@ fn engine(
             installer,
             development: Development::new(options.node_id),
             catalog: Catalog::new(clock()),
-            snapshots: SnapshotStore::new(options, offered_mib, node_env.clone()),
+            snapshots: SnapshotStore::new(options, policy.total_mib, node_env.clone()),
             tokens: TokenFiles::new(in_memory_dir(options).join("identity")),
             compiling: CompileQueue::default(),
             start_caches: Default::default(),
@@ -381,28 +380,37 @@ fn engine(
         shared: SharedPoolState {
             clock: clock(),
             changes,
-            memory: MemoryBudget::new(offered_mib),
+            memory: MemoryLedger::new(policy),
             freezer: Arc::default(),
         },
         starts: ColdStartState::new(start_slots(options, cpus)),
-        prepared_pool: PreparedPool::new(&options.pools, offered_mib),
+        prepared_pool: PreparedPool::new(&options.pools, policy.total_mib),
         metrics,
         logs,
-        condition: WorkerStatusFlags {
-            draining: AtomicBool::new(false),
-            drain_ordered: AtomicBool::new(false),
-            disk_stalls: AtomicBool::new(false),
-            cpus: CpuMonitor::new(cpus),
-        },
+        condition: WorkerStatusFlags::new(cpus),
         work: BackgroundTasks::default(),
         versions: VersionPools::default(),
     }))
 }
 
+/// Returns the worker's limits, and has the kernel enforce the one on memory.
+fn memory_policy(options: &Options, driver: &dyn Driver) -> MemoryPolicy {
+    let mut policy = MemoryPolicy {
+        total_mib: options.offered_mib(usable_memory_mib()),
+        overcommit_percent: options.overcommit_percent(),
+        sandboxes_max: driver.sandboxes_max(),
+    };
+    if let Err(error) = driver.limit_memory(policy.kernel_limit_mib()) {
+        warn!(%error, "memory is not overcommitted, because the sum of all sandboxes cannot be limited");
+        policy.overcommit_percent = 100;
+    }
+    policy
+}
+
 /// Returns the number of sandboxes that may start at a time.
 fn start_slots(options: &Options, cpus: usize) -> usize {
     match options.max_cold_starts {
-        Some(slots) => usize::try_from(slots).unwrap_or(Semaphore::MAX_PERMITS),
+        Some(slots) => slots as usize,
         None => cpus * 2,
     }
 }

@@ -16,22 +16,60 @@ pub enum GatewayLimit {
     RequestRate,
     /// The rate at which a function gets new sandboxes, or their maximum number.
     Scaling,
-    /// The invocations that may wait while the workers are full.
-    QueueLength,
+    /// No worker has memory for another sandbox of the function.
+    Memory,
+    /// Invocations arrive faster than the workers' CPUs can start or run sandboxes.
+    Overload,
 }
 
-/// Returns the reason of a throttle, or `None` for other errors. It is Lambda's reason where a
-/// quota was exceeded. Clients get such a reason also when sandboxes are lacking, but operators
-/// must tell the two apart.
+impl GatewayLimit {
+    /// Returns Hearth's name of the limit, or `None` if Lambda's reason says it all.
+    pub fn name(self) -> Option<&'static str> {
+        match self {
+            Self::RequestRate => None,
+            Self::Scaling => Some("ScalingLimitExceeded"),
+            Self::Memory => Some("InsufficientMemory"),
+            Self::Overload => Some("Overloaded"),
+        }
+    }
+
+    /// Returns the explanation for the client.
+    pub fn message(self) -> &'static str {
+        match self {
+            Self::RequestRate => "Rate Exceeded.",
+            Self::Scaling => {
+                "Rate Exceeded. The function has reached its scaling rate, or its maximum number \
+                 of execution environments."
+            }
+            Self::Memory => {
+                "Rate Exceeded. The workers' memory is full, or the function has its fair share of \
+                 it. Reserve concurrency, or ask the operator for more workers."
+            }
+            Self::Overload => {
+                "Rate Exceeded. Requests arrive faster than the workers can start or run the \
+                 function. Use provisioned concurrency, or ask the operator for more CPUs."
+            }
+        }
+    }
+
+    /// Returns the throttle for a lack of capacity, for which Lambda has no reason of its own.
+    pub(crate) fn capacity_error(self) -> InvokeError {
+        InvokeError::Limited {
+            limit: self,
+            reason: self.name().unwrap_or(NO_CAPACITY),
+            retry_after_s: 1,
+        }
+    }
+}
+
+const NO_CAPACITY: &str = "NoCapacity";
+
+/// Returns the reason of a throttle, or `None` for other errors.
 fn reason(error: &InvokeError) -> Option<&str> {
     match error {
         InvokeError::Throttled { reason } => Some(reason.as_str()),
-        InvokeError::Limited { limit, reason, .. } => Some(match limit {
-            GatewayLimit::RequestRate => reason,
-            GatewayLimit::Scaling => "ScalingLimitExceeded",
-            GatewayLimit::QueueLength => "NoCapacity",
-        }),
-        InvokeError::WaitedTooLong | InvokeError::NoWorker => Some("NoCapacity"),
+        InvokeError::Limited { limit, reason, .. } => Some(limit.name().unwrap_or(reason)),
+        InvokeError::WaitedTooLong | InvokeError::NoWorker => Some(NO_CAPACITY),
         _ => None,
     }
 }
@@ -104,7 +142,7 @@ mod tests {
         };
         for (error, expected) in [
             (limited(GatewayLimit::RequestRate), Some(rate)),
-            (limited(GatewayLimit::QueueLength), Some("NoCapacity")),
+            (limited(GatewayLimit::Memory), Some("InsufficientMemory")),
             (limited(GatewayLimit::Scaling), Some("ScalingLimitExceeded")),
             (InvokeError::WaitedTooLong, Some("NoCapacity")),
             (InvokeError::Lost, None),

@@ -139,6 +139,7 @@ impl FakeWorker {
                     received: self.received(function),
                     begun: 0,
                     charge_mib: 0,
+                    is_cpu_bound: false,
                 })
                 .collect(),
             pools: vec![pb::PoolUse {

@@ -137,10 +137,12 @@ pub fn invoke_error(error: InvokeError, arn: &str) -> ApiError {
     match error {
         InvokeError::Throttled { reason } => throttled(&reason),
         InvokeError::Limited {
+            limit,
             reason,
             retry_after_s,
-            ..
-        } => throttled(reason).with_retry_after(retry_after_s),
+        } => ApiError::new(codes::TOO_MANY_REQUESTS, limit.message())
+            .with_reason(reason)
+            .with_retry_after(retry_after_s),
         InvokeError::WaitedTooLong | InvokeError::NoWorker => ApiError::service_unavailable(
             "No execution environment could be provided in time. Try again.",
         )
@@ -162,6 +164,10 @@ pub fn invoke_error(error: InvokeError, arn: &str) -> ApiError {
         InvokeError::Lost => ApiError::new(
             codes::SERVICE,
             "The execution environment was lost during the invocation. The function may have run.",
+        ),
+        InvokeError::MemoryPressure => ApiError::new(
+            codes::SERVICE,
+            "The execution environment was terminated, because its worker ran out of memory. Try again.",
         ),
         InvokeError::NoResponse => ApiError::new(
             codes::SERVICE,

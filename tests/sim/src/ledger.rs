@@ -28,6 +28,8 @@ pub struct RunningEvent {
     pub function: AccountFunction,
     /// The start of the event, in milliseconds of the run.
     pub since_ms: u64,
+    /// The memory in MB that the event has filled, and the time at which it did so.
+    pub filled: Option<(u64, u64)>,
 }
 
 /// The outcome of an invocation as its client saw it.

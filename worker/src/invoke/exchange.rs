@@ -32,6 +32,7 @@ use crate::pool::gates::HeldPermit;
 use crate::pool::invocation::{Invocation, Responder};
 use crate::pool::version::{AcquiredSandbox, VersionPool};
 use crate::pool::{Engine, give_back};
+use crate::rules::memory::AdmissionClass;
 
 /// The maximum number of start requests from one gateway that wait concurrently for their
 /// function's document.
@@ -250,6 +251,7 @@ impl FrameReader {
             client_context: invoke.client_context,
             payload,
             log_tail: invoke.log_tail,
+            class: AdmissionClass::on_demand(invoke.is_async),
             permit: Some(permit),
             reply: Responder {
                 outbox: Arc::clone(&self.outbox),
@@ -310,7 +312,7 @@ impl FrameReader {
 }
 
 fn begin_start(engine: &Arc<Engine>, outbox: &Outbox, key: &VersionKey, start: pb::StartSandboxes) {
-    if let Err(no) = engine.start(key, start.count, &start.traceparent) {
+    if let Err(no) = engine.start(key, &start) {
         reject_start(outbox, start, no.reason, no.detail);
     }
 }

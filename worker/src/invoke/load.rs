@@ -92,7 +92,6 @@ fn send_report(engine: &Engine, outbox: &Outbox, changed: ChangeSet) -> usize {
         changed
     };
     let mut pools = changed.versions.unwrap_or_else(|| engine.all_pools());
-    pools.iter().for_each(|pool| pool.count_idle_memory());
     let gates = engine.gates.reports(changed.gates);
     let looked_at = pools.len() + gates.len();
     if complete {
@@ -105,15 +104,10 @@ fn send_report(engine: &Engine, outbox: &Outbox, changed: ChangeSet) -> usize {
         incarnation: engine.settings.incarnation,
         free_memory_mib: engine.shared.memory.free_mib(),
         idle_memory_mib: engine.shared.memory.idle_mib(),
-        start_budget: u32::try_from(engine.starts.slots.available_permits()).unwrap_or(u32::MAX),
+        start_budget: u32::try_from(engine.starts.slots.budget()).unwrap_or(u32::MAX),
         draining: engine.is_draining(),
         disk_stalls: engine.condition.disk_stalls.load(Ordering::Acquire),
-        saturated_cpus: engine
-            .condition
-            .cpus
-            .saturated(engine.node_env.clock.monotonic_us(), || {
-                engine.sources.driver.cpu_idle_us()
-            }),
+        saturated_cpus: engine.saturated_cpus(),
         versions: Vec::new(),
         pools: Vec::new(),
         complete,
@@ -142,8 +136,13 @@ fn version_load(pool: &VersionPool, outbox: &Outbox) -> (RequestCounter, pb::Ver
         starting: counts.starting,
         busy: counts.busy,
         received: free.received,
+        is_cpu_bound: pool.is_cpu_bound(),
         begun: pool.started_count(),
-        charge_mib: pool.memory_mib(),
+        charge_mib: if pool.memory.is_measured() {
+            pool.charge_mib()
+        } else {
+            0
+        },
     };
     (received, load)
 }

@@ -372,6 +372,8 @@ impl Outbox {
                 counts,
                 received: version.received,
                 started: version.begun,
+                charge_mib: version.charge_mib,
+                is_cpu_bound: version.is_cpu_bound,
             };
             received.is_changed(reported).then_some(version)
         });

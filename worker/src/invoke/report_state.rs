@@ -43,6 +43,8 @@ pub(super) struct ReportedState {
     pub(super) counts: PoolCounts,
     pub(super) received: u64,
     pub(super) started: u64,
+    pub(super) charge_mib: u32,
+    pub(super) is_cpu_bound: bool,
 }
 
 impl RequestCounter {
@@ -189,6 +191,8 @@ mod tests {
             counts,
             received,
             started: 1,
+            charge_mib: 0,
+            is_cpu_bound: false,
         }
     }
 

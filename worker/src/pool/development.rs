@@ -10,6 +10,7 @@ use hearth_core::ids::VersionKey;
 use hearth_node::development::{
     self, DEBUG_PORT, DEBUG_TOOLS_TARGET, Debugger, Notices, Session, SessionChange,
 };
+use hearth_proto::internal::v1::StartSandboxes;
 use hearth_proto::internal::v1::start_refused::Reason;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -185,11 +186,15 @@ impl Engine {
     /// Relays one connection. Starts the sandbox if there is none, so that breakpoints can be set
     /// before the first invocation.
     async fn attach(self: Arc<Self>, key: VersionKey, mut client: TcpStream) {
+        let one = StartSandboxes {
+            count: 1,
+            ..StartSandboxes::default()
+        };
         let connecting = async {
             self.sources.catalog.wait_for(&key, ATTACH_LIMIT).await?;
             loop {
                 // This is rejected if the sandbox exists.
-                let _ = self.start(&key, 1, "");
+                let _ = self.start(&key, &one);
                 for sandbox in self.find_pool(&key)?.sandboxes() {
                     if let Some(control) = sandbox.launched.control.get()
                         && let Ok(stream) = control.connect(DEBUG_PORT).await

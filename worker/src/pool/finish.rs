@@ -2,6 +2,7 @@
 //! when an invocation completes.
 
 use bytes::Bytes;
+use hearth_core::ids::MonotonicMs;
 use hearth_proto::internal::v1::refused::Reason;
 use hearth_proto::internal::v1::run_report::Failure;
 use tracing::debug;
@@ -33,6 +34,7 @@ impl InvocationResult {
     fn failure(&self) -> Failure {
         match (&self.status, self.ended) {
             (EndStatus::Error(name), _) if name == fault::OUT_OF_MEMORY => Failure::OutOfMemory,
+            (_, OutcomeLabel::MemoryPressure) => Failure::MemoryPressure,
             (_, OutcomeLabel::Timeout) => Failure::Timeout,
             (_, OutcomeLabel::Exit) => Failure::Crash,
             (_, OutcomeLabel::InitError) => Failure::InitError,
@@ -190,6 +192,7 @@ impl Sandbox {
                     FunctionFailure::Exited(_)
                     | FunctionFailure::Stopped
                     | FunctionFailure::Extension { .. } => OutcomeLabel::Exit,
+                    FunctionFailure::MemoryPressure => OutcomeLabel::MemoryPressure,
                     _ => OutcomeLabel::InitError,
                 };
                 (fault.document(id), fault.end_status(), ended)
@@ -263,7 +266,7 @@ impl Sandbox {
         let read_peak = {
             let life = self.life();
             let is_old = now.saturating_sub(life.peak.read_us) > PEAK_EVERY_US;
-            let is_unknown = life.peak.read_us == 0;
+            let is_unknown = life.peak.read_us == 0 || !self.pool.memory.is_measured();
             let memory = &self.pool.shared.memory;
             over.is_wanted || is_unknown || (is_old && memory.may_read_peak(now, over.duration_us))
         };
@@ -281,6 +284,10 @@ impl Sandbox {
         }
         if let Some(bytes) = peak {
             life.peak.mib = life.peak.mib.max(mib(bytes));
+            let (peak_mib, now) = (life.peak.mib.into(), MonotonicMs(now / 1_000));
+            self.pool
+                .memory
+                .update_profile(|profile| profile.on_run(peak_mib, now));
         }
         let report = Report {
             request_id: over.request_id,

@@ -5,7 +5,8 @@ use hearth_core::ids::MonotonicMs;
 
 use crate::rules::pool::PoolCounts;
 use crate::rules::scaling::{
-    ArrivalHistogram, ConcurrencyWindows, HORIZON_MS, RetentionPolicy, keep, prewarm_due, worth,
+    ArrivalHistogram, ConcurrencyWindows, HORIZON_MS, RetentionPolicy, USUAL_IDLE_MS, keep,
+    prewarm_due, worth,
 };
 
 /// The assumed duration of a cold start before one was measured, in microseconds.
@@ -83,7 +84,7 @@ impl InvocationHistory {
         self.concurrency.on_busy(counts.busy, now);
         let have = counts.busy.saturating_add(counts.idle);
         self.desired = self.concurrency.desired(have);
-        let mut keep_alive = self.arrivals.keep_alive(idle_limit_ms);
+        let mut keep_alive = self.arrivals.keep_alive(USUAL_IDLE_MS);
         // The idle time that applies after a use is not applied to a prewarmed sandbox. That
         // sandbox is still unused, and is kept for as long as the expected invocation may arrive.
         if !self.is_warmed {
@@ -97,7 +98,7 @@ impl InvocationHistory {
         let Some(quiet_ms) = self.arrivals.quiet_ms(now) else {
             return false;
         };
-        let keep_alive = self.arrivals.keep_alive(idle_limit_ms);
+        let keep_alive = self.arrivals.keep_alive(USUAL_IDLE_MS);
         let is_due = !self.is_warmed && prewarm_due(keep_alive, quiet_ms, idle_limit_ms);
         self.is_warmed |= is_due;
         is_due
@@ -116,7 +117,7 @@ impl InvocationHistory {
 
     /// Returns a score for how much an idle sandbox is worth keeping. Sandboxes with lower scores
     /// are evicted first.
-    pub(super) fn worth(&self, reuse: u32, is_beyond: bool, idle_ms: u64, memory_mib: u32) -> u64 {
+    pub(super) fn worth(&self, reuse: u32, is_beyond: bool, idle_ms: u64, memory_mib: u64) -> u64 {
         worth(self.cold_start_us, reuse, is_beyond, idle_ms, memory_mib)
     }
 }

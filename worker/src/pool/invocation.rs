@@ -12,6 +12,7 @@ use tracing::Span;
 use crate::invoke::outbox::{InvocationOutcome, Outbox, RequestCounter};
 use crate::invoke::parts::{PartSender, SendWindow};
 use crate::pool::gates::HeldPermit;
+use crate::rules::memory::AdmissionClass;
 
 /// An accepted invocation. It holds its permit until its response is sent. Its sandbox can keep the
 /// permit for longer.
@@ -35,6 +36,7 @@ pub(crate) struct Invocation {
     pub(crate) payload: Bytes,
     /// Whether the caller wants the tail of the log.
     pub(crate) log_tail: bool,
+    pub(crate) class: AdmissionClass,
     /// The permit, released when this value is dropped. `None` once the sandbox has it.
     pub(crate) permit: Option<HeldPermit>,
     /// The receiver of the response.

@@ -19,7 +19,6 @@ use hearth_core::vpc::VpcConfig;
 use hearth_node::telemetry::set_parent;
 use hearth_proto::internal::v1 as pb;
 use hearth_proto::internal::v1::start_refused::Reason;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tracing::{Instrument, Span, debug, debug_span, info_span, warn};
 
@@ -27,12 +26,14 @@ use super::launch_error::{LaunchError, classify_driver_error, missing_code_rejec
 use super::package::{IMAGE_LIMIT, Package, ProgramError};
 use super::prepared_pool::SandboxBase;
 use super::sandbox::Sandbox;
+use super::start_slots::StartSlot;
 use super::{Engine, StartRejection, extensions};
 use crate::catalog::RoleCredentials;
 use crate::code::causes;
 use crate::metrics::seconds;
 use crate::rules::extensions::shutdown;
 use crate::rules::pool::retirement_time;
+use crate::rules::starts::StartOwner;
 use crate::runtime_api::{self, ContainerCredentials};
 use crate::runtimes::environment::EnvironmentInputs;
 use crate::sandbox::driver::{DriverError, SandboxSpec, StartedSandbox};
@@ -47,11 +48,6 @@ pub(super) const STOP_LIMIT: Duration = Duration::from_secs(10);
 /// for the kernel.
 pub(super) const END_LIMIT: Duration = Duration::from_micros(shutdown::LONGEST_US + 500_000);
 
-/// The time after which an initialising sandbox releases its start slot, so that other sandboxes
-/// can start. The value is Hearth-specific. It is longer than most CPU-bound init phases, but far
-/// shorter than an init phase that waits for something, which may last for the function's timeout.
-const START_SLOT_LIMIT: Duration = Duration::from_secs(1);
-
 /// The time that a sandbox waits for its image. It equals the default time that an invocation waits
 /// for a sandbox at the gateways. If the sandbox gave up sooner, the gateways would make one worker
 /// after another pull the image.
@@ -64,11 +60,6 @@ const LATE_IMAGE_LIMIT: Duration = Duration::from_secs(1);
 /// The time for which the Runtime API and the output stay open after the last process exits. The
 /// pipes may still have data.
 const LAST_WORDS: Duration = Duration::from_millis(500);
-
-/// The semaphore permits that a starting sandbox holds. Every sandbox holds a start slot. A
-/// provisioned concurrency sandbox also holds a second permit, which limits such sandboxes to half
-/// of the slots.
-pub(super) type StartSlot = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 /// The resources that are held until no process runs in a sandbox.
 type HeldResources = (Package, Option<Arc<RoleCredentials>>, Option<AddressLease>);
@@ -93,9 +84,7 @@ pub(super) async fn launch(engine: Arc<Engine>, sandbox: Arc<Sandbox>, tracepare
         Err(LaunchError::Fault(fault)) => {
             // Report the function's failure as an init error, as if the sandbox had started and
             // failed immediately.
-            if let Ok(slot) = Arc::clone(&engine.starts.slots).acquire_owned().await {
-                sandbox.on_spawned((slot, None), 0, 0);
-            }
+            sandbox.on_spawned(None, 0, 0);
             let _ = sandbox.on_init_error(fault);
             sandbox.on_start_failed();
         }
@@ -234,31 +223,29 @@ fn warnings(config: &FunctionConfig) -> impl Iterator<Item = String> {
 async fn code_and_slot(
     engine: &Engine,
     sandbox: &Sandbox,
-) -> Result<(Package, StartSlot), LaunchError> {
+) -> Result<(Package, Option<StartSlot>), LaunchError> {
     let package = match sandbox.pool.version.config.package_type {
         PackageType::Image => fetch_image(engine, sandbox).await?,
         PackageType::Zip => fetch(engine, sandbox).await?,
     };
-    Ok((package, start_slot(engine, sandbox).await?))
+    let slot = start_slot(engine, sandbox).await;
+    if sandbox.is_stopping() {
+        return Err(LaunchError::Stopped);
+    }
+    Ok((package, slot))
 }
 
-async fn start_slot(engine: &Engine, sandbox: &Sandbox) -> Result<StartSlot, LaunchError> {
-    let own = if sandbox.is_provisioned {
-        let slots = Arc::clone(&engine.starts.kept_slots);
-        slots.acquire_owned().await.ok()
-    } else {
-        None
-    };
-    let slots = if sandbox.is_template() {
-        &engine.sources.snapshots.template_slots.starts
-    } else {
-        &engine.starts.slots
-    };
-    let slot = Arc::clone(slots).acquire_owned().await;
-    match slot {
-        Ok(slot) if !sandbox.is_stopping() => Ok((slot, own)),
-        Ok(_) | Err(_) => Err(LaunchError::Stopped),
+/// Waits for a start slot. A template needs none, because templates have a limit of their own.
+pub(super) async fn start_slot(engine: &Engine, sandbox: &Sandbox) -> Option<StartSlot> {
+    if sandbox.is_template() {
+        return None;
     }
+    let owner = StartOwner {
+        account: sandbox.pool.key.account.clone(),
+        function: sandbox.pool.key.function.clone(),
+        is_provisioned: sandbox.is_provisioned,
+    };
+    Some(engine.starts.slots.acquire(owner).await)
 }
 
 /// Gets the image within a time limit, because the sandbox holds its memory while it waits. After
@@ -350,7 +337,7 @@ fn accept(
     engine: &Engine,
     sandbox: &Arc<Sandbox>,
     started: StartedSandbox,
-    slot: StartSlot,
+    slot: Option<StartSlot>,
 ) -> Result<StartedSandbox, LaunchError> {
     let timeout_us =
         sandbox.unless_debugged(sandbox.init_timeout_us(engine.settings.init_timeout_us));
@@ -377,8 +364,7 @@ fn report_soon_idle(engine: &Engine, sandbox: &Sandbox) {
     // The last start says nothing about one that lacks its snapshot.
     let is_fallback = sandbox.pool.has_snap_start() && !sandbox.is_restoring();
     if !sandbox.is_provisioned && !is_fallback {
-        let starting = engine.starts.slots_total - engine.starts.slots.available_permits();
-        let others = starting.saturating_sub(1);
+        let others = engine.starts.slots.running().saturating_sub(1);
         sandbox.pool.on_program_started(sandbox.id, others);
     }
 }
@@ -502,8 +488,7 @@ pub(super) async fn keep(engine: &Engine, sandbox: &Arc<Sandbox>, started: Start
     let mut log = std::pin::pin!(sandbox.log.read_from(output));
     let mut exit = control.wait();
     let (mut api_ended, mut log_ended) = (false, false);
-    let mut slot_limit = std::pin::pin!(tokio::time::sleep(START_SLOT_LIMIT));
-    let mut slot_limited = true;
+    let mut pacing = std::pin::pin!(sandbox.pace_init(&**control).fuse());
     let report = loop {
         let alarm = sandbox.arm();
         let now = sandbox.clock.monotonic_us();
@@ -513,10 +498,7 @@ pub(super) async fn keep(engine: &Engine, sandbox: &Arc<Sandbox>, started: Start
             _ = &mut api, if !api_ended => api_ended = true,
             () = &mut log, if !log_ended => log_ended = true,
             () = tokio::time::sleep(pause), if alarm.is_some() => sandbox.on_alarm(),
-            () = &mut slot_limit, if slot_limited => {
-                slot_limited = false;
-                sandbox.release_start_slot();
-            }
+            () = &mut pacing => {}
             () = &mut beside, if !beside_ended => beside_ended = true,
             () = sandbox.wake.notified() => {
                 if let Some(hub) = sandbox.log.hub() {
@@ -559,11 +541,11 @@ mod tests {
         let engine = &worker.engine;
         let kept = new_sandbox(engine, &key, None, true);
         let mut slots = Vec::new();
-        while let Some(Ok(slot)) = start_slot(engine, &kept).now_or_never() {
+        while let Some(slot) = start_slot(engine, &kept).now_or_never() {
             slots.push(slot);
         }
         assert!(!slots.is_empty());
-        assert!(engine.starts.slots.available_permits() > 0);
+        assert!(engine.starts.slots.budget() > 0);
     }
 
     #[test]

@@ -1,138 +1,620 @@
-//! The memory reserved for sandboxes. `crate::rules::pool` decides which sandboxes are stopped to
-//! free memory.
+//! The ledger of the memory that sandboxes are charged, by worker, account and function. The rules
+//! are in `crate::rules::memory`. An invocation locks only the entry of its own function.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// All memory that this worker offers, and the reserved part of it.
-#[derive(Debug)]
-pub(crate) struct MemoryBudget {
-    total_mib: u64,
-    reserved_mib: AtomicU64,
-    /// The memory of idle sandboxes, which can be evicted. Each version's part is as recent as the
-    /// last count of that version's idle sandboxes.
-    idle_mib: AtomicU64,
-    /// The time of the last read of a sandbox's memory use from the kernel, in microseconds.
-    peak_read_us: AtomicU64,
-}
+use hearth_core::ids::{AccountId, MonotonicMs, VersionKey};
+use hearth_core::name::FunctionName;
+use tokio::sync::Notify;
 
-/// The worker-wide minimum interval between two reads of a sandbox's memory use, unless a caller
-/// waits for the value. Reads are rate-limited because the kernel must sum the value over all CPUs.
-/// With many functions, that would cost more than any other part of an invocation.
+use super::capacity::Reservation;
+use crate::rules::memory::{
+    Activity, AdmissionClass, Footprint, MemoryPolicy, MemoryProfile, OwnerUsage, WorkerUsage,
+    fair_ceiling, shortage,
+};
+
+/// The worker-wide minimum interval between two reads of a sandbox's peak, unless a caller waits for
+/// the value. The kernel sums the value over all CPUs. With many functions, that would cost more
+/// than any other part of an invocation.
 const PEAK_EVERY_US: u64 = 10_000;
 /// The same interval after an invocation that was too short to touch much memory.
 const SHORT_PEAK_EVERY_US: u64 = 200_000;
 const SHORT_INVOCATION_US: u64 = 10_000;
 
-/// The memory of one sandbox. Dropping this value releases it.
+/// The lifetime of a ceiling. It spans several retries of the gateway that waits for the memory.
+const CEILING_MS: u64 = 3_000;
+
+/// The memory of a worker.
 #[derive(Debug)]
-pub(crate) struct MemoryReservation {
-    memory: Arc<MemoryBudget>,
-    mib: u64,
+pub(crate) struct MemoryLedger {
+    pub(super) policy: MemoryPolicy,
+    pub(super) totals: Totals,
+    /// Notified when sandboxes must be evicted, or can outgrow the worker from now on.
+    pub(super) pressure: Notify,
+    account_ceiling: Ceiling,
+    accounts: Mutex<BTreeMap<AccountId, AccountEntry>>,
+    peak_read_us: AtomicU64,
 }
 
-impl MemoryBudget {
-    pub(crate) fn new(total_mib: u64) -> Arc<Self> {
+/// The sums of the methods of [`Footprint`] with these names, and the unused reservations.
+#[derive(Debug, Default)]
+pub(super) struct Totals {
+    admitted: Sum,
+    excess: Sum,
+    idle: Sum,
+    worst_case: Sum,
+    pub(super) exiting: Sum,
+    pub(super) reserved: Sum,
+}
+
+/// A sum in MB.
+#[derive(Debug, Default)]
+pub(super) struct Sum(AtomicU64);
+
+impl Sum {
+    pub(super) fn mib(&self) -> u64 {
+        self.0.load(Relaxed)
+    }
+
+    fn replace(&self, before: u64, after: u64) {
+        if before != after {
+            self.0.fetch_add(after.wrapping_sub(before), Relaxed);
+        }
+    }
+}
+
+/// A temporary result of [`fair_ceiling`]. It is written under the lock of the accounts.
+#[derive(Debug, Default)]
+struct Ceiling {
+    /// 0 means that there is none.
+    mib: AtomicU64,
+    until_ms: AtomicU64,
+}
+
+impl Ceiling {
+    fn mib(&self) -> Option<u64> {
+        Some(self.mib.load(Relaxed)).filter(|mib| *mib > 0)
+    }
+
+    fn lower(&self, mib: u64, now: MonotonicMs) {
+        if self.mib().is_none_or(|current| mib <= current) {
+            self.mib.store(mib, Relaxed);
+            self.until_ms.store(now.plus(CEILING_MS).0, Relaxed);
+        }
+    }
+
+    fn expire(&self, now: MonotonicMs) {
+        if now.0 >= self.until_ms.load(Relaxed) {
+            self.mib.store(0, Relaxed);
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct AccountEntry {
+    share: Arc<AccountShare>,
+    functions: BTreeMap<FunctionName, Arc<Mutex<FunctionShare>>>,
+}
+
+#[derive(Debug, Default)]
+struct AccountShare {
+    unreserved: Sum,
+    function_ceiling: Ceiling,
+}
+
+/// The running on-demand sandboxes of all versions of a function, and its reservation.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct FunctionShare {
+    admitted_mib: u64,
+    reservation_mib: u64,
+    /// The size of one sandbox in the reservation.
+    pub(super) sandbox_mib: Option<u64>,
+}
+
+impl FunctionShare {
+    pub(super) fn unreserved_mib(self) -> u64 {
+        self.admitted_mib.saturating_sub(self.reservation_mib)
+    }
+
+    pub(super) fn unused_mib(self) -> u64 {
+        self.reservation_mib.saturating_sub(self.admitted_mib)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl MemoryLedger {
+    pub(crate) fn new(policy: MemoryPolicy) -> Arc<Self> {
         Arc::new(Self {
-            total_mib,
-            reserved_mib: AtomicU64::new(0),
-            idle_mib: AtomicU64::new(0),
+            policy,
+            totals: Totals::default(),
+            pressure: Notify::new(),
+            account_ceiling: Ceiling::default(),
+            accounts: Mutex::default(),
             peak_read_us: AtomicU64::new(0),
         })
     }
 
-    pub(crate) fn total_mib(&self) -> u64 {
-        self.total_mib
+    /// Returns the charges of all sandboxes.
+    pub(crate) fn charged_mib(&self) -> u64 {
+        self.totals.admitted.mib() + self.totals.excess.mib() + self.totals.idle.mib()
     }
 
+    /// Returns the memory that is neither charged nor reserved.
     pub(crate) fn free_mib(&self) -> u64 {
-        self.total_mib
-            .saturating_sub(self.reserved_mib.load(Ordering::Acquire))
+        let taken_mib = self.charged_mib() + self.totals.reserved.mib();
+        self.policy.total_mib.saturating_sub(taken_mib)
     }
 
-    /// Returns the memory of idle sandboxes, which are evicted when a start needs it.
+    /// Returns the charges of the idle sandboxes, which are evicted when their memory is needed.
     pub(crate) fn idle_mib(&self) -> u64 {
-        self.idle_mib.load(Ordering::Acquire)
+        self.totals.idle.mib()
     }
 
-    /// Changes a version's part of the idle memory from `before` to `mib`.
-    pub(super) fn on_idle_counted(&self, before: u64, mib: u64) {
-        self.idle_mib.fetch_add(mib, Ordering::AcqRel);
-        self.idle_mib.fetch_sub(before, Ordering::AcqRel);
+    /// Returns the memory that evictions must free.
+    pub(super) fn overdraft_mib(&self) -> u64 {
+        self.charged_mib().saturating_sub(self.policy.total_mib)
     }
 
-    /// Whether a sandbox may read its memory use from the kernel now. Returns true at most once per
-    /// `PEAK_EVERY_US` on the whole worker.
+    /// Whether the running sandboxes would outgrow the worker if they used their limits.
+    pub(super) fn is_overcommitted(&self) -> bool {
+        self.totals.worst_case.mib() > self.policy.total_mib
+    }
+
+    /// Creates the entry of a version whose sandboxes may use `limit_mib` each.
+    pub(super) fn register(
+        self: &Arc<Self>,
+        key: &VersionKey,
+        limit_mib: u32,
+    ) -> Arc<VersionMemory> {
+        let mut accounts = lock(&self.accounts);
+        let account = accounts.entry(key.account.clone()).or_default();
+        Arc::new(VersionMemory {
+            ledger: Arc::clone(self),
+            account: Arc::clone(&account.share),
+            function: Arc::clone(account.functions.entry(key.function.clone()).or_default()),
+            limit_mib: limit_mib.into(),
+            profile: Mutex::default(),
+            estimate_mib: AtomicU64::new(limit_mib.into()),
+            is_measured: AtomicBool::new(false),
+        })
+    }
+
+    /// Replaces all reservations.
+    pub(super) fn set_reservations(&self, reservations: &[Reservation]) {
+        let mut accounts = lock(&self.accounts);
+        let mut wanted = BTreeMap::new();
+        for one in reservations {
+            let account = accounts.entry(one.account.clone()).or_default();
+            account.functions.entry(one.function.clone()).or_default();
+            wanted.insert((&one.account, &one.function), one);
+        }
+        for (id, account) in &*accounts {
+            for (name, function) in &account.functions {
+                let wanted = wanted.get(&(id, name));
+                self.update_share(&account.share, &mut lock(function), |share| {
+                    share.sandbox_mib = wanted.map(|one| one.sandbox_mib.into());
+                    share.reservation_mib = wanted.map_or(0, |one| {
+                        u64::from(one.sandboxes) * u64::from(one.sandbox_mib)
+                    });
+                });
+            }
+        }
+    }
+
+    fn update_share(
+        &self,
+        account: &AccountShare,
+        share: &mut FunctionShare,
+        change: impl FnOnce(&mut FunctionShare),
+    ) {
+        let before = *share;
+        change(share);
+        self.totals
+            .reserved
+            .replace(before.unused_mib(), share.unused_mib());
+        account
+            .unreserved
+            .replace(before.unreserved_mib(), share.unreserved_mib());
+    }
+
+    /// Removes old ceilings and unused entries.
+    pub(super) fn sweep(&self, now: MonotonicMs) {
+        let mut accounts = lock(&self.accounts);
+        self.account_ceiling.expire(now);
+        accounts.retain(|_, account| {
+            account.share.function_ceiling.expire(now);
+            let functions = &mut account.functions;
+            functions.retain(|_, one| Arc::strong_count(one) > 1 || lock(one).reservation_mib > 0);
+            !functions.is_empty()
+        });
+    }
+
+    /// Whether a sandbox may read its peak from the kernel now.
     pub(super) fn may_read_peak(&self, now_us: u64, duration_us: u64) -> bool {
         let every_us = if duration_us < SHORT_INVOCATION_US {
             SHORT_PEAK_EVERY_US
         } else {
             PEAK_EVERY_US
         };
-        let last = self.peak_read_us.load(Ordering::Relaxed);
-        now_us.saturating_sub(last) >= every_us
-            && self
-                .peak_read_us
-                .compare_exchange(last, now_us, Ordering::Relaxed, Ordering::Relaxed)
-                .is_ok()
-    }
-
-    pub(crate) fn reserve(self: &Arc<Self>, mib: u64) -> Option<MemoryReservation> {
-        let taken = |reserved: u64| {
-            let after = reserved.checked_add(mib)?;
-            (after <= self.total_mib).then_some(after)
-        };
-        self.reserved_mib
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, taken)
-            .ok()?;
-        Some(MemoryReservation {
-            memory: Arc::clone(self),
-            mib,
-        })
+        let read = |last| (now_us.saturating_sub(last) >= every_us).then_some(now_us);
+        self.peak_read_us
+            .fetch_update(Relaxed, Relaxed, read)
+            .is_ok()
     }
 }
 
-impl Drop for MemoryReservation {
+/// The ledger's entry for one version.
+#[derive(Debug)]
+pub(crate) struct VersionMemory {
+    ledger: Arc<MemoryLedger>,
+    account: Arc<AccountShare>,
+    function: Arc<Mutex<FunctionShare>>,
+    limit_mib: u64,
+    profile: Mutex<MemoryProfile>,
+    /// Copies of the profile's results, for the invoke path.
+    estimate_mib: AtomicU64,
+    is_measured: AtomicBool,
+}
+
+/// The memory that is lacking to admit a sandbox.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MemoryShortage {
+    pub(crate) mib: u64,
+}
+
+impl VersionMemory {
+    /// Returns what one more running sandbox is charged.
+    pub(crate) fn estimate_mib(&self) -> u64 {
+        self.estimate_mib.load(Relaxed)
+    }
+
+    pub(crate) fn is_measured(&self) -> bool {
+        self.is_measured.load(Relaxed)
+    }
+
+    pub(super) fn share(&self) -> FunctionShare {
+        *lock(&self.function)
+    }
+
+    pub(super) fn update_profile(&self, change: impl FnOnce(&mut MemoryProfile)) {
+        let mut profile = lock(&self.profile);
+        change(&mut profile);
+        let mib = profile.estimate_mib(self.ledger.policy, self.limit_mib);
+        self.estimate_mib.store(mib, Relaxed);
+        self.is_measured.store(profile.is_measured(), Relaxed);
+    }
+
+    /// Admits a new sandbox. The caller must then evict [`MemoryLedger::overdraft_mib`].
+    pub(super) fn admit(
+        self: &Arc<Self>,
+        class: AdmissionClass,
+    ) -> Result<MemoryCharge, MemoryShortage> {
+        let mut charge = MemoryCharge {
+            version: Arc::clone(self),
+            footprint: self.empty_footprint(),
+            is_provisioned: class == AdmissionClass::Provisioned,
+            sampled_at: None,
+            is_sample_final: false,
+        };
+        charge.admit(class).map(|()| charge)
+    }
+
+    fn empty_footprint(&self) -> Footprint {
+        Footprint {
+            activity: Activity::Exiting,
+            limit_mib: self.limit_mib,
+            estimate_mib: 0,
+            used_mib: None,
+        }
+    }
+
+    /// Makes larger accounts shrink in favour of this version, or else larger functions of its own
+    /// account. Does nothing if the version has its fair share.
+    pub(super) fn claim_share(&self, shortage: MemoryShortage, now: MonotonicMs) {
+        let accounts = lock(&self.ledger.accounts);
+        let ceiling =
+            |usages, own_mib| fair_ceiling(usages, own_mib + self.estimate_mib(), shortage.mib);
+        let usages = accounts.values().map(|one| one.share.unreserved.mib());
+        if let Some(mib) = ceiling(usages.collect(), self.account.unreserved.mib()) {
+            return self.ledger.account_ceiling.lower(mib, now);
+        }
+        let own = accounts
+            .values()
+            .filter(|one| Arc::ptr_eq(&one.share, &self.account));
+        let functions = own.flat_map(|one| one.functions.values());
+        let usages = functions.map(|one| lock(one).unreserved_mib());
+        if let Some(mib) = ceiling(usages.collect(), self.share().unreserved_mib()) {
+            self.account.function_ceiling.lower(mib, now);
+        }
+    }
+}
+
+/// The memory of one sandbox. Dropping this value releases it.
+#[derive(Debug)]
+pub(crate) struct MemoryCharge {
+    version: Arc<VersionMemory>,
+    footprint: Footprint,
+    is_provisioned: bool,
+    pub(super) sampled_at: Option<MonotonicMs>,
+    /// Whether the sandbox has been idle since the last sample.
+    pub(super) is_sample_final: bool,
+}
+
+impl MemoryCharge {
+    pub(super) fn footprint(&self) -> Footprint {
+        self.footprint
+    }
+
+    /// Admits the sandbox for an invocation. That is free for a sandbox that is still running,
+    /// unless its estimate has grown or it may have to make room for others.
+    pub(super) fn on_invocation(&mut self, class: AdmissionClass) -> Result<(), MemoryShortage> {
+        self.is_sample_final = false;
+        let version = &self.version;
+        let is_admitted = class == AdmissionClass::Synchronous
+            && self.footprint.admitted_mib() >= version.estimate_mib()
+            && version.ledger.account_ceiling.mib().is_none()
+            && version.account.function_ceiling.mib().is_none();
+        if is_admitted || self.is_provisioned {
+            return Ok(());
+        }
+        self.admit(class)?;
+        if self.version.ledger.overdraft_mib() > 0 {
+            self.version.ledger.pressure.notify_one();
+        }
+        Ok(())
+    }
+
+    fn admit(&mut self, class: AdmissionClass) -> Result<(), MemoryShortage> {
+        let (version, ledger) = (&*self.version, &*self.version.ledger);
+        let (totals, own_mib) = (&ledger.totals, self.footprint.admitted_mib());
+        let mib = if self.is_provisioned {
+            version.limit_mib
+        } else {
+            version.estimate_mib()
+        };
+        let mut share = lock(&version.function);
+        let mut rest = *share;
+        rest.admitted_mib -= own_mib;
+        let owner = OwnerUsage {
+            account_mib: version.account.unreserved.mib() - share.unreserved_mib()
+                + rest.unreserved_mib(),
+            function_mib: rest.unreserved_mib(),
+            reserved_mib: rest.unused_mib(),
+            account_ceiling_mib: ledger.account_ceiling.mib(),
+            function_ceiling_mib: version.account.function_ceiling.mib(),
+        };
+        let mut lacking = MemoryShortage { mib: 0 };
+        // The check and the update are one step, so two functions cannot take the same memory.
+        let admitted = totals
+            .admitted
+            .0
+            .fetch_update(Relaxed, Relaxed, |admitted_mib| {
+                let worker = WorkerUsage {
+                    total_mib: ledger.policy.total_mib,
+                    admitted_mib: admitted_mib - own_mib,
+                    excess_mib: totals.excess.mib() - self.footprint.excess_mib(),
+                    reserved_mib: totals.reserved.mib() - share.unused_mib(),
+                };
+                lacking.mib = shortage(worker, owner, mib, class);
+                (lacking.mib == 0).then_some(worker.admitted_mib + mib)
+            });
+        admitted.map_err(|_| lacking)?;
+        let after = Footprint {
+            activity: Activity::Running,
+            estimate_mib: mib,
+            ..self.footprint
+        };
+        let was_overcommitted = ledger.is_overcommitted();
+        self.record(&mut share, after);
+        self.footprint = after;
+        if !was_overcommitted && ledger.is_overcommitted() {
+            ledger.pressure.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Records that the sandbox cannot grow. Provisioned concurrency keeps its memory.
+    pub(super) fn on_idle(&mut self) {
+        if !self.is_provisioned && self.footprint.activity == Activity::Running {
+            self.update(|footprint| footprint.activity = Activity::Idle);
+        }
+    }
+
+    /// Releases the charge before the processes have exited, because a start may need it now.
+    pub(super) fn on_stopped(&mut self) {
+        self.update(|footprint| footprint.activity = Activity::Exiting);
+    }
+
+    /// Records the sandbox's current use. `is_idle` says that it waits for an event.
+    pub(super) fn on_sample(&mut self, used_mib: u64, is_idle: bool, now: MonotonicMs) {
+        (self.sampled_at, self.is_sample_final) = (Some(now), is_idle);
+        self.version
+            .update_profile(|profile| profile.on_sample(used_mib, now));
+        self.update(|footprint| footprint.used_mib = Some(used_mib));
+        self.lower_estimate();
+    }
+
+    /// Adopts the version's estimate if that has fallen. A higher one needs an admission.
+    pub(super) fn lower_estimate(&mut self) {
+        let mib = self.version.estimate_mib();
+        if !self.is_provisioned && mib < self.footprint.estimate_mib {
+            self.update(|footprint| footprint.estimate_mib = mib);
+        }
+    }
+
+    /// Applies a change that does not raise the admitted memory.
+    fn update(&mut self, change: impl FnOnce(&mut Footprint)) {
+        let mut after = self.footprint;
+        change(&mut after);
+        // Memory returns to its reservation before other functions can see it as free.
+        self.record(&mut lock(&self.version.function), after);
+        let admitted = &self.version.ledger.totals.admitted;
+        admitted.replace(self.footprint.admitted_mib(), after.admitted_mib());
+        self.footprint = after;
+    }
+
+    /// Updates all sums except the worker's admitted memory.
+    fn record(&self, share: &mut FunctionShare, after: Footprint) {
+        let (ledger, before) = (&self.version.ledger, self.footprint);
+        let (totals, policy) = (&ledger.totals, ledger.policy);
+        totals
+            .excess
+            .replace(before.excess_mib(), after.excess_mib());
+        totals
+            .idle
+            .replace(before.idle_mib(policy), after.idle_mib(policy));
+        totals
+            .exiting
+            .replace(before.exiting_mib(), after.exiting_mib());
+        totals
+            .worst_case
+            .replace(before.worst_case_mib(policy), after.worst_case_mib(policy));
+        if !self.is_provisioned {
+            ledger.update_share(&self.version.account, share, |share| {
+                share.admitted_mib =
+                    share.admitted_mib - before.admitted_mib() + after.admitted_mib();
+            });
+        }
+    }
+}
+
+impl Drop for MemoryCharge {
     fn drop(&mut self) {
-        self.memory
-            .reserved_mib
-            .fetch_sub(self.mib, Ordering::AcqRel);
+        let empty = self.version.empty_footprint();
+        self.update(|footprint| *footprint = empty);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use AdmissionClass::{Asynchronous, Provisioned, Synchronous};
+    use proptest::prelude::*;
+
     use super::*;
 
+    const NOW: MonotonicMs = MonotonicMs(0);
+
+    fn ledger(total_mib: u64) -> Arc<MemoryLedger> {
+        MemoryLedger::new(MemoryPolicy {
+            total_mib,
+            overcommit_percent: 1_600,
+            sandboxes_max: 2_048,
+        })
+    }
+
+    fn key(account: usize, function: &str) -> VersionKey {
+        VersionKey {
+            account: format!("{account:012}").parse().unwrap(),
+            ..crate::test_support::version(function, 1).0
+        }
+    }
+
+    /// Returns a version of 1,024 MB that is charged 64 MB.
+    fn measured(ledger: &Arc<MemoryLedger>, key: &VersionKey) -> Arc<VersionMemory> {
+        let version = ledger.register(key, 1_024);
+        version.update_profile(|profile| (0..3).for_each(|_| profile.on_run(20, NOW)));
+        version
+    }
+
+    fn fill(version: &Arc<VersionMemory>, class: AdmissionClass) -> Vec<MemoryCharge> {
+        std::iter::from_fn(|| version.admit(class).ok()).collect()
+    }
+
     #[test]
-    fn use_is_read_seldom_however_many_sandboxes_there_are() {
-        for (duration_us, expected) in [(50_000, 100), (1_000, 5)] {
-            let memory = MemoryBudget::new(256);
-            let times = (1_000_000..2_000_000).step_by(100);
-            let reads = times.filter(|now| memory.may_read_peak(*now, duration_us));
-            assert_eq!(reads.count(), expected);
+    fn each_class_of_owner_leaves_room_for_the_next() {
+        let ledger = ledger(19_000);
+        let greedy = measured(&ledger, &key(1, "greedy"));
+        let events = fill(&greedy, Asynchronous);
+        let calls = fill(&greedy, Synchronous);
+        let sibling = fill(&ledger.register(&key(1, "sibling"), 1_024), Synchronous);
+        let neighbour = fill(&ledger.register(&key(2, "f"), 1_024), Synchronous);
+        assert!(events.len() > 200 && calls.len() > 15);
+        assert_eq!((sibling.len(), neighbour.len()), (1, 1));
+    }
+
+    #[test]
+    fn two_large_sandboxes_cannot_fill_a_worker_but_one_may() {
+        for total_mib in [10_240, 20_480] {
+            let version = ledger(total_mib).register(&key(1, "f"), 10_240);
+            assert_eq!(fill(&version, Asynchronous).len(), 1);
         }
     }
 
     #[test]
-    fn idle_memory_is_what_the_versions_counted_last() {
-        let memory = MemoryBudget::new(256);
-        memory.on_idle_counted(0, 128);
-        memory.on_idle_counted(0, 64);
-        memory.on_idle_counted(128, 0);
-        assert_eq!(memory.idle_mib(), 64);
+    fn busy_owners_converge_to_equal_shares_of_accounts_and_then_functions() {
+        let ledger = ledger(19_000);
+        let keys = [key(1, "a"), key(1, "b"), key(2, "a")];
+        let mut owners = keys.map(|key| (measured(&ledger, &key), Vec::<MemoryCharge>::new()));
+        let mut late_starts = 0;
+        for round in 0..120 {
+            let now = NOW.plus(round * 250);
+            ledger.sweep(now);
+            for (version, running) in &mut owners {
+                running.retain_mut(|charge| charge.on_invocation(Synchronous).is_ok());
+                let started = fill(version, Synchronous);
+                late_starts += if round >= 80 { started.len() } else { 0 };
+                running.extend(started);
+                version.claim_share(version.admit(Synchronous).unwrap_err(), now);
+            }
+        }
+        let [a, b, other] = owners.map(|(_, running)| running.len());
+        assert!(
+            a.abs_diff(b) <= 8 && other.abs_diff(a + b) <= 16,
+            "{a} {b} {other}"
+        );
+        assert!(a + b + other > 250, "{a} {b} {other}");
+        assert_eq!(late_starts, 0, "the shares are stable");
+    }
+
+    proptest! {
+        #[test]
+        fn no_sequence_of_other_functions_takes_a_reservation(
+            steps in prop::collection::vec((0_u8..9, 0_usize..64, 1_u64..1_024), 0..300),
+        ) {
+            let (ledger, own) = (ledger(4_096), key(0, "reserved"));
+            let reserved = ledger.register(&own, 512);
+            ledger.set_reservations(&[Reservation {
+                account: own.account, function: own.function, sandboxes: 2, sandbox_mib: 512,
+            }]);
+            let versions = [0, 1, 2].map(|account| measured(&ledger, &key(account, "f")));
+            let mut charges: Vec<MemoryCharge> = Vec::new();
+            for (step, pick, mib) in steps {
+                let (version, index) = (&versions[pick % 3], pick % charges.len().max(1));
+                match (step, charges.get_mut(index)) {
+                    (0, Some(charge)) => charge.on_idle(),
+                    (1, Some(charge)) => _ = charge.on_invocation(Synchronous),
+                    (2, Some(charge)) => charge.on_sample(mib, false, NOW),
+                    (3, Some(_)) => charges.swap_remove(index).on_stopped(),
+                    (4, _) => version.claim_share(MemoryShortage { mib }, NOW),
+                    (5, _) => charges.extend(version.admit(Provisioned)),
+                    _ => charges.extend(fill(version, Synchronous)),
+                }
+                let both = [reserved.admit(Asynchronous), reserved.admit(Synchronous)];
+                prop_assert!(both.iter().all(Result::is_ok));
+                prop_assert!(ledger.totals.admitted.mib() <= 4_096);
+            }
+            drop((charges, versions, reserved));
+            ledger.set_reservations(&[]);
+            ledger.sweep(NOW);
+            prop_assert_eq!(ledger.free_mib(), 4_096);
+            prop_assert_eq!(ledger.totals.worst_case.mib() + ledger.totals.exiting.mib(), 0);
+            prop_assert!(lock(&ledger.accounts).is_empty());
+        }
     }
 
     #[test]
-    fn no_more_is_promised_than_there_is_and_all_of_it_comes_back() {
-        let memory = MemoryBudget::new(256);
-        let first = memory.reserve(128).unwrap();
-        let second = memory.reserve(128).unwrap();
-        assert!(memory.reserve(1).is_none());
-        assert!(memory.reserve(u64::MAX).is_none());
-        drop(first);
-        assert_eq!(memory.free_mib(), 128);
-        drop(second);
-        assert_eq!(memory.free_mib(), 256);
+    fn peaks_are_read_rarely_however_many_sandboxes_there_are() {
+        for (duration_us, expected) in [(50_000, 100), (1_000, 5)] {
+            let ledger = ledger(256);
+            let times = (1_000_000..2_000_000).step_by(100);
+            let reads = times.filter(|now| ledger.may_read_peak(*now, duration_us));
+            assert_eq!(reads.count(), expected);
+        }
     }
 }

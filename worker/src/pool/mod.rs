@@ -2,6 +2,7 @@
 //! memory and starts, and sandbox termination. The rules are in `crate::rules::{pool, sandbox}` and
 //! `hearth_core::permits`. The gateways' frames are in [`crate::invoke`].
 
+pub(crate) mod capacity;
 pub(crate) mod changes;
 pub(crate) mod compile;
 pub(crate) mod development;
@@ -19,27 +20,28 @@ pub(crate) mod memory;
 pub(crate) mod package;
 mod parts;
 pub(crate) mod prepared_pool;
+mod pressure;
 pub(crate) mod provisioned;
 mod recent;
 pub(crate) mod sandbox;
 mod snap_start;
 pub(crate) mod start_cache;
+mod start_slots;
 pub(crate) mod version;
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
-use eviction::EvictionScope;
 use gates::{AcquireError, HeldPermit, PermitGates};
-use hearth_core::ids::{AccountId, VersionKey};
+use hearth_core::ids::{AccountId, MonotonicMs, VersionKey};
 use hearth_core::name::FunctionName;
 use hearth_core::planted::{self, PlantedBug};
 use hearth_node::NodeEnv;
 use hearth_node::telemetry::traceparent;
 use hearth_proto::internal::v1 as pb;
 use invocation::Invocation;
-use memory::MemoryReservation;
+use memory::MemoryCharge;
 pub(crate) use parts::{
     BackgroundTasks, ColdStartState, EngineSettings, SandboxSources, SharedPoolState, VersionPools,
     WorkerStatusFlags,
@@ -53,6 +55,7 @@ use version::{AcquiredSandbox, VersionPool};
 use crate::catalog::{RunnableVersion, function_of};
 use crate::logs::storage::Logs;
 use crate::metrics::{OutcomeLabel, WorkerMetrics};
+use crate::rules::memory::AdmissionClass;
 use crate::rules::sandbox::SandboxId;
 
 /// The maximum number of sandboxes that one frame can request. The value is Hearth-specific, and
@@ -99,6 +102,10 @@ pub(crate) struct StartRejection {
 }
 
 impl Engine {
+    fn now(&self) -> MonotonicMs {
+        MonotonicMs(self.node_env.clock.monotonic_ms())
+    }
+
     fn find_pool(&self, key: &VersionKey) -> Option<Arc<VersionPool>> {
         let pools = self
             .versions
@@ -239,21 +246,20 @@ impl Engine {
     /// Runs a failed init phase again at the time of the first invocation, within the function's
     /// timeout, as AWS does.
     fn retry_init(self: &Arc<Self>, pool: &Arc<VersionPool>, invocation: Invocation) {
-        let Some(memory) = self.reserve(pool, EvictionScope::OtherVersions) else {
+        let Ok(memory) = self.reserve(pool, invocation.class) else {
             return self.reject(invocation, || pool.free_count());
         };
         let traceparent = traceparent(&invocation.span).unwrap_or_default();
         self.begin(pool, memory, Some(invocation), traceparent, false);
     }
 
-    /// Initiates up to `count` cold starts. Returns the number, or the reason if not even one is
-    /// possible.
+    /// Initiates up to the requested number of cold starts. It also fails if only some of them fit,
+    /// so that the gateway asks another worker for the rest at once.
     pub(crate) fn start(
         self: &Arc<Self>,
         key: &VersionKey,
-        count: u32,
-        traceparent: &str,
-    ) -> Result<u32, StartRejection> {
+        request: &pb::StartSandboxes,
+    ) -> Result<(), StartRejection> {
         use pb::start_refused::Reason as No;
         let reject = |reason, detail: String| StartRejection { reason, detail };
         if self.is_draining() {
@@ -276,27 +282,29 @@ impl Engine {
             return Err(reject(No::NotRunnable, error.to_string()));
         }
         let pool = self.find_or_create_pool(key, &runnable);
-        let count = self.sources.development.limit_starts(&pool, count)?;
-        for started in 0..count.min(START_MAX) {
-            match self.reserve(&pool, EvictionScope::OtherVersions) {
-                Some(memory) => {
-                    self.begin(&pool, memory, None, traceparent.to_owned(), false);
-                }
-                None if started > 0 => return Ok(started),
-                None => {
-                    let free = self.shared.memory.free_mib();
-                    let detail = format!("{free} MB free of {} wanted", pool.memory_mib());
-                    return Err(reject(No::NoMemory, detail));
-                }
-            }
+        let count = self
+            .sources
+            .development
+            .limit_starts(&pool, request.count)?;
+        let hint_mib = request.charge_mib.map(u64::from);
+        let hint_mib = hint_mib.or_else(|| pool.memory.share().sandbox_mib);
+        pool.memory
+            .update_profile(|profile| profile.hint_mib = hint_mib);
+        for _ in 0..count.min(START_MAX) {
+            let memory = self
+                .reserve(&pool, AdmissionClass::on_demand(request.is_async))
+                .map_err(|shortage| {
+                    reject(No::NoMemory, format!("{} MB are lacking", shortage.mib))
+                })?;
+            self.begin(&pool, memory, None, request.traceparent.clone(), false);
         }
-        Ok(count.min(START_MAX))
+        Ok(())
     }
 
     fn begin(
         self: &Arc<Self>,
         pool: &Arc<VersionPool>,
-        memory: MemoryReservation,
+        memory: MemoryCharge,
         pending: Option<Invocation>,
         traceparent: String,
         is_provisioned: bool,
@@ -312,7 +320,7 @@ impl Engine {
     fn new_sandbox(
         &self,
         pool: &Arc<VersionPool>,
-        memory: MemoryReservation,
+        memory: MemoryCharge,
         pending: Option<Invocation>,
         is_provisioned: bool,
     ) -> Arc<Sandbox> {
@@ -337,6 +345,9 @@ impl Engine {
         let mut unused = Vec::new();
         self.logs.observe(&self.metrics);
         self.sweep_snapshots();
+        self.sweep_memory();
+        let saturated_cpus = self.saturated_cpus();
+        self.metrics.capacity.set(self.capacity());
         self.sources.catalog.trim(|| self.running_functions());
         for pool in self.all_pools() {
             let is_wanted = self.sources.catalog.contains(&pool.key)
@@ -346,6 +357,7 @@ impl Engine {
                 // An idle sandbox stays, because a debugger may be attached to it.
                 continue;
             }
+            pool.probe_cpu(saturated_cpus);
             let is_expected = pool.tidy(if is_kept {
                 self.settings.idle_timeout_ms
             } else {
@@ -378,6 +390,17 @@ impl Engine {
         }
     }
 
+    /// Measures the CPUs. Returns their number if they are saturated, or else 0.
+    pub(crate) fn saturated_cpus(&self) -> u32 {
+        let now_us = self.node_env.clock.monotonic_us();
+        let cpus = self
+            .condition
+            .cpus
+            .saturated(now_us, || self.sources.driver.cpu_idle_us());
+        self.starts.slots.set_saturated(cpus > 0);
+        cpus
+    }
+
     /// Returns the functions with sandboxes on this worker.
     fn running_functions(&self) -> HashSet<(AccountId, FunctionName)> {
         let pools = self.all_pools();
@@ -398,7 +421,9 @@ impl Engine {
         if self.condition.draining.load(Ordering::Acquire) {
             return;
         }
-        if let Some(memory) = self.shared.memory.reserve(u64::from(pool.memory_mib())) {
+        if self.shared.memory.free_mib() >= pool.memory.estimate_mib()
+            && let Ok(memory) = pool.memory.admit(AdmissionClass::Asynchronous)
+        {
             debug!(version = %pool.key, "a sandbox was started for an expected invocation");
             self.begin(pool, memory, None, String::new(), false);
         }
@@ -470,7 +495,7 @@ mod tests {
     use bytes::Bytes;
     use futures::{FutureExt as _, StreamExt as _};
     use hearth_core::function::ENVIRONMENT_IS_ENCRYPTED;
-    use hearth_core::ids::{GrantSequence, MonotonicMs, PoolKey};
+    use hearth_core::ids::{GrantSequence, PoolKey};
     use hearth_core::limits::WORKER_LEASE_MS;
     use hearth_core::permits::{Grant, RenewalReply};
     use hearth_node::clock::Clock as _;
@@ -501,7 +526,7 @@ mod tests {
         let (version, config) = (Arc::clone(&pool.log), &pool.version.config);
         let log = engine.logs.sandbox_log(version, key, config, "instance");
         let id = SandboxId(engine.starts.next_id.fetch_add(1, Ordering::Relaxed));
-        let memory = engine.shared.memory.reserve(128).unwrap();
+        let memory = pool.memory.admit(AdmissionClass::Synchronous).unwrap();
         let metrics = engine.metrics.clone();
         let sandbox = Sandbox::new(
             id,
@@ -516,6 +541,13 @@ mod tests {
         sandbox
     }
 
+    fn one_start() -> pb::StartSandboxes {
+        pb::StartSandboxes {
+            count: 1,
+            ..pb::StartSandboxes::default()
+        }
+    }
+
     /// Returns a sandbox that is being created and was reported as free.
     fn launching(engine: &Engine, key: &VersionKey) -> Arc<Sandbox> {
         let sandbox = new_sandbox(engine, key, None, false);
@@ -525,10 +557,8 @@ mod tests {
 
     /// Records that the sandbox's program is running.
     pub(super) fn spawn(engine: &Engine, sandbox: &Sandbox) {
-        let slot = Arc::clone(&engine.starts.slots)
-            .try_acquire_owned()
-            .unwrap();
-        assert!(sandbox.on_spawned((slot, None), 60_000_000, 60_000_000));
+        let slot = launch::start_slot(engine, sandbox).now_or_never().unwrap();
+        assert!(sandbox.on_spawned(slot, 60_000_000, 60_000_000));
     }
 
     fn invocation(
@@ -548,6 +578,7 @@ mod tests {
             client_context: String::new(),
             payload: Bytes::new(),
             log_tail: false,
+            class: AdmissionClass::Synchronous,
             permit,
             reply: Responder {
                 outbox: Arc::clone(outbox),
@@ -790,7 +821,7 @@ mod tests {
         let function = |version| test_support::function("g", version);
         engine.sources.catalog.put(&function(version.clone()));
         let mut rejections = engine.starts.rejections.subscribe();
-        engine.start(&key, 1, "").unwrap();
+        engine.start(&key, &one_start()).unwrap();
         let rejected = rejections.recv().await.unwrap();
         assert_eq!(rejected.detail, ENVIRONMENT_IS_ENCRYPTED);
 
@@ -798,7 +829,7 @@ mod tests {
         engine.sources.catalog.put(&function(version));
         let mut changes = engine.shared.changes.reader();
         changes.read();
-        engine.start(&key, 1, "").unwrap();
+        engine.start(&key, &one_start()).unwrap();
         let pool = engine.find_pool(&key).unwrap();
         let served = async {
             while pool.free_count() == 0 {
@@ -816,7 +847,7 @@ mod tests {
         let (worker, key, dir) = lone_worker_at(clock.clone()).await;
         let engine = &worker.engine;
         let mut changes = engine.shared.changes.reader();
-        engine.start(&key, 1, "").unwrap();
+        engine.start(&key, &one_start()).unwrap();
         let pool = engine.find_pool(&key).unwrap();
         changes.read();
         while pool.free_count() == 0 {
@@ -855,13 +886,12 @@ mod tests {
         spawn(engine, &sandbox);
         let _event = sandbox.on_next().unwrap();
         clock.advance_ms(1_000);
-        let _rest = engine
-            .shared
-            .memory
-            .reserve(engine.shared.memory.free_mib())
-            .unwrap();
+        sandbox.sample_memory();
+        let ledger = &engine.shared.memory;
+        let rest = ledger.register(&key, ledger.free_mib().try_into().unwrap());
+        let _rest = rest.admit(AdmissionClass::Provisioned).unwrap();
 
-        assert!(engine.reserve(pool, EvictionScope::OtherVersions).is_none());
+        assert!(engine.reserve(pool, AdmissionClass::Synchronous).is_err());
         assert_eq!(pool.free_count(), 1);
         engine.keep(pool, 1);
         assert_eq!(pool.free_count(), 0);

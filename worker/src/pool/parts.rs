@@ -8,16 +8,18 @@ use hearth_core::ids::{PoolKey, VersionKey};
 use hearth_core::provider::Labels;
 use hearth_node::clock::SharedClock;
 use hearth_proto::internal::v1 as pb;
-use tokio::sync::{Semaphore, broadcast};
+use tokio::sync::broadcast;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::capacity::CapacityObservations;
 use super::changes::ChangeTracker;
 use super::compile::CompileQueue;
 use super::development::Development;
 use super::freezer::Freezer;
 use super::identity::TokenFiles;
-use super::memory::MemoryBudget;
+use super::memory::MemoryLedger;
+use super::start_slots::StartSlots;
 use super::version::VersionPool;
 use crate::catalog::Catalog;
 use crate::code::CodeStore;
@@ -67,19 +69,14 @@ pub(crate) struct SandboxSources {
 pub(crate) struct SharedPoolState {
     pub(crate) clock: SharedClock,
     pub(crate) changes: Arc<ChangeTracker>,
-    pub(crate) memory: Arc<MemoryBudget>,
+    pub(crate) memory: Arc<MemoryLedger>,
     pub(crate) freezer: Arc<Freezer>,
 }
 
 /// The limits of cold starts, and their failures.
 #[derive(Debug)]
 pub(crate) struct ColdStartState {
-    pub(crate) slots: Arc<Semaphore>,
-    pub(crate) slots_total: usize,
-    /// Limits provisioned concurrency sandboxes to half of the start slots. No invocation waits for
-    /// these sandboxes, and after a restart the worker may have to create hundreds of them. The
-    /// other half must stay free, because gateways request no start on a worker without free slots.
-    pub(crate) kept_slots: Arc<Semaphore>,
+    pub(crate) slots: StartSlots,
     /// Broadcasts failed sandbox starts to all connected gateways.
     pub(crate) rejections: broadcast::Sender<pb::StartRefused>,
     pub(crate) next_id: AtomicU64,
@@ -88,9 +85,7 @@ pub(crate) struct ColdStartState {
 impl ColdStartState {
     pub(crate) fn new(slots: usize) -> Self {
         Self {
-            slots: Arc::new(Semaphore::new(slots)),
-            slots_total: slots,
-            kept_slots: Arc::new(Semaphore::new((slots / 2).max(1))),
+            slots: StartSlots::new(slots),
             rejections: broadcast::Sender::new(REJECTIONS),
             next_id: AtomicU64::new(1),
         }
@@ -107,6 +102,19 @@ pub(crate) struct WorkerStatusFlags {
     /// Whether the disk stalls, see [`crate::disk`].
     pub(crate) disk_stalls: AtomicBool,
     pub(crate) cpus: CpuMonitor,
+    pub(crate) capacity: CapacityObservations,
+}
+
+impl WorkerStatusFlags {
+    pub(crate) fn new(cpus: usize) -> Self {
+        Self {
+            draining: AtomicBool::new(false),
+            drain_ordered: AtomicBool::new(false),
+            disk_stalls: AtomicBool::new(false),
+            cpus: CpuMonitor::new(cpus),
+            capacity: CapacityObservations::default(),
+        }
+    }
 }
 
 /// The tasks that must complete before the worker exits.

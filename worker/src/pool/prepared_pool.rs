@@ -424,7 +424,7 @@ impl Engine {
 
     /// Whether any sandbox is being created or is in its init phase.
     fn is_starting(&self) -> bool {
-        self.starts.slots.available_permits() < self.starts.slots_total
+        self.starts.slots.running() > 0
     }
 
     /// Returns the kind of prepared sandbox to create next. Also terminates the prepared sandboxes

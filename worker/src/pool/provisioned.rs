@@ -10,8 +10,8 @@ use hearth_core::ids::{MonotonicMs, PoolKey};
 use hearth_proto::internal::v1 as pb;
 
 use super::Engine;
-use super::eviction::EvictionScope;
 use super::version::VersionPool;
+use crate::rules::memory::AdmissionClass;
 use crate::rules::pool::ProvisionedCounts;
 
 /// The status reason that AWS reports when the init phase of a provisioned sandbox fails.
@@ -147,9 +147,9 @@ impl Engine {
             pool.keep_fewer(surplus);
         }
         for _ in 0..begin {
-            match self.reserve(pool, EvictionScope::AllVersions) {
-                Some(memory) => self.begin(pool, memory, None, String::new(), true),
-                None => {
+            match self.reserve(pool, AdmissionClass::Provisioned) {
+                Ok(memory) => self.begin(pool, memory, None, String::new(), true),
+                Err(_) => {
                     pool.with_provisioning_state(|_, keeping, now| keeping.on_no_memory(now));
                     return;
                 }

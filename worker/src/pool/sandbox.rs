@@ -7,6 +7,8 @@ mod finishing;
 mod freeze;
 mod init;
 mod inner;
+mod memory;
+mod pacing;
 mod report;
 mod response;
 mod shutdown;
@@ -32,10 +34,10 @@ use crate::logs::SandboxLog;
 use crate::metrics::{WorkerMetrics, seconds};
 use crate::pool::gates::HeldPermit;
 use crate::pool::invocation::{Invocation, RuntimeEvent};
-use crate::pool::launch::StartSlot;
-use crate::pool::memory::MemoryReservation;
+use crate::pool::memory::MemoryCharge;
 use crate::pool::provisioned::INIT_FAILURE;
 use crate::pool::snap_start::TemplateSpec;
+use crate::pool::start_slots::StartSlot;
 use crate::pool::version::VersionPool;
 use crate::rules::extensions::shutdown::ShutdownReason as EndReason;
 use crate::rules::extensions::{PermitRelease, permit_release};
@@ -151,7 +153,7 @@ impl Sandbox {
         pool: Arc<VersionPool>,
         log: SandboxLog,
         metrics: WorkerMetrics,
-        memory: MemoryReservation,
+        memory: MemoryCharge,
         pending: Option<Invocation>,
         is_provisioned: bool,
     ) -> Arc<Self> {
@@ -194,7 +196,7 @@ impl Sandbox {
     /// meantime. The caller then drops it.
     pub(crate) fn on_spawned(
         &self,
-        slot: StartSlot,
+        slot: Option<StartSlot>,
         init_timeout_us: u64,
         freeze_after_us: u64,
     ) -> bool {
@@ -204,7 +206,7 @@ impl Sandbox {
             return false;
         };
         life.state = step.next;
-        life.start_slot = Some(slot);
+        life.start_slot = slot;
         life.times.started_us = now;
         life.times.deadline_us = Some(now + init_timeout_us);
         life.freeze = FreezeTimer::new(freeze_after_us);
@@ -327,6 +329,17 @@ impl Sandbox {
         let permit = invocation.permit.as_ref();
         if permit.is_some_and(|permit| !permit.may_begin(taken_us)) {
             todo.refused = Some((invocation, Reason::Fenced));
+            return;
+        }
+        if let Some(charge) = &mut life.memory
+            && charge.on_invocation(invocation.class).is_err()
+        {
+            // The sandbox makes room for others. The gateway tries another one, or throttles.
+            charge.on_stopped();
+            life.state = step(life.state, Event::Kill);
+            todo.kill = Some(EndReason::Spindown);
+            todo.pool.remove = true;
+            todo.lost = Some(invocation);
             return;
         }
         let deadline = taken_us + self.unless_debugged(self.pool.timeout_us());

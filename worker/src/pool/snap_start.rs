@@ -15,7 +15,6 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
-use super::eviction::EvictionScope;
 use super::launch_error::LaunchError;
 use super::prepared_pool::SandboxBase;
 use super::sandbox::{Sandbox, TemplateResult};
@@ -23,6 +22,7 @@ use super::version::VersionPool;
 use super::{Engine, SharedPoolState, launch};
 use crate::catalog::function_of;
 use crate::metrics::{SnapshotEvent, StartKind};
+use crate::rules::memory::AdmissionClass;
 use crate::runtimes::recipe::CRIU;
 use crate::sandbox::driver::{Checkpointer, DriverError, SandboxSpec, StartedSandbox};
 use crate::sandbox::private::SandboxNetwork;
@@ -259,8 +259,8 @@ impl Engine {
         };
         let version = Arc::clone(&runnable.version);
         let pool = VersionPool::new(key.clone(), version, &self.settings.region, shared);
-        let memory = self.reserve(&pool, EvictionScope::OtherVersions);
-        let sandbox = self.new_sandbox(&pool, memory.ok_or(BuildError::Busy)?, None, false);
+        let memory = self.reserve(&pool, AdmissionClass::Synchronous);
+        let sandbox = self.new_sandbox(&pool, memory.map_err(|_| BuildError::Busy)?, None, false);
         // The memory stays reserved after the template's exit, for the trial restore.
         let (initialized, _memory) = sandbox.become_template();
         self.sources.endpoint.wait_for_settings().await;

@@ -13,18 +13,16 @@ use sha2::{Digest as _, Sha256};
 use crate::logs::VersionLog;
 use crate::pool::SharedPoolState;
 use crate::pool::history::InvocationHistory;
+use crate::pool::memory::VersionMemory;
 use crate::pool::provisioned::{INIT_FAILURE, NOT_STARTED, ProvisioningState};
 use crate::pool::recent::ChangePosition;
 use crate::pool::sandbox::Sandbox;
-use crate::rules::pool::{
-    EvictionCandidate, PoolCounts, ProvisionedCounts, SandboxChoice, WarmPool, is_soon_idle,
-};
+use crate::rules::memory::{EvictionCandidate, EvictionTier};
+use crate::rules::pool::{PoolCounts, ProvisionedCounts, SandboxChoice, WarmPool, is_soon_idle};
 use crate::rules::sandbox::SandboxId;
+use crate::rules::scaling::is_memory_ample;
+use crate::rules::starts::is_cpu_bound;
 use crate::rules::telemetry::runtime::RuntimeVersion;
-
-/// A sandbox that has been idle for less than this time is assumed to be between two invocations,
-/// and is not evicted.
-const BETWEEN_MS: u64 = 250;
 
 /// The pool of one function version.
 #[derive(Debug)]
@@ -38,8 +36,7 @@ pub(crate) struct VersionPool {
     pub(super) shared: SharedPoolState,
     named: ChangePosition,
     this: Weak<Self>,
-    /// The idle memory of this version, as counted in [`MemoryBudget`], in MB.
-    counted_mib: AtomicU64,
+    pub(crate) memory: Arc<VersionMemory>,
     /// The number of sandboxes started so far, for load reports.
     starts_total: AtomicU64,
     /// Whether an earlier sandbox timed out waiting for the container image, and the image has not
@@ -53,7 +50,17 @@ struct Inner {
     warm: WarmPool,
     keeping: ProvisioningState,
     history: InvocationHistory,
+    cpu_probe: Option<CpuProbe>,
+    is_cpu_bound: bool,
     sandboxes: HashMap<SandboxId, Arc<Sandbox>>,
+}
+
+/// A reading of the time for which one busy sandbox has waited for a CPU.
+#[derive(Debug)]
+struct CpuProbe {
+    sandbox: SandboxId,
+    starved_us: i64,
+    at_us: u64,
 }
 
 /// The sandbox that the pool assigns to an invocation.
@@ -80,6 +87,7 @@ impl VersionPool {
     ) -> Arc<Self> {
         Arc::new_cyclic(|this| Self {
             log: Arc::new(VersionLog::new(key.to_string())),
+            memory: shared.memory.register(&key, version.config.memory_mib),
             key,
             runtime: runtime_version(&version, region),
             version,
@@ -87,7 +95,6 @@ impl VersionPool {
             shared,
             named: ChangePosition::default(),
             this: Weak::clone(this),
-            counted_mib: AtomicU64::new(0),
             starts_total: AtomicU64::new(0),
             is_image_late: AtomicBool::new(false),
             inner: Mutex::default(),
@@ -117,6 +124,11 @@ impl VersionPool {
     /// Returns the function's memory.
     pub(crate) fn memory_mib(&self) -> u32 {
         self.version.config.memory_mib
+    }
+
+    /// Returns what one more running sandbox is charged.
+    pub(crate) fn charge_mib(&self) -> u32 {
+        u32::try_from(self.memory.estimate_mib()).expect("an estimate is at most the limit")
     }
 
     /// Returns the function's CPU share: "At 1,769 MB, a function has the equivalent of one vCPU."
@@ -308,6 +320,41 @@ impl VersionPool {
         }
     }
 
+    /// Measures whether the version's sandboxes mostly wait for the `saturated_cpus`, of which they
+    /// must have several each. Called once a second.
+    pub(super) fn probe_cpu(&self, saturated_cpus: u32) {
+        let (inner, at_us) = (&mut *self.inner(), self.shared.clock.monotonic_us());
+        let last = inner.cpu_probe.take();
+        inner.is_cpu_bound = false;
+        if saturated_cpus == 0 || inner.warm.counts().busy < 2 * saturated_cpus {
+            return;
+        }
+        let read = |sandbox| {
+            let starved_us = inner
+                .sandboxes
+                .get(&sandbox)?
+                .launched
+                .control
+                .get()?
+                .starved_us();
+            Some(CpuProbe {
+                sandbox,
+                starved_us,
+                at_us,
+            })
+        };
+        if let Some(last) = last
+            && let Some(now) = read(last.sandbox)
+        {
+            inner.is_cpu_bound = is_cpu_bound(now.starved_us - last.starved_us, at_us - last.at_us);
+        }
+        inner.cpu_probe = inner.warm.first_busy().and_then(read);
+    }
+
+    pub(crate) fn is_cpu_bound(&self) -> bool {
+        self.inner().is_cpu_bound
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.inner().sandboxes.is_empty()
     }
@@ -318,10 +365,10 @@ impl VersionPool {
         self.inner().history.is_stale(self.created_at, self.now())
     }
 
-    /// Returns the sandboxes that can be stopped to free their memory. A sandbox that has just
-    /// become free is not among them, because it is likely to be taken again immediately. A sandbox
-    /// kept for its init error holds no memory once its process has exited.
-    pub(crate) fn evictable(&self) -> Vec<EvictionCandidate> {
+    /// Returns the sandboxes that hold memory and have been idle for at least `idle_ms`.
+    /// `is_current` says that the version has not been replaced.
+    pub(crate) fn evictable(&self, idle_ms: u64, is_current: bool) -> Vec<EvictionCandidate> {
+        let reserved = self.memory.share().unused_mib() / self.memory.estimate_mib();
         let now = self.now();
         let inner = self.inner();
         let wanted = inner.history.desired_idle(inner.warm.counts().busy);
@@ -330,35 +377,29 @@ impl VersionPool {
         let mut candidates = Vec::new();
         // The oldest come first. Those after the first few exceed the wanted count.
         for (place, (idle_since, id)) in inner.warm.evictable().enumerate() {
-            let memory_mib = inner.sandboxes.get(&id).map_or(0, |s| s.held_memory_mib());
+            let memory_mib = inner.sandboxes.get(&id).map_or(0, |s| s.charged_mib());
             let age = now.since(idle_since);
-            if memory_mib == 0 || age < BETWEEN_MS {
+            if memory_mib == 0 || age < idle_ms {
                 continue;
             }
             let is_beyond = idle - place > wanted;
             let worth = inner.history.worth(reuse, is_beyond, age, memory_mib);
+            let tier = if !is_current {
+                EvictionTier::ReplacedCode
+            } else if (idle - place) as u64 <= reserved {
+                EvictionTier::Reservation
+            } else {
+                EvictionTier::Ordinary
+            };
             candidates.push(EvictionCandidate {
                 id,
+                tier,
                 idle_since,
                 memory_mib,
                 worth,
             });
         }
         candidates
-    }
-
-    /// Counts the memory of the idle sandboxes that can be evicted for others.
-    pub(crate) fn count_idle_memory(&self) {
-        let inner = self.inner();
-        let idle = inner.warm.counts().idle;
-        let idle = if inner.warm.kept() == ProvisionedCounts::default() {
-            idle
-        } else {
-            u32::try_from(inner.warm.evictable().count()).map_or(idle, |n| n.min(idle))
-        };
-        let mib = u64::from(idle) * u64::from(self.memory_mib());
-        let before = self.counted_mib.swap(mib, Ordering::Relaxed);
-        self.shared.memory.on_idle_counted(before, mib);
     }
 
     /// Runs `f` on the state of the sandboxes kept for provisioned concurrency.
@@ -397,7 +438,11 @@ impl VersionPool {
         let now = self.now();
         let mut inner = self.inner();
         let counts = inner.warm.counts();
-        let keep = inner.history.keep(counts, idle_limit_ms, now);
+        let mut keep = inner.history.keep(counts, idle_limit_ms, now);
+        let ledger = &self.shared.memory;
+        if is_memory_ample(ledger.charged_mib(), ledger.policy.total_mib) {
+            keep = keep.with_ample_memory();
+        }
         let mut ids = inner.warm.expire(now, keep);
         let retired = inner.warm.idle().filter(|id| {
             let sandbox = inner.sandboxes.get(id);
@@ -456,13 +501,6 @@ impl VersionPool {
 
     pub(crate) fn sandboxes(&self) -> Vec<Arc<Sandbox>> {
         self.inner().sandboxes.values().cloned().collect()
-    }
-}
-
-impl Drop for VersionPool {
-    fn drop(&mut self) {
-        let counted = self.counted_mib.load(Ordering::Relaxed);
-        self.shared.memory.on_idle_counted(counted, 0);
     }
 }
 

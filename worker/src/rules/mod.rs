@@ -3,10 +3,12 @@
 
 pub(crate) mod cpu_meter;
 pub(crate) mod extensions;
+pub(crate) mod memory;
 pub(crate) mod metering;
 pub(crate) mod pool;
 pub(crate) mod prepared_pool;
 pub(crate) mod report;
 pub(crate) mod sandbox;
 pub(crate) mod scaling;
+pub(crate) mod starts;
 pub(crate) mod telemetry;

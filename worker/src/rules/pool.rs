@@ -126,6 +126,10 @@ impl WarmPool {
         self.busy.contains(&id)
     }
 
+    pub(crate) fn first_busy(&self) -> Option<SandboxId> {
+        self.busy.first().copied()
+    }
+
     /// Records a failed init phase. The sandbox waits for an invocation that runs the phase again.
     pub(crate) fn on_init_failed(&mut self, id: SandboxId, now: MonotonicMs) {
         self.take_out(id);
@@ -272,45 +276,8 @@ impl WarmPool {
     }
 }
 
-/// An idle sandbox of any version, as a candidate for eviction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct EvictionCandidate {
-    pub(crate) id: SandboxId,
-    /// The time when the sandbox became idle.
-    pub(crate) idle_since: MonotonicMs,
-    /// Memory reserved for the sandbox, MB.
-    pub(crate) memory_mib: u32,
-    /// The expected cold start time that keeping this sandbox saves, per MB: see
-    /// [`crate::rules::scaling::worth`].
-    pub(crate) worth: u64,
-}
-
-/// Returns the sandboxes to stop, so that `needed_mib` fit into memory with `free_mib` free. Those
-/// with the lowest worth come first, and of equal ones the longest idle. Returns `None` when all of
-/// them together are not enough; then no sandbox should be stopped.
-pub(crate) fn plan_eviction(
-    candidates: &[EvictionCandidate],
-    free_mib: u64,
-    needed_mib: u64,
-) -> Option<Vec<SandboxId>> {
-    let mut least_first: Vec<&EvictionCandidate> = candidates.iter().collect();
-    least_first.sort_by_key(|c| (c.worth, c.idle_since, c.id));
-    let mut free = free_mib;
-    let mut evicted = Vec::new();
-    for candidate in least_first {
-        if free >= needed_mib {
-            break;
-        }
-        free += u64::from(candidate.memory_mib);
-        evicted.push(candidate.id);
-    }
-    (free >= needed_mib).then_some(evicted)
-}
-
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
 
     const fn id(n: u64) -> SandboxId {
@@ -469,71 +436,5 @@ mod tests {
         assert_eq!(expired, [id(1), id(2), id(5)]);
         assert_eq!(pool.expire(MonotonicMs(1_002), keep(2, 100)), []);
         assert_eq!(pool.expire(MonotonicMs(1_003), keep(2, 100)), [id(3)]);
-    }
-
-    #[test]
-    fn eviction_table() {
-        let candidate = |n, since, memory_mib| EvictionCandidate {
-            id: id(n),
-            idle_since: MonotonicMs(since),
-            memory_mib,
-            worth: 7,
-        };
-        let all = [
-            candidate(1, 30, 128),
-            candidate(2, 10, 128),
-            candidate(3, 20, 512),
-        ];
-        let table = [
-            (128, 128, Some(vec![])),
-            (0, 128, Some(vec![id(2)])),
-            (0, 129, Some(vec![id(2), id(3)])),
-            (0, 768, Some(vec![id(2), id(3), id(1)])),
-            (0, 769, None),
-            (1, 769, Some(vec![id(2), id(3), id(1)])),
-        ];
-        for (free, needed, expected) in table {
-            assert_eq!(
-                plan_eviction(&all, free, needed),
-                expected,
-                "{free} {needed}"
-            );
-        }
-        let dear = EvictionCandidate { worth: 8, ..all[1] };
-        assert_eq!(
-            plan_eviction(&[dear, all[0]], 0, 128),
-            Some(vec![id(1)]),
-            "the cheaper one, though used later"
-        );
-    }
-
-    proptest! {
-        #[test]
-        fn eviction_stops_as_soon_as_there_is_room(
-            sizes in prop::collection::vec((0_u64..50, 1_u32..1_000), 0..12),
-            free in 0_u64..500, needed in 0_u64..4_000,
-        ) {
-            let all: Vec<EvictionCandidate> = (0..)
-                .zip(&sizes)
-                .map(|(n, (since, memory_mib))| EvictionCandidate {
-                    id: id(n), idle_since: MonotonicMs(*since), memory_mib: *memory_mib, worth: *since % 7,
-                })
-                .collect();
-            let memory = |ids: &[SandboxId]| -> u64 {
-                all.iter().filter(|e| ids.contains(&e.id)).map(|e| u64::from(e.memory_mib)).sum()
-            };
-            match plan_eviction(&all, free, needed) {
-                Some(evicted) => {
-                    prop_assert!(free + memory(&evicted) >= needed);
-                    if let [rest @ .., _] = evicted.as_slice() {
-                        prop_assert!(free + memory(rest) < needed, "one too many");
-                    }
-                }
-                None => {
-                    let every: Vec<SandboxId> = all.iter().map(|e| e.id).collect();
-                    prop_assert!(free + memory(&every) < needed);
-                }
-            }
-        }
     }
 }

@@ -39,6 +39,8 @@ pub(crate) enum FunctionFailure {
     ResponseTooLarge(usize),
     /// The worker is stopping.
     Stopped,
+    /// The worker ran out of memory, and the sandbox was above its estimate.
+    MemoryPressure,
     /// An extension failed.
     Extension {
         failure: ExtensionFailure,
@@ -66,6 +68,7 @@ impl FunctionFailure {
             Self::InvalidWorkingDir(_) => "Runtime.InvalidWorkingDir",
             Self::InitTimedOut => "Sandbox.Timedout",
             Self::ResponseTooLarge(_) => "Function.ResponseSizeTooLarge",
+            Self::MemoryPressure => "Sandbox.MemoryPressure",
             Self::Stopped => "Sandbox.Failure",
             Self::Extension { failure, .. } => failure.error_type(),
         }
@@ -99,6 +102,7 @@ impl FunctionFailure {
                     ),
                 );
             }
+            Self::MemoryPressure => (self.error_type(), "The worker ran out of memory".to_owned()),
             Self::Stopped => (
                 self.error_type(),
                 "The execution environment was stopped".to_owned(),

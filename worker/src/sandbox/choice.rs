@@ -7,7 +7,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use super::driver::{
-    Checkpointer, Diagnosis, Driver, DriverError, PreparedSandbox, SandboxSpec, StartedSandbox,
+    Checkpointer, Diagnosis, Driver, DriverError, MemoryUsage, PreparedSandbox, SandboxSpec,
+    StartedSandbox,
 };
 use super::native::NativeDriver;
 use super::oci::OciDriver;
@@ -85,6 +86,18 @@ impl Driver for DriverSet {
         // gives hundredths.
         let hundredths: u64 = idle.replace('.', "").parse().ok()?;
         hundredths.checked_mul(10_000)
+    }
+
+    fn sandboxes_max(&self) -> u32 {
+        self.native.sandboxes_max()
+    }
+
+    fn limit_memory(&self, mib: u64) -> std::io::Result<()> {
+        self.native.limit_memory(mib)
+    }
+
+    fn memory_usage(&self) -> Option<MemoryUsage> {
+        self.native.memory_usage()
     }
 
     fn private_networks(&self) -> Option<&dyn PrivateNetworks> {

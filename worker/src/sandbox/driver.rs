@@ -49,6 +49,10 @@ pub const SANDBOX_UID: u32 = 993;
 /// The group id that the function's processes see as their own.
 pub const SANDBOX_GID: u32 = 990;
 
+/// The CPU share with which every sandbox starts, in thousandths of a CPU. With the share of their
+/// memory limit, small functions would start last on a busy host.
+pub const INIT_SHARE_MILLIS: u32 = 1_000;
+
 /// The worker component that creates sandboxes. Each worker has one.
 #[async_trait]
 pub trait Driver: Send + Sync + Debug {
@@ -84,6 +88,25 @@ pub trait Driver: Send + Sync + Debug {
     /// Returns the idle time summed over all CPUs since boot, in microseconds. `None` where
     /// sandboxes use no real CPU.
     fn cpu_idle_us(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns the number of sandboxes that can exist at a time. It is at least 1.
+    fn sandboxes_max(&self) -> u32 {
+        u32::MAX
+    }
+
+    /// Limits the memory of all sandboxes together, in MB. At the limit the kernel pauses the
+    /// processes that grow. It kills none, because the worker chooses which sandboxes stop.
+    ///
+    /// # Errors
+    /// The kernel's error. Without cgroups the result is `Ok`, and the call has no effect.
+    fn limit_memory(&self, _mib: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Returns the memory of all sandboxes together, or `None` without cgroups.
+    fn memory_usage(&self) -> Option<MemoryUsage> {
         None
     }
 
@@ -345,6 +368,15 @@ pub trait RuntimeApiListener: Send + Debug {
     async fn accept(&mut self) -> io::Result<Box<dyn RuntimeApiStream>>;
 }
 
+/// The memory of all sandboxes of a driver, in MB.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryUsage {
+    /// What they hold, without the file cache.
+    pub used_mib: u64,
+    /// What they could hold beside the other programs of the host.
+    pub usable_mib: u64,
+}
+
 /// The CPU use of a sandbox, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CpuUsage {
@@ -373,8 +405,22 @@ pub trait SandboxControl: Send + Sync + Debug {
     /// The kernel's error. Without cgroups the result is `Ok`, and the call has no effect.
     fn set_cpu(&self, share_millis: u32, quota_millis: u32) -> io::Result<()>;
 
+    /// Sets only the CPU share, in thousandths of a CPU.
+    ///
+    /// # Errors
+    /// The errors of [`SandboxControl::set_cpu`].
+    fn set_cpu_share(&self, _millis: u32) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Returns the peak memory use so far in bytes, or `None` without cgroups.
     fn memory_peak_bytes(&self) -> Option<u64>;
+
+    /// Returns the current memory use in bytes, without the file cache. `None` without cgroups and
+    /// after the exit.
+    fn memory_used_bytes(&self) -> Option<u64> {
+        None
+    }
 
     /// Returns the CPU use so far, or `None` without cgroups and after the exit.
     fn cpu_usage(&self) -> Option<CpuUsage> {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fmt, io};
 
@@ -13,9 +14,9 @@ use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, watch};
 
 use super::driver::{
-    Diagnosis, Driver, DriverError, ExitReport, ExitStatus, ProcessControl, ProcessEvent,
-    RuntimeApiListener, RuntimeApiStream, SandboxControl, SandboxSpec, StartedExtensions,
-    StartedSandbox,
+    Diagnosis, Driver, DriverError, ExitReport, ExitStatus, MemoryUsage, ProcessControl,
+    ProcessEvent, RuntimeApiListener, RuntimeApiStream, SandboxControl, SandboxSpec,
+    StartedExtensions, StartedSandbox,
 };
 
 /// The size of the buffer for each direction of a fake stream, in bytes. It is like a small socket
@@ -48,6 +49,27 @@ pub struct FakeSandbox {
     pub frozen: watch::Receiver<bool>,
     /// The sandbox's processes, for specifications with extensions.
     pub processes: FakeProcesses,
+    /// The memory that the script pretends to use.
+    pub memory: Arc<FakeMemory>,
+}
+
+/// The memory use of a fake sandbox. It is unknown to the worker until the script sets it.
+#[derive(Debug, Default)]
+pub struct FakeMemory {
+    used_mib: AtomicU64,
+    peak_mib: AtomicU64,
+}
+
+impl FakeMemory {
+    /// Sets the current use in MB.
+    pub fn set(&self, mib: u64) {
+        self.used_mib.store(mib, Ordering::Relaxed);
+        self.peak_mib.fetch_max(mib, Ordering::Relaxed);
+    }
+}
+
+fn known_bytes(mib: &AtomicU64) -> Option<u64> {
+    Some(mib.load(Ordering::Relaxed) << 20).filter(|bytes| *bytes > 0)
 }
 
 /// The processes of a fake sandbox, as its script simulates them.
@@ -116,7 +138,7 @@ pub struct FakeDriver {
 struct RunningSandboxes {
     closed: bool,
     next: u64,
-    sandboxes: BTreeMap<u64, watch::Sender<bool>>,
+    sandboxes: BTreeMap<u64, (watch::Sender<bool>, Arc<FakeMemory>)>,
 }
 
 impl fmt::Debug for FakeDriver {
@@ -163,6 +185,7 @@ impl FakeDriver {
 impl Driver for FakeDriver {
     async fn start(&self, spec: SandboxSpec) -> Result<StartedSandbox, DriverError> {
         let (kill, mut killed) = watch::channel(false);
+        let memory = Arc::<FakeMemory>::default();
         let key = {
             let mut running = lock(&self.running);
             if running.closed {
@@ -174,7 +197,9 @@ impl Driver for FakeDriver {
             }
             running.next += 1;
             let key = running.next;
-            running.sandboxes.insert(key, kill.clone());
+            running
+                .sandboxes
+                .insert(key, (kill.clone(), Arc::clone(&memory)));
             key
         };
         let (runtime_api, api_listener) = listener();
@@ -199,6 +224,7 @@ impl Driver for FakeDriver {
             endpoint,
             frozen,
             processes: FakeProcesses { events, orders },
+            memory: Arc::clone(&memory),
         };
         let script = (self.script)(inside);
         let (ended, end) = watch::channel(None);
@@ -226,8 +252,20 @@ impl Driver for FakeDriver {
                 freeze,
                 orders: give,
                 end,
+                memory,
             }),
             extensions,
+        })
+    }
+
+    fn memory_usage(&self) -> Option<MemoryUsage> {
+        let running = lock(&self.running);
+        let all = running.sandboxes.values();
+        Some(MemoryUsage {
+            used_mib: all
+                .map(|(_, one)| one.used_mib.load(Ordering::Relaxed))
+                .sum(),
+            usable_mib: u64::MAX,
         })
     }
 
@@ -242,7 +280,7 @@ impl Driver for FakeDriver {
     async fn shutdown(&self) {
         let mut running = lock(&self.running);
         running.closed = true;
-        for kill in running.sandboxes.values() {
+        for (kill, _) in running.sandboxes.values() {
             kill.send_replace(true);
         }
     }
@@ -277,6 +315,7 @@ struct FakeControl {
     freeze: watch::Sender<bool>,
     orders: watch::Sender<ProcessCommands>,
     end: watch::Receiver<Option<ExitReport>>,
+    memory: Arc<FakeMemory>,
 }
 
 #[async_trait]
@@ -305,7 +344,11 @@ impl SandboxControl for FakeControl {
     }
 
     fn memory_peak_bytes(&self) -> Option<u64> {
-        None
+        known_bytes(&self.memory.peak_mib)
+    }
+
+    fn memory_used_bytes(&self) -> Option<u64> {
+        known_bytes(&self.memory.used_mib)
     }
 
     fn freeze(&self) -> io::Result<()> {

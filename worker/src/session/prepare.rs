@@ -236,7 +236,11 @@ mod tests {
         let (key, version) = silent_image("a");
         worker.inject_function(&function("a", version));
         preparing.begin(request(&key));
-        worker.engine.start(&key, 1, "").unwrap();
+        let one = pb::StartSandboxes {
+            count: 1,
+            ..pb::StartSandboxes::default()
+        };
+        worker.engine.start(&key, &one).unwrap();
         let engine = Arc::clone(&worker.engine);
         worker.shutdown().await;
         assert!(engine.work.tasks.is_empty());

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
-use crate::pool::memory::MemoryReservation;
+use crate::snapshots::budget::MemoryReservation;
 
 /// A chunk fits into a CPU's cache between its read, its decryption and its write.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -156,7 +156,7 @@ pub(super) fn free_memory(dir: &Path) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pool::memory::MemoryBudget;
+    use crate::snapshots::budget::MemoryBudget;
 
     #[test]
     fn only_the_unchanged_file_is_decrypted() {

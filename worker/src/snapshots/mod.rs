@@ -4,6 +4,7 @@
 //! Every snapshot is encrypted on disk. The most recently used ones are also decrypted in memory,
 //! so most restores decrypt nothing. No snapshot outlives the process, which alone has the keys.
 
+mod budget;
 mod files;
 mod slots;
 
@@ -22,9 +23,9 @@ use hearth_core::ids::VersionKey;
 use hearth_node::NodeEnv;
 use slots::TemplateSlots;
 
+use self::budget::{MemoryBudget, MemoryReservation};
 use crate::metrics::SnapshotMetrics;
 use crate::options::Options;
-use crate::pool::memory::{MemoryBudget, MemoryReservation};
 
 /// The places for decrypted snapshots. The tmpfs with the most free space is used.
 const MEMORY_DIRS: [&str; 2] = ["/run/hearth", "/dev/shm"];

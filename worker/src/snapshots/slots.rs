@@ -1,31 +1,19 @@
 //! The limits of running templates. They count against no concurrency limit, yet each holds its
 //! function's memory for up to 15 minutes.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 
 use hearth_core::ids::AccountId;
-use tokio::sync::Semaphore;
 
 use super::lock;
 
 const TEMPLATES_MAX: usize = 4;
 const PER_ACCOUNT_MAX: usize = 2;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct TemplateSlots {
-    /// The start slots of templates, which take none from waiting invocations.
-    pub(crate) starts: Arc<Semaphore>,
     /// The account of each running template.
     accounts: Mutex<Vec<AccountId>>,
-}
-
-impl Default for TemplateSlots {
-    fn default() -> Self {
-        Self {
-            starts: Arc::new(Semaphore::new(PER_ACCOUNT_MAX)),
-            accounts: Mutex::default(),
-        }
-    }
 }
 
 impl TemplateSlots {

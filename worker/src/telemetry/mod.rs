@@ -506,6 +506,7 @@ pub(crate) mod tests {
         let outbox = Arc::new(Outbox::default());
         let received = outbox.received(&key);
         Invocation {
+            class: crate::rules::memory::AdmissionClass::Synchronous,
             received_us: 0,
             span: tracing::Span::none(),
             request_id: "r1".to_owned(),

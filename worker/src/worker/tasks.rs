@@ -34,6 +34,10 @@ impl Worker {
                 }
             }
         });
+        let (engine, token) = (Arc::clone(&self.engine), self.streams.clone());
+        self.shutdown.spawn("memory", async move {
+            token.run_until_cancelled(engine.watch_memory()).await;
+        });
         if let Some(exporter) = self.engine.logs.span_exporter.clone() {
             // The session ends after the last sandbox has exited.
             let token = self.session.clone();

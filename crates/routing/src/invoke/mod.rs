@@ -44,7 +44,7 @@ use hearth_proto::internal::v1 as pb;
 use hearth_records::RecordBuffer;
 use holders::PermitHolders;
 pub(crate) use queue::VersionSettings;
-use queue::{AcquireResult, SandboxSlot, VersionQueue};
+use queue::{AcquireResult, Arrival, SandboxSlot, VersionQueue};
 pub(crate) use quota::Quotas;
 use recording::{Dispatch, Recording};
 pub use recording::{InvocationOrigin, VersionTelemetry};
@@ -154,6 +154,9 @@ pub enum InvokeError {
     /// The worker or its connection was lost. The function may have run.
     #[error("the worker was lost")]
     Lost,
+    /// The worker terminated the sandbox, which used more than its estimate. The function has begun.
+    #[error("the worker ran out of memory")]
+    MemoryPressure,
     /// No response arrived within the function's timeout and the platform's allowance. The function
     /// may have run.
     #[error("no response in time")]
@@ -366,6 +369,10 @@ impl Invoker {
             let failure = match self.attempt(&queue, slot, call).await? {
                 Ok(mut reply) => {
                     sent.report = reply.report.take();
+                    let failure = sent.report.as_deref().map(pb::RunReport::failure);
+                    if failure == Some(pb::run_report::Failure::MemoryPressure) {
+                        return Err(InvokeError::MemoryPressure);
+                    }
                     return Ok(outcome(reply, call));
                 }
                 Err(failure) => failure,
@@ -432,7 +439,11 @@ impl Invoker {
     ) -> Result<SandboxSlot, InvokeError> {
         let now = self.now();
         let terms = &call.entry.terms;
-        match queue.acquire(terms, again, deadline, now, self.draws()) {
+        let arrival = Arrival {
+            is_retry: again,
+            is_async: call.origin.trigger.is_async,
+        };
+        match queue.acquire(terms, arrival, deadline, now, self.draws()) {
             AcquireResult::Slot(slot) => Ok(slot),
             AcquireResult::Refused(error) => Err(error),
             AcquireResult::Waiting {
@@ -481,6 +492,7 @@ impl Invoker {
             payload: call.payload.clone(),
             last: false,
             rest_bytes: 0,
+            is_async: call.origin.trigger.is_async,
             stream_window: call.parts.as_ref().map_or(0, |_| parts::WINDOW_BYTES),
         };
         let now = self.now();

@@ -8,6 +8,7 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hearth_core::ids::{MonotonicMs, VersionKey};
+use hearth_proto::internal::v1::StartSandboxes;
 
 use super::capacity::CapacityOutcome;
 use super::queue::{PermitRequest, QueuePlan, VersionQueue};
@@ -88,7 +89,13 @@ impl Invoker {
             };
             for (worker, count) in plan.starts {
                 self.parts.metrics.starts_requested.inc_by(u64::from(count));
-                worker.start_sandboxes(&queue.key, count, traceparent);
+                worker.start_sandboxes(StartSandboxes {
+                    version: Some((&queue.key).into()),
+                    count,
+                    traceparent: traceparent.to_owned(),
+                    is_async: plan.is_async,
+                    charge_mib: plan.charge_mib,
+                });
             }
             if let Some(mut need) = plan.need
                 && !queue.requesting.swap(true, Ordering::AcqRel)

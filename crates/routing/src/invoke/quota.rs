@@ -140,7 +140,7 @@ impl PoolQuota {
     }
 
     /// Returns AWS's reason when requests arrive too fast.
-    pub(crate) fn rate_reason(&self) -> &'static str {
+    fn rate_reason(&self) -> &'static str {
         if self.is_reserved {
             "ReservedFunctionInvocationRateLimitExceeded"
         } else {

@@ -189,6 +189,7 @@ impl<'a> Recording<'a> {
                 None | Some(Failure::Unspecified) => Outcome::Error,
                 Some(Failure::Timeout) => Outcome::Timeout,
                 Some(Failure::OutOfMemory) => Outcome::OutOfMemory,
+                Some(Failure::MemoryPressure) => Outcome::PlatformError,
                 Some(Failure::Crash) => Outcome::Crash,
                 Some(Failure::InitError) => Outcome::InitError,
             },
@@ -309,7 +310,12 @@ fn summarize(result: &InvokeResult) -> ErrorSummary {
         },
         Ok(response) => ErrorSummary::from_document(&response.payload),
         Err(InvokeError::Throttled { reason }) => ErrorSummary::new(reason, "Rate exceeded"),
-        Err(InvokeError::Limited { reason, .. }) => ErrorSummary::new(reason, "Rate exceeded"),
+        Err(InvokeError::Limited { limit, reason, .. }) => {
+            ErrorSummary::new(limit.name().unwrap_or(reason), limit.message())
+        }
+        Err(error @ InvokeError::MemoryPressure) => {
+            ErrorSummary::new("MemoryPressure", &error.to_string())
+        }
         Err(error) => ErrorSummary::new("ServiceException", &error.to_string()),
     }
 }

@@ -244,7 +244,7 @@ pub(super) fn on_load(
         let counts = [version.starting, version.busy];
         let queue = invoker.queue(&key);
         queue.on_sandboxes_started(worker, version.begun, now);
-        queue.on_charge(worker, version.charge_mib);
+        queue.on_measurements(worker, version.charge_mib, version.is_cpu_bound);
         queue.on_report(worker, free, counts, now);
         named.insert(key);
     }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Bytes, BytesMut};
-use hearth_core::ids::{Incarnation, MonotonicMs, NodeId, VersionKey};
+use hearth_core::ids::{Incarnation, MonotonicMs, NodeId};
 use hearth_core::limits::{FRAME_BYTES, LOG_TAIL_BYTES, SYNC_RESPONSE_MAX_BYTES};
 use hearth_core::provider::Labels;
 use hearth_core::versions::Pools;
@@ -208,13 +208,8 @@ impl Worker {
 
     /// Asks the worker to start sandboxes. If the worker is not connected, the request is dropped
     /// and the queue repeats it later.
-    pub(crate) fn start_sandboxes(&self, version: &VersionKey, count: u32, traceparent: &str) {
-        let version = Some(version.into());
-        let _ = self.outbox.push(Frame::Start(pb::StartSandboxes {
-            version,
-            count,
-            traceparent: traceparent.to_owned(),
-        }));
+    pub(crate) fn start_sandboxes(&self, request: pb::StartSandboxes) {
+        let _ = self.outbox.push(Frame::Start(request));
     }
 
     /// Removes an invocation from the in-flight map, and decrements the in-flight counts of the
@@ -506,7 +501,7 @@ mod tests {
 
     #[test]
     fn a_worker_that_may_use_no_permit_is_not_taken_to_have_one() {
-        let queue = Arc::new(VersionQueue::new(VersionKey {
+        let queue = Arc::new(VersionQueue::new(hearth_core::ids::VersionKey {
             account: "000000000000".parse().unwrap(),
             function: "f".parse().unwrap(),
             version: Version::Latest,

@@ -3,6 +3,7 @@
 
 pub(crate) mod burst;
 pub(crate) mod choice;
+pub(crate) mod demand;
 pub(crate) mod hedge;
 pub(crate) mod overload;
 pub(crate) mod placement;

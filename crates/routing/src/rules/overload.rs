@@ -3,6 +3,7 @@
 //! sandboxes are added is in `rate`.
 
 use hearth_core::ids::MonotonicMs;
+use hearth_core::limits::QUEUE_PER_FUNCTION;
 
 /// The longest expected wait that a new request is admitted with while all sandboxes are busy, in
 /// milliseconds. The value is Hearth's own. It is long enough that no sandbox is ever idle, and
@@ -87,6 +88,47 @@ impl<const WINDOW_MS: u64> ServiceRate<WINDOW_MS> {
         } else {
             measured.max(remembered)
         }
+    }
+}
+
+/// The time for which a queue may exceed its target before its trend is measured, and then the least
+/// time over which that is done, in milliseconds.
+const INTERVAL_MS: u64 = 1_000;
+
+/// Tells a standing queue from a burst, after CoDel (RFC 8289): a standing queue stays above its
+/// target for an interval. It must also still grow, because new sandboxes drain a queue by
+/// themselves, and clients that wait for their responses cannot overload it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct StandingQueue {
+    /// The first and the last arrival that found the queue above its target.
+    above: Option<[MonotonicMs; 2]>,
+    /// The shortest length after the first interval.
+    shortest: Option<usize>,
+    is_standing: bool,
+}
+
+impl StandingQueue {
+    /// Whether a request that finds `waiting` others must be rejected, so that the queue drains to
+    /// `target`.
+    pub(crate) fn rejects(&mut self, waiting: usize, target: usize, now: MonotonicMs) -> bool {
+        let is_over = self
+            .above
+            .is_some_and(|[_, last]| now.since(last) >= INTERVAL_MS);
+        if is_over || (waiting < target && !self.is_standing) {
+            *self = Self::default();
+        }
+        if waiting < target {
+            return false;
+        }
+        let since = self.above.map_or(now, |[first, _]| first);
+        self.above = Some([since, now]);
+        if now.since(since) >= INTERVAL_MS {
+            let shortest = self.shortest.map_or(waiting, |length| length.min(waiting));
+            self.shortest = Some(shortest);
+            let has_grown = waiting >= (shortest + shortest / 4 + target).min(QUEUE_PER_FUNCTION);
+            self.is_standing |= has_grown && now.since(since) >= 2 * INTERVAL_MS;
+        }
+        self.is_standing
     }
 }
 

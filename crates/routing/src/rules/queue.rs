@@ -1,6 +1,7 @@
 //! A gateway's bounded FIFO queue of requests for one function version. A request is not assigned
 //! to a sandbox in advance, but gets the first one that becomes free, whether warm or new. The
-//! queue holds only tickets, and the caller keeps the requests.
+//! queue holds only tickets, and the caller keeps the requests. Synchronous requests come before
+//! events, which can wait at their source.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -8,7 +9,10 @@ use hearth_core::ids::MonotonicMs;
 
 /// A position in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Ticket(u64);
+pub(crate) struct Ticket {
+    number: u64,
+    is_async: bool,
+}
 
 /// The error for a full queue; nothing was queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,9 +27,10 @@ pub(crate) struct QueueFull {
 pub(crate) struct WaitQueue {
     capacity: usize,
     next: u64,
-    /// The tickets in order of arrival. Removal is lazy, so this may still hold tickets that are no
-    /// longer in `waiting`.
-    order: VecDeque<Ticket>,
+    /// The tickets in order of arrival: the synchronous ones, and the others. Removal is lazy, so
+    /// these may still hold tickets that are no longer in `waiting`.
+    order: [VecDeque<Ticket>; 2],
+    synchronous: usize,
     /// Waiting tickets with their deadlines.
     waiting: BTreeMap<Ticket, MonotonicMs>,
     /// Waiting tickets in the order of their deadlines.
@@ -33,37 +38,59 @@ pub(crate) struct WaitQueue {
 }
 
 impl WaitQueue {
-    /// Creates an empty queue for at most `capacity` tickets.
+    /// Creates an empty queue in which a new ticket waits behind fewer than `capacity` others.
     pub(crate) fn new(capacity: usize) -> Self {
         Self {
             capacity,
             next: 0,
-            order: VecDeque::new(),
+            order: Default::default(),
+            synchronous: 0,
             waiting: BTreeMap::new(),
             deadlines: BTreeSet::new(),
         }
     }
 
     /// Adds a ticket at the end. It waits until `deadline`.
-    pub(crate) fn enqueue(&mut self, deadline: MonotonicMs) -> Result<Ticket, QueueFull> {
-        if self.waiting.len() >= self.capacity {
+    pub(crate) fn enqueue(
+        &mut self,
+        deadline: MonotonicMs,
+        is_async: bool,
+    ) -> Result<Ticket, QueueFull> {
+        if self.ahead(is_async) >= self.capacity {
             let capacity = self.capacity;
             return Err(QueueFull { capacity });
         }
-        let ticket = Ticket(self.next);
+        let ticket = self.issue(deadline, is_async);
+        self.order[usize::from(is_async)].push_back(ticket);
+        Ok(ticket)
+    }
+
+    fn issue(&mut self, deadline: MonotonicMs, is_async: bool) -> Ticket {
+        let ticket = Ticket {
+            number: self.next,
+            is_async,
+        };
         self.next += 1;
-        self.order.push_back(ticket);
+        self.synchronous += usize::from(!is_async);
         self.waiting.insert(ticket, deadline);
         self.deadlines.insert((deadline, ticket));
-        Ok(ticket)
+        ticket
+    }
+
+    /// Returns the number of tickets that would be served before a new one.
+    pub(crate) fn ahead(&self, is_async: bool) -> usize {
+        if is_async {
+            self.len()
+        } else {
+            self.synchronous
+        }
     }
 
     /// Adds a ticket at the head, beyond capacity if necessary. This is for a request that has
     /// waited before, and whose assigned sandbox turned out not to exist.
-    pub(crate) fn enqueue_first(&mut self, deadline: MonotonicMs) -> Ticket {
-        let ticket = Ticket(self.next);
-        self.next += 1;
-        self.put_back(ticket, deadline);
+    pub(crate) fn enqueue_first(&mut self, deadline: MonotonicMs, is_async: bool) -> Ticket {
+        let ticket = self.issue(deadline, is_async);
+        self.order[usize::from(is_async)].push_front(ticket);
         ticket
     }
 
@@ -73,17 +100,10 @@ impl WaitQueue {
         let ticket = *self
             .order
             .iter()
+            .flatten()
             .find(|t| self.waiting.get(t).is_some_and(|deadline| now < *deadline))?;
         self.leave(ticket);
         Some(ticket)
-    }
-
-    /// Puts a ticket back at the head, beyond capacity if necessary, because its assigned sandbox
-    /// turned out not to exist.
-    pub(crate) fn put_back(&mut self, ticket: Ticket, deadline: MonotonicMs) {
-        self.order.push_front(ticket);
-        self.waiting.insert(ticket, deadline);
-        self.deadlines.insert((deadline, ticket));
     }
 
     /// Removes the ticket of a client that disconnected. Returns whether it was waiting.
@@ -94,7 +114,7 @@ impl WaitQueue {
     /// Removes the ticket at the back of the queue. It may not have the highest number, because a
     /// request that waits again gets a new ticket at the head.
     pub(crate) fn drop_last(&mut self) -> Option<Ticket> {
-        while let Some(ticket) = self.order.pop_back() {
+        while let Some(ticket) = self.order.iter_mut().rev().find_map(VecDeque::pop_back) {
             if self.leave(ticket) {
                 return Some(ticket);
             }
@@ -119,18 +139,13 @@ impl WaitQueue {
             return false;
         };
         self.deadlines.remove(&(deadline, ticket));
+        self.synchronous -= usize::from(!ticket.is_async);
         // Tickets that left from the middle of the queue are removed when they reach its head, or
         // when they outnumber the rest.
-        while self
-            .order
-            .front()
-            .is_some_and(|t| !self.waiting.contains_key(t))
-        {
-            self.order.pop_front();
-        }
-        if self.order.len() > 2 * self.waiting.len() {
-            let waiting = &self.waiting;
-            self.order.retain(|t| waiting.contains_key(t));
+        let (order, waiting) = (&mut self.order[usize::from(ticket.is_async)], &self.waiting);
+        while order.pop_front_if(|t| !waiting.contains_key(t)).is_some() {}
+        if order.len() > 2 * waiting.len() {
+            order.retain(|t| waiting.contains_key(t));
         }
         true
     }
@@ -162,7 +177,7 @@ pub(crate) struct SandboxDemand {
 impl SandboxDemand {
     /// Returns the number of sandboxes to start now: one for each waiting invocation without a
     /// starting sandbox, as AWS does. Busy and starting sandboxes together stay within the limit.
-    /// Busy sandboxes are not awaited, since it is unknown when they will finish.
+    /// The limit comes from `demand`.
     pub(crate) fn starts_needed(&self) -> u32 {
         let under_way = self.busy.saturating_add(self.starting);
         let capacity = self.limit.saturating_sub(under_way);
@@ -288,11 +303,11 @@ mod tests {
     #[test]
     fn first_come_first_served_within_the_deadline() {
         let mut queue = WaitQueue::new(3);
-        let early = queue.enqueue(MonotonicMs(10)).unwrap();
-        let a = queue.enqueue(MonotonicMs(100)).unwrap();
-        let b = queue.enqueue(MonotonicMs(50)).unwrap();
+        let early = queue.enqueue(MonotonicMs(10), false).unwrap();
+        let a = queue.enqueue(MonotonicMs(100), false).unwrap();
+        let b = queue.enqueue(MonotonicMs(50), false).unwrap();
         assert_eq!(
-            queue.enqueue(MonotonicMs(50)),
+            queue.enqueue(MonotonicMs(50), false),
             Err(QueueFull { capacity: 3 })
         );
         assert_eq!(
@@ -301,7 +316,7 @@ mod tests {
             "{early:?} is too late"
         );
         assert_eq!(queue.expire(MonotonicMs(10)), [early]);
-        queue.put_back(a, MonotonicMs(100));
+        let a = queue.enqueue_first(MonotonicMs(100), false);
         assert_eq!(queue.bind(MonotonicMs(20)), Some(a));
         assert!(queue.cancel(b) && !queue.cancel(b));
         assert_eq!(queue.bind(MonotonicMs(20)), None);
@@ -311,9 +326,9 @@ mod tests {
     #[test]
     fn one_that_is_in_line_again_is_not_the_last() {
         let mut queue = WaitQueue::new(3);
-        let first = queue.enqueue(MonotonicMs(9)).unwrap();
-        let second = queue.enqueue(MonotonicMs(9)).unwrap();
-        let again = queue.enqueue_first(MonotonicMs(9));
+        let first = queue.enqueue(MonotonicMs(9), false).unwrap();
+        let second = queue.enqueue(MonotonicMs(9), false).unwrap();
+        let again = queue.enqueue_first(MonotonicMs(9), false);
         assert_eq!(queue.drop_last(), Some(second));
         assert_eq!(queue.drop_last(), Some(first));
         assert_eq!(queue.drop_last(), Some(again));
@@ -349,7 +364,7 @@ mod tests {
                 let at = MonotonicMs(now);
                 match op {
                     QueueOp::Enqueue(wait) => {
-                        let result = queue.enqueue(MonotonicMs(now + wait));
+                        let result = queue.enqueue(MonotonicMs(now + wait), false);
                         prop_assert_eq!(result.is_ok(), model.len() < 8);
                         model.extend(result.map(|t| (t, now + wait)));
                     }
@@ -375,7 +390,7 @@ mod tests {
                     }
                 }
                 prop_assert_eq!(queue.len(), model.len());
-                prop_assert!(queue.order.len() <= 2 * queue.waiting.len());
+                prop_assert!(queue.order[0].len() <= 2 * queue.waiting.len());
             }
         }
     }

@@ -116,9 +116,17 @@ fn failure(record: &InvocationRecord) -> Option<String> {
         Outcome::Throttled if kind.starts_with("Reserved") => {
             "The function's reserved concurrency was used up. Raise or remove it.".to_owned()
         }
+        Outcome::Throttled if !kind.contains("Invocation") => format!("{message}."),
         Outcome::Throttled => format!(
             "A limit of the account or the cluster was reached ({kind}). Reserve concurrency for \
              this function, or ask the operator for more."
+        ),
+        Outcome::PlatformError if kind == "MemoryPressure" => format!(
+            "The worker ran out of memory, and this sandbox was the furthest above the function's \
+             usual use. The worker now sets aside the full {} MB for it, so retry; events are retried \
+             automatically. Provisioned concurrency is never terminated. Operators can lower \
+             memory_overcommit.",
+            function.memory_mb
         ),
         Outcome::PlatformError => format!(
             "The cluster failed, not the function: {message}. Operators can run hearth doctor."

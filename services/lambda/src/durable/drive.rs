@@ -203,7 +203,7 @@ async fn run_once(
             DurableInvocationResult::read(&outcome.payload)
         }
         Ok(outcome) => DurableInvocationResult::Broken(parse_function_error(&outcome.payload)),
-        Err(lost @ (InvokeError::Lost | InvokeError::NoResponse)) => {
+        Err(lost @ (InvokeError::Lost | InvokeError::MemoryPressure | InvokeError::NoResponse)) => {
             DurableInvocationResult::Broken(error("", &lost.to_string()))
         }
         Err(_) => DurableInvocationResult::Busy,

@@ -127,6 +127,7 @@ fn classify_error(error: &InvokeError) -> AttemptOutcome {
         | InvokeError::NotRunnable(_)
         | InvokeError::Superseded
         | InvokeError::Lost
+        | InvokeError::MemoryPressure
         | InvokeError::NoResponse => AttemptOutcome::SystemError,
     }
 }

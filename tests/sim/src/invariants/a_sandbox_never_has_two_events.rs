@@ -18,6 +18,7 @@ mod tests {
     fn two_events_at_a_time_are_a_violation() {
         let mut seen = Observations::default();
         let running = RunningEvent {
+            filled: None,
             worker: "w".into(),
             sandbox: "w/1".into(),
             function: ("a".into(), "f".into()),

@@ -106,6 +106,7 @@ mod tests {
             .enumerate()
         {
             seen.enter(RunningEvent {
+                filled: None,
                 worker: "w1".into(),
                 sandbox: format!("w1/{i}"),
                 function: ("a".into(), "u".into()),

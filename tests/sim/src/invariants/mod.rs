@@ -17,3 +17,4 @@ pub mod no_permit_is_leaked;
 pub mod no_update_of_a_document_is_lost;
 pub mod replicas_of_the_same_log_are_equal;
 pub mod the_healed_cluster_serves;
+pub mod workers_stay_within_their_memory;

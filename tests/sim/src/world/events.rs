@@ -19,18 +19,27 @@ pub(crate) async fn load(users: Users, mut rng: SimRng) {
         let work_ms = rng.below(users.plan.load.work_ms);
         let gateway = users.gateway(&mut rng);
         let users = users.clone();
-        tokio::spawn(async move { send(&users, &gateway, &function, work_ms).await });
+        tokio::spawn(async move {
+            send(&users, &gateway, &function, work_ms, ScriptedAction::Answer).await
+        });
     }
 }
 
-async fn send(users: &Users, gateway: &str, function: &FunctionPlan, work_ms: u64) {
+/// Sends one event invocation.
+pub(super) async fn send(
+    users: &Users,
+    gateway: &str,
+    function: &FunctionPlan,
+    work_ms: u64,
+    then: ScriptedAction,
+) {
     let nonce = users.control.phase().nonce();
     let event = ScriptedEvent {
         nonce,
         account: function.account.to_owned(),
         function: function.name.to_owned(),
         work_ms,
-        then: ScriptedAction::Answer,
+        then,
     };
     let sent = SentEventInvocation {
         function: (event.account.clone(), event.function.clone()),

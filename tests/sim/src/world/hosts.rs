@@ -182,7 +182,7 @@ pub(crate) async fn worker(host: Host, plan: Arc<RunPlan>, runtimes_dir: PathBuf
         data_dir: host.data_dir.clone(),
         controllers: controllers(&plan),
         runtimes_dir,
-        memory_mib: Some(64 * 1_024),
+        memory_mib: Some(crate::invariants::workers_stay_within_their_memory::WORKER_MIB),
         idle_timeout: ms(6_000),
         max_cold_starts: Some(16),
         // The simulated hosts share a process, and must not bypass the simulated network.

@@ -9,6 +9,7 @@ mod faults;
 mod hosts;
 mod limits;
 mod load;
+mod memory;
 mod net;
 mod probe;
 mod queues;

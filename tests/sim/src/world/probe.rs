@@ -66,6 +66,9 @@ pub(crate) async fn run(users: &Users) {
         failing.push("parameters".to_owned());
     }
     the_healed_cluster_serves::check(&mut users.ledger.seen(), &failing, now_ms());
+    if users.plan.load.has_events {
+        super::memory::probe(users).await;
+    }
     let reserved = users.plan.load.functions.iter().filter_map(|function| {
         let limit = function.reserved?;
         Some(use_reserved_limit(users, function, limit, rng.fork()))

@@ -1,11 +1,12 @@
 //! The program in the fake sandboxes: a runtime client that follows the instructions in each event,
 //! and reports to the ledger.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use hearth_worker::sandbox::driver::ExitStatus;
-use hearth_worker::sandbox::fake::FakeSandbox;
+use hearth_worker::sandbox::fake::{FakeMemory, FakeSandbox};
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
@@ -15,11 +16,16 @@ use crate::invariants;
 use crate::ledger::{Ledger, RunningEvent};
 use crate::world::now_ms;
 
+/// The memory that a sandbox uses, in MB.
+const USUAL_MIB: u64 = 20;
+
 /// The instruction that an event gives the function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ScriptedAction {
     /// The function responds.
     Answer,
+    /// The function fills its memory, works for the same time again, and responds.
+    FillMemory,
     /// The function posts an error.
     Fail,
     /// The function exits its process.
@@ -64,6 +70,8 @@ struct Runtime {
     function: String,
     value: u64,
     init_ms: u64,
+    memory: Arc<FakeMemory>,
+    limit_mib: u64,
     ledger: Ledger,
     sender: SendRequest<Full<Bytes>>,
 }
@@ -93,9 +101,12 @@ async fn play(inside: FakeSandbox, worker: String, ledger: Ledger) -> Option<Exi
         function: variable("NAME"),
         value: variable("VALUE").parse().unwrap_or(0),
         init_ms: variable("INIT_MS").parse().unwrap_or(10),
+        memory: Arc::clone(&inside.memory),
+        limit_mib: inside.spec.memory_mib.into(),
         ledger,
         sender,
     };
+    runtime.memory.set(USUAL_MIB);
     tokio::time::sleep(Duration::from_millis(runtime.init_ms)).await;
     loop {
         if let Some(status) = runtime.handle_event().await? {
@@ -111,8 +122,14 @@ impl Runtime {
         let event: ScriptedEvent = serde_json::from_slice(&body).ok()?;
         let inside = self.enter(&event);
         tokio::time::sleep(Duration::from_millis(event.work_ms)).await;
+        if event.then == ScriptedAction::FillMemory {
+            self.memory.set(self.limit_mib);
+            self.ledger.seen().running.get_mut(&inside.number)?.filled =
+                Some((self.limit_mib, now_ms()));
+            tokio::time::sleep(Duration::from_millis(event.work_ms)).await;
+        }
         match event.then {
-            ScriptedAction::Answer => {
+            ScriptedAction::Answer | ScriptedAction::FillMemory => {
                 drop(inside);
                 if let Some(sent) = self.ledger.seen().events.get_mut(&event.nonce) {
                     sent.done += 1;
@@ -160,6 +177,7 @@ impl Runtime {
             sent.runs += 1;
         }
         let number = seen.enter(RunningEvent {
+            filled: None,
             worker: self.worker.clone(),
             sandbox: self.sandbox.clone(),
             function: own.clone(),

@@ -45,6 +45,10 @@ impl FreezeTimer {
         }
     }
 
+    pub(super) fn is_frozen(&self) -> bool {
+        self.is_frozen
+    }
+
     /// Records that the sandbox is idle. If it is not on the freezer's list yet, returns the time
     /// at which the freezer must check it.
     fn on_idle(&mut self, now_us: u64) -> Option<u64> {
@@ -98,6 +102,9 @@ impl Sandbox {
         match control.freeze() {
             Ok(()) => {
                 life.freeze.is_frozen = true;
+                if let Some(charge) = &mut life.memory {
+                    charge.on_idle();
+                }
                 if let Some(hub) = self.log.hub() {
                     hub.set_frozen(true);
                 }

@@ -38,14 +38,6 @@ impl Sandbox {
         init_limit_us(self.is_taken(), is_long, timeout_us, usual_us)
     }
 
-    /// Releases the start slot, so that other sandboxes can start. An init phase that takes this
-    /// long is waiting rather than computing.
-    pub(crate) fn release_start_slot(&self) {
-        if self.life().start_slot.take().is_some() {
-            self.pool.on_start_slot_free();
-        }
-    }
-
     /// Handles `POST /init/error`, or a program that cannot be executed.
     pub(crate) fn on_init_error(&self, fault: FunctionFailure) -> Result<(), RuntimeApiRejection> {
         let now = self.clock.monotonic_us();

@@ -13,8 +13,8 @@ use super::report::ReportState;
 use super::snap_start::SnapStartPhase;
 use crate::pool::gates::HeldPermit;
 use crate::pool::invocation::{Invocation, RuntimeEvent};
-use crate::pool::launch::StartSlot;
-use crate::pool::memory::MemoryReservation;
+use crate::pool::memory::MemoryCharge;
+use crate::pool::start_slots::StartSlot;
 use crate::rules::sandbox::State;
 
 /// The mutable state of a sandbox.
@@ -29,7 +29,7 @@ pub(crate) struct SandboxInner {
     pub(super) has_failed: bool,
     pub(super) freeze: FreezeTimer,
     pub(super) finishing: FinishTracker,
-    pub(super) memory: Option<MemoryReservation>,
+    pub(super) memory: Option<MemoryCharge>,
     pub(super) start_slot: Option<StartSlot>,
     /// The extensions. Most sandboxes have none.
     pub(super) ext: Option<Box<ExtensionState>>,
@@ -87,7 +87,7 @@ pub(crate) struct PeakMemory {
 }
 
 impl SandboxInner {
-    pub(super) fn new(memory: MemoryReservation, pending: Option<Invocation>) -> Self {
+    pub(super) fn new(memory: MemoryCharge, pending: Option<Invocation>) -> Self {
         Self {
             state: State::Launching,
             snap_start: SnapStartPhase::None,

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use super::{FunctionFailure, RuntimeApiRejection, Sandbox, SandboxInner};
 use crate::logs::sink::LinePosition;
 use crate::metrics::seconds;
-use crate::pool::memory::MemoryReservation;
+use crate::pool::memory::MemoryCharge;
 use crate::rules::report::{EndStatus, InitPhase, restore_report_line};
 use crate::rules::sandbox::State;
 use crate::rules::telemetry::event::Record;
@@ -66,7 +66,7 @@ impl Sandbox {
     /// Turns a new sandbox into a template, and takes over its memory.
     pub(in crate::pool) fn become_template(
         &self,
-    ) -> (oneshot::Receiver<TemplateResult>, Option<MemoryReservation>) {
+    ) -> (oneshot::Receiver<TemplateResult>, Option<MemoryCharge>) {
         let (sender, receiver) = oneshot::channel();
         let mut life = self.life();
         life.snap_start = SnapStartPhase::Template(Some(sender));

@@ -181,6 +181,10 @@ impl Sandbox {
     /// Stops the sandbox because it was evicted, its version was deleted, or the worker stops. Its
     /// running invocation gets a response.
     pub(crate) fn stop(&self) {
+        self.stop_with(FunctionFailure::Stopped);
+    }
+
+    pub(super) fn stop_with(&self, failure: FunctionFailure) {
         let mut life = self.life();
         let reason = if life.state == State::InitFailed {
             ShutdownReason::Failure
@@ -199,27 +203,15 @@ impl Sandbox {
             life.state = transition.next;
         }
         todo.lost = life.take_first();
-        todo.ended = life
-            .requests
-            .current
-            .take()
-            .map(|c| (c, CompletionCause::Fault(FunctionFailure::Stopped)));
-        todo.over = take_post(&mut life, FunctionFailure::Stopped.end_status());
+        todo.over = take_post(&mut life, failure.end_status());
+        let current = life.requests.current.take();
+        todo.ended = current.map(|c| (c, CompletionCause::Fault(failure)));
         todo.permit = life.requests.at_work.take();
-        // The memory reservation is released before the processes have exited, because the start
-        // that evicts this sandbox needs it now, and the shutdown phase of extensions is short.
-        life.memory = None;
+        if let Some(charge) = &mut life.memory {
+            charge.on_stopped();
+        }
         drop(life);
         self.perform(todo);
-    }
-
-    /// Returns the memory reserved for the sandbox, in MB.
-    pub(crate) fn held_memory_mib(&self) -> u32 {
-        if self.life().memory.is_some() {
-            self.pool.memory_mib()
-        } else {
-            0
-        }
     }
 
     /// Whether the launch must stop.

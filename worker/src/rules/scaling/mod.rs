@@ -23,6 +23,12 @@ pub(crate) use concurrency::ConcurrencyWindows;
 /// needed for about as long.
 pub(crate) const HORIZON_MS: u64 = 300_000;
 
+/// The idle time of a sandbox whose function has no regular pauses, when memory is scarce.
+pub(crate) const USUAL_IDLE_MS: u64 = 600_000;
+/// The least idle time while memory is ample. It is limited, because the sandboxes of a past burst
+/// also hold disk space, IP addresses and connections to databases.
+const AMPLE_IDLE_MS: u64 = 1_800_000;
+
 /// How many idle sandboxes of one version a worker keeps, and for how long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RetentionPolicy {
@@ -33,6 +39,23 @@ pub(crate) struct RetentionPolicy {
     pub(crate) idle_ms: u64,
     /// The time after which all idle sandboxes are evicted, milliseconds. The operator sets it.
     pub(crate) idle_limit_ms: u64,
+}
+
+impl RetentionPolicy {
+    /// Extends the policy for a worker whose memory has no better use. One sandbox stays until the
+    /// operator's limit.
+    pub(crate) fn with_ample_memory(self) -> Self {
+        Self {
+            desired_idle: self.desired_idle.max(1),
+            idle_ms: self.idle_ms.max(AMPLE_IDLE_MS).min(self.idle_limit_ms),
+            ..self
+        }
+    }
+}
+
+/// Whether at least a quarter of a worker's memory is not charged.
+pub(crate) fn is_memory_ample(charged_mib: u64, total_mib: u64) -> bool {
+    charged_mib <= total_mib - total_mib / 4
 }
 
 /// Returns the retention policy for a version that should have `desired` sandboxes, of which `busy`
@@ -71,13 +94,13 @@ pub(crate) fn worth(
     reuse_per_mille: u32,
     beyond: bool,
     idle_ms: u64,
-    memory_mib: u32,
+    memory_mib: u64,
 ) -> u64 {
     let mut spared = cold_start_us.saturating_mul(u64::from(reuse_per_mille));
     if beyond {
         spared = spared.saturating_mul(HORIZON_MS) / HORIZON_MS.saturating_add(idle_ms);
     }
-    spared / u64::from(memory_mib).max(1)
+    spared / memory_mib.max(1)
 }
 
 #[cfg(test)]
@@ -118,7 +141,7 @@ mod tests {
     proptest! {
         #[test]
         fn worth_grows_with_what_is_spared_and_falls_with_memory(
-            cost in 1_000_u64..10_000_000, reuse in 1_u32..1_000, idle in 0_u64..1_000_000, memory in 128_u32..10_240,
+            cost in 1_000_u64..10_000_000, reuse in 1_u32..1_000, idle in 0_u64..1_000_000, memory in 128_u64..10_240,
         ) {
             let of = |cost, reuse, beyond, idle, memory| worth(cost, reuse, beyond, idle, memory);
             let it = of(cost, reuse, true, idle, memory);

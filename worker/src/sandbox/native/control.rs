@@ -224,6 +224,10 @@ impl SandboxControl for LinuxControl {
         self.0.with_group(Ok(()), set)
     }
 
+    fn set_cpu_share(&self, millis: u32) -> io::Result<()> {
+        self.0.with_group(Ok(()), |group| group.set_share(millis))
+    }
+
     fn cpu_usage(&self) -> Option<CpuUsage> {
         self.0.with_group(None, |group| group.cpu_usage())
     }
@@ -234,6 +238,10 @@ impl SandboxControl for LinuxControl {
             Some(report) => report.memory_peak_bytes,
             None => self.0.with_group(None, |group| group.memory_peak_bytes()),
         }
+    }
+
+    fn memory_used_bytes(&self) -> Option<u64> {
+        self.0.with_group(None, |group| group.memory_used_bytes())
     }
 
     fn freeze(&self) -> io::Result<()> {

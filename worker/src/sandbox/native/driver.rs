@@ -29,9 +29,10 @@ use super::scratch::ScratchPool;
 use super::slots::{Slot, SlotPool};
 use super::wire::{SnapshotRole, StartRequest};
 use crate::endpoint::connections_max;
-use crate::options::host_memory_mib;
+use crate::options::{host_memory_mib, parse_meminfo};
 use crate::sandbox::driver::{
-    Checkpointer, Diagnosis, Driver, DriverError, PreparedSandbox, SandboxSpec, StartedSandbox,
+    Checkpointer, Diagnosis, Driver, DriverError, MemoryUsage, PreparedSandbox, SandboxSpec,
+    StartedSandbox,
 };
 use crate::sandbox::private::{PrivateInterface, PrivateNetworks};
 
@@ -42,6 +43,9 @@ const DESCRIPTORS_EACH: u64 = 18;
 /// The number of file descriptors reserved for everything but sandboxes: pools of prebuilt parts,
 /// code, cluster connections.
 const DESCRIPTORS_OTHER: u64 = 512;
+
+/// The fraction of the host's memory that sandboxes leave available, so that the kernel kills nothing.
+const HOST_RESERVE_DIVISOR: u64 = 32;
 
 /// The native driver of this host.
 #[derive(Debug)]
@@ -405,6 +409,26 @@ impl Driver for NativeDriver {
 
     fn can_prepare(&self) -> bool {
         true
+    }
+
+    fn sandboxes_max(&self) -> u32 {
+        u32::try_from(self.slots.limit()).unwrap_or(u32::MAX)
+    }
+
+    fn limit_memory(&self, mib: u64) -> io::Result<()> {
+        let hierarchy = self.hierarchy.as_ref();
+        hierarchy.map_or(Ok(()), |hierarchy| hierarchy.limit_memory(mib << 20))
+    }
+
+    fn memory_usage(&self) -> Option<MemoryUsage> {
+        let used_mib = self.hierarchy.as_ref()?.memory_used_bytes()? >> 20;
+        let host = std::fs::read_to_string("/proc/meminfo").ok()?;
+        let reserve_mib = parse_meminfo(&host, "MemTotal:")? / HOST_RESERVE_DIVISOR;
+        let available_mib = parse_meminfo(&host, "MemAvailable:")?;
+        Some(MemoryUsage {
+            used_mib,
+            usable_mib: (used_mib + available_mib).saturating_sub(reserve_mib),
+        })
     }
 
     fn private_networks(&self) -> Option<&dyn PrivateNetworks> {

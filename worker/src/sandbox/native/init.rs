@@ -67,8 +67,6 @@ pub(crate) struct InitPlan {
     pub(crate) cwd: CString,
     pub(crate) argv: Vec<CString>,
     pub(crate) env: Vec<CString>,
-    /// Whether the spawner has a negative `oom_score_adj`.
-    pub(crate) is_protected: bool,
     pub(crate) filter: std::rc::Rc<Vec<seccompiler::sock_filter>>,
     /// The extensions, if there are any.
     pub(crate) supervised: Option<SupervisionPlan>,
@@ -150,17 +148,11 @@ pub(super) fn report(socket: &OwnedFd, message: &InitReport) {
 
 /// Builds the sandbox, with the privileges that this needs.
 fn build(plan: &InitPlan, socket: &OwnedFd) -> Result<(), StepError> {
-    // If the worker is protected from the host's out-of-memory killer, init must drop that
-    // protection: a cgroup hangs at its memory limit if none of its processes can be killed. This
-    // is the first step, because this process can write `/proc/self/oom_score_adj` only before it
-    // changes its user.
-    if plan.is_protected {
-        // Become dumpable to own the files in `/proc/self` again. The spawner's change of user,
-        // just before the clone, gave them to the host's root.
-        prctl::set_dumpable(true).step(|| "become dumpable".to_owned())?;
-        std::fs::write("/proc/self/oom_score_adj", "0")
-            .step(|| "reset oom_score_adj".to_owned())?;
-    }
+    // If the host runs out of memory, the kernel must kill a sandbox and not a node. This is the
+    // first step, because the file is writable only before the change of user. A dumpable process
+    // owns its files in `/proc/self`, which the spawner's change of user gave to the host's root.
+    prctl::set_dumpable(true).step(|| "become dumpable".to_owned())?;
+    std::fs::write("/proc/self/oom_score_adj", "1000").step(|| "set oom_score_adj".to_owned())?;
     await_maps(socket)?;
     become_user(0, 0)?;
     // Init joins its cgroups only after the change of user. Older kernels allow the write only to

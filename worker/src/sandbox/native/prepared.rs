@@ -66,7 +66,7 @@ impl NativeDriver {
         if let Some(group) = &provided.group {
             group
                 .group()
-                .set_background()
+                .set_share(0)
                 .map_err(setup("set a share of CPU"))?;
         }
         let (orders, inside) = order_socket_pair().map_err(setup("create the socket of orders"))?;

@@ -153,10 +153,7 @@ fn prepare(worker: &OwnedFd) -> Result<Option<Spawner>, StepError> {
         .add(worker, EpollEvent::new(EpollFlags::EPOLLIN, WORKER))
         .step(|| "watch the worker".to_owned())?;
     let netns = File::open("/proc/self/ns/net").step(|| "open the network namespace".to_owned())?;
-    let oom_score_adj =
-        fs::read_to_string("/proc/self/oom_score_adj").step(|| "read oom_score_adj".to_owned())?;
     Ok(Some(Spawner {
-        is_protected: oom_score_adj.starts_with('-'),
         places: SharedMountDirs::create(Path::new(&state_dir))?,
         worker: worker
             .try_clone()
@@ -185,7 +182,6 @@ struct Spawner {
     places: SharedMountDirs,
     /// The spawner's own network namespace, to which it returns after each clone.
     netns: File,
-    is_protected: bool,
     filter: Rc<Vec<seccompiler::sock_filter>>,
     children: BTreeMap<u64, Child>,
     serial: u64,
@@ -396,7 +392,6 @@ impl Spawner {
             cwd: c_string(&request.cwd)?,
             argv: strings(&request.argv)?,
             env: strings(&request.env)?,
-            is_protected: self.is_protected,
             filter: if is_template {
                 Rc::new(seccomp::template_program())
             } else {

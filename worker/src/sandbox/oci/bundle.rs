@@ -68,6 +68,7 @@ pub(super) fn config(request: &ShimRequest, places: &BundlePaths) -> Value {
             "env": start.env,
             "cwd": start.cwd,
             "noNewPrivileges": true,
+            "oomScoreAdj": 1000,
             "capabilities": {
                 "bounding": nothing, "effective": nothing, "inheritable": nothing, "permitted": nothing, "ambient": nothing,
             },

@@ -249,6 +249,9 @@ async fn an_unused_version_is_not_reported_and_is_dropped_after_a_day() {
     let engine = Arc::clone(&f.worker.engine);
     clock.advance_ms(HOUR_MS);
     engine.sweep();
+    assert!(!engine.all_pools()[0].is_empty(), "memory is free");
+    clock.advance_ms(4 * HOUR_MS);
+    engine.sweep();
     assert!(engine.all_pools().iter().all(|pool| pool.is_empty()));
     f.reconnect().await;
     let load = loop {

@@ -29,7 +29,7 @@ impl VersionQueue {
     ) {
         let mut state = self.state();
         let row = state.row(worker);
-        let others = row.others_started.on_report(started, row.local_started);
+        let others = row.started.others.on_report(started, row.started.local);
         if others > 0 {
             state.terms.scale_out.on_others(others, now);
         }
@@ -64,6 +64,7 @@ impl State {
     /// wait.
     pub(super) fn rejection(
         &mut self,
+        is_async: bool,
         deadline: MonotonicMs,
         now: MonotonicMs,
     ) -> Option<InvokeError> {
@@ -76,22 +77,28 @@ impl State {
             let reason = self.terms.quota.concurrency_reason().to_owned();
             return Some(InvokeError::Throttled { reason });
         }
-        if self.is_saturated(now) && self.tickets.len() >= self.may_wait(deadline, now) {
-            return Some(self.too_many());
-        }
-        None
+        let ahead = self.tickets.ahead(is_async);
+        let is_too_long = if self.is_saturated(now) {
+            ahead >= self.may_wait(deadline, now)
+        } else if !is_async && self.estimator(now).is_known() {
+            let target = self.may_wait(deadline, now);
+            self.traffic.standing.rejects(ahead, target, now)
+        } else {
+            false
+        };
+        is_too_long.then(|| self.too_many(now))
     }
 
-    pub(super) fn too_many(&self) -> InvokeError {
-        InvokeError::Limited {
-            limit: GatewayLimit::QueueLength,
-            reason: self.terms.quota.rate_reason(),
-            retry_after_s: RETRY_AFTER_S,
+    pub(super) fn too_many(&self, now: MonotonicMs) -> InvokeError {
+        if self.is_saturated(now) {
+            GatewayLimit::Memory.capacity_error()
+        } else {
+            GatewayLimit::Overload.capacity_error()
         }
     }
 
     fn may_wait(&mut self, deadline: MonotonicMs, now: MonotonicMs) -> usize {
-        let served = self.served.per_second(now);
+        let served = self.traffic.served.per_second(now);
         let max = max_waiting(self.active_sandbox_count(), served, WAIT_MAX_MS);
         max.min(servable_in_time(served, deadline.since(now)))
     }
@@ -101,7 +108,7 @@ impl State {
     pub(super) fn shed(&mut self, now: MonotonicMs) {
         if self.is_saturated(now) {
             let retained = self.may_wait(MonotonicMs(u64::MAX), now);
-            let error = self.too_many();
+            let error = self.too_many(now);
             self.reject_beyond(retained, || error.clone());
         }
         if !self.terms.scale_out.allows_start(now) || self.sandboxes_left(now) == 0 {

@@ -30,9 +30,11 @@ use super::InvokeError;
 use super::holders::CandidateQuery;
 use super::worker::Worker;
 use crate::rules::burst::BurstTracker;
-use crate::rules::overload::ServiceRate;
+use crate::rules::demand::DemandEstimator;
+use crate::rules::overload::{ServiceRate, StandingQueue};
 use crate::rules::placement::PermitWait;
 use crate::rules::queue::{SOON_MS, Ticket, WaitQueue};
+use crate::throttles::GatewayLimit;
 
 /// The time after which a requested sandbox start that has not appeared in a worker's report is
 /// considered lost, and is requested again.
@@ -78,14 +80,31 @@ struct State {
     saturated: Option<MonotonicMs>,
     /// The time since which no connected worker has been allowed to run the version.
     unplaceable: Option<MonotonicMs>,
-    served: ServiceRate,
-    /// The completion rate over a short window, which gives a throughput estimate early in a burst.
-    ended: ServiceRate<SOON_MS>,
-    burst: BurstTracker,
+    traffic: Traffic,
     /// The time at which this queue last triggered a lookup of the function at a controller.
     refreshed: Option<MonotonicMs>,
     /// The number of worker rows created so far. It gives each row a unique number.
     streams: u64,
+}
+
+/// The measurements of a version's recent invocations.
+#[derive(Debug, Default)]
+struct Traffic {
+    served: ServiceRate,
+    /// The completion rate over a short window, which gives a throughput estimate early in a burst.
+    ended: ServiceRate<SOON_MS>,
+    burst: BurstTracker,
+    demand: DemandEstimator,
+    standing: StandingQueue,
+}
+
+/// The kind of an invocation's request for a sandbox.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Arrival {
+    /// Whether a worker has rejected the invocation before.
+    pub(crate) is_retry: bool,
+    /// Whether no client waits for the response.
+    pub(crate) is_async: bool,
 }
 
 /// The result of an invocation's request for a sandbox.
@@ -107,6 +126,9 @@ pub(crate) enum AcquireResult {
 #[derive(Debug, Default)]
 pub(crate) struct QueuePlan {
     pub(crate) starts: Vec<(Arc<Worker>, u32)>,
+    /// The values of `StartSandboxes` with these names.
+    pub(crate) is_async: bool,
+    pub(crate) charge_mib: Option<u32>,
     pub(crate) need: Option<PermitRequest>,
     /// Whether busy sandboxes will soon serve the invocations that get no new one.
     pub(crate) is_served_soon: bool,
@@ -172,9 +194,7 @@ impl VersionQueue {
                 has_task: false,
                 saturated: None,
                 unplaceable: None,
-                served: ServiceRate::default(),
-                ended: ServiceRate::default(),
-                burst: BurstTracker::default(),
+                traffic: Traffic::default(),
                 refreshed: None,
                 streams: 0,
             }),
@@ -190,7 +210,7 @@ impl VersionQueue {
     pub(crate) fn acquire(
         self: &Arc<Self>,
         terms: &VersionSettings,
-        again: bool,
+        arrival: Arrival,
         deadline: MonotonicMs,
         now: MonotonicMs,
         draws: [u64; 2],
@@ -199,22 +219,29 @@ impl VersionQueue {
         if !Arc::ptr_eq(&state.terms.pools, &terms.pools) {
             state.terms = terms.clone();
         }
+        let Arrival {
+            is_retry: again,
+            is_async,
+        } = arrival;
+        if !again {
+            state.estimator(now).on_arrival();
+        }
         if (again || state.tickets.is_empty())
             && let Some(picked) = state.reserve_best(&[], again && self.is_requesting(), now, draws)
         {
             return AcquireResult::Slot(picked.promise(self));
         }
         let ticket = if again {
-            state.tickets.enqueue_first(deadline)
-        } else if let Some(error) = state.rejection(deadline, now) {
+            state.tickets.enqueue_first(deadline, is_async)
+        } else if let Some(error) = state.rejection(is_async, deadline, now) {
             return AcquireResult::Refused(error);
-        } else if let Ok(ticket) = state.tickets.enqueue(deadline) {
+        } else if let Ok(ticket) = state.tickets.enqueue(deadline, is_async) {
             ticket
         } else {
-            return AcquireResult::Refused(state.too_many());
+            return AcquireResult::Refused(state.too_many(now));
         };
         let waiting = state.tickets.len();
-        state.burst.on_queued(waiting, now);
+        state.traffic.burst.on_queued(waiting, now);
         let (sender, slot) = oneshot::channel();
         state.waiters.insert(ticket, sender);
         let start_task = !std::mem::replace(&mut state.has_task, true);
@@ -286,8 +313,9 @@ impl VersionQueue {
         now: MonotonicMs,
     ) {
         let mut state = self.state();
-        state.burst.on_response(run_us, now);
-        state.ended.on_served(now);
+        state.traffic.burst.on_response(run_us, now);
+        state.traffic.ended.on_served(now);
+        state.estimator(now).on_completion();
         state.on_completed(self, worker, free, now);
     }
 
@@ -329,16 +357,24 @@ impl VersionQueue {
             StartRejection::UnknownVersion => UNKNOWN_VERSION_PAUSE_MS,
             StartRejection::NotRunnable(_) => NOT_RUNNABLE_PAUSE_MS,
         };
-        row.last_rejection = Some((why, now.plus(pause)));
+        row.feedback.last_rejection = Some((why, now.plus(pause)));
         state.terms.scale_out.on_not_started(not_started);
         drop(state);
         self.changed.notify_one();
         is_doubtful
     }
 
-    /// Records the memory that the worker would charge for one more sandbox. 0 means unknown.
-    pub(crate) fn on_charge(&self, worker: &Arc<Worker>, charge_mib: u32) {
-        self.state().row(worker).charge_mib = (charge_mib > 0).then_some(charge_mib);
+    /// Records the values of `VersionLoad` with these names.
+    pub(crate) fn on_measurements(
+        &self,
+        worker: &Arc<Worker>,
+        charge_mib: u32,
+        is_cpu_bound: bool,
+    ) {
+        let mut state = self.state();
+        let row = state.row(worker);
+        row.feedback.charge_mib = (charge_mib > 0).then_some(charge_mib);
+        row.feedback.is_cpu_bound = is_cpu_bound;
     }
 
     /// Records that none of the preferred workers got a permit, so that starts use other workers.
@@ -378,7 +414,10 @@ impl VersionQueue {
         let lacking = state.lacking(workers, now);
         for ticket in state.tickets.expire(now) {
             let late = lacking.clone().map(InvokeError::NoProvider);
-            state.reject(ticket, late.unwrap_or(InvokeError::WaitedTooLong));
+            let full = state
+                .saturated
+                .map(|_| GatewayLimit::Memory.capacity_error());
+            state.reject(ticket, late.or(full).unwrap_or(InvokeError::WaitedTooLong));
         }
         state.remove_closed_waiters();
         state.serve(self, now);
@@ -446,6 +485,18 @@ impl VersionQueue {
 }
 
 impl State {
+    /// Returns the estimator of the demand, advanced to `now`.
+    fn estimator(&mut self, now: MonotonicMs) -> &mut DemandEstimator {
+        let busy = || {
+            self.rows
+                .values()
+                .map(|row| row.busy)
+                .fold(0, u32::saturating_add)
+        };
+        self.traffic.demand.advance(busy, now);
+        &mut self.traffic.demand
+    }
+
     fn row(&mut self, worker: &Arc<Worker>) -> &mut WorkerRow {
         // A row of an earlier link is replaced, because the counts of invokes restart on each link.
         let streams = &mut self.streams;

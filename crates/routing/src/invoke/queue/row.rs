@@ -48,13 +48,25 @@ pub(super) struct WorkerRow {
     /// attributed to requested starts.
     pub(super) shown: u32,
     pub(super) requested: RequestedStarts,
-    /// The number of sandbox starts requested by this gateway that the worker has begun or may have
-    /// begun.
-    pub(super) local_started: u64,
-    pub(super) others_started: RemoteCountTracker,
+    pub(super) started: StartCounts,
+    pub(super) feedback: StartFeedback,
+}
+
+/// The counts from which the starts of other gateways are derived.
+#[derive(Debug, Default)]
+pub(super) struct StartCounts {
+    /// The starts requested by this gateway that the worker has begun or may have begun.
+    pub(super) local: u64,
+    pub(super) others: RemoteCountTracker,
+}
+
+/// What the worker has reported about further sandboxes of the version.
+#[derive(Debug, Default)]
+pub(super) struct StartFeedback {
     pub(super) last_rejection: Option<(StartRejection, MonotonicMs)>,
-    /// The memory that the worker would charge for one more sandbox, if it has reported that, MB.
+    /// The memory that one more would be charged, if the worker has measured that, MB.
     pub(super) charge_mib: Option<u32>,
+    pub(super) is_cpu_bound: bool,
 }
 
 /// The sandbox starts that this gateway has requested, but that have not appeared in the worker's
@@ -79,10 +91,8 @@ impl WorkerRow {
             busy: 0,
             shown: 0,
             requested: RequestedStarts::default(),
-            local_started: 0,
-            others_started: RemoteCountTracker::default(),
-            last_rejection: None,
-            charge_mib: None,
+            started: StartCounts::default(),
+            feedback: StartFeedback::default(),
         }
     }
 
@@ -121,7 +131,7 @@ impl WorkerRow {
         let shown = free.idle.saturating_add(starting).saturating_add(busy);
         let more = shown.saturating_sub(self.shown);
         if more > 0 && self.requested.starts > 0 {
-            self.last_rejection = None;
+            self.feedback.last_rejection = None;
         }
         self.requested.starts = self.requested.starts.saturating_sub(more);
         self.on_free(free);
@@ -169,7 +179,7 @@ impl WorkerRow {
     /// number. If such a start appears later, it is counted like a start of another gateway.
     pub(super) fn forget_requested_starts(&mut self) -> u32 {
         let request = std::mem::take(&mut self.requested.starts);
-        self.local_started = self.local_started.saturating_sub(u64::from(request));
+        self.started.local = self.started.local.saturating_sub(u64::from(request));
         request
     }
 
@@ -180,7 +190,7 @@ impl WorkerRow {
         terms: &VersionSettings,
         now: MonotonicMs,
     ) -> StartCandidate {
-        let charge_mib = self.charge_mib.unwrap_or(terms.memory_mib);
+        let charge_mib = self.feedback.charge_mib.unwrap_or(terms.memory_mib);
         let mut capacity = self.worker.tables.start_capacity();
         let own_idle = u64::from(self.reported) * u64::from(charge_mib);
         capacity.idle_memory_mib = capacity.idle_memory_mib.saturating_sub(own_idle);
@@ -206,7 +216,7 @@ impl WorkerRow {
     /// Returns the end of the pause, if the worker recently rejected a start for lack of memory and
     /// has accepted none since.
     fn memory_rejection(&self, now: MonotonicMs) -> Option<MonotonicMs> {
-        let (why, until) = self.last_rejection.as_ref()?;
+        let (why, until) = self.feedback.last_rejection.as_ref()?;
         (*why == StartRejection::NoMemory && now.since(*until) < FULL_FOR_MS).then_some(*until)
     }
 
@@ -226,11 +236,17 @@ impl WorkerRow {
         let is_rejected = |(why, until): &(StartRejection, MonotonicMs)| {
             matches!(why, StartRejection::NotRunnable(_)) && now < *until
         };
-        self.sandboxes() == 0 && self.last_rejection.as_ref().is_some_and(is_rejected)
+        self.sandboxes() == 0
+            && self
+                .feedback
+                .last_rejection
+                .as_ref()
+                .is_some_and(is_rejected)
     }
 
     pub(super) fn may_start(&self, now: MonotonicMs) -> bool {
-        self.last_rejection
+        self.feedback
+            .last_rejection
             .as_ref()
             .is_none_or(|(_, until)| now >= *until)
     }

@@ -120,7 +120,7 @@ impl State {
         let row = self.rows.get_mut(&id)?;
         row.sent += 1;
         row.busy += 1;
-        self.served.on_served(now);
+        self.traffic.served.on_served(now);
         Some(PickedWorker {
             worker: Arc::clone(&row.worker),
             stream: row.stream,

@@ -49,7 +49,7 @@ impl State {
             if !Arc::ptr_eq(&row.worker, worker) {
                 return None;
             }
-            match &row.last_rejection {
+            match &row.feedback.last_rejection {
                 Some((StartRejection::NotRunnable(text), until))
                     if now < *until && row.idle() + row.starting == 0 =>
                 {
@@ -72,8 +72,10 @@ impl State {
             }
         }
         let stalled = self.stalled(now);
-        let requested = self.demand(&stalled).starts_needed();
-        let mut requested = requested.min(self.sandboxes_left(now));
+        let mut demand = self.demand(&stalled);
+        let current = demand.busy.saturating_add(demand.starting);
+        demand.limit = self.estimator(now).pool_limit(current, demand.queued);
+        let mut requested = demand.starts_needed().min(self.sandboxes_left(now));
         let mut starts: Vec<(Arc<Worker>, u32)> = Vec::new();
         let saturated = self.saturated(now);
         let placement = self.place(requested, &[stalled.as_slice(), &saturated].concat(), now);
@@ -96,6 +98,8 @@ impl State {
         let exhausted = if unplaced > 0 { &saturated[..] } else { &[] };
         QueuePlan {
             starts,
+            is_async: self.tickets.ahead(false) == 0,
+            charge_mib: self.measured_charge_mib(),
             need: self.permit_request(
                 &placement.lacking_permits,
                 &stalled,
@@ -119,20 +123,32 @@ impl State {
         stalled.map(|row| row.worker.id).collect()
     }
 
+    /// Returns the largest charge that a worker has measured for a sandbox of the version.
+    fn measured_charge_mib(&self) -> Option<u32> {
+        self.rows
+            .values()
+            .filter_map(|row| row.feedback.charge_mib)
+            .max()
+    }
+
     /// Whether the worker may be asked for a sandbox now.
     fn may_ask(&self, row: &WorkerRow, now: MonotonicMs) -> bool {
         row.worker.tables.accepts_work() && row.may_start(now) && self.terms.allow(&row.worker)
     }
 
     /// Returns the workers that should get no new sandboxes, because their CPUs may be saturated
-    /// and their busy sandboxes will soon serve the waiting invocations.
+    /// and their busy sandboxes will soon serve the waiting invocations, or mostly wait for a CPU.
     fn saturated(&mut self, now: MonotonicMs) -> Vec<NodeId> {
-        let (serves_soon, busy_ms) = (self.serves_soon(now), self.served.busy_ms(now));
+        let (serves_soon, busy_ms) = (self.serves_soon(now), self.traffic.served.busy_ms(now));
         let busy = self.demand(&[]).busy;
-        let is_absorbed = self.burst.is_absorbed(self.tickets.len(), busy, now);
+        let is_absorbed = self
+            .traffic
+            .burst
+            .is_absorbed(self.tickets.len(), busy, now);
         let is_saturated = |row: &&WorkerRow| {
             let cpus = row.worker.tables.saturated_cpus();
             (serves_soon && may_be_saturated(cpus, busy_ms))
+                || (cpus > 0 && row.feedback.is_cpu_bound && self.traffic.demand.is_known())
                 || (is_absorbed && row.sandboxes() >= PER_SATURATED_CPU)
         };
         let rows = self.rows.values().filter(|row| row.busy > 0);
@@ -141,9 +157,12 @@ impl State {
 
     /// Whether the busy sandboxes serve all waiting invocations soon.
     pub(super) fn serves_soon(&mut self, now: MonotonicMs) -> bool {
-        let waited_ms = self.burst.queued_ms(now);
-        let expected = self.served.expected_per_second(now, waited_ms);
-        is_served_soon(self.tickets.len(), expected.max(self.ended.per_second(now)))
+        let waited_ms = self.traffic.burst.queued_ms(now);
+        let expected = self.traffic.served.expected_per_second(now, waited_ms);
+        is_served_soon(
+            self.tickets.len(),
+            expected.max(self.traffic.ended.per_second(now)),
+        )
     }
 
     fn demand(&self, stalled: &[NodeId]) -> SandboxDemand {
@@ -159,7 +178,6 @@ impl State {
             queued: u32::try_from(self.tickets.len()).unwrap_or(u32::MAX),
             starting: rows().map(starting).fold(0, u32::saturating_add),
             busy: rows().map(|row| row.busy).fold(0, u32::saturating_add),
-            // No overall limit is needed here, because placement limits each worker by its permits.
             limit: u32::MAX,
         }
     }
@@ -187,9 +205,9 @@ impl State {
         let row = self.rows.get_mut(&id)?;
         row.requested.starts += 1;
         row.requested.at = now;
-        row.local_started += 1;
+        row.started.local += 1;
         self.terms.scale_out.on_requested(now);
-        let charge_mib = row.charge_mib.unwrap_or(self.terms.memory_mib);
+        let charge_mib = row.feedback.charge_mib.unwrap_or(self.terms.memory_mib);
         row.worker.tables.on_start_requested(charge_mib);
         Some(Arc::clone(&row.worker))
     }

@@ -20,7 +20,7 @@ mod v2;
 
 use mountinfo::CgroupMounts;
 
-use crate::sandbox::driver::CpuUsage;
+use crate::sandbox::driver::{CpuUsage, INIT_SHARE_MILLIS};
 
 /// The path in a sandbox at which programs read their cgroup limits.
 const SHOWN_AT: &str = "/sys/fs/cgroup";
@@ -61,6 +61,15 @@ pub trait CgroupHierarchy: Debug + Send + Sync {
     /// The kernel's error. Groups that are still busy are left for the next time.
     fn sweep(&self) -> io::Result<usize>;
 
+    /// Does the work of [`Driver::limit_memory`](crate::sandbox::driver::Driver::limit_memory).
+    ///
+    /// # Errors
+    /// The kernel's error.
+    fn limit_memory(&self, bytes: u64) -> io::Result<()>;
+
+    /// Returns the memory of all groups in bytes, without the file cache.
+    fn memory_used_bytes(&self) -> Option<u64>;
+
     /// Removes the worker's own directories, once no group is left. Directories that are still in
     /// use stay.
     fn retire(&self);
@@ -74,12 +83,11 @@ pub trait Cgroup: Debug + Send + Sync {
     /// # Errors
     /// The kernel's error.
     fn set_limits(&self, limits: Limits) -> io::Result<()>;
-    /// Sets only the CPU share of the init phase. Use it for a group that has the correct limits
-    /// already.
+    /// Sets the CPU share, in thousandths of a CPU. 0 is the smallest, for background work.
     ///
     /// # Errors
     /// The kernel's error.
-    fn set_init_share(&self) -> io::Result<()>;
+    fn set_share(&self, millis: u32) -> io::Result<()>;
     /// Changes the limits from `before` to `limits`. Unchanged limits are not written again, to
     /// save time while an invocation waits for the sandbox.
     ///
@@ -87,17 +95,11 @@ pub trait Cgroup: Debug + Send + Sync {
     /// The kernel's error.
     fn change_limits(&self, limits: Limits, before: Limits) -> io::Result<()> {
         if limits == before {
-            self.set_init_share()
+            self.set_share(INIT_SHARE_MILLIS)
         } else {
             self.set_limits(limits)
         }
     }
-    /// Sets the smallest possible CPU share, which applies until the share of the init phase is
-    /// set. This is for background work that no invocation waits for yet.
-    ///
-    /// # Errors
-    /// The kernel's error.
-    fn set_background(&self) -> io::Result<()>;
     /// Returns the descriptors with which the sandbox's init process joins this cgroup.
     ///
     /// # Errors
@@ -131,6 +133,8 @@ pub trait Cgroup: Debug + Send + Sync {
     /// Returns the peak memory use in bytes, without the file cache. Once the limit was reached,
     /// the value includes the file cache.
     fn memory_peak_bytes(&self) -> Option<u64>;
+    /// Returns the current memory use in bytes, without the file cache.
+    fn memory_used_bytes(&self) -> Option<u64>;
     /// Freezes or thaws the group.
     ///
     /// # Errors
@@ -279,6 +283,13 @@ fn peak_without_cache(peak: u64, stat: &str, names: StatNames) -> u64 {
     peak.saturating_sub(cache).max(least).min(peak)
 }
 
+/// Returns the number in a group's file `usage`, minus the `reclaimable` fields of its `memory.stat`.
+fn read_unreclaimable(directory: &Path, usage: &str, reclaimable: &[&str]) -> Option<u64> {
+    let stat = fs::read_to_string(directory.join("memory.stat")).ok()?;
+    let reclaimable: Option<u64> = reclaimable.iter().map(|name| field(&stat, name)).sum();
+    Some(read_number(&directory.join(usage))?.saturating_sub(reclaimable?))
+}
+
 /// Returns the directories of the groups in `base`.
 fn groups_in(base: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
@@ -359,11 +370,6 @@ const SWEEP_PAUSE: std::time::Duration = std::time::Duration::from_millis(10);
 /// The CPU shares of a whole CPU.
 const SHARES_PER_CPU: u64 = 1024;
 
-/// The CPU shares of a sandbox in its init phase, independent of its memory limit. Without this,
-/// small functions would start last on a busy host. A sandbox has these shares for as long as its
-/// init phase lasts.
-const INIT_SHARES: u64 = SHARES_PER_CPU;
-
 /// Returns the CPU shares for this many thousandths of a CPU.
 fn cpu_shares(cpu_millis: u32) -> u64 {
     (u64::from(cpu_millis) * SHARES_PER_CPU / 1000).max(2)
@@ -421,7 +427,7 @@ mod tests {
 
     #[test]
     fn shares_and_quota_grow_alike() {
-        assert_eq!(cpu_shares(1000), INIT_SHARES);
+        assert_eq!(cpu_shares(1000), SHARES_PER_CPU);
         assert_eq!(cpu_shares(73), 74);
         assert_eq!(cpu_shares(1), 2);
         assert_eq!(cpu_quota_us(1000), CPU_PERIOD_US);

@@ -7,9 +7,10 @@ use std::{fs, io};
 
 use super::v2::{CgroupV2, HierarchyV2};
 use super::{
-    CPU_PERIOD_US, Cgroup, CgroupHierarchy, CpuUsage, INIT_SHARES, JoinDescriptors, Limits, SHOWN,
-    SHOWN_AT, StatNames, cgroup_path, cpu_quota_us, cpu_shares, create_directory, groups_in,
-    peak_without_cache, read_field, read_number, remove_directory, sweep_group, unwritable, write,
+    CPU_PERIOD_US, Cgroup, CgroupHierarchy, CpuUsage, INIT_SHARE_MILLIS, JoinDescriptors, Limits,
+    SHOWN, SHOWN_AT, StatNames, cgroup_path, cpu_quota_us, cpu_shares, create_directory, groups_in,
+    peak_without_cache, read_field, read_number, read_unreclaimable, remove_directory, sweep_group,
+    unwritable, write,
 };
 
 /// The worker's directories in the cgroup v1 hierarchies.
@@ -85,11 +86,14 @@ impl CgroupHierarchy for HierarchyV1 {
             pids: self.pids.join(name),
             unified: unified.map(|base| base.create_group(name)).transpose()?,
         };
-        for directory in group.directories() {
-            if let Err(error) = create_directory(directory) {
-                let _ = group.remove();
-                return Err(error);
-            }
+        let created = group
+            .directories()
+            .into_iter()
+            .try_for_each(|one| create_directory(one));
+        // A group inherits the setting of `limit_memory`, but must be killed at its own limit.
+        if let Err(error) = created.and_then(|()| write(&group.memory, "memory.oom_control", "0")) {
+            let _ = group.remove();
+            return Err(error);
         }
         Ok(Box::new(group))
     }
@@ -112,6 +116,20 @@ impl CgroupHierarchy for HierarchyV1 {
         Ok(swept)
     }
 
+    fn limit_memory(&self, bytes: u64) -> io::Result<()> {
+        // Before Linux 5.11, a group may ignore its children.
+        if read_number(&self.memory.join("memory.use_hierarchy")) == Some(0) {
+            return Err(io::Error::other("memory.use_hierarchy is 0"));
+        }
+        // Without the out-of-memory killer, a page fault waits until memory is free.
+        write(&self.memory, "memory.oom_control", "1")?;
+        write(&self.memory, "memory.limit_in_bytes", &bytes.to_string())
+    }
+
+    fn memory_used_bytes(&self) -> Option<u64> {
+        used_bytes(&self.memory)
+    }
+
     fn retire(&self) {
         for base in self.bases() {
             let _ = remove_directory(base);
@@ -120,6 +138,11 @@ impl CgroupHierarchy for HierarchyV1 {
             unified.retire();
         }
     }
+}
+
+fn used_bytes(directory: &Path) -> Option<u64> {
+    let cache = ["total_active_file ", "total_inactive_file "];
+    read_unreclaimable(directory, "memory.usage_in_bytes", &cache)
 }
 
 const STAT_NAMES: StatNames = StatNames {
@@ -161,15 +184,11 @@ impl Cgroup for CgroupV1 {
             write(&self.memory, "memory.limit_in_bytes", &bytes)?;
         }
         write(&self.pids, "pids.max", &limits.pids_max.to_string())?;
-        self.set_init_share()
+        self.set_share(INIT_SHARE_MILLIS)
     }
 
-    fn set_init_share(&self) -> io::Result<()> {
-        write(&self.cpu, "cpu.shares", &INIT_SHARES.to_string())
-    }
-
-    fn set_background(&self) -> io::Result<()> {
-        write(&self.cpu, "cpu.shares", "2")
+    fn set_share(&self, millis: u32) -> io::Result<()> {
+        write(&self.cpu, "cpu.shares", &cpu_shares(millis).to_string())
     }
 
     fn entrance(&self) -> io::Result<JoinDescriptors> {
@@ -209,8 +228,7 @@ impl Cgroup for CgroupV1 {
     }
 
     fn set_cpu(&self, share_millis: u32, quota_millis: u32) -> io::Result<()> {
-        let shares = cpu_shares(share_millis);
-        write(&self.cpu, "cpu.shares", &shares.to_string())?;
+        self.set_share(share_millis)?;
         write(&self.cpu, "cpu.cfs_period_us", &CPU_PERIOD_US.to_string())?;
         write(
             &self.cpu,
@@ -245,6 +263,10 @@ impl Cgroup for CgroupV1 {
         }
         let stat = fs::read_to_string(self.memory.join("memory.stat")).unwrap_or_default();
         Some(peak_without_cache(peak, &stat, STAT_NAMES))
+    }
+
+    fn memory_used_bytes(&self) -> Option<u64> {
+        used_bytes(&self.memory)
     }
 
     fn set_frozen(&self, frozen: bool) -> io::Result<()> {

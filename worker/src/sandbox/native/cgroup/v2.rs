@@ -11,9 +11,10 @@ use std::sync::OnceLock;
 use nix::sched::{CloneFlags, unshare};
 
 use super::{
-    CPU_PERIOD_US, Cgroup, CgroupHierarchy, CpuUsage, INIT_SHARES, JoinDescriptors, Limits,
+    CPU_PERIOD_US, Cgroup, CgroupHierarchy, CpuUsage, INIT_SHARE_MILLIS, JoinDescriptors, Limits,
     SHOWN_AT, StatNames, cgroup_path, cpu_quota_us, cpu_shares, create_directory, field, groups_in,
-    peak_without_cache, read_field, read_number, read_words, remove_directory, sweep_group, write,
+    peak_without_cache, read_field, read_number, read_unreclaimable, read_words, remove_directory,
+    sweep_group, write,
 };
 use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOEXEC, ATTR_NOSUID, new_file_system};
 
@@ -143,9 +144,22 @@ impl CgroupHierarchy for HierarchyV2 {
         Ok(left.len())
     }
 
+    fn limit_memory(&self, bytes: u64) -> io::Result<()> {
+        write(&self.base, "memory.high", &bytes.to_string())
+    }
+
+    fn memory_used_bytes(&self) -> Option<u64> {
+        used_bytes(&self.base)
+    }
+
     fn retire(&self) {
         let _ = remove_directory(&self.base);
     }
+}
+
+fn used_bytes(directory: &Path) -> Option<u64> {
+    let caches = ["active_file ", "inactive_file ", "slab_reclaimable "];
+    read_unreclaimable(directory, "memory.current", &caches)
 }
 
 const STAT_NAMES: StatNames = StatNames {
@@ -189,15 +203,15 @@ impl Cgroup for CgroupV2 {
             write(&self.path, "memory.swap.max", "0")?;
         }
         write(&self.path, "pids.max", &limits.pids_max.to_string())?;
-        self.set_init_share()
+        self.set_share(INIT_SHARE_MILLIS)
     }
 
-    fn set_init_share(&self) -> io::Result<()> {
-        write(&self.path, "cpu.weight", &weight(INIT_SHARES).to_string())
-    }
-
-    fn set_background(&self) -> io::Result<()> {
-        write(&self.path, "cpu.weight", "1")
+    fn set_share(&self, millis: u32) -> io::Result<()> {
+        write(
+            &self.path,
+            "cpu.weight",
+            &weight(cpu_shares(millis)).to_string(),
+        )
     }
 
     fn entrance(&self) -> io::Result<JoinDescriptors> {
@@ -228,8 +242,7 @@ impl Cgroup for CgroupV2 {
     }
 
     fn set_cpu(&self, share_millis: u32, quota_millis: u32) -> io::Result<()> {
-        let weight = weight(cpu_shares(share_millis));
-        write(&self.path, "cpu.weight", &weight.to_string())?;
+        self.set_share(share_millis)?;
         write(
             &self.path,
             "cpu.max",
@@ -271,6 +284,10 @@ impl Cgroup for CgroupV2 {
         }
         let stat = fs::read_to_string(self.path.join("memory.stat")).unwrap_or_default();
         Some(peak_without_cache(peak, &stat, STAT_NAMES))
+    }
+
+    fn memory_used_bytes(&self) -> Option<u64> {
+        used_bytes(&self.path)
     }
 
     fn set_frozen(&self, frozen: bool) -> io::Result<()> {
@@ -337,7 +354,7 @@ mod tests {
 
         // Limits that are already correct stay as they are.
         fs::write(path.join("memory.max"), "untouched").unwrap();
-        group.set_background().unwrap();
+        group.set_share(0).unwrap();
         group.change_limits(limits, limits).unwrap();
         let written = ["memory.max", "cpu.weight"].map(|f| fs::read_to_string(path.join(f)));
         assert_eq!(written.map(Result::unwrap), ["untouched", "39"]);

@@ -9,7 +9,13 @@ fn of_many_workers_some_are_looked_at_beginning_anywhere() {
     for worker in &workers {
         queue.on_report(worker, free(1, 0), [0, 0], NOW);
     }
-    let picked = |first: u64| match queue.acquire(&terms(), false, LATER, NOW, [first << 32, 0]) {
+    let picked = |first: u64| match queue.acquire(
+        &terms(),
+        Arrival::default(),
+        LATER,
+        NOW,
+        [first << 32, 0],
+    ) {
         AcquireResult::Slot(slot) => slot.worker.id.0,
         other => panic!("{other:?}"),
     };

@@ -18,6 +18,10 @@ use crate::invoke::tables::WorkerLoadReport;
 
 const NOW: MonotonicMs = MonotonicMs(1_000);
 const LATER: MonotonicMs = MonotonicMs(31_000);
+const RETRY: Arrival = Arrival {
+    is_retry: true,
+    is_async: false,
+};
 
 fn terms() -> VersionSettings {
     VersionSettings {
@@ -75,7 +79,7 @@ fn free(idle: u32, received: u64) -> FreeSandboxes {
 }
 
 fn wait(queue: &Arc<VersionQueue>) -> (Ticket, Receiver) {
-    match queue.acquire(&terms(), false, LATER, NOW, [0, 0]) {
+    match queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]) {
         Waiting { ticket, slot, .. } => (ticket, slot),
         other => panic!("{other:?}"),
     }
@@ -105,7 +109,7 @@ fn requests_bind_late_to_the_first_sandbox_in_order() {
     queue.on_completed(&a, free(1, 1), NOW);
     assert_eq!(bound(&mut third), Some(Ok(1)));
     queue.on_completed(&a, free(1, 2), NOW);
-    let next = queue.acquire(&terms(), false, LATER, NOW, [0, 0]);
+    let next = queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]);
     assert!(matches!(next, AcquireResult::Slot(slot) if slot.worker.id.0 == 1));
 }
 
@@ -200,7 +204,8 @@ fn a_version_with_a_provider_runs_on_its_workers_or_is_rejected_soon() {
     let (queue, a) = (queue(), worker(1, 9, 8_192));
     let b = labelled(2, 9, 1_024, &["gpu"]);
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
-    let Waiting { mut slot, .. } = queue.acquire(&terms, false, LATER, NOW, [0, 0]) else {
+    let Waiting { mut slot, .. } = queue.acquire(&terms, Arrival::default(), LATER, NOW, [0, 0])
+    else {
         panic!("a free sandbox elsewhere is none for it");
     };
     let allowed = queue.allowed(Arc::new(vec![Arc::clone(&a), Arc::clone(&b)]));
@@ -227,10 +232,12 @@ fn a_version_has_no_more_sandboxes_than_it_may() {
     let (queue, a) = (queue(), worker(1, 9, 8_192));
     queue.on_report(&a, free(0, 0), [0, 1], NOW);
     let mut waiting: Vec<_> = (0..4)
-        .map(|_| match queue.acquire(&terms, false, LATER, NOW, [0, 0]) {
-            Waiting { slot, .. } => slot,
-            _ => panic!("none is free"),
-        })
+        .map(
+            |_| match queue.acquire(&terms, Arrival::default(), LATER, NOW, [0, 0]) {
+                Waiting { slot, .. } => slot,
+                _ => panic!("none is free"),
+            },
+        )
         .collect();
     let workers = [Arc::clone(&a)];
     let plan = queue.plan(&workers, &workers, NOW).unwrap();
@@ -248,7 +255,8 @@ fn a_version_that_may_have_none_is_rejected_at_once_whatever_is_left_of_it() {
     };
     let (queue, a) = (queue(), worker(1, 9, 8_192));
     queue.on_report(&a, free(2, 0), [0, 0], NOW);
-    let Waiting { mut slot, .. } = queue.acquire(&terms, false, LATER, NOW, [0, 0]) else {
+    let Waiting { mut slot, .. } = queue.acquire(&terms, Arrival::default(), LATER, NOW, [0, 0])
+    else {
         panic!("what is idle is not used any more");
     };
     let workers = [Arc::clone(&a)];
@@ -260,13 +268,31 @@ fn a_version_that_may_have_none_is_rejected_at_once_whatever_is_left_of_it() {
 }
 
 #[test]
+fn a_synchronous_call_passes_waiting_events() {
+    let (queue, workers) = (queue(), [worker(1, 9, 8_192)]);
+    let event = Arrival {
+        is_retry: false,
+        is_async: true,
+    };
+    let acquire = |_| queue.acquire(&terms(), event, LATER, NOW, [0, 0]);
+    let _events: Vec<_> = (0..QUEUE_PER_FUNCTION).map(acquire).collect();
+    let is_async = || queue.plan(&workers, &workers, NOW).unwrap().is_async;
+    assert!(is_async());
+    let (_, mut call) = wait(&queue);
+    assert!(!is_async());
+    queue.on_report(&workers[0], free(1, 0), [0, 0], NOW);
+    assert_eq!(bound(&mut call), Some(Ok(1)));
+    assert!(is_async());
+}
+
+#[test]
 fn waiting_has_an_end_and_a_limit() {
     let queue = queue();
     let mut first = wait(&queue);
     assert!(queue.plan(&[], &[], LATER).is_none());
     assert_eq!(bound(&mut first.1), Some(Err(InvokeError::WaitedTooLong)));
     let _waiting: Vec<_> = (0..QUEUE_PER_FUNCTION).map(|_| wait(&queue)).collect();
-    let acquire = queue.acquire(&terms(), false, LATER, NOW, [0, 0]);
+    let acquire = queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]);
     assert!(matches!(
         acquire,
         AcquireResult::Refused(InvokeError::Limited { .. })
@@ -280,7 +306,7 @@ fn a_lost_worker_is_not_chosen() {
     a.tables.set_connected(false, NOW);
     queue.forget(a.id);
     assert!(matches!(
-        queue.acquire(&terms(), false, LATER, NOW, [0, 0]),
+        queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]),
         Waiting { .. }
     ));
 }
@@ -304,7 +330,7 @@ fn tables_that_lag_do_not_throttle_and_the_workers_word_does() {
     let pool = a.tables.pool(&terms().pools.on_demand).unwrap();
     pool.on_sent();
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
-    let acquire = || queue.acquire(&terms(), false, LATER, NOW, [0, 0]);
+    let acquire = || queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]);
     let AcquireResult::Slot(slot) = acquire() else {
         panic!("tried once")
     };
@@ -326,7 +352,7 @@ fn tables_that_lag_do_not_throttle_and_the_workers_word_does() {
 fn sandboxes_that_invokes_are_on_their_way_to_are_not_promised_again() {
     let (queue, a) = (queue(), worker(1, 9, 8_192));
     queue.on_report(&a, free(2, 0), [0, 0], NOW);
-    let acquire = || queue.acquire(&terms(), false, LATER, NOW, [0, 0]);
+    let acquire = || queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]);
     let used = |acquire: AcquireResult| match acquire {
         AcquireResult::Slot(slot) => slot.mark_used(),
         other => panic!("{other:?}"),
@@ -349,9 +375,9 @@ fn sandboxes_that_invokes_are_on_their_way_to_are_not_promised_again() {
 fn a_promise_that_is_not_used_is_taken_back() {
     let (queue, a) = (queue(), worker(1, 9, 8_192));
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
-    drop(queue.acquire(&terms(), false, LATER, NOW, [0, 0]));
+    drop(queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]));
     assert!(matches!(
-        queue.acquire(&terms(), false, LATER, NOW, [0, 0]),
+        queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]),
         AcquireResult::Slot(_)
     ));
 }
@@ -362,7 +388,7 @@ fn a_promise_that_is_not_used_is_taken_back() {
 fn one_that_waits_again_is_served_first() {
     let (queue, a) = (queue(), worker(1, 10, 4_096));
     let (_, mut waiting) = wait(&queue);
-    let Waiting { mut slot, .. } = queue.acquire(&terms(), true, LATER, NOW, [0, 0]) else {
+    let Waiting { mut slot, .. } = queue.acquire(&terms(), RETRY, LATER, NOW, [0, 0]) else {
         panic!("nothing is free");
     };
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
@@ -375,7 +401,7 @@ fn one_that_waits_again_is_served_first() {
 #[test]
 fn no_request_waits_after_the_leader_rejected() {
     let (queue, a, terms) = (queue(), worker(1, 1, 8_192), terms());
-    let acquire = |now| queue.acquire(&terms, false, LATER, now, [0, 0]);
+    let acquire = |now| queue.acquire(&terms, Arrival::default(), LATER, now, [0, 0]);
     let first = acquire(NOW);
     queue.plan(from_ref(&a), from_ref(&a), NOW);
     queue.throttle(from_ref(&a), "Reason", NOW);
@@ -393,7 +419,7 @@ fn no_request_waits_after_the_leader_rejected() {
 fn only_so_many_wait_for_memory_that_is_at_work() {
     let (queue, a, terms) = (queue(), worker(1, 1_000, 256), terms());
     let workers = [Arc::clone(&a)];
-    let acquire = |now| queue.acquire(&terms, false, LATER, now, [0, 0]);
+    let acquire = |now| queue.acquire(&terms, Arrival::default(), LATER, now, [0, 0]);
     let waiting: Vec<_> = (0..10).map(|_| acquire(NOW)).collect();
     assert_eq!(queue.plan(&workers, &workers, NOW).unwrap().starts[0].1, 2);
     queue.on_report(&a, free(0, 0), [0, 2], NOW);
@@ -435,7 +461,7 @@ fn no_more_sandboxes_are_asked_for_than_a_function_may_add() {
     });
     terms.scale_out.on_others(700, NOW);
     let _waiting: Vec<_> = (0..400)
-        .map(|_| queue.acquire(&terms, false, LATER, NOW, [0, 0]))
+        .map(|_| queue.acquire(&terms, Arrival::default(), LATER, NOW, [0, 0]))
         .collect();
     let plan = queue
         .plan(&[Arc::clone(&a)], &[Arc::clone(&a)], NOW)
@@ -451,7 +477,7 @@ fn no_more_sandboxes_are_asked_for_than_a_function_may_add() {
     queue.on_sandboxes_started(&a, 305, NOW);
     let later = NOW.plus(100);
     let _more: Vec<_> = (0..50)
-        .map(|_| queue.acquire(&terms, false, LATER, later, [0, 0]))
+        .map(|_| queue.acquire(&terms, Arrival::default(), LATER, later, [0, 0]))
         .collect();
     let plan = queue.plan(&[], from_ref(&a), later).unwrap();
     assert_eq!(plan.starts[0].1, 5);

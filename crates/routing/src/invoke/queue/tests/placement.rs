@@ -38,7 +38,7 @@ fn a_reported_charge_replaces_the_memory_size() {
     for (charge_mib, expected) in [(0, 2), (64, 1)] {
         let (queue, workers) = (queue(), [worker(1, 9, 100), worker(2, 9, 8_192)]);
         let _waiting = wait(&queue);
-        queue.on_charge(&workers[0], charge_mib);
+        queue.on_measurements(&workers[0], charge_mib, false);
         assert_eq!(starts(&queue, &workers, NOW), [expected]);
     }
 }

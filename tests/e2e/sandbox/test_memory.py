@@ -1,0 +1,166 @@
+"""Memory is admitted by measured use, and a full worker keeps its promises (ADR 61)."""
+
+import concurrent.futures
+import contextlib
+import json
+import pathlib
+import subprocess
+
+import botocore.exceptions
+import pytest
+
+from support.harness import HEARTH, create, invoke, processes, until
+from support.metrics import metric, series
+from support.quotas import start
+
+# With `hold`, an invocation waits until the test removes its file of that name. Then it fills `fill` MB.
+APP = """
+import os, time
+SANDBOX = os.urandom(8).hex()
+def handler(event, context):
+    if "hold" in event and not os.path.exists("/tmp/released"):
+        open("/tmp/" + event["hold"], "w").close()
+        while os.path.exists("/tmp/" + event["hold"]):
+            time.sleep(0.2)
+        open("/tmp/released", "w").close()
+    filled = b"x" * (event.get("fill", 0) << 20)
+    time.sleep(event.get("sleep", 0))
+    return SANDBOX
+"""
+MB = 1 << 20
+
+
+class Worker:
+    """A cluster with one small worker, and the function `name`, which has run a few times."""
+
+    def __init__(self, cluster, name, threads):
+        self.cluster, self.name, self.threads = cluster, name, threads
+        self.client = cluster.client(max_pool_connections=64, read_timeout=300)
+        (self.node,) = cluster.nodes("worker")
+        self.deploy(name, 512)
+        for _ in range(3):
+            self.call(name)
+
+    def deploy(self, name, memory):
+        create(self.client, name, {"app.py": APP}, MemorySize=memory, Timeout=300)
+
+    def call(self, name, **event):
+        """The id of the sandbox, or the error response."""
+        try:
+            response, body = invoke(self.client, name, event)
+        except botocore.exceptions.ClientError as error:
+            return error.response
+        assert "FunctionError" not in response, body
+        return body
+
+    def hold(self, count, **event):
+        return [self.threads.submit(self.call, self.name, hold=self.name, **event) for _ in range(count)]
+
+    def send(self, count, **event):
+        for _ in range(count):
+            self.client.invoke(
+                FunctionName=self.name, InvocationType="Event", Payload=json.dumps({"hold": self.name, **event})
+            )
+
+    def held(self):
+        """The files of the waiting invocations. Each sandbox shows its file through two processes."""
+        files = {}
+        for pid in processes(self.name):
+            with contextlib.suppress(OSError):
+                namespace = pathlib.Path(f"/proc/{pid}/ns/mnt").readlink()
+                files[namespace] = pathlib.Path(f"/proc/{pid}/root/tmp/{self.name}")
+        return list(files.values())
+
+    def release(self):
+        for file in self.held():
+            with contextlib.suppress(OSError):
+                file.unlink()
+
+    def results(self, calls):
+        until(lambda: self.release() or all(call.done() for call in calls), "all calls complete", 200, 0.2)
+        return [call.result() for call in calls]
+
+    def memory(self, kind):
+        return metric(self.node, f"hearth_worker_memory_{kind}_bytes") / MB
+
+    def outcomes(self, outcome):
+        return sum(series(self.node, "hearth_invocations_total", outcome=outcome))
+
+    def reserve(self, name):
+        self.deploy(name, 128)
+        self.client.put_function_concurrency(FunctionName=name, ReservedConcurrentExecutions=1)
+        until(lambda: self.memory("reserved") == 128, "memory is reserved for a function that never ran")
+
+
+@pytest.fixture
+def worker(request, tmp_path, name):
+    options = "[worker]\nmemory_mib = 1024\n" + getattr(request, "param", "")
+    with concurrent.futures.ThreadPoolExecutor(64) as threads:
+        cluster = start(tmp_path, options)
+        try:
+            yield Worker(cluster, name, threads)
+        finally:
+            cluster.stop()
+
+
+def test_sandboxes_are_charged_their_measured_use(worker):
+    calls = worker.hold(12)
+    until(lambda: len(worker.held()) == 12, "six times the worker's memory runs at once")
+    until(lambda: 12 < worker.memory("used") < worker.memory("charged") >= 12 * 32, "running ones have a margin")
+    assert len(set(worker.results(calls))) == 12
+    until(lambda: worker.memory("charged") < 12 * 24, "frozen ones count with what they hold")
+    assert metric(worker.node, "hearth_sandboxes") >= 12
+
+
+@pytest.mark.parametrize("worker", ["memory_overcommit = 1"], indirect=True)
+def test_without_overcommit_a_throttle_names_the_memory(worker):
+    calls = worker.hold(8)
+    throttle = next(concurrent.futures.as_completed(calls, 60)).result()
+    assert (throttle["Error"]["Code"], throttle["Reason"]) == ("TooManyRequestsException", "InsufficientMemory")
+    until(lambda: len(worker.held()) == 2, "two limits fit")
+    until(lambda: metric(worker.node, "hearth_worker_saturation") == 1, "the worker is saturated")
+    assert len({result for result in worker.results(calls) if isinstance(result, str)}) == 2
+
+
+def test_a_flood_of_events_leaves_room_for_reservations_and_synchronous_calls(worker):
+    worker.reserve("reserved")
+    worker.deploy("ordinary", 128)
+    worker.send(60)
+    (gateway,) = worker.cluster.nodes("gateway")
+    until(lambda: series(gateway, "hearth_function_throttles_total", reason="InsufficientMemory"), "the worker is full")
+    for name in ("ordinary", worker.name, "reserved"):
+        assert isinstance(worker.call(name), str), name
+    until(lambda: worker.release() or worker.outcomes("Success") >= 3 + 3 + 60, "all events run", 120, 0.2)
+
+
+def test_sandboxes_that_outgrow_the_worker_are_terminated_and_events_are_retried(worker):
+    client, pid = worker.client, worker.node["pid"]
+    worker.reserve("reserved")
+    worker.deploy("provisioned", 256)
+    client.publish_version(FunctionName="provisioned")
+    version = {"FunctionName": "provisioned", "Qualifier": "1"}
+    client.put_provisioned_concurrency_config(**version, ProvisionedConcurrentExecutions=1)
+    until(lambda: client.get_provisioned_concurrency_config(**version)["Status"] == "READY", "it is provisioned")
+    client.put_function_event_invoke_config(FunctionName=worker.name, MaximumRetryAttempts=0)
+
+    worker.send(4, fill=480, sleep=0.5)
+    until(lambda: len(worker.held()) == 4, "the events run")
+    calls = worker.hold(5, fill=480, sleep=0.5)
+    until(lambda: len(worker.held()) == 9, "the calls run")
+    largest = worker.threads.submit(worker.call, "provisioned:1", fill=230, sleep=6)
+    until(lambda: worker.memory("used") > 280, "the provisioned sandbox is the largest")
+    worker.release()
+    until(lambda: worker.outcomes("MemoryPressure"), "the worker is full")
+    assert isinstance(worker.call("reserved"), str)
+    assert isinstance(largest.result(), str)
+
+    failures = [result for result in worker.results(calls) if not isinstance(result, str)]
+    assert {failure["Error"]["Code"] for failure in failures} == {"ServiceException"}
+    expected = 3 + 2 + 4 + len(calls) - len(failures)
+    until(lambda: worker.release() or worker.outcomes("Success") == expected, "all events complete", 200, 0.2)
+    assert worker.cluster.nodes("worker")[0]["pid"] == pid
+    why = [HEARTH, "why", failures[0]["ResponseMetadata"]["RequestId"]]
+    until(
+        lambda: "The worker ran out of memory" in subprocess.check_output(why, env=worker.cluster.env(), text=True),
+        "`hearth why` explains the failure",
+    )

@@ -1,0 +1,76 @@
+//! The measurements of a sandbox's memory, and its termination under memory pressure.
+
+use hearth_core::ids::MonotonicMs;
+
+use super::{FunctionFailure, Sandbox, mib};
+use crate::rules::memory::RunningSandbox;
+use crate::rules::sandbox::State;
+
+impl Sandbox {
+    /// Returns the time of the last sample, or `None` if the use cannot have changed since.
+    pub(in crate::pool) fn sample_due_since(&self) -> Option<MonotonicMs> {
+        let life = self.life();
+        let charge = life.memory.as_ref().filter(|one| !one.is_sample_final)?;
+        Some(charge.sampled_at.unwrap_or(MonotonicMs(0)))
+    }
+
+    /// Reads the current use from the kernel.
+    pub(in crate::pool) fn sample_memory(&self) {
+        let now = MonotonicMs(self.clock.monotonic_ms());
+        let life = &mut *self.life();
+        let Some(charge) = &mut life.memory else {
+            return;
+        };
+        let control = self.launched.control.get();
+        if let Some(bytes) = control.and_then(|control| control.memory_used_bytes()) {
+            charge.on_sample(mib(bytes).into(), life.freeze.is_frozen(), now);
+        }
+        // A sandbox must become evictable even if it is not frozen, as with a long `freeze_after`.
+        if life.state == State::Idle {
+            charge.on_idle();
+        }
+    }
+
+    pub(in crate::pool) fn lower_estimate(&self) {
+        if let Some(charge) = &mut self.life().memory {
+            charge.lower_estimate();
+        }
+    }
+
+    /// Returns the sandbox's charge, in MB.
+    pub(in crate::pool) fn charged_mib(&self) -> u64 {
+        let policy = self.pool.shared.memory.policy;
+        let footprint = self.life().memory.as_ref().map(|one| one.footprint());
+        footprint.map_or(0, |one| {
+            one.admitted_mib() + one.excess_mib() + one.idle_mib(policy)
+        })
+    }
+
+    pub(in crate::pool) fn as_running(&self) -> Option<RunningSandbox> {
+        let footprint = self.life().memory.as_ref()?.footprint();
+        Some(RunningSandbox {
+            id: self.id,
+            used_mib: footprint.used_mib?,
+            excess_mib: footprint.excess_mib(),
+            is_reserved: self.pool.memory.share().unreserved_mib() == 0,
+        })
+    }
+
+    /// Kills the sandbox without a shutdown phase. Its real peak stays unknown, so its version is
+    /// charged its limit from now on, and the retry cannot be terminated here again.
+    pub(in crate::pool) fn terminate_for_memory(&self) {
+        let (limit_mib, now) = (
+            self.pool.memory_mib(),
+            MonotonicMs(self.clock.monotonic_ms()),
+        );
+        self.pool
+            .memory
+            .update_profile(|profile| profile.on_sample(limit_mib.into(), now));
+        // The report of the invocation must have the current peak.
+        self.life().peak.read_us = 0;
+        self.stop_with(FunctionFailure::MemoryPressure);
+        if let Some(control) = self.launched.control.get() {
+            control.kill();
+        }
+    }
+}

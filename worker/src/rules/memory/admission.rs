@@ -1,0 +1,157 @@
+//! Decides whether a sandbox may run. Idle sandboxes do not count here, as they can be evicted.
+//!
+//! Fair shares need no list of tenants. The more an owner has, the more it must leave free, so a
+//! newcomer finds room at once (dynamic thresholds, Choudhury and Hahne 1998). If the newcomer needs
+//! more, a ceiling makes the largest owners shrink as their invocations complete.
+
+use hearth_core::limits::MEMORY_MIN_MIB;
+
+/// An account leaves free this fraction of what it has. Its function and an event add their own.
+const ACCOUNT_DIVISOR: u64 = 16;
+const FUNCTION_DIVISOR: u64 = 12;
+/// The fraction for events. It applies to the memory of all running sandboxes.
+const EVENT_DIVISOR: u64 = 10;
+
+/// The purpose for which a sandbox is admitted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AdmissionClass {
+    /// A client waits for the response.
+    Synchronous,
+    /// An event or a batch from a source, which can wait in its queue.
+    Asynchronous,
+    /// Provisioned concurrency. It is charged its limit, and is outside the shares.
+    Provisioned,
+}
+
+impl AdmissionClass {
+    pub(crate) fn on_demand(is_async: bool) -> Self {
+        if is_async {
+            Self::Asynchronous
+        } else {
+            Self::Synchronous
+        }
+    }
+}
+
+/// The memory of a worker, without the sandbox that is to be admitted.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct WorkerUsage {
+    pub(crate) total_mib: u64,
+    /// The estimates of the running sandboxes.
+    pub(crate) admitted_mib: u64,
+    /// What running sandboxes use above their estimates.
+    pub(crate) excess_mib: u64,
+    /// The unused parts of the reservations of other functions.
+    pub(crate) reserved_mib: u64,
+}
+
+/// The admitted memory of a function and its account, beyond their reservations.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct OwnerUsage {
+    pub(crate) account_mib: u64,
+    pub(crate) function_mib: u64,
+    /// The unused part of the function's reservation.
+    pub(crate) reserved_mib: u64,
+    /// The current results of [`fair_ceiling`].
+    pub(crate) account_ceiling_mib: Option<u64>,
+    pub(crate) function_ceiling_mib: Option<u64>,
+}
+
+/// Returns the memory that is lacking to run a sandbox with an estimate of `mib`. 0 admits it.
+pub(crate) fn shortage(
+    worker: WorkerUsage,
+    owner: OwnerUsage,
+    mib: u64,
+    class: AdmissionClass,
+) -> u64 {
+    let lacking = |more_mib: u64| (worker.admitted_mib + more_mib).saturating_sub(worker.total_mib);
+    let needed_mib = mib + worker.excess_mib + worker.reserved_mib;
+    if class == AdmissionClass::Provisioned {
+        return lacking(needed_mib + owner.reserved_mib);
+    }
+    if mib <= owner.reserved_mib {
+        // Sandboxes above their estimates cannot take a reservation: they would be terminated.
+        return lacking(mib);
+    }
+    let mut headroom_mib =
+        owner.account_mib / ACCOUNT_DIVISOR + owner.function_mib / FUNCTION_DIVISOR;
+    if class == AdmissionClass::Asynchronous && owner.account_mib > 0 {
+        headroom_mib += worker.admitted_mib / EVENT_DIVISOR;
+    }
+    // Less than the smallest function would be of no use to a newcomer.
+    headroom_mib -= headroom_mib % u64::from(MEMORY_MIN_MIB);
+    let above = |used_mib: u64, ceiling_mib: Option<u64>| {
+        let ceiling_mib = ceiling_mib.filter(|_| used_mib > 0);
+        ceiling_mib.map_or(0, |ceiling_mib| {
+            (used_mib + mib).saturating_sub(ceiling_mib)
+        })
+    };
+    lacking(needed_mib + headroom_mib)
+        .max(above(owner.account_mib, owner.account_ceiling_mib))
+        .max(above(owner.function_mib, owner.function_ceiling_mib))
+}
+
+/// Returns the ceiling to which the largest of `usages_mib` must shrink, for an owner that lacks
+/// `shortage_mib` to reach `wanted_mib`. `None` if they would then have less than that owner.
+///
+/// If possible it frees a quarter of `wanted_mib` more, so that a growing owner needs few rounds.
+pub(crate) fn fair_ceiling(
+    mut usages_mib: Vec<u64>,
+    wanted_mib: u64,
+    shortage_mib: u64,
+) -> Option<u64> {
+    usages_mib.sort_unstable_by(|a, b| b.cmp(a));
+    let level = |freed_mib: u64| {
+        let mut sum_mib = 0;
+        let levels = usages_mib.iter().zip(1..).map(|(mib, count)| {
+            sum_mib += mib;
+            sum_mib.saturating_sub(freed_mib) / count
+        });
+        levels.max().filter(|level| *level >= wanted_mib)
+    };
+    level(shortage_mib + wanted_mib / 4).or_else(|| level(shortage_mib))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_ceiling_frees_enough_and_only_from_larger_owners(
+            usages in prop::collection::vec(0_u64..5_000, 0..8),
+            wanted in 1_u64..4_000, lacking in 1_u64..4_000,
+        ) {
+            let freed = |level| usages.iter().map(|mib| mib.saturating_sub(level)).sum::<u64>();
+            match fair_ceiling(usages.clone(), wanted, lacking) {
+                Some(level) => {
+                    prop_assert!(level >= wanted && freed(level) >= lacking);
+                    prop_assert!(freed(level + 1) < lacking + wanted / 4);
+                }
+                None => prop_assert!(freed(wanted) < lacking),
+            }
+        }
+    }
+
+    #[test]
+    fn excess_use_stops_all_admissions_except_reserved_ones() {
+        let worker = WorkerUsage {
+            total_mib: 1_000,
+            admitted_mib: 500,
+            excess_mib: 500,
+            reserved_mib: 0,
+        };
+        for (reserved_mib, expected) in [(0, 64), (63, 64), (64, 0)] {
+            let owner = OwnerUsage {
+                reserved_mib,
+                ..OwnerUsage::default()
+            };
+            assert_eq!(
+                shortage(worker, owner, 64, AdmissionClass::Synchronous),
+                expected
+            );
+        }
+    }
+}
