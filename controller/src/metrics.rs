@@ -16,13 +16,20 @@ pub(crate) struct ControllerMetrics {
     pub(crate) applied: Gauge,
     pub(crate) state: StateMetrics,
     pub(crate) proposals: Counter,
-    pub(crate) grants: Counter,
-    pub(crate) needs: Counter,
-    pub(crate) throttled: Counter,
+    pub(crate) permits: PermitMetrics,
     pub(crate) workers: Gauge,
+    pub(crate) unbacked_reservations: Gauge,
     pub(crate) catalog: CatalogMetrics,
     pub(crate) blobs_deleted: Counter,
     pub(crate) messages: MessageGauges,
+}
+
+/// The leader's decisions about permits.
+#[derive(Debug)]
+pub(crate) struct PermitMetrics {
+    pub(crate) grants: Counter,
+    pub(crate) needs: Counter,
+    pub(crate) throttled: Counter,
 }
 
 /// The size of the replicated state.
@@ -85,15 +92,21 @@ impl ControllerMetrics {
                 ),
             },
             proposals: counter("proposals", "Commands proposed by this controller"),
-            grants: counter("grants", "Changes of grants committed while leading"),
-            needs: counter("capacity_needs", "Requests of gateways for capacity"),
-            throttled: counter(
-                "capacity_at_limit",
-                "Requests for capacity rejected at the limit",
-            ),
+            permits: PermitMetrics {
+                grants: counter("grants", "Changes of grants committed while leading"),
+                needs: counter("capacity_needs", "Requests of gateways for capacity"),
+                throttled: counter(
+                    "capacity_at_limit",
+                    "Requests for capacity rejected at the limit",
+                ),
+            },
             workers: gauge(
                 "workers_in_session",
                 "Workers with a session at this leader",
+            ),
+            unbacked_reservations: gauge(
+                "reservations_unbacked",
+                "Functions whose reserved concurrency lacks memory, while leading",
             ),
             catalog: CatalogMetrics {
                 readers: gauge("catalog_readers", "Open catalog streams"),

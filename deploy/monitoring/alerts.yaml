@@ -51,6 +51,20 @@ groups:
         annotations:
           summary: "Invocations wait for sandboxes at {{ $labels.instance }}."
           description: "Add workers or memory."
+      - alert: HearthSaturated
+        expr: avg(avg_over_time(hearth_worker_saturation[2m])) >= 0.85
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The CPUs or the memory of the workers are {{ $value | humanizePercentage }} full."
+          description: "Add workers. hearth top shows the busiest functions."
+      - alert: HearthReservationsUnbacked
+        expr: max(hearth_reservations_unbacked) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The reserved concurrency of {{ $value }} functions is not backed by memory."
+          description: "hearth doctor names them. Add workers, or lower the reservations."
       - alert: HearthRequestsShed
         expr: rate(hearth_gateway_shed_total[5m]) > 0
         for: 1m

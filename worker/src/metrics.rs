@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use hearth_core::capacity::Capacity;
 use hearth_core::usage::BillableItem;
 use hearth_node::metrics::Metrics;
 use hearth_node::top_metrics::{Aggregation, TopMetric};
@@ -12,8 +13,6 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
-
-use crate::pool::capacity::CapacityReport;
 
 /// The metric label for the result of an invocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
@@ -101,7 +100,7 @@ impl CapacityMetrics {
         }
     }
 
-    pub(crate) fn set(&self, report: CapacityReport) {
+    pub(crate) fn set(&self, report: Capacity) {
         let bytes = |mib: u64| i64::try_from(mib << 20).unwrap_or(i64::MAX);
         self.used.set(bytes(report.used_mib));
         self.charged.set(bytes(report.charged_mib));

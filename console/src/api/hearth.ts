@@ -8,7 +8,14 @@ import { ApiError, classifyError } from "@/model/errors";
 import { endTimeUs, mergeWindows, WINDOW_SIZE, type InvocationWindow } from "@/model/invocations";
 import { parseJson } from "@/model/json";
 import type { TimeRange } from "@/model/ranges";
-import type { Cluster, Invocation, InvocationDetail, InvocationQuery, SandboxCounts } from "@/model/records";
+import type {
+  Cluster,
+  Invocation,
+  InvocationDetail,
+  InvocationQuery,
+  SandboxCounts,
+  UnbackedReservation,
+} from "@/model/records";
 import { config, DEADLINE_MS, nowMs } from "./config";
 import { LIVE_MS, pollEvery, readPages, shouldRetry } from "./queries";
 
@@ -119,4 +126,12 @@ export const useSandboxes = () =>
     queryFn: async ({ signal }) =>
       (await call<{ Versions?: SandboxCounts[] }>("ListSandboxes", {}, signal)).Versions ?? [],
     refetchInterval: pollEvery(LIVE_MS),
+  });
+
+export const useUnbackedReservations = (FunctionName: string) =>
+  useQuery({
+    queryKey: ["unbacked-reservations", FunctionName],
+    queryFn: async ({ signal }) =>
+      (await call<{ Reservations?: UnbackedReservation[] }>("ListUnbackedReservations", { FunctionName }, signal))
+        .Reservations ?? [],
   });

@@ -101,7 +101,21 @@ export interface InvocationQuery {
   EndTimeUs?: number;
 }
 
-export interface ClusterNode {
+export interface Capacity {
+  MemoryMb: number;
+  UsedMemoryMb: number;
+  ChargedMemoryMb: number;
+  ReservedMemoryMb: number;
+  FreeMemoryMb: number;
+  SaturationPercent: number;
+}
+
+export interface UnbackedReservation {
+  FunctionName: string;
+  Message: string;
+}
+
+export interface ClusterNode extends Partial<Capacity> {
   Id: string;
   Role: string;
   Address: string;
@@ -110,8 +124,6 @@ export interface ClusterNode {
   Release: string;
   Sandboxes: number;
   InFlight: number;
-  MemoryMb: number;
-  FreeMemoryMb: number;
 }
 
 export interface Cluster {
@@ -120,6 +132,7 @@ export interface Cluster {
   Term: number;
   AppliedIndex: number;
   Nodes?: ClusterNode[];
+  Capacity?: Capacity;
   Accounts?: { Id: string; Name: string; State: string; ConcurrencyLimit?: number }[];
 }
 

@@ -33,6 +33,8 @@ const NEED_TIMEOUT: Duration = Duration::from_millis(NEED_DEADLINE_MS + 500);
 const ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for the leader's cluster status response.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most unbacked reservations in a response, which then has about 2 MB.
+const UNBACKED_MAX: usize = 10_000;
 
 #[derive(Clone, Debug)]
 pub(crate) struct ControlService {
@@ -61,6 +63,9 @@ impl Control for ControlService {
         }
         if let ControlRequest::GetProvisioned { account, name } = request {
             return reported(self.provisioned(call, account, name).await?.into_inner());
+        }
+        if let ControlRequest::ListUnbackedReservations { account } = request {
+            return reported(self.unbacked(call, account).await?.into_inner());
         }
         let call = call.into_inner();
         if call.once && (call.token.is_empty() || call.token.len() > TOKEN_MAX) {
@@ -151,10 +156,7 @@ impl ControlService {
     ) -> Result<Response<pb::ControlAnswer>, Status> {
         let leader = self.leader.borrow().clone();
         let Some(leader) = leader else {
-            let channel = self.controllers.to_leader_once(&call)?;
-            let mut client = ControlClient::new(channel);
-            let call = client.execute(forwarded(call.into_inner()));
-            return grpc::with_deadline(call, STATUS_TIMEOUT).await;
+            return self.forward(call).await;
         };
         let request = ControlRequest::GetFunction {
             account: account.clone(),
@@ -182,6 +184,39 @@ impl ControlService {
         Ok(Response::new(convert::encode_response(&response)))
     }
 
+    /// Returns the unbacked reservations of one account, or of all, from the leader's latest plan.
+    async fn unbacked(
+        &self,
+        call: Request<pb::ControlCall>,
+        account: Option<AccountId>,
+    ) -> Result<Response<pb::ControlAnswer>, Status> {
+        let leader = self.leader.borrow().clone();
+        let Some(leader) = leader else {
+            return self.forward(call).await;
+        };
+        let (reply, response) = oneshot::channel();
+        leader
+            .send(LeaderEvent::UnbackedReservations { reply })
+            .await;
+        let lost = |_| unavailable("the leader has just changed");
+        let unbacked = response.await.map_err(lost)?.map(|all| {
+            let is_listed = |owner: &AccountId| account.as_ref().is_none_or(|id| id == owner);
+            let listed = all.iter().filter(|one| is_listed(&one.account));
+            listed.take(UNBACKED_MAX).cloned().collect()
+        });
+        let response = Ok(ControlReply::UnbackedReservations(unbacked));
+        Ok(Response::new(convert::encode_response(&response)))
+    }
+
+    async fn forward(
+        &self,
+        call: Request<pb::ControlCall>,
+    ) -> Result<Response<pb::ControlAnswer>, Status> {
+        let mut client = ControlClient::new(self.controllers.to_leader_once(&call)?);
+        let call = client.execute(forwarded(call.into_inner()));
+        grpc::with_deadline(call, STATUS_TIMEOUT).await
+    }
+
     async fn summary(&self, workers: Vec<WorkerStatus>) -> ClusterSummary {
         let consensus = &self.operations.consensus;
         let leadership = consensus.leadership();
@@ -194,6 +229,7 @@ impl ControlService {
             let known = &m.state().nodes;
             let summary = |(id, worker): (NodeId, &crate::state::nodes::RegisteredWorker)| {
                 let status = status.get(&id);
+                let capacity = status.and_then(|s| s.capacity);
                 let is_wanted = known.is_drain_requested(ClusterRole::Worker, id);
                 NodeSummary {
                     id: id.0,
@@ -205,7 +241,7 @@ impl ControlService {
                         let is_unaware = is_wanted && worker.reachable && !s.draining;
                         s.sandboxes.max(is_unaware.into())
                     }),
-                    free_memory_mib: status.map_or(0, |s| s.free_memory_mib),
+                    free_memory_mib: capacity.map_or(0, |c| c.free_mib),
                     memory_mib: worker.registration.memory_mib,
                     in_flight: status.map_or(0, |s| s.in_flight),
                     draining: is_wanted || status.map_or(worker.draining, |s| s.draining),
@@ -213,6 +249,7 @@ impl ControlService {
                     release: status.map_or_else(String::new, |s| s.release.clone()),
                     labels: worker.registration.labels.clone(),
                     runtimes: status.map(|s| s.runtimes.clone()),
+                    capacity,
                 }
             };
             known.workers().map(summary).collect::<Vec<_>>()

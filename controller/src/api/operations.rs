@@ -155,6 +155,7 @@ impl Operations {
             | ControlRequest::ListDependents { .. }
             | ControlRequest::ListFunctions { .. }
             | ControlRequest::GetAccount { .. }
+            | ControlRequest::ListUnbackedReservations { .. }
             | ControlRequest::ClusterStatus => None,
             ControlRequest::ThenPublish { first } => Some(Command::ThenPublish {
                 first: Box::new(self.command(&first)?),
@@ -397,6 +398,7 @@ fn execute_read(state: &State, request: &ControlRequest) -> Result<ControlReply>
         | ControlRequest::WithDocuments { .. }
         | ControlRequest::PlaceFunctions { .. }
         | ControlRequest::GetProvisioned { .. }
+        | ControlRequest::ListUnbackedReservations { .. }
         | ControlRequest::ClusterStatus => Err(Error::new(
             ErrorCode::Internal,
             "an operation that is not a read was taken for one",

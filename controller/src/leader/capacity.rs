@@ -124,7 +124,7 @@ impl LeaderTerm {
         request: pb::NeedCapacityRequest,
         reply: oneshot::Sender<pb::NeedCapacityReply>,
     ) {
-        self.deps.metrics.needs.inc();
+        self.deps.metrics.permits.needs.inc();
         // Skip a cancelled request. A gateway sends its request through several controllers, and
         // cancels the others after the first response.
         if reply.is_closed() {
@@ -307,7 +307,7 @@ impl LeaderTerm {
     /// invocations. If all of them have, the response says that the concurrency limit is reached,
     /// because a worker's rejection is more recent than its report.
     fn respond_with_workers(&mut self, key: &NeedKey, pool: &PoolKey, workers: &[NodeId]) {
-        let throttled = &self.deps.metrics.throttled;
+        let throttled = &self.deps.metrics.permits.throttled;
         self.needs.respond(key, |waiter| {
             let left: BTreeSet<NodeId> = workers
                 .iter()
@@ -449,7 +449,11 @@ impl LeaderTerm {
                 }
             }
         }
-        self.deps.metrics.grants.inc_by(outcomes.len() as u64);
+        self.deps
+            .metrics
+            .permits
+            .grants
+            .inc_by(outcomes.len() as u64);
         let actions = self.permits.on_committed(&outcomes, now);
         self.carry_out(actions);
     }

@@ -16,12 +16,15 @@ mod capacity;
 mod commits;
 mod level;
 mod needs;
+mod reservations;
 mod sessions;
 mod term;
 mod terms;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use hearth_core::capacity::{Capacity, UnbackedReservation};
 use hearth_core::ids::{AccountId, NodeId};
 use hearth_core::name::FunctionName;
 use hearth_core::permits::PermitTiming;
@@ -70,6 +73,11 @@ pub(crate) enum LeaderEvent {
     Status {
         reply: oneshot::Sender<Vec<WorkerStatus>>,
     },
+    /// A gateway or an operator asks for the reservations that lack memory.
+    UnbackedReservations {
+        /// The value is `None` before the first plan of this term.
+        reply: oneshot::Sender<Option<Arc<[UnbackedReservation]>>>,
+    },
     /// A gateway asks for the status of a function's provisioned concurrency.
     Provisioned {
         account: AccountId,
@@ -90,7 +98,7 @@ pub(crate) enum LeaderEvent {
 pub(crate) struct WorkerStatus {
     pub(crate) id: NodeId,
     pub(crate) sandboxes: u32,
-    pub(crate) free_memory_mib: u64,
+    pub(crate) capacity: Option<Capacity>,
     pub(crate) in_flight: u32,
     pub(crate) draining: bool,
     pub(crate) silent_ms: u64,

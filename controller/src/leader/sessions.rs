@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use hearth_core::capacity::Capacity;
 use hearth_core::function::StateReason;
 use hearth_core::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
 use hearth_core::permits::{GrantTable, PoolReport, Renewal, RenewalReply, ShrinkResponse};
@@ -32,6 +33,7 @@ struct Session {
     number: u64,
     orders: mpsc::Sender<pb::WorkerOrder>,
     release: String,
+    capacity: Option<Capacity>,
 }
 
 /// A session that has not started yet, because the worker's registration is still being committed.
@@ -71,6 +73,23 @@ impl Sessions {
             let life = Some(opening.registration.incarnation);
             !opening.is_known && table.incarnation(opening.worker) == life
         })
+    }
+
+    pub(super) fn capacity(&self, worker: NodeId) -> Option<Capacity> {
+        self.open.get(&worker)?.capacity
+    }
+
+    fn set_capacity(&mut self, worker: NodeId, report: Option<pb::WorkerCapacity>) {
+        if let Some(session) = self.open.get_mut(&worker) {
+            session.capacity = report.map(|report| Capacity {
+                total_mib: report.total_mib,
+                used_mib: report.used_mib,
+                charged_mib: report.charged_mib,
+                reserved_mib: report.reserved_mib,
+                free_mib: report.free_mib,
+                saturation_per_mille: report.saturation_per_mille,
+            });
+        }
     }
 
     /// Returns the release of a worker with a session; empty if the worker did not report it.
@@ -169,8 +188,11 @@ impl LeaderTerm {
             number: session,
             orders: opening.orders,
             release: opening.release,
+            capacity: None,
         };
-        self.sessions.open.insert(worker, session);
+        if self.sessions.open.insert(worker, session).is_some() {
+            self.reservations.on_session_ended(worker);
+        }
         let lease_ms = self.deps.options.timing.worker_ttl_ms;
         let restore_id = self
             .deps
@@ -201,6 +223,7 @@ impl LeaderTerm {
     }
 
     fn end_session(&mut self, worker: NodeId) {
+        self.reservations.on_session_ended(worker);
         self.sessions.open.remove(&worker);
         self.observed.remove(worker);
     }
@@ -225,7 +248,11 @@ impl LeaderTerm {
         match report {
             // Ignore a second registration on the same stream, because it has no new information.
             Report::Register(_) => {}
-            Report::Heartbeat(heartbeat) => self.on_heartbeat(worker, heartbeat),
+            Report::Heartbeat(heartbeat) => {
+                self.sessions.set_capacity(worker, heartbeat.capacity);
+                self.reservations.on_heartbeat(worker, &heartbeat);
+                self.on_heartbeat(worker, heartbeat);
+            }
             Report::GrantTaken(taken) => self.on_grant_taken(worker, &taken),
             Report::ShrinkAnswer(response) => self.on_shrink_response(worker, &response),
             Report::Prepared(prepared) => self.on_prepared(worker, &prepared),

@@ -12,12 +12,13 @@ use hearth_core::store::DocumentType as _;
 use hearth_proto::internal::v1 as pb;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use super::commits::GrantCommitQueue;
 use super::needs::CapacityRequests;
+use super::reservations::Reservations;
 use super::sessions::Sessions;
 use super::terms::LeaderDependencies;
 use super::{LeaderEvent, WorkerStatus};
@@ -26,6 +27,7 @@ use crate::proposals;
 use crate::raft::ProposeError;
 use crate::reconcile::observed::ObservedWorkers;
 use crate::reconcile::plan::Preparations;
+use crate::rules::reservations::ReservationPlan;
 use crate::state::command::Command;
 use crate::state::reply::Reply;
 
@@ -65,6 +67,8 @@ pub(crate) enum TaskResult {
         renewals: Vec<(NodeId, pb::Renewal)>,
         is_leader: bool,
     },
+    /// The reservations were planned, or the planner panicked.
+    Planned(Result<ReservationPlan, JoinError>),
     /// A proposal has completed. Nothing remains to be done, because its effect is visible in the
     /// replicated state.
     Proposed {
@@ -84,6 +88,7 @@ pub(crate) struct LeaderTerm {
     pub(super) needs: CapacityRequests,
     pub(crate) preparations: Preparations,
     pub(crate) without_worker: UnplacedPools,
+    pub(super) reservations: Reservations,
     pub(super) confirmation: LeadershipConfirmation,
     pub(super) next_tick: PendingTickWork,
     pub(super) proposals: Proposals,
@@ -155,6 +160,7 @@ impl LeaderTerm {
                 pools: BTreeMap::new(),
                 searched_at: now,
             },
+            reservations: Reservations::default(),
             confirmation: LeadershipConfirmation::default(),
             next_tick: PendingTickWork::default(),
             proposals: Proposals::default(),
@@ -200,6 +206,7 @@ impl LeaderTerm {
                 _ = permit.tick() => {
                     self.on_permit_tick();
                     self.raise_level();
+                    self.plan_reservations();
                 }
                 _ = silence.tick() => {
                     let next = Duration::from_millis(self.on_silence_tick());
@@ -244,7 +251,7 @@ impl LeaderTerm {
                 let status = reported.map(|(id, w)| WorkerStatus {
                     id,
                     sandboxes: w.sandboxes,
-                    free_memory_mib: w.free_memory_mib,
+                    capacity: self.sessions.capacity(id),
                     in_flight: w.in_flight,
                     draining: w.draining,
                     silent_ms: now.since(w.last_heard),
@@ -253,6 +260,10 @@ impl LeaderTerm {
                 });
                 // Ignore a send failure: it only means that the caller has disconnected.
                 let _ = reply.send(status.collect());
+            }
+            LeaderEvent::UnbackedReservations { reply } => {
+                // Ignore a send failure: it only means that the caller has disconnected.
+                let _ = reply.send(self.reservations.unbacked.clone());
             }
             LeaderEvent::Provisioned {
                 account,
@@ -273,6 +284,8 @@ impl LeaderTerm {
             Ok(CatalogChange::Function { account, name, .. }) => {
                 let permits = &mut self.permits;
                 let is_lower = self.deps.consensus.read(|m| {
+                    let key = (account.clone(), name.clone());
+                    self.reservations.on_function_changed(m.state(), key);
                     let table = m.state().grants.table();
                     on_function_changed(permits, table, &account, &name)
                 });
@@ -290,6 +303,7 @@ impl LeaderTerm {
             // Changes were missed, so any limit may have changed. `Closed` does not occur in
             // practice, because the feed's sender lives as long as this node's consensus.
             Ok(CatalogChange::Restored) | Err(RecvError::Lagged(_) | RecvError::Closed) => {
+                self.reservations.on_changes_missed();
                 self.next_tick.are_limits_unsure = true;
             }
         }
@@ -303,6 +317,7 @@ impl LeaderTerm {
                 renewals,
                 is_leader,
             } => self.on_confirmed(renewals, is_leader),
+            TaskResult::Planned(result) => self.on_reservations_planned(result),
             TaskResult::Proposed { what, result } => match result {
                 Ok(_) => {}
                 // Logging is enough: a later tick sees that the change is missing from the state,

@@ -54,6 +54,7 @@ pub(crate) async fn run(
                 () = lead(&deps, now.term, &current, term_over) => true,
             };
             current.send_replace(None);
+            deps.metrics.unbacked_reservations.set(0);
             if ended_early {
                 tokio::task::yield_now().await;
                 continue;

@@ -94,6 +94,16 @@ fn available_memory(
     rooms
 }
 
+/// Returns the memory that provisioned concurrency leaves on each worker that accepts work, MB.
+pub(crate) fn unprovisioned_memory(
+    state: &State,
+    observed: &ObservedWorkers,
+    since: MonotonicMs,
+) -> BTreeMap<NodeId, u64> {
+    let all = available_memory(state, observed, since).into_iter();
+    all.map(|(id, memory)| (id, memory.whole_mib)).collect()
+}
+
 /// Returns the workers that could run a version, with the available memory that `available_mib` gives.
 fn hosts(
     observed: &ObservedWorkers,

@@ -2,3 +2,4 @@
 //! is: it has no IO, no async, no clock and no randomness.
 
 pub(crate) mod election;
+pub(crate) mod reservations;

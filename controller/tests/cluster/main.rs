@@ -16,5 +16,6 @@ mod harness;
 mod log_groups;
 mod membership;
 mod messages;
+mod reservations;
 mod scripted_worker;
 mod workers;

@@ -30,6 +30,12 @@ pub(crate) struct ScriptedState {
     held: Vec<(PoolKey, Permit)>,
     /// The `Prepare` orders that the worker has received, in order of arrival.
     pub(crate) prepared: Vec<pb::Prepare>,
+    /// The lists of reservations that the worker has received, in order of arrival.
+    pub(crate) reservations: Vec<Vec<pb::Reservation>>,
+    /// The charges that each heartbeat reports.
+    pub(crate) charges: Option<pb::MeasuredCharges>,
+    /// Whether the worker opens no new session.
+    pub(crate) is_paused: bool,
     /// The controller with which the worker has its session.
     pub(crate) leader: Option<u64>,
     /// Time at which the newest acknowledged heartbeat was sent.
@@ -69,6 +75,9 @@ impl ScriptedWorker {
             permits,
             held: Vec::new(),
             prepared: Vec::new(),
+            reservations: Vec::new(),
+            charges: None,
+            is_paused: false,
             leader: None,
             heard_at: now(),
             is_superseded: false,
@@ -169,6 +178,9 @@ impl SessionTask {
     async fn run(self) {
         loop {
             for (id, channel) in &self.channels {
+                if self.known.lock().unwrap().is_paused {
+                    break;
+                }
                 self.session(*id, channel.clone()).await;
                 let mut known = self.known.lock().unwrap();
                 known.leader = None;
@@ -260,6 +272,12 @@ impl SessionTask {
             session: renewal.session,
             runtimes: None,
             kept: Vec::new(),
+            capacity: Some(pb::WorkerCapacity {
+                total_mib: 4_096,
+                free_mib: 4_096,
+                ..pb::WorkerCapacity::default()
+            }),
+            charges: self.known.lock().unwrap().charges.clone(),
         }
     }
 
@@ -267,6 +285,10 @@ impl SessionTask {
         let mut known = self.known.lock().unwrap();
         match order {
             Order::NotLeader(_) | Order::Registered(_) | Order::SetDraining(_) => None,
+            Order::SetReservations(order) => {
+                known.reservations.push(order.reservations);
+                None
+            }
             Order::Renewal(renewal) => {
                 known.is_superseded |= renewal.superseded;
                 known.has_successor |= renewal.has_successor;

@@ -1,9 +1,12 @@
 //! `hearth status`: shows the nodes of a cluster, as its controllers see them.
 
+use hearth_core::capacity::Capacity;
 use hearth_core::control::ClusterSummary;
 
 use crate::cli::MembersArgs;
 use crate::{members, nodes};
+
+const CAPACITY_HEADER: &str = "USED MB  CHARGED  RESERVED     FREE  SATURATION";
 
 pub(crate) async fn run(at: &MembersArgs) -> anyhow::Result<()> {
     let (_, channel) = members::find(at).await?;
@@ -16,7 +19,7 @@ fn table(summary: &ClusterSummary) -> String {
         .leader
         .map_or_else(|| "none".to_owned(), |id| id.to_string());
     let mut text = format!(
-        "cluster {}  leader {leader}  term {}  applied {}\n{:<11} {:>4}  {:<22} {:<6} {:>9} {:>14}\n",
+        "cluster {}  leader {leader}  term {}  applied {}\n{:<11} {:>4}  {:<22} {:<6} {:>9}  {CAPACITY_HEADER}\n",
         summary.cluster_id,
         summary.term,
         summary.applied,
@@ -24,8 +27,7 @@ fn table(summary: &ClusterSummary) -> String {
         "ID",
         "ADDRESS",
         "ALIVE",
-        "SANDBOXES",
-        "FREE MEMORY"
+        "SANDBOXES"
     );
     for node in &summary.nodes {
         let alive = if node.alive { "yes" } else { "no" };
@@ -33,13 +35,21 @@ fn table(summary: &ClusterSummary) -> String {
             "{:<11} {:>4}  {:<22} {alive:<6}",
             node.role, node.id, node.addr
         ));
-        if node.role == "worker" {
+        if let Some(capacity) = node.capacity.filter(|_| node.alive) {
             text.push_str(&format!(
-                " {:>9} {:>10} MiB",
-                node.sandboxes, node.free_memory_mib
+                " {:>9} {:>8} {:>8} {:>9} {:>8} {:>9} %",
+                node.sandboxes,
+                capacity.used_mib,
+                capacity.charged_mib,
+                capacity.reserved_mib,
+                capacity.free_mib,
+                capacity.saturation_percent()
             ));
         }
         text.push('\n');
+    }
+    if let Some(capacity) = Capacity::for_cluster(&summary.nodes) {
+        text.push_str(&format!("capacity: {capacity}\n"));
     }
     text
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::attached::FunctionSettingsChange;
+use crate::capacity::{Capacity, UnbackedReservation};
 use crate::function::{CodeRef, ConfigPatch, Function, FunctionConfig, State};
 use crate::ids::{AccountId, Version};
 use crate::name::{FunctionName, Qualifier};
@@ -180,6 +181,12 @@ pub enum ControlRequest {
     GetAccount { account: AccountId },
     /// Returns the state of the cluster. The reply is [`ControlReply::Cluster`].
     ClusterStatus,
+    /// Asks the leader which reserved concurrency lacks memory. The reply is
+    /// [`ControlReply::UnbackedReservations`].
+    ListUnbackedReservations {
+        /// The owner. `None` stands for all accounts.
+        account: Option<AccountId>,
+    },
 }
 
 /// A change of a function's versions, aliases or provisioned concurrency. This type is serialized
@@ -287,6 +294,8 @@ pub enum ControlReply {
     Account(AccountSummary),
     /// The state of the cluster.
     Cluster(ClusterSummary),
+    /// The reservations that lack memory. `None` until a new leader has planned them.
+    UnbackedReservations(Option<Vec<UnbackedReservation>>),
     /// A reply without contents.
     Done,
 }
@@ -340,7 +349,7 @@ pub struct NodeSummary {
     pub alive: bool,
     /// The number of running sandboxes. Only workers report it.
     pub sandboxes: u32,
-    /// The memory that is not allocated to a sandbox, in MB. Only workers report it.
+    /// The memory that is neither charged nor reserved, in MB. Only workers report it.
     pub free_memory_mib: u64,
     /// The total memory for sandboxes, in MB. Only workers report it.
     #[serde(default)]
@@ -365,4 +374,7 @@ pub struct NodeSummary {
     /// The runtimes of the node. Only workers have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runtimes: Option<crate::runtime::WorkerRuntimes>,
+    /// The latest report of a worker that has a session with the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<Capacity>,
 }

@@ -6,6 +6,7 @@ pub mod account;
 pub mod architecture;
 pub mod arn;
 pub mod attached;
+pub mod capacity;
 pub mod control;
 pub mod error;
 pub mod events;

@@ -527,6 +527,7 @@ fn written_account(request: &ControlRequest) -> Option<&AccountId> {
         | ControlRequest::GetProvisioned { .. }
         | ControlRequest::ListFunctions { .. }
         | ControlRequest::GetAccount { .. }
+        | ControlRequest::ListUnbackedReservations { .. }
         | ControlRequest::ClusterStatus => None,
     }
 }

@@ -34,7 +34,12 @@ const DATA_EVENTS: [(&str, &[&str]); 12] = [
     ("firehose", &["PutRecord"]),
     (
         "hearth",
-        &["GetCluster", "ListInvocations", "ListSandboxes"],
+        &[
+            "GetCluster",
+            "ListInvocations",
+            "ListSandboxes",
+            "ListUnbackedReservations",
+        ],
     ),
     (
         "kinesis",

@@ -8,7 +8,12 @@ use hearth_organizations::ManagementAccount;
 use crate::codes;
 
 /// The operations whose handlers authorize each function.
-const PER_FUNCTION: [&str; 3] = ["GetInvocation", "ListInvocations", "ListSandboxes"];
+const PER_FUNCTION: [&str; 4] = [
+    "GetInvocation",
+    "ListInvocations",
+    "ListSandboxes",
+    "ListUnbackedReservations",
+];
 
 /// Authorizes all other operations, which are for the operator's account.
 pub(crate) fn authorize<'a>(

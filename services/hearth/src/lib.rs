@@ -2,7 +2,7 @@
 //! `service-2.json`, from which `cargo xtask models` writes `model.json` and `model.rs`.
 //!
 //! - `access`: authorization for each function.
-//! - `cluster`: GetCluster and ListSandboxes.
+//! - `cluster`: GetCluster, ListSandboxes and ListUnbackedReservations.
 //! - `invocations`: ListInvocations and GetInvocation.
 //! - `sign_in`: the codes of the console's sign-in links.
 
@@ -31,4 +31,5 @@ pub fn service() -> Service {
         .on(invocations::get)
         .on(cluster::get)
         .on(cluster::list_sandboxes)
+        .on(cluster::list_unbacked_reservations)
 }

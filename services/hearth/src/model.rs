@@ -66,6 +66,23 @@ pub struct Call {
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
+pub struct Capacity {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_mb: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub used_memory_mb: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub charged_memory_mb: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reserved_memory_mb: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub free_memory_mb: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub saturation_percent: Option<i64>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
 pub struct ErrorDetail {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub type_: Option<String>,
@@ -90,6 +107,8 @@ pub struct GetClusterResponse {
     pub applied_index: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nodes: Option<Vec<Node>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<Capacity>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accounts: Option<Vec<Account>>,
 }
@@ -214,6 +233,19 @@ pub struct ListSandboxesResponse {
     pub versions: Option<Vec<VersionSandboxes>>,
 }
 
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ListUnbackedReservationsRequest {
+    pub function_name: Option<String>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ListUnbackedReservationsResponse {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reservations: Option<Vec<UnbackedReservation>>,
+}
+
 #[derive(Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct LogLine {
@@ -255,7 +287,15 @@ pub struct Node {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_mb: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub used_memory_mb: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub charged_memory_mb: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reserved_memory_mb: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub free_memory_mb: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub saturation_percent: Option<i64>,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize)]
@@ -361,6 +401,21 @@ pub struct Trigger {
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
+pub struct UnbackedReservation {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub function_name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requested: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backed: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sandbox_memory_mb: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
 pub struct VersionSandboxes {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub function_name: Option<String>,
@@ -388,6 +443,9 @@ impl Input for ListInvocationsRequest {
 impl Input for ListSandboxesRequest {
     const SHAPE: &'static str = "ListSandboxesRequest";
 }
+impl Input for ListUnbackedReservationsRequest {
+    const SHAPE: &'static str = "ListUnbackedReservationsRequest";
+}
 impl Output for GetClusterResponse {
     const SHAPE: &'static str = "GetClusterResponse";
 }
@@ -399,6 +457,9 @@ impl Output for ListInvocationsResponse {
 }
 impl Output for ListSandboxesResponse {
     const SHAPE: &'static str = "ListSandboxesResponse";
+}
+impl Output for ListUnbackedReservationsResponse {
+    const SHAPE: &'static str = "ListUnbackedReservationsResponse";
 }
 
 /// The codes of errors: those of the model, and those that all services share.

@@ -215,3 +215,16 @@ def test_find_and_invoke_a_function_by_keyboard(console, client, name):
     console.shows('"by keyboard"')
     # The editor is on the way, and must not trap the focus.
     tab_to(console.link("Explain this invocation"))
+
+
+@pytest.mark.slow
+def test_a_reservation_without_memory_is_explained(console, client, name):
+    create(client, name, {"app.py": returning(1)}, MemorySize=2048)
+    client.put_function_concurrency(FunctionName=name, ReservedConcurrentExecutions=800)
+    try:
+        console.go(f"/ui/functions/{name}")
+        console.shows("of its 800 reserved sandboxes, at 2048 MB each", "add workers")
+        console.go("/ui/cluster")
+        console.shows(re.compile(r"Saturation\d+%"), re.compile(r"Reserved\d+ GB"))
+    finally:
+        client.delete_function(FunctionName=name)

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use hearth_core::capacity::Capacity;
 use hearth_core::ids::{AccountId, MonotonicMs};
 use hearth_core::name::FunctionName;
 
@@ -22,22 +23,7 @@ pub(crate) struct Reservation {
     pub(crate) sandbox_mib: u32,
 }
 
-/// The worker's memory in MB, and its saturation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct CapacityReport {
-    pub(crate) total_mib: u64,
-    /// What the sandboxes really hold, without the file cache.
-    pub(crate) used_mib: u64,
-    /// The charges of running and idle sandboxes.
-    pub(crate) charged_mib: u64,
-    /// The unused parts of reservations.
-    pub(crate) reserved_mib: u64,
-    pub(crate) free_mib: u64,
-    /// The larger of the CPU use and the memory that no eviction can free. 1000 means full.
-    pub(crate) saturation_per_mille: u32,
-}
-
-/// The observations for a [`CapacityReport`] that the ledger lacks.
+/// The observations for a [`Capacity`] that the ledger lacks.
 #[derive(Debug, Default)]
 pub(crate) struct CapacityObservations {
     used_mib: AtomicU64,
@@ -81,7 +67,7 @@ impl Engine {
             .collect()
     }
 
-    pub(crate) fn capacity(&self) -> CapacityReport {
+    pub(crate) fn capacity(&self) -> Capacity {
         let (ledger, observed) = (&self.shared.memory, &self.condition.capacity);
         let (total_mib, charged_mib) = (ledger.policy.total_mib, ledger.charged_mib());
         let reserved_mib = ledger.totals.reserved.mib();
@@ -92,7 +78,7 @@ impl Engine {
         };
         let memory = needed_mib * 1_000 / total_mib.max(1);
         let saturation = memory.max(self.condition.cpus.busy_per_mille()).min(1_000);
-        CapacityReport {
+        Capacity {
             total_mib,
             used_mib: observed.used_mib.load(Relaxed),
             charged_mib,

@@ -2,6 +2,7 @@
 //! rules of grants are in `hearth_core::permits`, and [`crate::pool::gates`] applies them. If the
 //! leader is lost, the worker keeps its grants and only searches for a new leader.
 
+mod capacity;
 pub(crate) mod incarnation;
 mod prepare;
 
@@ -59,6 +60,13 @@ pub(crate) struct WorkerInfo {
     pub(crate) memory_mib: u64,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) lease_ms: u64,
+}
+
+/// The lists that the leader has received in this session. A heartbeat has only those that changed.
+#[derive(Debug, Default)]
+struct SentLists {
+    runtimes: pb::Runtimes,
+    charges: capacity::SentCharges,
 }
 
 /// The reason why a session ended.
@@ -186,9 +194,7 @@ impl LeaderSearch {
         }))
     }
 
-    /// Returns a heartbeat report. `known_runtimes` is the list of runtimes last sent to the
-    /// leader. The heartbeat includes the list only if it has changed.
-    fn heartbeat(&self, known_runtimes: &mut pb::Runtimes) -> pb::WorkerReport {
+    fn heartbeat(&self, sent: &mut SentLists) -> pb::WorkerReport {
         // A draining worker keeps its closed gates, because their permits must still be returned
         // (see `give_back`).
         if !self.engine.is_draining() {
@@ -196,8 +202,8 @@ impl LeaderSearch {
         }
         let renewal = self.engine.gates.renewal();
         let current = self.runtimes();
-        let runtimes = (current != *known_runtimes).then(|| {
-            known_runtimes.clone_from(&current);
+        let runtimes = (current != sent.runtimes).then(|| {
+            sent.runtimes.clone_from(&current);
             current
         });
         report(Report::Heartbeat(pb::Heartbeat {
@@ -210,6 +216,8 @@ impl LeaderSearch {
             session: renewal.session,
             runtimes,
             kept: self.engine.provisioned_report(),
+            capacity: Some(capacity::report(&self.engine)),
+            charges: sent.charges.update(self.engine.measured_charges()),
         }))
     }
 
@@ -239,7 +247,9 @@ impl LeaderSearch {
         match opened {
             Ok(orders) => {
                 let orders = orders.into_inner();
-                self.follow(addr, orders, reports, runtimes, token).await
+                let charges = capacity::SentCharges::default();
+                let sent = SentLists { runtimes, charges };
+                self.follow(addr, orders, reports, sent, token).await
             }
             Err(status) => {
                 debug!(
@@ -257,7 +267,7 @@ impl LeaderSearch {
         addr: &str,
         mut orders: impl Stream<Item = Result<pb::WorkerOrder, Status>> + Unpin,
         reports: mpsc::Sender<pb::WorkerReport>,
-        mut known_runtimes: pb::Runtimes,
+        mut sent: SentLists,
         token: &CancellationToken,
     ) -> SessionEnd {
         let preparing = PrepareTasks::new(Arc::clone(&self.engine), reports.clone());
@@ -275,7 +285,7 @@ impl LeaderSearch {
                 () = token.cancelled() => {
                     drop(preparing);
                     if registered {
-                        self.leave(orders, reports, &mut known_runtimes).await;
+                        self.leave(orders, reports, &mut sent).await;
                     }
                     return SessionEnd::Left;
                 }
@@ -291,7 +301,7 @@ impl LeaderSearch {
                     let silence = Duration::from_millis(now.saturating_sub(silent_since));
                     // If the report channel is full, the leader has stopped reading and counts as
                     // lost.
-                    let full = registered && reports.try_send(self.heartbeat(&mut known_runtimes)).is_err();
+                    let full = registered && reports.try_send(self.heartbeat(&mut sent)).is_err();
                     if full || silence > SILENCE {
                         info!(controller = addr, "the leader does not respond");
                         return SessionEnd::Lost(registered);
@@ -334,26 +344,21 @@ impl LeaderSearch {
         &self,
         mut orders: impl Stream<Item = Result<pb::WorkerOrder, Status>> + Unpin,
         reports: mpsc::Sender<pb::WorkerReport>,
-        known_runtimes: &mut pb::Runtimes,
+        sent: &mut SentLists,
     ) {
         // The leader closes the connection when it has read all reports.
         let until_closed = async { while let Some(Ok(_)) = orders.next().await {} };
-        let leaving =
-            async { tokio::join!(self.return_permits(reports, known_runtimes), until_closed) };
+        let leaving = async { tokio::join!(self.return_permits(reports, sent), until_closed) };
         if tokio::time::timeout(SILENCE, leaving).await.is_err() {
             warn!("the permits may not have reached the leader; it waits until they have expired");
         }
     }
 
     /// Returns all unused permits, and closes the report stream.
-    async fn return_permits(
-        &self,
-        reports: mpsc::Sender<pb::WorkerReport>,
-        known_runtimes: &mut pb::Runtimes,
-    ) {
+    async fn return_permits(&self, reports: mpsc::Sender<pb::WorkerReport>, sent: &mut SentLists) {
         // First send a heartbeat that marks the worker as draining, so that the leader grants it no
         // new permits.
-        let mut last = vec![self.heartbeat(known_runtimes)];
+        let mut last = vec![self.heartbeat(sent)];
         let responses = self.engine.gates.close_all();
         last.extend(responses.iter().map(|a| report(shrink_response(a))));
         for order_message in last {
@@ -392,6 +397,9 @@ impl LeaderSearch {
             Order::Grant(grant) => self.on_grant(&grant),
             Order::Shrink(shrink) => self.on_shrink(&shrink),
             Order::Prepare(prepare) => return preparing.begin(prepare),
+            Order::SetReservations(order) => {
+                return capacity::set_reservations(&self.engine, &order);
+            }
             Order::SetDraining(order) => {
                 info!(
                     draining = order.draining,
@@ -506,7 +514,7 @@ mod tests {
         let (reports, mut received) = mpsc::channel(REPORTS);
         let orders = stream::iter([order_message(registered())]).chain(stream::pending());
         let token = CancellationToken::new();
-        let following = search.follow("leader", orders, reports, pb::Runtimes::default(), &token);
+        let following = search.follow("leader", orders, reports, SentLists::default(), &token);
         let mut following = std::pin::pin!(following);
         for is_ending in [false, true] {
             if is_ending {
@@ -557,7 +565,7 @@ mod tests {
         let token = CancellationToken::new();
         token.cancel();
         let orders = ReceiverStream::new(orders);
-        let following = search.follow("leader", orders, reports, pb::Runtimes::default(), &token);
+        let following = search.follow("leader", orders, reports, SentLists::default(), &token);
         let (ended, returned) = tokio::join!(following, leader);
         assert_eq!(ended, SessionEnd::Left);
         assert!(returned.contains(&(0, 5)), "{returned:?}");

@@ -1,5 +1,4 @@
 import { ServerIcon } from "lucide-react";
-import type { ReactNode } from "react";
 import { useCluster } from "@/api/hearth";
 import { mapData } from "@/api/queries";
 import { formatCount, formatMegabytes, NONE, plural, sentenceCase } from "@/model/format";
@@ -16,12 +15,15 @@ function nodeState(node: ClusterNode): string {
   return node.Draining ? "Draining" : "Healthy";
 }
 
-const ofWorker = (cell: (node: ClusterNode) => ReactNode) => (node: ClusterNode) =>
-  node.Role === "worker" ? cell(node) : NONE;
+const MEMORY = [
+  { label: "Used", key: "UsedMemoryMb", note: "Held by sandboxes" },
+  { label: "Charged", key: "ChargedMemoryMb", note: "With margins" },
+  { label: "Reserved", key: "ReservedMemoryMb", note: "For reserved concurrency" },
+  { label: "Free", key: "FreeMemoryMb", note: "Without evictions" },
+] as const;
 
-const MemoryMeter = ({ total, free }: { total: number; free: number }) => (
-  <Meter fraction={1 - free / total}>{formatMegabytes(free)} free</Meter>
-);
+/** The threshold of the alert `HearthSaturated`. */
+const SATURATED_PERCENT = 85;
 
 const columns = (leaderId: string | undefined): Column<ClusterNode>[] => [
   {
@@ -38,17 +40,30 @@ const columns = (leaderId: string | undefined): Column<ClusterNode>[] => [
   { header: "State", cell: (node) => <Status value={nodeState(node)} /> },
   { header: "Address", cell: (node) => <code>{node.Address || NONE}</code> },
   { header: "Release", cell: (node) => node.Release || NONE },
-  { header: "Sandboxes", sortBy: "Sandboxes", cell: ofWorker((node) => node.Sandboxes) },
-  { header: "In flight", sortBy: "InFlight", cell: ofWorker((node) => node.InFlight) },
-  { header: "Memory", cell: ofWorker((node) => <MemoryMeter total={node.MemoryMb} free={node.FreeMemoryMb} />) },
+];
+
+const WORKER_COLUMNS: Column<ClusterNode>[] = [
+  { header: "Worker", sortBy: "Id", cell: (node) => node.Id },
+  { header: "Sandboxes", sortBy: "Sandboxes", cell: (node) => node.Sandboxes },
+  { header: "In flight", sortBy: "InFlight", cell: (node) => node.InFlight },
+  ...MEMORY.map(({ label, key }): Column<ClusterNode> => ({
+    header: label,
+    sortBy: key,
+    cell: (node) => (node.SaturationPercent === undefined ? NONE : formatMegabytes(node[key] ?? 0)),
+  })),
+  {
+    header: "Saturation",
+    sortBy: "SaturationPercent",
+    cell: ({ SaturationPercent: percent }) => (percent === undefined ? NONE : `${percent}%`),
+  },
 ];
 
 export function NodesTab() {
   const query = useCluster();
   const cluster = usableData(query);
   if (!cluster) return <Pending query={query} />;
-  const { ClusterId, LeaderId, Term, AppliedIndex, Nodes = [] } = cluster;
-  const total = (key: "MemoryMb" | "FreeMemoryMb" | "Sandboxes" | "InFlight") =>
+  const { ClusterId, LeaderId, Term, AppliedIndex, Capacity, Nodes = [] } = cluster;
+  const total = (key: "Sandboxes" | "InFlight") =>
     sum(Nodes.filter((node) => node.Alive && node.Role === "worker").map((node) => node[key]));
   return (
     <div className="stack">
@@ -61,9 +76,10 @@ export function NodesTab() {
           note={`Term ${Term} · applied index ${formatCount(AppliedIndex)}`}
         />
         <Stat
-          label="Capacity"
-          value={formatMegabytes(total("MemoryMb"))}
-          note={<MemoryMeter total={total("MemoryMb")} free={total("FreeMemoryMb")} />}
+          label="Saturation"
+          value={Capacity ? `${Capacity.SaturationPercent}%` : NONE}
+          isBad={Capacity && Capacity.SaturationPercent >= SATURATED_PERCENT}
+          note={Capacity && <Meter fraction={Capacity.SaturationPercent / 100}>CPU or memory</Meter>}
         />
         <Stat
           label="Sandboxes"
@@ -71,12 +87,26 @@ export function NodesTab() {
           note={`${plural(total("InFlight"), "invocation")} in flight`}
         />
       </Stats>
+      {Capacity && (
+        <Stats>
+          <Stat label="Memory" value={formatMegabytes(Capacity.MemoryMb)} note="Of workers that accept work" />
+          {MEMORY.map(({ label, key, note }) => (
+            <Stat key={key} label={label} value={formatMegabytes(Capacity[key])} note={note} />
+          ))}
+        </Stats>
+      )}
       <DataTable
         title="Nodes"
         description={`Cluster ${ClusterId}`}
         query={mapData(query, () => Nodes)}
         columns={columns(LeaderId)}
         empty={<EmptyState icon={ServerIcon} title="No nodes have joined" />}
+      />
+      <DataTable
+        title="Capacity"
+        query={mapData(query, () => Nodes.filter((node) => node.Role === "worker"))}
+        columns={WORKER_COLUMNS}
+        empty={<EmptyState icon={ServerIcon} title="No workers have joined" />}
       />
     </div>
   );

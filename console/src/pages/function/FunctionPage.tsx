@@ -1,6 +1,7 @@
 import { Alert } from "@cloudscape-design/components";
 import { useState } from "react";
 import { navigate } from "wouter/use-browser-location";
+import { useUnbackedReservations } from "@/api/hearth";
 import { deleteFunction, useFunction } from "@/api/lambda";
 import { paths } from "@/model/paths";
 import { ExecutionTable } from "@/pages/events/executions";
@@ -38,6 +39,7 @@ export default function FunctionPage({ name }: { name: string }) {
       {(fn?.State === "Failed" || fn?.LastUpdateStatus === "Failed") && (
         <Alert type="error">{fn.LastUpdateStatusReason ?? fn.StateReason}</Alert>
       )}
+      {fn && <ReservationWarning name={name} />}
       <Loaded query={query}>
         {(fn) => (
           <PageTabs
@@ -61,6 +63,17 @@ export default function FunctionPage({ name }: { name: string }) {
         )}
       </Loaded>
     </Page>
+  );
+}
+
+function ReservationWarning({ name }: { name: string }) {
+  const unbacked = usableData(useUnbackedReservations(name))?.[0];
+  return (
+    unbacked && (
+      <Alert type="warning" header="Reserved concurrency is not guaranteed when the cluster is full">
+        {unbacked.Message}
+      </Alert>
+    )
   );
 }
 

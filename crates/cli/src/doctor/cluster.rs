@@ -55,6 +55,7 @@ pub(super) async fn check(
     if summary.is_some() {
         check_workers(report, nodes);
         check_runtimes(report, nodes);
+        super::capacity::check(report, at, nodes).await;
     }
     if let Some(context) = context {
         check_storage(report, context).await?;

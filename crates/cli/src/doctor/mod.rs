@@ -1,6 +1,7 @@
 //! `hearth doctor`: checks this machine and its cluster, and says how to fix each finding.
 
 mod bundle;
+mod capacity;
 mod cluster;
 mod local;
 

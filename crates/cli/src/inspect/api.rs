@@ -253,6 +253,7 @@ pub(super) struct Cluster {
     pub(super) leader_id: String,
     pub(super) term: u64,
     pub(super) nodes: Vec<Node>,
+    pub(super) capacity: Option<Capacity>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -265,8 +266,31 @@ pub(super) struct Node {
     pub(super) draining: bool,
     pub(super) sandboxes: u64,
     pub(super) in_flight: u64,
-    pub(super) memory_mb: u64,
+    #[serde(flatten)]
+    pub(super) capacity: Capacity,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Capacity {
+    pub(super) used_memory_mb: u64,
+    pub(super) charged_memory_mb: u64,
+    pub(super) reserved_memory_mb: u64,
     pub(super) free_memory_mb: u64,
+    /// Absent unless the node is a worker that reports to the leader.
+    pub(super) saturation_percent: Option<u64>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct UnbackedReservationList {
+    pub(super) reservations: Vec<UnbackedReservation>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct UnbackedReservation {
+    pub(super) message: String,
 }
 
 #[derive(Debug, Default, Deserialize)]

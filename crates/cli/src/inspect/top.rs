@@ -1,15 +1,19 @@
-//! `hearth top`: the nodes, the busiest functions and the latest failures.
+//! `hearth top`: the nodes and their capacity, the busiest functions and the latest failures.
 
 use std::collections::BTreeMap;
 use std::iter::once;
 use std::time::Duration;
 
 use hearth_node::config::HumanDuration;
+use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::ConnectionArgs;
-use super::api::{self, Cluster, Invocation, InvocationPage, SandboxList, VersionSandboxes};
+use super::api::{
+    self, Capacity, Cluster, Invocation, InvocationPage, SandboxList, UnbackedReservationList,
+    VersionSandboxes,
+};
 use super::text::Style::{Bold, Dim, Green, Plain, Red, Yellow};
 use super::text::{Cell, Screen, clock, duration, is_terminal, truncate};
 use crate::aws_client::AwsClient;
@@ -20,6 +24,7 @@ const WINDOW_US: u64 = 60_000_000;
 const RECORDS_MAX: usize = 1_000;
 const FAILURE_WINDOW_US: u64 = 60 * WINDOW_US;
 const FAILURES_MAX: usize = 5;
+const RESERVATIONS_MAX: usize = 3;
 const PAGES_MAX: usize = 5;
 const INTERVAL_MIN: Duration = Duration::from_millis(500);
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(15);
@@ -32,6 +37,9 @@ const LEAVE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 
 const COLUMNS: &str = "\
 Columns:
+  USED, CHARGED         memory that sandboxes really hold, and with which they were admitted
+  RESERVED, FREE        memory that is held back for reserved concurrency, and the remainder
+  SATURATION            the larger of the CPU use and the memory that cannot be reclaimed
   REQ/S, FAILED, COLD   invocations per second, failures and cold starts in the last minute
   P50, P99              wall time, including queues and cold starts
   BUSY, IDLE, INIT      sandboxes that run an invocation, are warm, or are starting
@@ -97,8 +105,9 @@ async fn frame(args: &TopArgs) -> anyhow::Result<String> {
     let recent = json!({"StartTimeUs": now_us - WINDOW_US});
     let failed = json!({"StartTimeUs": now_us - FAILURE_WINDOW_US, "Outcome": "Failed"});
     let all = json!({});
-    let (cluster, sandboxes, recent, failed) = tokio::join!(
-        cluster(&client),
+    let (cluster, unbacked, sandboxes, recent, failed) = tokio::join!(
+        call_leader(&client, "GetCluster"),
+        call_leader(&client, "ListUnbackedReservations"),
         api::call(&client, "ListSandboxes", &all),
         api::list_invocations(&client, recent, RECORDS_MAX, PAGES_MAX),
         api::list_invocations(&client, failed, FAILURES_MAX, PAGES_MAX),
@@ -114,6 +123,10 @@ async fn frame(args: &TopArgs) -> anyhow::Result<String> {
         Err(error) if api::has_code(&error, "AccessDeniedException") => {}
         Err(error) => screen.heading("Nodes", &format!("unknown: {error:#}")),
     }
+    match unbacked {
+        Ok(unbacked) => reservations(&mut screen, &unbacked),
+        Err(error) => screen.heading("Reservations", &format!("unknown: {error:#}")),
+    }
     let sandboxes = sandboxes?;
     match recent {
         Ok(recent) => functions(&mut screen, &sandboxes, &recent, now_us, args.functions),
@@ -126,18 +139,35 @@ async fn frame(args: &TopArgs) -> anyhow::Result<String> {
     Ok(screen.text)
 }
 
-async fn cluster(client: &AwsClient) -> anyhow::Result<Cluster> {
+async fn call_leader<T: DeserializeOwned>(
+    client: &AwsClient,
+    operation: &str,
+) -> anyhow::Result<T> {
     let response =
-        tokio::time::timeout(CLUSTER_TIMEOUT, api::call(client, "GetCluster", &json!({}))).await;
+        tokio::time::timeout(CLUSTER_TIMEOUT, api::call(client, operation, &json!({}))).await;
     response.map_err(|_| anyhow::anyhow!("no controller responds"))?
 }
 
 fn nodes(screen: &mut Screen, cluster: &Cluster) {
     screen.heading(
         "Nodes",
-        &format!("cluster {}, term {}", cluster.cluster_id, cluster.term),
+        &format!(
+            "cluster {}, term {}, memory in MB",
+            cluster.cluster_id, cluster.term
+        ),
     );
-    let header = ["NODE", "ADDRESS", "STATE", "SANDBOXES", "RUNNING", "MEMORY"];
+    let header = [
+        "NODE",
+        "ADDRESS",
+        "STATE",
+        "SANDBOXES",
+        "RUNNING",
+        "USED",
+        "CHARGED",
+        "RESERVED",
+        "FREE",
+        "SATURATION",
+    ];
     let rows = cluster.nodes.iter().map(|node| {
         let state = match (node.alive, node.draining) {
             (false, _) => Red.cell("down"),
@@ -146,20 +176,52 @@ fn nodes(screen: &mut Screen, cluster: &Cluster) {
             _ => Green.cell("up"),
         };
         let load = |text: String| Plain.cell(if node.role == "worker" { &text } else { "" });
-        let used = node.memory_mb.saturating_sub(node.free_memory_mb);
-        [
+        let first = [
             Plain.cell(format!("{} {}", node.role, node.id)),
             Plain.cell(&node.address),
             state,
             load(node.sandboxes.to_string()),
             load(node.in_flight.to_string()),
-            load(format!("{used} / {} MB", node.memory_mb)),
-        ]
+        ];
+        with_capacity(first, &node.capacity)
+    });
+    let total = cluster.capacity.iter().map(|capacity| {
+        with_capacity(
+            ["cluster", "", "", "", ""].map(|text| Bold.cell(text)),
+            capacity,
+        )
     });
     screen.table(
-        "<<<>>>",
-        once(header.map(|title| Dim.cell(title))).chain(rows),
+        "<<<>>>>>>>",
+        once(header.map(|title| Dim.cell(title)))
+            .chain(rows)
+            .chain(total),
     );
+}
+
+/// Completes a row of the nodes' table.
+fn with_capacity(first: [Cell; 5], capacity: &Capacity) -> [Cell; 10] {
+    let figures = capacity.saturation_percent.map(|percent| {
+        [
+            Plain.cell(capacity.used_memory_mb),
+            Plain.cell(capacity.charged_memory_mb),
+            Plain.cell(capacity.reserved_memory_mb),
+            Plain.cell(capacity.free_memory_mb),
+            Plain.cell(format!("{percent} %")),
+        ]
+    });
+    let mut cells = first.into_iter().chain(figures.into_iter().flatten());
+    std::array::from_fn(|_| cells.next().unwrap_or_else(|| Plain.cell("")))
+}
+
+fn reservations(screen: &mut Screen, unbacked: &UnbackedReservationList) {
+    let count = unbacked.reservations.len();
+    if count > 0 {
+        screen.heading("Reservations", &format!("{count} not backed by memory"));
+    }
+    for one in unbacked.reservations.iter().take(RESERVATIONS_MAX) {
+        screen.paragraph(Yellow.cell("!"), &one.message);
+    }
 }
 
 /// The recent invocations and the sandboxes of one function.
