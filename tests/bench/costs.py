@@ -5,7 +5,9 @@ import json
 import pathlib
 import statistics
 import sys
+import time
 import timeit
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
@@ -14,8 +16,8 @@ import load
 import measure
 import report
 import servers
-from support.harness import create, invoke, until
-from support.principals import allow, create_role, create_user, deny, is_denied
+from support.harness import create, hearth, invoke, until
+from support.principals import allow, create_role, create_user, deny, error_of, is_denied
 
 # The promised cost of an invocation with many functions, as a multiple of the cost with one.
 MANY_FUNCTIONS_RATIO_MAX = 1.3
@@ -196,7 +198,7 @@ def records(started, function_count=10_000, invocation_count=1_000_000):
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda n: create(client, f"idle-{n}", PAGE, wait=False), range(int(function_count) - len(busy))))
     create(client, "failing", {"app.py": "def handler(event, context):\n    raise ValueError('no way')\n"})
-    invocations, failed = 0, []
+    invocations, failed, early_us = 0, [], int((time.time() + 15) * 1e6)
     while invocations < int(invocation_count) or len(failed) < 100:
         failed += [invoke(client, "failing")[0]["ResponseMetadata"]["RequestId"] for _ in range(4)]
         done = load.closed(busy[0], [server.request(measure.SMALL) for server in busy], 32, 5)
@@ -212,20 +214,38 @@ def records(started, function_count=10_000, invocation_count=1_000_000):
         found = api.list_invocations(**members)["Invocations"]
         assert len(found) == 100 and not any("Skipped" in one for one in found), found
 
-    oldest = explain(RequestId=failed[0])
-    queries = {
+    def unknown():
+        assert error_of(explain, RequestId=str(uuid.uuid4()))[0] == "ResourceNotFoundException"
+
+    def measure_all(queries, suffix=""):
+        for name, query in queries.items():
+            times = timeit.repeat(query, number=1, repeat=9)
+            print(f"| {name}{suffix} | {statistics.median(times) * 1e3:.0f} | {max(times) * 1e3:.0f} |", flush=True)
+
+    lists = {
         "the newest 100 failures of a function": lambda: page(FunctionNames=["failing"], Outcome="Failed"),
         "the newest 100 invocations of a function": lambda: page(FunctionNames=["many-0"]),
         "the newest 100 invocations of the account": page,
-        "the newest failure, by its id": lambda: explain(RequestId=failed[-1]),
-        "the oldest failure, by its id and time": lambda: explain(
-            RequestId=failed[0], NearTimeUs=oldest["StartTimeUs"]
-        ),
     }
-    print(f"\n{invocations:,.0f} invocations, with boto3\n\n| query | median, ms | slowest of 9 |\n|---|---|---|")
-    for name, query in queries.items():
-        times = timeit.repeat(query, number=1, repeat=9)
-        print(f"| {name} | {statistics.median(times) * 1e3:.0f} | {max(times) * 1e3:.0f} |", flush=True)
+    [old] = api.list_invocations(Outcome="Success", EndTimeUs=early_us, MaxResults=1)["Invocations"]
+    by_id = {
+        "the newest failure, by its id": lambda: explain(RequestId=failed[-1]),
+        "the oldest failure, by its id": lambda: explain(RequestId=failed[0]),
+        "an old success, by its id": lambda: explain(RequestId=old["RequestId"]),
+        "an old success, as the console opens it": lambda: explain(
+            RequestId=old["RequestId"], SpanId=old["SpanId"], NearTimeUs=old["StartTimeUs"]
+        ),
+        "an unknown id": unknown,
+    }
+    print(f"\n{invocations:,.0f} invocations, with boto3 (wanted: 200 ms)\n")
+    print("| query | median, ms | slowest of 9 |\n|---|---|---|")
+    measure_all(lists | by_id)
+    [worker] = cluster.nodes("worker")
+    hearth(cluster, "drain", worker["id"], "--wait")
+    (cluster.data_dir / "data" / f"worker-{worker['id']}" / "logs").rename(cluster.data_dir / "lost")
+    cluster.kill(worker)
+    cluster.wait_restarted(worker)
+    measure_all(by_id, ", from uploads alone")
 
 
 BENCHMARKS = {

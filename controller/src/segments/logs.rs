@@ -229,18 +229,20 @@ impl EventReader {
 
     async fn load(&mut self, info: &SegmentInfo) -> Result<(), Status> {
         let (request, bounds) = (Arc::clone(&self.request), self.bounds.clone());
-        let index = self.store.index(info).await?;
+        let is_search = !request.any_of.is_empty();
+        let index = self.store.read_index(info, is_search).await?;
+        let search = TextSearch::new(&request.any_of);
         let has_events = index.entries_of(&request.group).any(|entry| {
             selects(&request, &entry.label)
                 && entry.last_ingested_ms >= request.ingested_from_ms
                 && self.overlaps(entry.first_ms, entry.last_ms)
+                && search.may_match(&entry.ids)
         });
         if !has_events {
             return Ok(());
         }
         let content = self.store.content(info).await?;
         let decode = move || {
-            let search = TextSearch::new(&request.any_of);
             let wants = |_: &str, record: &SegmentRecord| {
                 bounds.contains(&record.position())
                     && record.ingested_ms() >= request.ingested_from_ms

@@ -50,7 +50,7 @@ const SMALL_MAX: u32 = 2_000;
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time limit for storing a blob.
 const PUT_TIMEOUT: Duration = Duration::from_secs(20);
-/// The memory for cached indexes.
+/// The memory for each cache of indexes.
 const CACHE_BYTES: usize = 64 << 20;
 /// The memory of an index entry in addition to its key and label.
 const ENTRY_BYTES: usize = 128;
@@ -65,6 +65,8 @@ pub(crate) struct SegmentStore {
     clock: SharedClock,
     options: SegmentOptions,
     indexes: Mutex<IndexCache>,
+    /// The indexes for searches. They are much larger, and must not evict those that each sweep reads.
+    indexes_with_ids: Mutex<IndexCache>,
     decoders: Semaphore,
     /// The accounts whose logs had no space left at the last sweep.
     full_accounts: Mutex<BTreeSet<AccountId>>,
@@ -80,7 +82,9 @@ impl IndexCache {
     fn insert(&mut self, digest: ids::Digest, index: Arc<SegmentIndex>) {
         let bytes = |index: &SegmentIndex| -> usize {
             let entries = index.entries.iter();
-            let sizes = entries.map(|one| ENTRY_BYTES + one.key.len() + one.label.len());
+            let sizes = entries.map(|one| {
+                ENTRY_BYTES + one.key.len() + one.label.len() + size_of_val(&one.ids[..])
+            });
             sizes.sum::<usize>() + ENTRY_BYTES
         };
         // The order of digests is random. Random eviction suits scans better than LRU does.
@@ -174,6 +178,7 @@ impl SegmentStore {
             clock,
             options,
             indexes: Mutex::default(),
+            indexes_with_ids: Mutex::default(),
             decoders: Semaphore::new(DECODERS),
             full_accounts: Mutex::default(),
         }
@@ -236,9 +241,22 @@ impl SegmentStore {
         .await
     }
 
-    /// Returns the index of a segment, and reads only the start of its blob.
     async fn index(&self, info: &SegmentInfo) -> Result<Arc<SegmentIndex>, Status> {
-        let cached = locked(&self.indexes).indexes.get(&info.digest).cloned();
+        self.read_index(info, false).await
+    }
+
+    /// Returns the index of a segment, and reads only the start of its blob.
+    async fn read_index(
+        &self,
+        info: &SegmentInfo,
+        with_ids: bool,
+    ) -> Result<Arc<SegmentIndex>, Status> {
+        let cache = if with_ids {
+            &self.indexes_with_ids
+        } else {
+            &self.indexes
+        };
+        let cached = locked(cache).indexes.get(&info.digest).cloned();
         if let Some(index) = cached {
             return Ok(index);
         }
@@ -254,8 +272,15 @@ impl SegmentStore {
         });
         let start = start.await?;
         let index = self.decode(move || SegmentIndex::decode_from(&start));
-        let index = Arc::new(index.await?);
-        locked(&self.indexes).insert(info.digest, Arc::clone(&index));
+        let mut index = index.await?;
+        if !with_ids {
+            index
+                .entries
+                .iter_mut()
+                .for_each(|one| one.ids = Vec::new());
+        }
+        let index = Arc::new(index);
+        locked(cache).insert(info.digest, Arc::clone(&index));
         Ok(index)
     }
 

@@ -28,6 +28,8 @@ pub(crate) struct NumberedEvent {
     pub(crate) ingested: u64,
     pub(crate) stream: StreamName,
     pub(crate) message: Bytes,
+    /// The hashes of the message's ids, if its group has a filter.
+    pub(crate) ids: Vec<u32>,
 }
 
 /// A segment that events are appended to. Events stay in memory until they are flushed.
@@ -128,6 +130,7 @@ impl ActiveSegment {
         let length = event.message.len();
         let row = StreamRow::from_event(number, event.timestamp_ms, event.ingested, length);
         self.table.add(&event.stream, &row);
+        event.ids.iter().for_each(|hash| self.table.add_id(*hash));
         match self.rows.last_mut() {
             Some((last, known)) if *last == event.stream => known.add(&row),
             _ => self.rows.push((event.stream.clone(), row)),
@@ -156,7 +159,9 @@ impl ActiveSegment {
         }
         self.end = end;
         let journaled = is_journaled.then_some(&pending[..]);
-        shared.index().grow(key, seq, end, &rows, journaled);
+        shared
+            .index()
+            .grow(key, seq, end, &rows, self.table.ids(), journaled);
         Ok(())
     }
 
@@ -178,7 +183,7 @@ impl ActiveSegment {
     /// Makes all flushed records durable in the file.
     pub(crate) fn sync(&mut self, key: &GroupKey, shared: &SharedStoreState) -> io::Result<()> {
         let file = self.write_file(key, shared, &[])?;
-        shared.index().grow(key, self.seq, self.end, &[], None);
+        shared.index().grow(key, self.seq, self.end, &[], &[], None);
         file.sync_data()?;
         (self.is_dirty, self.needs_journal) = (false, false);
         Ok(())

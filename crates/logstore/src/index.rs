@@ -159,6 +159,7 @@ impl StoreIndex {
     }
 
     /// Records a write to a segment: the new end of its records, and the changes of its streams.
+    /// `ids` has the segment's hashes from the first one, and the new ones are added.
     /// `journaled` has the new bytes if they went to the journal. Otherwise the file has all bytes.
     pub(crate) fn grow(
         &mut self,
@@ -166,6 +167,7 @@ impl StoreIndex {
         seq: u64,
         end: u64,
         rows: &[(StreamName, StreamRow)],
+        ids: &[u32],
         journaled: Option<&[u8]>,
     ) {
         let found = self.groups.get_mut(key).and_then(|s| s.get_mut(&seq));
@@ -179,6 +181,9 @@ impl StoreIndex {
         }
         for (stream, row) in rows {
             segment.table.add(stream, row);
+        }
+        for hash in ids.iter().skip(segment.table.ids().len()) {
+            segment.table.add_id(*hash);
         }
         self.bytes += segment.file_bytes() - before.0;
         self.index_bytes += segment.table.memory_bytes() - before.1;

@@ -51,6 +51,7 @@ mod active;
 mod error;
 mod event;
 mod files;
+mod id_filter;
 mod index;
 mod journal;
 mod new_events;

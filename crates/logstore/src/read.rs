@@ -225,6 +225,9 @@ impl EventReader {
         let Some(bounds) = self.sources[source].left.take() else {
             return;
         };
+        if !self.search.may_match(&self.sources[source].view.ids) {
+            return;
+        }
         let events = PART_EVENTS.min(self.left);
         let selection =
             EventSelection::new(bounds.clone(), self.is_ascending, events, self.part_bytes);

@@ -13,6 +13,7 @@ use tracing::warn;
 use crate::error::StoreError;
 use crate::event::GroupKey;
 use crate::files;
+use crate::id_filter::{has_id_filter, id_hashes};
 use crate::index::{Segment, StoreIndex};
 use crate::journal::{self, JournalWrites};
 use crate::path::{CONTINUED, name_of, seq_of};
@@ -111,7 +112,7 @@ fn read_group(key: &GroupKey, folder: &Path, found: &mut RecoveredStore) -> Resu
             continue;
         };
         found.last_seq = found.last_seq.max(seq);
-        match read_segment(&path, seq, &found.journal) {
+        match read_segment(key, &path, seq, &found.journal) {
             Ok(Some(segment)) => found.index.insert(key, seq, segment),
             Ok(None) => {}
             // One damaged file must not prevent the store from opening.
@@ -124,7 +125,12 @@ fn read_group(key: &GroupKey, folder: &Path, found: &mut RecoveredStore) -> Resu
 }
 
 /// Reads a segment. Returns `None` if it has no events.
-fn read_segment(path: &Path, seq: u64, journal: &JournalWrites) -> io::Result<Option<Segment>> {
+fn read_segment(
+    key: &GroupKey,
+    path: &Path,
+    seq: u64,
+    journal: &JournalWrites,
+) -> io::Result<Option<Segment>> {
     let file = files::reopen(path)?;
     let length = file.metadata()?.len();
     let Some(mut scanner) = Scanner::new(BufReader::new(file.try_clone()?), length)? else {
@@ -143,7 +149,7 @@ fn read_segment(path: &Path, seq: u64, journal: &JournalWrites) -> io::Result<Op
     let Some(mut scanner) = Scanner::new(BufReader::new(file.try_clone()?), length)? else {
         return Ok(None);
     };
-    let (end, table) = scan(&mut scanner)?;
+    let (end, table) = scan(&mut scanner, has_id_filter(key.group.as_str()))?;
     let table = close(path, &file, salt, end, length, table)?;
     Ok(table.map(|table| Segment::new(header, end, table)))
 }
@@ -184,7 +190,10 @@ fn close(
 }
 
 /// Reads all complete records. Returns the offset at which they end, and their table.
-fn scan(scanner: &mut Scanner<BufReader<File>>) -> io::Result<(u64, StreamTable)> {
+fn scan(
+    scanner: &mut Scanner<BufReader<File>>,
+    has_filter: bool,
+) -> io::Result<(u64, StreamTable)> {
     let mut table = StreamTable::default();
     let mut names: Vec<StreamName> = Vec::new();
     let mut end = scanner.offset();
@@ -208,6 +217,9 @@ fn scan(scanner: &mut Scanner<BufReader<File>>) -> io::Result<(u64, StreamTable)
                 };
                 let row = StreamRow::from_event(stream, timestamp_ms, ingested, message.len());
                 table.add(name, &row);
+                if has_filter {
+                    id_hashes(message).for_each(|hash| table.add_id(hash));
+                }
             }
             // The file lost its trailer, but has a complete footer.
             Record::Footer(_) | Record::Append { .. } => break,

@@ -23,6 +23,7 @@ use hearth_core::usage::{DAY_S, HOUR_S, KEEP_HOURS_S};
 use prost::Message;
 
 use crate::event::{StoredEvent, number_ms};
+use crate::id_filter::{has_id_filter, id_hashes};
 use crate::page::EventPosition;
 
 const MAGIC: &[u8; 8] = b"HSEG0001";
@@ -177,6 +178,9 @@ pub struct IndexEntry {
     /// The size of the values alone.
     #[prost(uint64, tag = "8")]
     pub value_bytes: u64,
+    /// The hashes of the ids in the values, for [`crate::TextSearch::may_match`].
+    #[prost(fixed32, repeated, tag = "9")]
+    pub ids: Vec<u32>,
 }
 
 /// The index at the start of a segment. Listings need nothing else.
@@ -325,6 +329,9 @@ impl Segment {
             entry.last_ingested_ms = entry.last_ingested_ms.max(record.ingested_ms());
             entry.bytes += record.bytes(key);
             entry.value_bytes += record.value.len() as u64;
+            if has_id_filter(key) {
+                entry.ids.extend(id_hashes(&record.value));
+            }
             sources.insert(record.source);
         }
         SegmentIndex {
@@ -382,6 +389,19 @@ mod tests {
             }
             prop_assert_eq!(merged.encode(), segment(&records).encode());
         }
+    }
+
+    #[test]
+    fn the_index_tells_which_ids_the_records_lack() {
+        let id = |last: u8| format!("1-5759e988-bd862e3fe1b{last}46a994272793");
+        let (mut segment, mut record) = (Segment::default(), SegmentRecord::default());
+        record.value = id(1).into();
+        segment.add(RecordGroup::Spans.name().as_str(), record);
+        let index = SegmentIndex::decode_from(&segment.encode()).unwrap();
+        let may_match =
+            |any_of: &[String]| crate::TextSearch::new(any_of).may_match(&index.entries[0].ids);
+        assert!(may_match(&[id(2), id(1)]) && may_match(&["text".into()]) && may_match(&[]));
+        assert!(!may_match(&[id(2)]));
     }
 
     #[test]

@@ -1,11 +1,14 @@
 //! A segment's stream table: the counts and time range of each log stream, without the events. It
-//! is stored in the segment's footer and kept in the in-memory index.
+//! is stored in the segment's footer and kept in the in-memory index. The hashes of the segment's
+//! ids follow the rows, if there are any.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 use hearth_core::logs::StreamName;
 
+use crate::id_filter::HASH_BYTES;
 use crate::record::{FRAME_BYTES, TRAILER_BYTES, take};
 
 /// The maximum size of a table, roughly: see `StoreOptions::table_bytes`.
@@ -17,6 +20,8 @@ const ROW_BYTES: u64 = 46;
 const ROW_MEMORY_BYTES: u64 = 64;
 /// The estimated memory for a segment in addition to its table, in bytes.
 const SEGMENT_MEMORY_BYTES: u64 = 256;
+/// The bytes before the hashes of ids. No row starts with them.
+pub(crate) const IDS_MARKER: [u8; 4] = [0xff; 4];
 
 /// A summary of a stream's events in one segment or in several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +82,8 @@ pub(crate) struct StreamTable {
     rows: BTreeMap<StreamName, StreamRow>,
     /// The sum of all rows.
     total: StreamRow,
+    /// The hashes of [`crate::id_filter`], which readers share.
+    ids: Arc<Vec<u32>>,
     /// The length of the encoded table.
     bytes: u64,
 }
@@ -86,6 +93,7 @@ impl Default for StreamTable {
         Self {
             rows: BTreeMap::new(),
             total: StreamRow::new(0),
+            ids: Arc::default(),
             bytes: 0,
         }
     }
@@ -136,6 +144,18 @@ impl StreamTable {
         }
     }
 
+    pub(crate) fn ids(&self) -> &Arc<Vec<u32>> {
+        &self.ids
+    }
+
+    pub(crate) fn add_id(&mut self, hash: u32) {
+        if self.ids.is_empty() {
+            self.bytes += IDS_MARKER.len() as u64;
+        }
+        self.bytes += HASH_BYTES;
+        Arc::make_mut(&mut self.ids).push(hash);
+    }
+
     pub(crate) fn encode(&self) -> BytesMut {
         let mut out = BytesMut::new();
         for (stream, row) in &self.rows {
@@ -148,12 +168,23 @@ impl StreamTable {
             out.put_u16(u16::try_from(stream.as_str().len()).expect("names have 512 characters"));
             out.put_slice(stream.as_str().as_bytes());
         }
+        if !self.ids.is_empty() {
+            out.put_slice(&IDS_MARKER);
+            self.ids.iter().for_each(|hash| out.put_u32(*hash));
+        }
         out
     }
 
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let (mut table, rest) = (Self::default(), &mut bytes);
         while !rest.is_empty() {
+            if let Some(ids) = rest.strip_prefix(&IDS_MARKER) {
+                let (hashes, left) = ids.as_chunks();
+                for hash in hashes {
+                    table.add_id(u32::from_be_bytes(*hash));
+                }
+                return left.is_empty().then_some(table);
+            }
             let row = StreamRow {
                 number: u32::try_from(take(rest, 4)?).ok()?,
                 first_ms: take(rest, 8)?,

@@ -12,6 +12,8 @@ use crate::record::{Header, Scanner};
 #[derive(Debug)]
 pub(crate) struct SegmentView {
     pub(crate) path: PathBuf,
+    /// The hashes of [`crate::id_filter`].
+    pub(crate) ids: Arc<Vec<u32>>,
     header: Header,
     end: u64,
     buffer: Arc<Vec<u8>>,
@@ -21,6 +23,7 @@ impl SegmentView {
     pub(crate) fn new(path: PathBuf, segment: &Segment) -> Self {
         Self {
             path,
+            ids: Arc::clone(segment.table.ids()),
             header: segment.header,
             end: segment.end,
             buffer: Arc::clone(&segment.buffer),

@@ -19,6 +19,7 @@ use tracing::{debug, error, warn};
 
 use crate::active::{ActiveSegment, NumberedEvent};
 use crate::event::{GroupKey, lost_line, next_number};
+use crate::id_filter::{has_id_filter, id_hashes};
 use crate::index::Segment;
 use crate::journal::{self, Journal};
 use crate::options::StoreOptions;
@@ -200,6 +201,7 @@ impl Writer {
                 ingested: self.last_ingested,
                 stream,
                 message,
+                ids: Vec::new(),
             }
         };
         for batch in taken.batches {
@@ -211,6 +213,13 @@ impl Writer {
         for ((key, stream), lost) in taken.lost {
             let line = numbered(stream, now_ms, Bytes::from(lost_line(lost)));
             groups.entry(key).or_default().push(line);
+        }
+        for (key, events) in &mut groups {
+            if has_id_filter(key.group.as_str()) {
+                for event in events {
+                    event.ids.extend(id_hashes(&event.message));
+                }
+            }
         }
         groups
     }

@@ -288,3 +288,40 @@ async fn the_writer_runs_until_the_store_is_closed() {
         .collect();
     assert_eq!(texts(&events), ["first", "second"]);
 }
+
+#[test]
+fn a_search_for_an_id_reads_only_its_segment() {
+    let group = hearth_core::logs::records::RecordGroup::Successes.name();
+    let id = |number: u64| format!("8f14e45f-ceea-467f-a0e6-{number:012x}");
+    for is_crash in [None, Some(false), Some(true)] {
+        let mut fixture = Fixture::new(small());
+        for number in 0..100 {
+            let text = id(number);
+            let event = NewEvent {
+                timestamp_ms: NOW_MS + number,
+                message: text.as_bytes(),
+            };
+            fixture
+                .store
+                .append(&account(), &group, &"s".parse().unwrap(), &[event]);
+            fixture.writer.step();
+        }
+        if let Some(is_crash) = is_crash {
+            fixture.reopen(is_crash);
+        }
+        let search = |text: String| {
+            let events = fixture.store.events(&account(), &group, everything());
+            let mut events = events.matching(crate::TextSearch::new(&[text]));
+            (events.by_ref().count(), events.is_incomplete())
+        };
+        assert!((0..100).all(|number| search(id(number)) == (1, false)));
+        // Reading a missing file makes a search incomplete.
+        for file in &fixture.files()[1..] {
+            std::fs::remove_file(file).unwrap();
+        }
+        assert_eq!(
+            [0, 50, 100].map(|number| search(id(number))),
+            [(1, false), (0, true), (0, false)]
+        );
+    }
+}

@@ -18,6 +18,8 @@ use crate::{Advice, GetInvocationRequest, codes};
 const NEAR_MS: u64 = 20 * 60_000;
 /// The maximum number of records with one id. A request to an API may invoke an authorizer too.
 const MATCHES_MAX: usize = 8;
+/// The number of records with one id that are read at a time to find one attempt.
+const ATTEMPTS_PER_READ: usize = 200;
 /// The maximum number of calls that are read apart from the trace.
 const CALLS_MAX: usize = 200;
 
@@ -91,13 +93,16 @@ async fn find(
     access: &mut FunctionAccess<'_>,
     input: &GetInvocationRequest,
 ) -> Result<ControlFlow<InvocationRecord, String>, Error> {
-    let any_of = [match &input.span_id {
-        Some(id) => format!("\"SpanId\":{}", serde_json::json!(id)),
-        None => format!("\"RequestId\":{}", serde_json::json!(input.request_id)),
-    }];
+    // Segments have a filter for request ids, and none for span ids.
+    let any_of = [format!(
+        "\"RequestId\":{}",
+        serde_json::json!(input.request_id)
+    )];
+    let span_id = input.span_id.as_ref();
     let is_wanted = |one: &InvocationRecord| {
-        one.request_id == input.request_id
-            || one.trigger.request_id.as_ref() == Some(&input.request_id)
+        span_id.is_none_or(|id| *id == one.trace.span_id)
+            && (one.request_id == input.request_id
+                || one.trigger.request_id.as_ref() == Some(&input.request_id))
     };
     let mut near_ms = input
         .near_time_us
@@ -111,16 +116,18 @@ async fn find(
             any_of: &any_of,
             from_ms: near_ms.unwrap_or(0),
             to_ms: near_ms.map_or(u64::MAX, |ms| ms + NEAR_MS),
-            limit: 1,
+            limit: span_id.map_or(1, |_| ATTEMPTS_PER_READ),
             token: token.as_deref(),
         };
-        let mut page = records::read(access.cx, query).await?;
+        let page = records::read(access.cx, query).await?;
         let has_match = !page.records.is_empty();
-        if let Some(Record::Invocation(found)) = page.records.pop()
-            && is_wanted(&found)
-            && access.allows(&found.function).await?
-        {
-            return Ok(ControlFlow::Break(*found));
+        for record in page.records {
+            if let Record::Invocation(found) = record
+                && is_wanted(&found)
+                && access.allows(&found.function).await?
+            {
+                return Ok(ControlFlow::Break(*found));
+            }
         }
         if near_ms.take().is_none() {
             token = page.next_token;
