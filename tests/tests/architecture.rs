@@ -30,7 +30,7 @@ mod architecture {
         ("crates/routing", "core proto node link kit records"),
         (
             "gateway",
-            "core proto node routing oci-registry aws-protocol aws-client kit records traces api",
+            "core proto node link routing oci-registry aws-protocol aws-client kit records traces api",
         ),
         (
             "crates/cli",

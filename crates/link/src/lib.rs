@@ -6,6 +6,7 @@
 
 mod frames;
 mod handshake;
+pub mod idle;
 mod listener;
 mod local;
 #[cfg(test)]

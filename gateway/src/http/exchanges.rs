@@ -163,14 +163,25 @@ impl ExchangeTracker {
         }
     }
 
+    /// Returns a test of whether no request is in flight. It is false once the tracker is dropped,
+    /// because a connection that outlives its tracker is a WebSocket.
+    pub(super) fn idle_test(&self) -> impl Fn() -> bool + Send + use<> {
+        let table = Arc::downgrade(&self.table);
+        move || {
+            let table = table.upgrade();
+            table.is_some_and(|table| table.lock().is_ok_and(|table| table.open.is_empty()))
+        }
+    }
+
     /// Waits until the connection exceeds one of its timeouts, and returns the reason to close it.
-    pub(super) async fn overdue(&self, limits: ConnectionTimeouts) -> CloseReason {
-        let shortest = limits.stall.min(limits.first).min(limits.idle);
+    pub(super) async fn overdue(&self, limits: impl Fn() -> ConnectionTimeouts) -> CloseReason {
+        let ConnectionTimeouts { stall, first, idle } = limits();
+        let shortest = stall.min(first).min(idle);
         let pause = (shortest / CHECKS).max(SHORTEST_PAUSE);
         loop {
             tokio::time::sleep(pause).await;
             let now = self.now();
-            let overdue = self.table().overdue(now, limits);
+            let overdue = self.table().overdue(now, limits());
             if let Some(overdue) = overdue {
                 return overdue;
             }

@@ -160,7 +160,7 @@ mod tests {
         drop(body);
         pieces.pop();
         assert!(rooms.take(1).is_none() && memory.take(1).is_none());
-        assert_eq!(exchanges.overdue(LIMITS).await, CloseReason::Stalled);
+        assert_eq!(exchanges.overdue(|| LIMITS).await, CloseReason::Stalled);
         drop(pieces);
         assert!(rooms.take(1).is_some() && memory.take(PIECE_BYTES + 1).is_some());
     }
@@ -182,7 +182,7 @@ mod tests {
         let end = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await;
         assert!(end.is_none());
         drop(body);
-        let overdue = tokio::time::timeout(Duration::from_secs(10), exchanges.overdue(LIMITS));
+        let overdue = tokio::time::timeout(Duration::from_secs(10), exchanges.overdue(|| LIMITS));
         assert_eq!(overdue.await, Ok(CloseReason::Stalled));
     }
 }

@@ -36,6 +36,9 @@ const CATALOG_WAIT: Duration = Duration::from_secs(2);
 /// The time after which an idle connection is closed. It is longer than the idle time of the
 /// connection pools in AWS's SDKs.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
+/// The same time while over nine tenths of `max_connections` are in use. The idle connections of
+/// many workers' functions could otherwise keep new clients waiting.
+const IDLE_TIMEOUT_WHEN_FULL: Duration = Duration::from_secs(2);
 /// The interval of HTTP/2 pings, which detect clients that vanished.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -85,12 +88,18 @@ pub(crate) async fn run(
             token.child_token(),
         );
         connections.spawn(async move {
-            let (_place, _open) = (place, app.admission.drain.open());
+            let _open = app.admission.drain.open();
+            let exchanges = ExchangeTracker::new(
+                Arc::clone(&app.node_env.clock),
+                &app.admission.body_memory,
+                &app.admission.unauthenticated,
+            );
             let accepted = token
-                .run_until_cancelled(handshake(app, grpc, stream, is_console))
+                .run_until_cancelled(handshake(app, grpc, stream, is_console, &exchanges))
                 .await;
             if let Some((connection, stream)) = accepted.flatten() {
-                serve(connection, &builder, stream, token).await;
+                let places = place.semaphore();
+                serve(connection, &builder, stream, exchanges, places, token).await;
             }
         });
     }
@@ -125,10 +134,14 @@ async fn handshake(
     grpc: Routes,
     stream: NetStream,
     is_console: bool,
+    exchanges: &ExchangeTracker,
 ) -> Option<(Connection, NetStream)> {
     let ip = stream.peer().ip().to_canonical();
     let endpoint = PublicEndpoint::from_app(&app);
-    let accepting = Box::pin(endpoint.tls.accept(stream));
+    let accepting = Box::pin(async {
+        let stream = hearth_link::idle::accept(stream, exchanges.idle_test()).await?;
+        endpoint.tls.accept(stream).await
+    });
     let accepted = tokio::time::timeout(app.options.header_timeout.0, accepting).await;
     let client = (accepted.map_err(std::io::Error::from).flatten())
         .inspect_err(|error| debug!(%ip, %error, "a connection closed before its first request"))
@@ -169,12 +182,17 @@ fn builder() -> auto::Builder<TokioExecutor> {
     builder
 }
 
-fn limits(app: &App) -> ConnectionTimeouts {
+fn limits(app: &App, places: &Semaphore) -> ConnectionTimeouts {
+    let is_full = places.available_permits() * 10 < app.options.max_connections as usize;
     ConnectionTimeouts {
         // A client gets as much time to read one response chunk as to send a whole request body.
         stall: app.options.body_timeout.0,
         first: app.options.header_timeout.0,
-        idle: IDLE_TIMEOUT,
+        idle: if is_full {
+            IDLE_TIMEOUT_WHEN_FULL
+        } else {
+            IDLE_TIMEOUT
+        },
     }
 }
 
@@ -191,23 +209,19 @@ async fn serve(
     connection: Connection,
     builder: &auto::Builder<TokioExecutor>,
     stream: NetStream,
+    exchanges: ExchangeTracker,
+    places: &Semaphore,
     token: CancellationToken,
 ) {
-    let app = &connection.app;
+    let app = Arc::clone(&connection.app);
     let drain = app.admission.drain.clone();
     let in_request = RequestProgress::default();
     let is_http2 = Arc::new(SetOnce::new());
     let speaks_http2 = Arc::clone(&is_http2);
     let stream = HeaderTimeout::new(stream, app.options.header_timeout.0, in_request.clone());
     let last_minute = app.options.shutdown_timeout.0;
-    let clock = Arc::clone(&app.node_env.clock);
-    let exchanges = ExchangeTracker::new(
-        clock,
-        &app.admission.body_memory,
-        &app.admission.unauthenticated,
-    );
     let started = exchanges.clone();
-    let limits = limits(app);
+    let limits = || limits(&app, places);
     let connection = Arc::new(connection);
     let service = service_fn(move |mut request: Request<Incoming>| {
         if request.version() >= Version::HTTP_2 {

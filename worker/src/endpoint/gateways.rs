@@ -3,12 +3,19 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use hearth_node::client_tls::RelayConnector;
+use tokio::sync::watch;
 
 /// The maximum number of gateways that one connection tries in turn.
 const TRIES_MAX: usize = 3;
+
+/// The time without a link after which a gateway is lost. A live gateway opens a new link sooner,
+/// and the last responses of one that has exited arrive sooner.
+const RECONNECT_GRACE: Duration = Duration::from_millis(500);
 
 /// The client port of a gateway.
 #[derive(Clone, Debug)]
@@ -16,65 +23,73 @@ pub(super) struct GatewayPort {
     pub(super) address: Arc<str>,
     /// The connector for TLS. `None` for a gateway of an earlier release, which has only plaintext.
     pub(super) tls: Option<RelayConnector>,
+    /// Whether the gateway runs on this machine.
+    pub(super) is_local: bool,
 }
 
 /// The gateways with a stream to this worker.
 #[derive(Debug, Default)]
 pub(super) struct Gateways {
-    table: Mutex<GatewayTable>,
-}
-
-#[derive(Debug, Default)]
-struct GatewayTable {
-    /// The address of each stream's gateway, by the number of the stream.
-    addresses: BTreeMap<u64, GatewayPort>,
+    /// The port of each stream's gateway, by the number of the stream.
+    ports: watch::Sender<BTreeMap<usize, GatewayPort>>,
     /// The number of the next stream.
-    next: u64,
+    next: AtomicUsize,
     /// The number of connections so far, for round-robin over the gateways.
-    turn: usize,
+    turn: AtomicUsize,
 }
 
 /// The registration of one stream, removed when this value is dropped.
 #[derive(Debug)]
 pub(crate) struct GatewayRegistration {
     gateways: Arc<Gateways>,
-    number: u64,
+    number: usize,
 }
 
 impl Drop for GatewayRegistration {
     fn drop(&mut self) {
-        self.gateways.lock().addresses.remove(&self.number);
+        let ports = &self.gateways.ports;
+        ports.send_modify(|ports| drop(ports.remove(&self.number)));
     }
 }
 
 impl Gateways {
-    fn lock(&self) -> MutexGuard<'_, GatewayTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn list(self: &Arc<Self>, port: GatewayPort) -> GatewayRegistration {
-        let mut table = self.lock();
-        let number = table.next;
-        table.next += 1;
-        table.addresses.insert(number, port);
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        self.ports
+            .send_modify(|ports| drop(ports.insert(number, port)));
         GatewayRegistration {
             gateways: Arc::clone(self),
             number,
         }
     }
 
-    /// Returns the addresses to try for the next connection, best first.
+    /// Returns the gateways to try for the next connection: the local ones in round-robin order, and
+    /// then the others.
     pub(super) fn candidates(&self) -> Vec<GatewayPort> {
-        let mut table = self.lock();
-        let first = table.turn;
-        table.turn = first.wrapping_add(1);
-        let count = table.addresses.len();
-        let all = table.addresses.values().cycle();
-        let skipped = first.checked_rem(count).unwrap_or(0);
-        all.skip(skipped)
-            .take(count.min(TRIES_MAX))
-            .cloned()
-            .collect()
+        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        let ports = self.ports.borrow();
+        let in_turn = |is_local| {
+            let group = ports.values().filter(move |port| port.is_local == is_local);
+            let count = group.clone().count();
+            group.cycle().skip(turn % count.max(1)).take(count)
+        };
+        let all = in_turn(true).chain(in_turn(false));
+        all.take(TRIES_MAX).cloned().collect()
+    }
+
+    /// Waits until the gateway at an address is lost. The link's heartbeats detect a silent machine,
+    /// for which TCP would need many minutes.
+    pub(super) async fn lost(&self, address: &str) {
+        let is_listed = |ports: &BTreeMap<usize, GatewayPort>| {
+            ports.values().any(|port| *port.address == *address)
+        };
+        let mut ports = self.ports.subscribe();
+        while ports.wait_for(|ports| !is_listed(ports)).await.is_ok() {
+            let returned = tokio::time::timeout(RECONNECT_GRACE, ports.wait_for(is_listed));
+            if returned.await.is_err() {
+                return;
+            }
+        }
     }
 }
 
@@ -128,28 +143,38 @@ mod tests {
         }
     }
 
+    fn list(gateways: &Arc<Gateways>, address: &str, is_local: bool) -> GatewayRegistration {
+        gateways.list(GatewayPort {
+            address: address.into(),
+            tls: None,
+            is_local,
+        })
+    }
+
     #[test]
-    fn connections_take_turns_with_the_gateways_that_are_there() {
+    fn local_gateways_come_first_and_equal_ones_take_turns() {
         let gateways = Arc::new(Gateways::default());
-        assert!(gateways.candidates().is_empty());
-        let kept = ["a", "b"].map(|address| {
-            gateways.list(GatewayPort {
-                address: address.into(),
-                tls: None,
-            })
-        });
-        let firsts: Vec<_> = (0..4)
-            .map(|_| gateways.candidates()[0].address.to_string())
-            .collect();
-        assert_eq!(firsts, ["b", "a", "b", "a"]);
-        assert_eq!(gateways.candidates().len(), 2);
-        let [_kept, dropped] = kept;
-        drop(dropped);
-        let left: Vec<_> = gateways
-            .candidates()
-            .into_iter()
-            .map(|port| port.address)
-            .collect();
-        assert_eq!(left, ["a".into()]);
+        let order = || String::from_iter(gateways.candidates().iter().map(|port| &*port.address));
+        assert_eq!(order(), "");
+        let [_a, b] = ["a", "b"].map(|address| list(&gateways, address, false));
+        assert_eq!([order(), order()], ["ba", "ab"]);
+        let local = list(&gateways, "L", true);
+        assert_eq!([order(), order()], ["Lba", "Lab"]);
+        drop((b, local));
+        assert_eq!(order(), "a");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_gateway_is_lost_unless_it_reconnects_at_once() {
+        use tokio::time::timeout;
+        let gateways = Arc::new(Gateways::default());
+        let [first, _other] = ["a", "b"].map(|address| list(&gateways, address, false));
+        let mut lost = std::pin::pin!(gateways.lost("a"));
+        drop(first);
+        timeout(RECONNECT_GRACE / 2, &mut lost).await.unwrap_err();
+        let second = list(&gateways, "a", false);
+        timeout(RECONNECT_GRACE * 9, &mut lost).await.unwrap_err();
+        drop(second);
+        timeout(RECONNECT_GRACE * 2, lost).await.unwrap();
     }
 }

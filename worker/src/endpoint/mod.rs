@@ -7,11 +7,13 @@
 //!
 //! - [`gateways`]: the addresses of the gateways;
 //! - [`relay`]: one connection;
+//! - [`slots`]: the limit on connections;
 //! - [`trust`]: the trust stores of sandboxes;
 //! - [`variables`]: the endpoint URLs for SDKs.
 
 mod gateways;
 mod relay;
+mod slots;
 mod trust;
 mod variables;
 
@@ -19,18 +21,24 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 pub(crate) use gateways::GatewayRegistration;
 use gateways::{GatewayPort, Gateways};
+use hearth_core::ids::AccountId;
 use hearth_core::names::{ClusterNames, EndpointInfo};
+use hearth_link::Transport;
+use hearth_link::idle::{self, IDLE_AFTER, IdleState};
 use hearth_node::client_tls::RelayConnector;
 use hearth_node::dns::{DnsServer, Resolution};
 use hearth_node::net::{NetStream, SharedNet};
 use hearth_proto::internal::v1 as pb;
 use nix::sys::resource::{Resource, getrlimit};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use relay::{RelayProgress, read_chunk};
+use slots::{Slot, Slots};
+use tokio::io::AsyncWriteExt as _;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{debug, warn};
 use trust::TrustCache;
@@ -41,16 +49,9 @@ use crate::options::{EndpointUrl, Options};
 use crate::runtimes::Pack;
 use crate::sandbox::driver::{RuntimeApiListener, RuntimeApiStream};
 
-/// The maximum number of connections per sandbox. The limit is Hearth-specific. The SDK for
-/// JavaScript uses up to 50 for each client.
-const SANDBOX_MAX: usize = 128;
-
 /// The maximum number of connections across all sandboxes. The limit is Hearth-specific. A gateway
 /// has 10,000 connection slots by default, which functions must not use up.
-const WORKER_MAX: u64 = 2_048;
-
-/// The interval at which a sandbox at its limit checks for a free slot.
-const PLACE_PAUSE: Duration = Duration::from_millis(50);
+const WORKER_MAX: u64 = 4_096;
 
 /// The time limit for one attempt to connect to a gateway.
 const CONNECT_LIMIT: Duration = Duration::from_secs(1);
@@ -62,9 +63,6 @@ const GATEWAY_WAIT: Duration = Duration::from_secs(5);
 /// The timeout for the first bytes of a connection. It equals the gateway's timeout for a request
 /// head.
 const FIRST_LIMIT: Duration = Duration::from_secs(10);
-
-/// The maximum number of bytes read before the protocol is known.
-const FIRST_BYTES: usize = 1 << 10;
 
 /// The pause before all gateways are tried again.
 const GATEWAY_PAUSE: Duration = Duration::from_millis(100);
@@ -97,7 +95,9 @@ pub(crate) struct Endpoint {
     /// This worker's address as gateways know it.
     own: Option<IpAddr>,
     gateways: Arc<Gateways>,
-    places: Arc<Semaphore>,
+    slots: Slots,
+    /// The number by which the slots know the next sandbox that connects.
+    next_sandbox: AtomicU64,
 }
 
 impl Endpoint {
@@ -105,7 +105,7 @@ impl Endpoint {
     pub(crate) fn new(options: &Options, net: SharedNet, runs_programs: bool) -> Arc<Self> {
         let own = options.advertise.as_ref().unwrap_or(&options.listen);
         let (files, _) = getrlimit(Resource::RLIMIT_NOFILE).unwrap_or((0, 0));
-        let places = usize::try_from(connections_max(files)).unwrap_or(Semaphore::MAX_PERMITS);
+        let slots = usize::try_from(connections_max(files)).expect("the limit is small");
         let url = options.network.endpoint_url.clone();
         let needs_trust = runs_programs && url != EndpointUrl::Off;
         Arc::new(Self {
@@ -120,7 +120,8 @@ impl Endpoint {
             net,
             own: own.parse().ok().map(|addr: SocketAddr| addr.ip()),
             gateways: Arc::default(),
-            places: Arc::new(Semaphore::new(places)),
+            slots: Slots::new(slots),
+            next_sandbox: AtomicU64::new(0),
         })
     }
 
@@ -171,6 +172,7 @@ impl Endpoint {
         &self,
         hello: &pb::GatewayHello,
         peer: Option<SocketAddr>,
+        transport: Transport,
     ) -> Option<GatewayRegistration> {
         let advertised = &hello.client_address;
         if self.url == EndpointUrl::Off || advertised.is_empty() {
@@ -196,8 +198,11 @@ impl Endpoint {
             );
             return None;
         };
-        let address = address.into();
-        Some(self.gateways.list(GatewayPort { address, tls }))
+        Some(self.gateways.list(GatewayPort {
+            address: address.into(),
+            tls,
+            is_local: transport != Transport::Network,
+        }))
     }
 
     /// Serves the DNS queries of one sandbox, until the future is dropped.
@@ -215,7 +220,11 @@ impl Endpoint {
 
     /// Relays the connections of one sandbox until its listener closes. Dropping the future closes
     /// the connections.
-    pub(crate) async fn serve(self: Arc<Self>, mut listener: Box<dyn RuntimeApiListener>) {
+    pub(crate) async fn serve(
+        self: Arc<Self>,
+        mut listener: Box<dyn RuntimeApiListener>,
+        account: AccountId,
+    ) {
         if self.url == EndpointUrl::Off {
             // Returning drops the listener, so that the sandbox's connections are refused.
             return;
@@ -223,7 +232,7 @@ impl Endpoint {
         // The relay's state is allocated only after the first connection, because most sandboxes
         // never connect.
         if let Ok(first) = listener.accept().await {
-            Box::pin(self.relay_all(listener, first)).await;
+            Box::pin(self.relay_all(listener, first, account)).await;
         }
     }
 
@@ -231,15 +240,17 @@ impl Endpoint {
         self: Arc<Self>,
         mut listener: Box<dyn RuntimeApiListener>,
         first: Box<dyn RuntimeApiStream>,
+        account: AccountId,
     ) {
+        let sandbox = self.next_sandbox.fetch_add(1, Ordering::Relaxed);
         let mut connections = JoinSet::new();
         let mut accepted: io::Result<_> = Ok(first);
         while let Ok(inside) = accepted {
-            let place = self.acquire_slot(&mut connections).await;
+            while connections.try_join_next().is_some() {}
+            let slot = self.slots.acquire(&account, sandbox).await;
             let endpoint = Arc::clone(&self);
             connections.spawn(async move {
-                let _place = place;
-                if let Err(error) = endpoint.relay_connection(inside).await {
+                if let Err(error) = endpoint.relay_connection(inside, slot).await {
                     debug!(%error, "a function's connection was closed");
                 }
             });
@@ -248,48 +259,54 @@ impl Endpoint {
         while connections.join_next().await.is_some() {}
     }
 
-    /// Relays one connection to a gateway.
-    async fn relay_connection(&self, mut inside: Box<dyn RuntimeApiStream>) -> io::Result<()> {
-        let mut first = [0; FIRST_BYTES];
-        let reading = tokio::time::timeout(FIRST_LIMIT, inside.read(&mut first));
-        let length = reading.await??;
-        let first = &first[..length];
-        let Some(first_byte) = first.first() else {
+    /// Relays one connection, until it closes, its slot is reclaimed or its gateway is lost.
+    async fn relay_connection(
+        &self,
+        mut inside: Box<dyn RuntimeApiStream>,
+        slot: Slot,
+    ) -> io::Result<()> {
+        let reclaimed = || io::Error::other("it was idle, and its slot was needed");
+        let first = match tokio::time::timeout(IDLE_AFTER, read_chunk(&mut inside)).await {
+            Ok(first) => first?,
+            Err(_) => {
+                let reading = tokio::time::timeout(FIRST_LIMIT, read_chunk(&mut inside));
+                slot.run(reading, || true).await.ok_or_else(reclaimed)???
+            }
+        };
+        let Some(&first_byte) = first.first() else {
             return Ok(());
         };
         let no_gateway = || io::Error::other("no gateway can be reached");
-        let (mut gateway, tls) = self.connect().await.ok_or_else(no_gateway)?;
-        if let Some(tls) = tls {
-            gateway =
-                tokio::time::timeout(FIRST_LIMIT, tls.connect(gateway, *first_byte)).await??;
-        }
-        gateway.write_all(first).await?;
-        gateway.flush().await?;
-        relay::relay(inside, gateway).await;
-        Ok(())
-    }
-
-    /// Waits until the sandbox may have one more connection.
-    async fn acquire_slot(&self, connections: &mut JoinSet<()>) -> OwnedSemaphorePermit {
-        loop {
-            while connections.try_join_next().is_some() {}
-            if may_connect(connections.len(), self.places.available_permits())
-                && let Ok(place) = Arc::clone(&self.places).try_acquire_owned()
-            {
-                return place;
+        let (mut gateway, port) = self.connect().await.ok_or_else(no_gateway)?;
+        let (state, progress) = (Arc::<IdleState>::default(), RelayProgress::default());
+        let relaying = async {
+            if let Some(tls) = &port.tls {
+                let stream = idle::connect(gateway, Arc::clone(&state)).await?;
+                let handshake = Box::pin(tls.connect(stream, first_byte));
+                gateway = tokio::time::timeout(FIRST_LIMIT, handshake).await??;
             }
-            tokio::time::sleep(PLACE_PAUSE).await;
+            gateway.write_all(&first).await?;
+            gateway.flush().await?;
+            drop(first);
+            let copying = relay::relay(inside, gateway, &progress);
+            let is_idle = || state.is_idle() && progress.is_drained();
+            slot.run(copying, is_idle).await.ok_or_else(reclaimed)
+        };
+        tokio::select! {
+            result = relaying => result,
+            () = self.gateways.lost(&port.address) => Err(io::Error::other("its gateway is lost")),
         }
     }
 
-    /// Connects to a gateway. Successive calls try the gateways in round-robin order.
-    async fn connect(&self) -> Option<(NetStream, Option<RelayConnector>)> {
+    /// Connects to the first gateway that responds.
+    async fn connect(&self) -> Option<(NetStream, GatewayPort)> {
         let connecting = async {
             loop {
-                for GatewayPort { address, tls } in self.gateways.candidates() {
+                for port in self.gateways.candidates() {
+                    let address = Arc::clone(&port.address);
                     let connected = self.net.connect(&address);
                     match tokio::time::timeout(CONNECT_LIMIT, connected).await {
-                        Ok(Ok(gateway)) => return (gateway, tls),
+                        Ok(Ok(gateway)) => return (gateway, port),
                         Ok(Err(error)) => debug!(%address, %error, "a gateway rejected a function"),
                         Err(_) => debug!(%address, "a gateway does not respond to a function"),
                     }
@@ -306,12 +323,6 @@ impl Endpoint {
 /// a quarter of `files`.
 pub(crate) fn connections_max(files: u64) -> u64 {
     (files / 8).clamp(1, WORKER_MAX)
-}
-
-/// Whether a sandbox with `own` open connections may open another, while the worker has `free`
-/// connection slots left. For fairness, a sandbox must hold fewer connections than are free.
-fn may_connect(own: usize, free: usize) -> bool {
-    own < SANDBOX_MAX.min(free)
 }
 
 #[cfg(test)]
@@ -333,7 +344,8 @@ mod tests {
         options.network.endpoint_url = url;
         let endpoint = Endpoint::new(&options, TcpNet::shared(), false);
         let (inside, listener) = fake::listener();
-        tokio::spawn(Arc::clone(&endpoint).serve(listener));
+        let account = "123456789012".parse().unwrap();
+        tokio::spawn(Arc::clone(&endpoint).serve(listener, account));
         (endpoint, inside)
     }
 
@@ -377,13 +389,15 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let ended = listener.local_addr().unwrap().to_string();
         drop(listener);
-        let _ended = endpoint.register_gateway(&hello(&ended), peer).unwrap();
+        let _ended = endpoint
+            .register_gateway(&hello(&ended), peer, Transport::Network)
+            .unwrap();
         // A working gateway registers while the function's connection is waiting.
         let waiting = call(&inside);
         let returning = async {
             tokio::time::sleep(GATEWAY_PAUSE * 3).await;
             endpoint
-                .register_gateway(&hello(&gateway().await), peer)
+                .register_gateway(&hello(&gateway().await), peer, Transport::Network)
                 .unwrap()
         };
         let (response, _listed) = tokio::join!(waiting, returning);
@@ -393,7 +407,7 @@ mod tests {
         }
         assert!(
             endpoint
-                .register_gateway(&hello("127.0.0.1:1"), None)
+                .register_gateway(&hello("127.0.0.1:1"), None, Transport::Network)
                 .is_none(),
             "another host"
         );
@@ -405,7 +419,7 @@ mod tests {
         let peer = Some(SocketAddr::from(([127, 0, 0, 1], 1)));
         assert!(
             endpoint
-                .register_gateway(&hello("127.0.0.1:1"), peer)
+                .register_gateway(&hello("127.0.0.1:1"), peer, Transport::Network)
                 .is_none()
         );
         tokio::task::yield_now().await;
@@ -413,18 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn no_sandbox_takes_the_places_of_others() {
-        let (mut free, mut counts) = (usize::try_from(WORKER_MAX).unwrap(), Vec::new());
-        // Each sandbox in turn opens as many connections as it can.
-        for _ in 0..40 {
-            let mut own = 0;
-            while may_connect(own, free) {
-                (own, free) = (own + 1, free - 1);
-            }
-            counts.push(own);
-        }
-        assert_eq!(counts[0], SANDBOX_MAX);
-        assert!(counts[19] > 0, "the twentieth still has some: {counts:?}");
+    fn connections_use_a_quarter_of_the_descriptors() {
         assert_eq!(
             [0, 1_024, 1 << 20].map(connections_max),
             [1, 128, WORKER_MAX]

@@ -1,19 +1,22 @@
 //! Relays one connection between a sandbox and a gateway. It copies bytes both ways, within time
 //! and memory limits, and is protocol-agnostic.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::io;
+use std::mem::MaybeUninit;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::join;
 use hearth_core::limits::TIMEOUT_MAX_S;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::sync::Notify;
 
 /// The bytes buffered in the worker for each direction. The kernel's buffers hold more.
 const BUFFER_BYTES: usize = 8 << 10;
 
-/// The time after which a connection without traffic is closed. It matters only if a gateway has
-/// vanished, because a live gateway closes idle connections much sooner. The limit must be long,
+/// The time after which a connection without traffic is closed. It matters only if the network
+/// drops it, because a live gateway closes idle connections much sooner. The limit must be long,
 /// because a gateway sends nothing while it runs an invocation: up to 30 minutes, plus the wait for
 /// a sandbox.
 const IDLE_LIMIT: Duration = Duration::from_secs(TIMEOUT_MAX_S as u64 + 100);
@@ -28,13 +31,20 @@ const HALF_CLOSED_LIMIT: Duration = Duration::from_secs(10);
 
 /// The progress of both directions together.
 #[derive(Debug, Default)]
-struct RelayProgress {
+pub(super) struct RelayProgress {
+    /// The number of directions that hold bytes.
+    writers: AtomicU8,
     pieces: AtomicU64,
     is_half_closed: AtomicBool,
     half_closed: Notify,
 }
 
 impl RelayProgress {
+    /// Whether all bytes that were read have been forwarded.
+    pub(super) fn is_drained(&self) -> bool {
+        self.writers.load(Ordering::Relaxed) == 0
+    }
+
     /// Waits until no byte has moved for the time limit.
     async fn stopped(&self) {
         loop {
@@ -60,16 +70,27 @@ impl RelayProgress {
 pub(super) async fn relay(
     inside: impl AsyncRead + AsyncWrite + Unpin,
     gateway: impl AsyncRead + AsyncWrite + Unpin,
+    progress: &RelayProgress,
 ) {
-    let progress = RelayProgress::default();
     let (from_inside, to_inside) = tokio::io::split(inside);
     let (from_gateway, to_gateway) = tokio::io::split(gateway);
-    let requests = copy_one_way(from_inside, to_gateway, &progress);
-    let responses = copy_one_way(from_gateway, to_inside, &progress);
+    let requests = copy_one_way(from_inside, to_gateway, progress);
+    let responses = copy_one_way(from_gateway, to_inside, progress);
     tokio::select! {
         _ = join(requests, responses) => {}
         () = progress.stopped() => {}
     }
+}
+
+/// Returns the next bytes, or none at EOF. A connection that waits here holds no buffer.
+pub(super) async fn read_chunk(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+    std::future::poll_fn(|cx| {
+        let mut space = [MaybeUninit::uninit(); BUFFER_BYTES];
+        let mut buffer = ReadBuf::uninit(&mut space);
+        let read = Pin::new(&mut *from).poll_read(cx, &mut buffer);
+        read.map_ok(|()| buffer.filled().to_vec())
+    })
+    .await
 }
 
 /// Copies one direction until EOF. The other direction continues after an error, because a gateway
@@ -79,14 +100,17 @@ async fn copy_one_way(
     mut to: impl AsyncWrite + Unpin,
     progress: &RelayProgress,
 ) {
-    let mut buffer = vec![0; BUFFER_BYTES];
-    while let Ok(length @ 1..) = from.read(&mut buffer).await {
+    while let Ok(chunk) = read_chunk(&mut from).await
+        && !chunk.is_empty()
+    {
         // TLS buffers its output until it is flushed.
         let writing = async {
-            to.write_all(&buffer[..length]).await?;
+            to.write_all(&chunk).await?;
             to.flush().await
         };
+        progress.writers.fetch_add(1, Ordering::Relaxed);
         let written = tokio::time::timeout(STALL_LIMIT, writing).await;
+        progress.writers.fetch_sub(1, Ordering::Relaxed);
         if !matches!(written, Ok(Ok(()))) {
             break;
         }
@@ -100,7 +124,7 @@ async fn copy_one_way(
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{DuplexStream, duplex};
+    use tokio::io::{AsyncReadExt as _, DuplexStream, duplex};
     use tokio::task::JoinHandle;
     use tokio::time::timeout;
 
@@ -110,7 +134,8 @@ mod tests {
     fn connected() -> (DuplexStream, DuplexStream, JoinHandle<()>) {
         let (function, inside) = duplex(1_024);
         let (gateway, outside) = duplex(1_024);
-        let relaying = tokio::spawn(relay(inside, outside));
+        let relaying =
+            tokio::spawn(async { relay(inside, outside, &RelayProgress::default()).await });
         (function, gateway, relaying)
     }
 

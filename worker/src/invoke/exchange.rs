@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use futures::TryStreamExt as _;
 use hearth_core::ids::VersionKey;
 use hearth_core::limits::SYNC_REQUEST_MAX_BYTES;
-use hearth_link::IncomingFrames;
+use hearth_link::{IncomingFrames, Transport};
 use hearth_node::grpc;
 use hearth_node::net::Peer;
 use hearth_node::telemetry::set_parent;
@@ -65,6 +65,7 @@ struct FrameReader {
     learning: Arc<Semaphore>,
     /// The address from which the gateway connects.
     peer: Option<SocketAddr>,
+    transport: Transport,
     /// The gateway's registration with the functions' AWS endpoint.
     listed: Option<GatewayRegistration>,
 }
@@ -76,6 +77,7 @@ pub(super) async fn run(
     frames: &mut IncomingFrames<pb::GatewayFrame>,
     outbox: Arc<Outbox>,
     terms: Arc<HeartbeatLease>,
+    transport: Transport,
 ) {
     let mut reader = FrameReader {
         engine,
@@ -84,6 +86,7 @@ pub(super) async fn run(
         assembling: HashMap::new(),
         learning: Arc::new(Semaphore::new(LEARNING_MAX)),
         peer: caller.get::<Peer>().map(|peer| peer.addr),
+        transport,
         listed: None,
     };
     loop {
@@ -128,7 +131,7 @@ impl FrameReader {
                 debug!(gateway = hello.gateway_id, "a gateway connected");
                 self.terms.on_hello(hello.answers_heartbeats);
                 let endpoint = &self.engine.sources.endpoint;
-                self.listed = endpoint.register_gateway(&hello, self.peer);
+                self.listed = endpoint.register_gateway(&hello, self.peer, self.transport);
             }
             Some(Frame::HeartbeatAnswer(response)) => self.terms.on_response(&response),
             // A frame type that this worker does not know comes from a newer gateway, and is

@@ -112,7 +112,7 @@ impl InvocationService {
         unasked.push(self.token.cancelled().boxed());
         let (to, terms) = (Arc::clone(&outbox), Arc::clone(&terms));
         tokio::select! {
-            () = exchange::run(Arc::clone(&engine), caller, frames, to, terms) => {}
+            () = exchange::run(Arc::clone(&engine), caller, frames, to, terms, transport) => {}
             _ = unasked.next() => {}
         }
         outbox.send_closing();

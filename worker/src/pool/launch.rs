@@ -476,7 +476,8 @@ pub(super) async fn keep(engine: &Engine, sandbox: &Arc<Sandbox>, started: Start
     let weak = Arc::downgrade(sandbox);
     let random = Arc::clone(&engine.node_env.random);
     let api = runtime_api::serve(runtime_api, weak.clone(), random);
-    let calls = Arc::clone(&engine.sources.endpoint).serve(endpoint);
+    let account = sandbox.pool.key.account.clone();
+    let calls = Arc::clone(&engine.sources.endpoint).serve(endpoint, account);
     // The listeners are polled only when one of them is ready, not with each invocation.
     let spans = crate::traces::serve(engine, sandbox, traces, extensions.is_some());
     let endpoint = join3(calls, engine.sources.endpoint.serve_dns(dns), spans);
