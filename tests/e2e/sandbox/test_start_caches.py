@@ -41,6 +41,31 @@ seen = {
 }
 """
 
+PRECOMPUTED = """
+import gc, gzip, json, os, re
+gc.freeze()
+import boto3, botocore.session
+from botocore.loaders import Loader
+from collections import OrderedDict
+
+def parse(name, opener):
+    return json.load(opener(f"{Loader.BUILTIN_DATA_PATH}/{name}"), object_pairs_hook=OrderedDict)
+
+def handler(event, context):
+    assert gc.isenabled() and gc.get_freeze_count() > 1000
+    re.purge()
+    pattern = botocore.compat.IPV6_ADDRZ_RE
+    assert pattern == re.compile(pattern.pattern)
+    model = "sqs/2012-11-05/service-2"
+    assert repr(Loader().load_data(model)) == repr(parse(f"{model}.json.gz", gzip.open))
+    session, table = botocore.session.Session(), parse("endpoints.json", open)
+    resolver = session._get_internal_component("endpoint_resolver")
+    assert resolver._endpoint_data == table and type(resolver._endpoint_data) is not OrderedDict
+    session.get_component("data_loader").load_data("endpoints")["partitions"][:] = [{"partition": "changed"}]
+    os.environ["AWS_DATA_PATH"] = "/var/task"
+    return session.get_available_partitions() + boto3.Session().get_available_partitions()
+"""
+
 # It hooks `require` as OpenTelemetry does, and rewrites a source as coverage tools do.
 NODE_HOOKS = """
 const Module = require("node:module");
@@ -176,6 +201,12 @@ def test_boto3_sees_the_functions_variables_models_and_layers(client, runtime):
     assert seen["loaded"] == [] and seen["services"] == ["own"] and seen["endpoints"] == [True, False, True]
     assert seen["home"] == "/tmp/home/.aws/models" and seen["jmespath"] == "/opt/python/jmespath/__init__.py"
     assert seen["logging"] == [40, "JsonFormatter"]
+
+
+@runtimes("python")
+def test_precomputed_data_equals_botocores_own_and_can_be_overridden(client, runtime):
+    files = {"app.py": PRECOMPUTED, "endpoints.json": '{"partitions": [{"partition": "own"}]}'}
+    assert call(client, deploy(client, files, runtime, MemorySize=1024)) == ["changed", "own"]
 
 
 @runtimes("python")
