@@ -19,6 +19,7 @@ use std::{fs, io};
 
 use hearth_core::function::FunctionConfig;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
+use tokio::sync::Notify;
 use tracing::debug;
 
 use super::Engine;
@@ -56,6 +57,10 @@ const WAITING_MAX: usize = 256;
 /// cleared as a whole, because a repeated compiler run is cheap.
 const DONE_MAX: usize = 8_192;
 
+/// The number of requests for byte code or a start cache after which it is urgent. More starts are
+/// then likely to follow, and each would repeat the work.
+pub(super) const URGENT_REQUESTS: u32 = 4;
+
 /// The directory of byte code, and the extension of its files.
 const CACHE_DIR: &str = "__pycache__";
 const CACHE_EXTENSION: &str = "pyc";
@@ -72,16 +77,23 @@ enum TreeRole {
 /// Identifies a directory tree to compile, by runtime, path on the host and role.
 type TreeKey = (String, PathBuf, TreeRole);
 
-/// The unpacked code and layer directories to compile when the worker has no other work.
+/// The unpacked code and layer directories to compile. Only urgent ones compete with starts.
 #[derive(Debug, Default)]
 pub(crate) struct CompileQueue {
     inner: Mutex<Inner>,
+    has_urgent: Notify,
+}
+
+#[derive(Debug, Default)]
+struct QueuedTree {
+    /// The reference is weak, because an evicted tree needs no byte code.
+    tree: Weak<CodeDir>,
+    requests: u32,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// The queued trees. The references are weak, because an evicted tree needs no byte code.
-    waiting: BTreeMap<TreeKey, Weak<CodeDir>>,
+    waiting: BTreeMap<TreeKey, QueuedTree>,
     /// The directory trees that are already compiled. An entry is valid only as long as its tree
     /// exists, because a tree that is unpacked again has no byte code.
     done: BTreeMap<TreeKey, Weak<CodeDir>>,
@@ -106,19 +118,27 @@ impl CompileQueue {
                 continue;
             }
             if inner.waiting.len() >= WAITING_MAX {
-                inner.waiting.retain(|_, tree| tree.strong_count() > 0);
+                inner
+                    .waiting
+                    .retain(|_, queued| queued.tree.strong_count() > 0);
             }
-            if inner.waiting.len() < WAITING_MAX {
-                inner.waiting.insert(key, Arc::downgrade(tree));
+            if inner.waiting.len() < WAITING_MAX || inner.waiting.contains_key(&key) {
+                let queued = inner.waiting.entry(key).or_default();
+                queued.tree = Arc::downgrade(tree);
+                queued.requests = queued.requests.saturating_add(1);
+                if queued.requests == URGENT_REQUESTS {
+                    self.has_urgent.notify_one();
+                }
             }
         }
     }
 
-    fn next(&self) -> Option<(TreeKey, Arc<CodeDir>)> {
+    fn next(&self, requests_min: u32) -> Option<(TreeKey, Arc<CodeDir>)> {
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         let (key, tree) = loop {
-            let (key, tree) = inner.waiting.pop_first()?;
-            if let Some(tree) = tree.upgrade() {
+            let is_due = |_: &TreeKey, queued: &mut QueuedTree| queued.requests >= requests_min;
+            let (key, queued) = inner.waiting.extract_if(.., is_due).next()?;
+            if let Some(tree) = queued.tree.upgrade() {
                 break (key, tree);
             }
         };
@@ -142,7 +162,20 @@ impl CompileQueue {
 impl Engine {
     /// Compiles one queued tree, if there is one. Returns whether there was one.
     pub(super) async fn compile_one(&self) -> bool {
-        let Some((key, tree)) = self.sources.compiling.next() else {
+        self.compile_next(1).await
+    }
+
+    /// Compiles urgent trees, also while sandboxes start. Never returns.
+    pub(super) async fn compile_urgent(&self) {
+        loop {
+            if !self.compile_next(URGENT_REQUESTS).await {
+                self.sources.compiling.has_urgent.notified().await;
+            }
+        }
+    }
+
+    async fn compile_next(&self, requests_min: u32) -> bool {
+        let Some((key, tree)) = self.sources.compiling.next(requests_min) else {
             return false;
         };
         let (runtime, path, _) = &key;
@@ -410,7 +443,7 @@ mod tests {
         compiling.enqueue(&version.config, &package(None));
         compiling.enqueue(&version.config, &package(Some(&layers)));
         let mut runs = Vec::new();
-        while let Some(((_, path, role), tree)) = compiling.next() {
+        while let Some(((_, path, role), tree)) = compiling.next(1) {
             assert_eq!(path, tree.path);
             runs.push((role, path));
         }
@@ -421,7 +454,7 @@ mod tests {
         ];
         assert_eq!(runs, wanted);
         compiling.enqueue(&version.config, &package(Some(&layers)));
-        assert!(compiling.next().is_none());
+        assert!(compiling.next(1).is_none());
     }
 
     #[tokio::test]
@@ -439,16 +472,20 @@ mod tests {
             let code = store.ensure(&code_of(&archive)).await.unwrap();
             let package = Package::Archive { code, layers: None };
             compiling.enqueue(&version.config, &package);
-            let (key, _) = compiling.next().expect("a tree that is new");
+            for _ in 1..URGENT_REQUESTS {
+                assert!(compiling.next(URGENT_REQUESTS).is_none());
+                compiling.enqueue(&version.config, &package);
+            }
+            let (key, _) = compiling.next(URGENT_REQUESTS).expect("a tree that is new");
             compiling.enqueue(&version.config, &package);
-            assert!(compiling.next().is_none());
+            assert!(compiling.next(1).is_none());
             for (error, is_tried_again) in [
                 (io::ErrorKind::InvalidData.into(), false),
                 (io::Error::other("no sandbox"), true),
             ] {
                 compiling.on_failed(&key, &error);
                 compiling.enqueue(&version.config, &package);
-                assert_eq!(compiling.next().is_some(), is_tried_again, "{error}");
+                assert_eq!(compiling.next(1).is_some(), is_tried_again, "{error}");
             }
         }
     }
@@ -466,7 +503,7 @@ mod tests {
         let compiling = CompileQueue::default();
         compiling.enqueue(&version.config, &Package::Archive { code, layers: None });
         store.ensure(&code_of(&archives[1])).await.unwrap();
-        assert!(compiling.next().is_none());
+        assert!(compiling.next(1).is_none());
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::future::join;
+use futures::future::join3;
 use hearth_core::function::FunctionVersion;
 use hearth_core::ids::{Digest, MonotonicMs, VersionKey};
 use hearth_core::limits::SANDBOX_PIDS;
@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::Engine;
-use super::compile::{CompiledFile, read};
+use super::compile::{CompiledFile, URGENT_REQUESTS, read};
 use super::package::{Package, package_mounts, wrapper};
 use super::prepared_pool::SandboxBase;
 use super::sandbox::Sandbox;
@@ -40,7 +40,8 @@ const DEADLINE: Duration = Duration::from_secs(180);
 /// The maximum size of one cache.
 const BYTES_MAX: u64 = 192 << 20;
 
-/// The CPU share of a builder, which is that of a small function. It may use one idle core.
+/// The CPU share of a builder, which is that of a small function. It may use one idle core. An
+/// urgent build has the share of a whole core, or it would complete only after the burst.
 const CPU_SHARE_MILLIS: u32 = 100;
 const CPU_QUOTA_MILLIS: u32 = 1_000;
 
@@ -70,17 +71,39 @@ impl BuildQueue {
     fn state(&self) -> MutexGuard<'_, QueueState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    /// Waits until a build is urgent. The running one then either is that build, or delays it.
+    async fn wait_until_urgent(&self) {
+        while !self.state().is_urgent() {
+            self.wake.notified().await;
+        }
+    }
 }
 
 #[derive(Debug, Default)]
 struct QueueState {
     waiting: VecDeque<(Digest, VersionKey)>,
     not_before: HashMap<Digest, MonotonicMs>,
+    /// The number of requests for each build that is queued or running.
+    requests: HashMap<Digest, u32>,
 }
 
 impl QueueState {
-    /// Queues a build, unless it was requested recently. Returns whether it was queued.
+    fn is_urgent(&self) -> bool {
+        self.requests
+            .values()
+            .any(|count| *count >= URGENT_REQUESTS)
+    }
+
+    /// Queues a build, unless it was requested recently. Returns whether it was queued or became
+    /// urgent.
     fn request(&mut self, digest: Digest, key: &VersionKey, now: MonotonicMs) -> bool {
+        if let Some(count) = self.requests.get_mut(&digest) {
+            *count = count.saturating_add(1);
+            if *count == URGENT_REQUESTS {
+                return true;
+            }
+        }
         let is_recent = self.not_before.get(&digest).is_some_and(|at| now < *at);
         if is_recent || self.waiting.len() >= WAITING_MAX {
             return false;
@@ -89,6 +112,7 @@ impl QueueState {
             self.not_before.clear();
         }
         self.not_before.insert(digest, now.plus(RETRY_MS));
+        self.requests.entry(digest).or_insert(1);
         self.waiting.push_back((digest, key.clone()));
         true
     }
@@ -176,14 +200,15 @@ impl Engine {
         true
     }
 
-    /// Builds the requested start caches, for as long as the worker lives.
+    /// Builds the requested start caches and urgent byte code, for as long as the worker lives.
     pub(crate) async fn build_start_caches(self: Arc<Self>, token: CancellationToken) {
         let queues = &self.sources.start_caches;
-        let both = join(
+        let all = join3(
+            Box::pin(self.compile_urgent()),
             self.serve_builds(&queues.analyses),
             self.serve_builds(&queues.training_runs),
         );
-        token.run_until_cancelled(both).await;
+        token.run_until_cancelled(all).await;
     }
 
     async fn serve_builds(&self, queue: &BuildQueue) {
@@ -193,8 +218,9 @@ impl Engine {
                 queue.wake.notified().await;
                 continue;
             };
-            let outcome = Box::pin(self.build_start_cache(digest, &key)).await;
+            let outcome = Box::pin(self.build_start_cache(queue, digest, &key)).await;
             debug!(version = %key, ?outcome, "the build of a start cache is complete");
+            queue.state().requests.remove(&digest);
             let not_before = &mut queue.state().not_before;
             match outcome {
                 Ok(BuildOutcome::Empty) => not_before.insert(digest, MonotonicMs(u64::MAX)),
@@ -206,6 +232,7 @@ impl Engine {
 
     async fn build_start_cache(
         &self,
+        queue: &BuildQueue,
         digest: Digest,
         key: &VersionKey,
     ) -> io::Result<BuildOutcome> {
@@ -256,7 +283,7 @@ impl Engine {
             }
         }
         spec.env.push(("_HANDLER".to_owned(), handler.to_owned()));
-        let files = self.run_builder(spec).await?;
+        let files = self.run_builder(queue, spec).await?;
         if files.is_empty() {
             return Ok(BuildOutcome::Empty);
         }
@@ -270,7 +297,11 @@ impl Engine {
     }
 
     /// Returns the files of a builder that has succeeded.
-    async fn run_builder(&self, spec: SandboxSpec) -> io::Result<Vec<CompiledFile>> {
+    async fn run_builder(
+        &self,
+        queue: &BuildQueue,
+        spec: SandboxSpec,
+    ) -> io::Result<Vec<CompiledFile>> {
         // The listeners are dropped, so that all connections fail at once.
         let StartedSandbox {
             output, control, ..
@@ -289,7 +320,14 @@ impl Engine {
                 status => Err(io::Error::other(format!("the builder failed: {status:?}"))),
             }
         };
-        let files = tokio::time::timeout(DEADLINE, run).await;
+        let prioritize = async {
+            queue.wait_until_urgent().await;
+            control.set_cpu(CPU_QUOTA_MILLIS, CPU_QUOTA_MILLIS)
+        };
+        let files = tokio::select! {
+            files = tokio::time::timeout(DEADLINE, run) => files,
+            Err(error) = prioritize => Ok(Err(error)),
+        };
         control.kill();
         control.wait().await;
         files?
@@ -328,6 +366,18 @@ mod tests {
             change(&mut other);
             assert_ne!(cache_key("p", false, &key, &other), digest);
         }
+    }
+
+    #[test]
+    fn repeated_requests_make_one_build_urgent() {
+        let (key, version) = version("f", 1);
+        let mut state = QueueState::default();
+        for count in 1..=URGENT_REQUESTS {
+            assert!(!state.is_urgent());
+            let wakes = state.request(version.code.digest, &key, MonotonicMs(0));
+            assert_eq!(wakes, count == 1 || count == URGENT_REQUESTS);
+        }
+        assert!(state.is_urgent() && state.waiting.len() == 1);
     }
 
     #[test]
