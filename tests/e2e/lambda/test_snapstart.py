@@ -56,6 +56,38 @@ def handler(event, context):
         return [arn, session.get_credentials()._expiry_time.timestamp(), error.code, dict(os.environ)]
 """
 
+SHARER = """
+import ctypes, gc, mmap, os
+from ctypes import c_size_t, c_void_p
+libc = ctypes.CDLL(None)
+small, large = ([bytearray(b"a" * size) for _ in range(4_000_000 // size)] for size in (400, 40_000))
+huge, own = bytearray(b"a") * (40 << 20), mmap.mmap(-1, 1 << 20, mmap.MAP_PRIVATE)
+own.write(b"a" * len(own))
+
+def address(buffer):
+    return ctypes.addressof(ctypes.c_char.from_buffer(buffer))
+
+def inode(buffer):
+    for span, _, _, _, number, *_ in map(str.split, open("/proc/self/maps")):
+        if address(buffer) in range(*(int(end, 16) for end in span.split("-"))):
+            return int(number)
+
+def handler(event, context):
+    if event == "exit":
+        os._exit(1)
+    seen = {"bytes": bytes({one[0] for one in small + large}).decode()}
+    seen["inodes"] = [max(map(inode, some)) for some in (small[::500], large, [huge], [own])]
+    seen["open"] = [one for one in os.listdir("/proc/self/fd") if "shared" in os.path.realpath(f"/proc/self/fd/{one}")]
+    assert libc.mprotect(c_void_p(address(large[50]) & -4096), c_size_t(4096), 7) == 0
+    for one in small + large:
+        one[0] = ord("b")
+    small.clear(), large.clear(), gc.collect(), libc.malloc_trim(0)
+    own.madvise(mmap.MADV_DONTNEED), own.resize(2 << 20), huge.extend(b"a" * (8 << 20))
+    assert not any(own[:]) and huge.count(b"a") == 48 << 20
+    assert not any(map(any, [bytes(size) for size in [400] * 10_000 + [40_000] * 300])), "calloc returns zeros"
+    return seen
+"""
+
 
 def package(runtime):
     if runtime.startswith("java"):
@@ -100,6 +132,16 @@ def test_copies_share_the_init_phase_but_no_random_numbers(client, name, runtime
     assert re.match(r"RESTORE_START Runtime Version: .*\nRESTORE_REPORT Restore Duration: [\d.]+ ms\nSTART ", log), log
     assert re.search(r"MB\tRestore Duration: [\d.]+ ms\tBilled Restore Duration: \d+ ms\t\n", log), log
     assert cold_start(client, name)[0]["hooks"] == [], "$LATEST has no SnapStart"
+
+
+@pytest.mark.parametrize("runtime", [name for name in NAMES if re.match(r"python3\.\d\d", name)])
+def test_copies_of_one_version_share_pages_but_no_writes(client, name, runtime):
+    code = {"app.py": SHARER}, "app.handler"
+    one, other = (optimized(client, published(client, name + end, runtime, code)) for end in "ab")
+    first, second, foreign = (restored(client, version) for version in (one, one, other))
+    file = first["inodes"][0]
+    assert first == second == {"bytes": "a", "inodes": [file, file, 0, 0], "open": []}
+    assert file and foreign["inodes"][0] not in (0, file)
 
 
 @pytest.mark.parametrize("runtime", WITH_HOOKS)

@@ -91,6 +91,8 @@ pub(crate) struct LaunchResources {
     pack: OnceLock<Arc<Pack>>,
     /// The start cache, which must not be evicted while it is mounted.
     pub(super) start_cache: OnceLock<Arc<crate::code::CodeDir>>,
+    /// The memory that the sandbox shares with other copies of its snapshot.
+    pub(super) shared_memory: OnceLock<Arc<crate::snapshots::budget::MemoryReservation>>,
     /// Whether `hearth dev` or `hearth debug` changed the function after the sandbox was created.
     pub(crate) is_outdated: AtomicBool,
     /// Whether the sandbox runs under a debugger.

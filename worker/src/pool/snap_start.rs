@@ -192,6 +192,7 @@ impl Engine {
             let decrypted = tokio::time::timeout(DECRYPT_LIMIT, decrypting).await;
             decrypted.map_err(io::Error::from)??
         };
+        let mapped = self.sources.snapshots.reserve_mapped(&plain)?;
         let request = snapshot.resume.request();
         let restored = self
             .checkpointer(spec)?
@@ -201,6 +202,7 @@ impl Engine {
             snapshot.discard();
         }
         let started = restored?;
+        sandbox.launched.shared_memory.get_or_init(|| mapped);
         sandbox.on_restored(began_us, Arc::clone(&snapshot.is_discarded));
         self.metrics.started_from(StartKind::Snapshot);
         Ok(started)

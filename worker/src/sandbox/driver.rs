@@ -27,6 +27,9 @@ use super::trace_ports::TracePorts;
 /// `AWS_LAMBDA_RUNTIME_API` must carry this address.
 pub const RUNTIME_API_ADDRESS: &str = "127.0.0.1:9001";
 
+/// The file of a snapshot that its copies map. Its memory is in use until the last copy exits.
+pub(crate) const SHARED_MEMORY: &str = "hearth-shared-memory";
+
 /// The address inside every sandbox at which functions reach AWS's APIs.
 ///
 /// The worker relays the connections to a gateway. The address equals a gateway's default address

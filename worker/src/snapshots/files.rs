@@ -10,6 +10,7 @@ use std::fs::{self, File, Permissions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, Weak};
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
@@ -23,12 +24,22 @@ const CHUNK_BYTES: usize = 256 << 10;
 pub(crate) struct PlainDir {
     pub(crate) path: PathBuf,
     pub(super) space: Option<MemoryReservation>,
+    /// The reservation for the file that running copies map. It can outlive the directory.
+    pub(super) mapped: Mutex<Weak<MemoryReservation>>,
 }
 
 impl PlainDir {
+    pub(super) fn new(path: PathBuf) -> Self {
+        Self {
+            path,
+            space: None,
+            mapped: Mutex::default(),
+        }
+    }
+
     pub(super) fn create(path: PathBuf) -> io::Result<Self> {
         fs::create_dir(&path)?;
-        let dir = Self { path, space: None };
+        let dir = Self::new(path);
         fs::set_permissions(&dir.path, Permissions::from_mode(0o755))?;
         Ok(dir)
     }

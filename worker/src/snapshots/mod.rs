@@ -4,7 +4,7 @@
 //! Every snapshot is encrypted on disk. The most recently used ones are also decrypted in memory,
 //! so most restores decrypt nothing. No snapshot outlives the process, which alone has the keys.
 
-mod budget;
+pub(crate) mod budget;
 mod files;
 mod slots;
 
@@ -26,6 +26,7 @@ use slots::TemplateSlots;
 use self::budget::{MemoryBudget, MemoryReservation};
 use crate::metrics::SnapshotMetrics;
 use crate::options::Options;
+use crate::sandbox::driver::SHARED_MEMORY;
 
 /// The places for decrypted snapshots. The tmpfs with the most free space is used.
 const MEMORY_DIRS: [&str; 2] = ["/run/hearth", "/dev/shm"];
@@ -121,6 +122,8 @@ pub(crate) struct SnapshotStore {
     entries: Mutex<BTreeMap<VersionKey, Entry>>,
     disk: Arc<MemoryBudget>,
     memory: Arc<MemoryBudget>,
+    /// The files that running copies map. They have their own budget, so they never block a build.
+    mapped: Arc<MemoryBudget>,
     disk_dir: PathBuf,
     /// The name of this worker's directory in one of [`MEMORY_DIRS`].
     memory_name: String,
@@ -153,13 +156,15 @@ impl SnapshotStore {
             let _ = fs::remove_dir_all(Path::new(parent).join(&memory_name));
         }
         let options = &options.snapshots;
+        let memory_mib = options.memory_mib.unwrap_or(offered_mib / 10);
         Arc::new(Self {
             is_enabled: options.enabled,
             template_slots: TemplateSlots::default(),
             checkpointing: tokio::sync::Mutex::default(),
             entries: Mutex::default(),
             disk: MemoryBudget::new(options.max_size.0 >> 20),
-            memory: MemoryBudget::new(options.memory_mib.unwrap_or(offered_mib / 10)),
+            memory: MemoryBudget::new(memory_mib),
+            mapped: MemoryBudget::new(memory_mib.saturating_mul(2)),
             disk_dir,
             memory_name,
             memory_dir: Mutex::default(),
@@ -235,7 +240,7 @@ impl SnapshotStore {
                 let path = Path::new(dir).join(&self.memory_name);
                 // This fails if another user of the host has taken the name.
                 DirBuilder::new().mode(0o700).create(&path)?;
-                known.insert(PlainDir { path, space: None })
+                known.insert(PlainDir::new(path))
             }
         };
         PlainDir::create(parent.path.join(self.new_name(key)))
@@ -306,6 +311,23 @@ impl SnapshotStore {
             .read(&plain)
             .inspect_err(|_| snapshot.discard())?;
         Ok(Arc::clone(cached.insert(Arc::new(plain))))
+    }
+
+    /// Returns the one reservation that all copies from this directory hold until they exit.
+    pub(crate) fn reserve_mapped(&self, plain: &PlainDir) -> io::Result<Arc<MemoryReservation>> {
+        let mut mapped = lock(&plain.mapped);
+        if let Some(reservation) = mapped.upgrade() {
+            return Ok(reservation);
+        }
+        let bytes = fs::metadata(plain.path.join(SHARED_MEMORY))?.len();
+        let full = || io::Error::other("running copies use all memory for snapshots");
+        let reservation = Arc::new(
+            self.mapped
+                .reserve(bytes.div_ceil(1 << 20))
+                .ok_or_else(full)?,
+        );
+        *mapped = Arc::downgrade(&reservation);
+        Ok(reservation)
     }
 
     fn reserve_memory(&self, mib: u64) -> io::Result<MemoryReservation> {
@@ -415,6 +437,29 @@ mod tests {
             store.result_or_claim(&key("c")),
             Some(Err(BuildError::Busy))
         );
+    }
+
+    #[test]
+    fn a_mapped_file_counts_once_until_its_last_copy_exits() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options {
+            cluster_id: NodeEnv::system().random.uuid(),
+            data_dir: dir.path().to_owned(),
+            ..Options::default()
+        };
+        let store = SnapshotStore::new(&options, 10, NodeEnv::system());
+        let [a, b] = ["a", "b"].map(|name| {
+            let plain = PlainDir::create(dir.path().join(name)).unwrap();
+            fs::write(plain.path.join(SHARED_MEMORY), vec![1; 2 << 20]).unwrap();
+            plain
+        });
+        let copies = [(); 3].map(|()| store.reserve_mapped(&a).unwrap());
+        drop(a);
+        for copy in copies {
+            assert!(store.reserve_mapped(&b).is_err());
+            drop(copy);
+        }
+        store.reserve_mapped(&b).unwrap();
     }
 
     #[test]

@@ -82,6 +82,17 @@ pub(crate) fn map_owners(tree: impl AsFd, users: impl AsFd) -> io::Result<()> {
     set_attributes(tree, 0, &attr)
 }
 
+/// Removes [`ATTR_NOEXEC`] from a detached mount.
+pub(crate) fn allow_execution(tree: impl AsFd) -> io::Result<()> {
+    let attr = MountAttr {
+        attr_set: 0,
+        attr_clr: ATTR_NOEXEC,
+        propagation: 0,
+        userns_fd: 0,
+    };
+    set_attributes(tree, 0, &attr)
+}
+
 fn set_attributes(tree: impl AsFd, depth: libc::c_int, attr: &MountAttr) -> io::Result<()> {
     // SAFETY: the path is an empty C string, `attr` is a valid `mount_attr` of the size given.
     check(unsafe {

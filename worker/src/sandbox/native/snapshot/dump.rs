@@ -14,7 +14,7 @@ use std::time::Duration;
 use hearth_node::blocking;
 use tokio::process::Command;
 
-use super::{ARCHIVE, CACHE_VARIABLE, CRIU, OPTIONS, PLUGINS, TAR, images, reason};
+use super::{ARCHIVE, CACHE_VARIABLE, CRIU, OPTIONS, PLUGINS, TAR, images, reason, sharing};
 use crate::sandbox::driver::{SANDBOX_UID, SandboxControl};
 use crate::sandbox::native::access::WRITABLE;
 use crate::sandbox::native::owners::pid_of;
@@ -96,6 +96,7 @@ pub(super) async fn run(
     let directory = dump.directory;
     blocking::run(move || {
         images::detach(&directory, output.ino())?;
+        sharing::extract(&directory)?;
         for entry in fs::read_dir(&directory)? {
             let path = entry?.path();
             lchown(&path, Some(0), Some(0))?;

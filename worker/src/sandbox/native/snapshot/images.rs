@@ -126,14 +126,14 @@ impl InetSocket {
 }
 
 /// An image file in memory.
-struct Image {
+pub(super) struct Image {
     path: PathBuf,
     header: Vec<u8>,
-    entries: Vec<Vec<u8>>,
+    pub(super) entries: Vec<Vec<u8>>,
 }
 
 impl Image {
-    fn read(directory: &Path, name: &str) -> io::Result<Self> {
+    pub(super) fn read(directory: &Path, name: &str) -> io::Result<Self> {
         let path = directory.join(name);
         let invalid =
             || io::Error::other(format!("CRIU's {name} is missing, damaged or too large"));
@@ -150,7 +150,7 @@ impl Image {
         })
     }
 
-    fn write(self) -> io::Result<()> {
+    pub(super) fn write(self) -> io::Result<()> {
         let mut bytes = self.header;
         for entry in self.entries {
             let length = u32::try_from(entry.len()).map_err(io::Error::other)?;
@@ -269,6 +269,33 @@ fn detach_files(entries: &mut [Vec<u8>]) -> io::Result<(u32, Connection)> {
             "{count} connections to the Runtime API are open instead of one"
         ))
     })
+}
+
+/// Adds a read-only file that CRIU inherits under this name. Returns its id.
+pub(super) fn add_inherited_file(directory: &Path, name: &str) -> io::Result<u32> {
+    let mut files = Image::read(directory, "files.img")?;
+    let mut id = 0;
+    for entry in &files.entries {
+        id = id.max(OpenFile::decode(entry.as_slice())?.id + 1);
+    }
+    let regular = RegularFile {
+        id: Some(id),
+        flags: Some(libc::O_RDONLY),
+        position: Some(0),
+        // The owner has five required numbers, which are all zero.
+        owner: Some((1..=5).flat_map(|tag| [tag << 3, 0]).collect()),
+        name: Some(format!("/{name}")),
+        mount: None,
+    };
+    let file = OpenFile {
+        kind: REGULAR,
+        id,
+        regular: Some(regular.encode_to_vec()),
+        socket: None,
+    };
+    files.entries.push(file.encode_to_vec());
+    files.write()?;
+    Ok(id)
 }
 
 /// Changes the type of all descriptors of an open file.

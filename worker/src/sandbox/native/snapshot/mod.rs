@@ -5,11 +5,14 @@
 //!
 //! - [`dump`] runs CRIU outside a frozen sandbox.
 //! - [`images`] checks CRIU's files, and detaches them from that sandbox.
+//! - [`sharing`] lets the copies share the memory that [`allocators`] finds.
 //! - [`restore`] is the init process that runs CRIU inside a new sandbox.
 
+mod allocators;
 mod dump;
 mod images;
 pub(super) mod restore;
+mod sharing;
 
 use std::ffi::CString;
 use std::os::fd::OwnedFd;
@@ -26,7 +29,9 @@ use super::wire::SnapshotRole;
 use crate::sandbox::driver::{
     Checkpointer, DriverError, SandboxControl, SandboxSpec, StartedSandbox,
 };
-use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOSUID, ATTR_RDONLY, clone_tree};
+use crate::sandbox::sys::mount::{
+    ATTR_NODEV, ATTR_NOSUID, ATTR_RDONLY, allow_execution, clone_tree,
+};
 
 /// The programs, relative to the root of CRIU's pack.
 const CRIU: &str = "usr/sbin/criu";
@@ -178,6 +183,8 @@ impl Checkpointer for NativeDriver {
             read_only_tree(self.criu_root()?).map_err(setup("open CRIU's pack"))?,
             read_only_tree(directory).map_err(setup("open the snapshot"))?,
         ];
+        // Programs can make their heap executable, and `/run` is usually mounted with `noexec`.
+        allow_execution(&trees[1]).map_err(setup("allow execution in shared memory"))?;
         let request = request.to_owned();
         self.start_as(spec, SnapshotRole::Restore { request }, &trees)
             .await

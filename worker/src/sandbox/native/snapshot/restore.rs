@@ -30,7 +30,7 @@ use super::{
     ARCHIVE, CACHE_VARIABLE, CONNECTION, CRIU, Connection, MANIFEST, Manifest, OPTIONS, PLUGINS,
     PROGRAM_PID, TAR, reason,
 };
-use crate::sandbox::driver::{RUNTIME_API_ADDRESS, SANDBOX_GID, SANDBOX_UID};
+use crate::sandbox::driver::{RUNTIME_API_ADDRESS, SANDBOX_GID, SANDBOX_UID, SHARED_MEMORY};
 use crate::sandbox::native::config::CORE_BYTES;
 use crate::sandbox::native::init::{self, InitPlan};
 use crate::sandbox::native::step::StepContext as _;
@@ -150,6 +150,7 @@ fn start_criu(manifest: &Manifest, mounts: &File, request: &str) -> io::Result<T
     let connection = connect(&manifest.connection, request);
     let connection = connection.step(|| "connect to the Runtime API".to_owned())?;
     let output = io::stdout().as_fd().try_clone_to_owned()?;
+    let shared = File::open(Path::new(SNAPSHOT).join(SHARED_MEMORY))?;
     Tool::start(CRIU, || {
         let inherit = |descriptor: &dyn AsFd| {
             let descriptor = descriptor.as_fd();
@@ -165,6 +166,7 @@ fn start_criu(manifest: &Manifest, mounts: &File, request: &str) -> io::Result<T
             &format!("--join-ns=mnt:/proc/{pid}/fd/{}", inherit(mounts)?),
             &format!("--inherit-fd=fd[{}]:{CONNECTION}", inherit(&connection)?),
             &format!("--inherit-fd=fd[{}]:pipe:[{pipe}]", inherit(&output)?),
+            &format!("--inherit-fd=fd[{}]:{SHARED_MEMORY}", inherit(&shared)?),
         ];
         Ok(arguments
             .into_iter()
