@@ -22,7 +22,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
 import measure
 import servers
-from support.harness import ROLE, ROOT, RUNTIMES, Cluster, active, until, zipped
+from support.harness import ROLE, ROOT, active, until, zipped
 
 BUILT = ROOT / "target" / "sdk-starts"
 JAVA = os.environ.get("JAVA_RUNTIME", "java25")
@@ -62,11 +62,13 @@ def install_powertools(folder):
     subprocess.run([*pip, "--target", folder, "aws-lambda-powertools==3.42.1"], check=True)
 
 
-def build_java(folder):
+def build_java_classes(folder):
     source = ROOT / "tests/functions/java-sdk"
     maven = ["mvn", "--batch-mode", "--quiet", "dependency:copy-dependencies", f"-DoutputDirectory={folder}/lib"]
     subprocess.run(maven, cwd=source, check=True)
-    subprocess.run(["javac", "--release", "8", "-cp", f"{folder}/lib/*", "-d", folder, source / "App.java"], check=True)
+    subprocess.run(
+        ["javac", "--release", "8", "-cp", f"{folder}/lib/*", "-d", folder, *source.glob("*.java")], check=True
+    )
 
 
 @dataclasses.dataclass
@@ -84,7 +86,7 @@ class Row:
 
     @functools.cached_property
     def files(self):
-        files = {name: text.encode() for name, text in self.sources.items()}
+        files = {name: data.encode() if isinstance(data, str) else data for name, data in self.sources.items()}
         if self.build:
             folder = BUILT / self.build.__name__
             if not folder.exists():
@@ -107,7 +109,7 @@ def rows():
     sources = {"app.py": POWERTOOLS + BOTO3 + PYTHON_HANDLER}
     powertools = Row("Python with boto3 and Powertools", 0.4, "python3.11", sources, install_powertools)
     node = Row("Node.js with the SDK", 0.5, "nodejs22.x", {"app.mjs": ESM})
-    java = Row("Java with the SDK", 0.65, JAVA, {}, build_java, "App::handleRequest", 512)
+    java = Row("Java with the SDK", 0.65, JAVA, {}, build_java_classes, "App::handleRequest", 512)
     return [
         Row("Python, empty", None, "python3.11", {"app.py": PYTHON_HANDLER}),
         python,
@@ -236,12 +238,7 @@ def print_row(row, clusters, task):
 
 
 def main(started, executables):
-    clusters = []
-    for path in executables:
-        own = pathlib.Path(path).resolve().with_name("runtimes")
-        cluster = Cluster(started.folder(), executable=path, runtimes=own if own.is_dir() else RUNTIMES).start()
-        started.callback(cluster.stop)
-        clusters.append(cluster.with_role())
+    clusters = [started.default_cluster(path) for path in executables]
     print("\nFirst responses of new functions on an idle worker; medians in ms, and ratios to the bare start\n")
     print(f"| function | bare start | {' | '.join(executables)} | required |\n{'|---' * (len(clusters) + 3)}|")
     for row in rows():

@@ -22,8 +22,9 @@ import botocore.awsrequest
 import botocore.credentials
 
 from load import TOOLS, Request, family
-from support.harness import BOOTSTRAP, HEARTH, ROLE, ROOT, Cluster, active, create, free_port, until, zipped
+from support.harness import BOOTSTRAP, HEARTH, ROLE, ROOT, RUNTIMES, Cluster, active, create, free_port, until, zipped
 
+RUST_SLEEP = ROOT / "target" / "functions" / "rust" / "sleep"
 HANDLER = {"app.py": "def handler(event, context):\n    return event\n"}
 # Each streamed response has 16 parts of 64 KiB.
 STREAMED_BYTES = 1 << 20
@@ -179,15 +180,23 @@ class Servers(contextlib.ExitStack):
             lambda: family([nginx.pid]),
         )
 
-    def cluster(self, executable=HEARTH, shape=(1, 1, 2), memory_mib=600_000, options=""):
+    def cluster(self, executable=HEARTH, shape=(1, 1, 2), memory_mib=600_000, options="", runtimes=RUNTIMES):
         """A cluster with the defaults: signatures, TLS between nodes, quotas, usage, logs and metrics. With two
         gateways, each node is a process of its own. Only the first gateway gets load."""
         folder = self.folder()
         (folder / "options.toml").write_text(options)
-        extra = ["--memory-mib", str(memory_mib), *(["--options", folder / "options.toml"] if options else [])]
-        cluster = Cluster(folder, *shape, extra=extra, executable=executable).start()
+        extra = ["--memory-mib", str(memory_mib)] if memory_mib else []
+        extra += ["--options", folder / "options.toml"] if options else []
+        cluster = Cluster(folder, *shape, extra=extra, executable=executable, runtimes=runtimes).start()
         self.callback(cluster.stop)
         return cluster
+
+    def default_cluster(self, executable, workers=1, memory_mib=None, options=""):
+        """A cluster as `hearth up` sizes it, with a role for functions. It uses the directory `runtimes` beside the
+        executable, if there is one."""
+        own = pathlib.Path(executable).resolve().with_name("runtimes")
+        runtimes = own if own.is_dir() else RUNTIMES
+        return self.cluster(executable, (1, workers, 1), memory_mib, options, runtimes).with_role()
 
     def ministack(self):
         port = free_port()
