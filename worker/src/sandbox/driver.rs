@@ -374,9 +374,9 @@ pub trait RuntimeApiListener: Send + Debug {
 /// The memory of all sandboxes of a driver, in MB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryUsage {
-    /// What they hold, without the file cache.
+    /// The memory that they hold, without the file cache.
     pub used_mib: u64,
-    /// What they could hold beside the other programs of the host.
+    /// The memory that they could hold beside the other programs of the host.
     pub usable_mib: u64,
 }
 

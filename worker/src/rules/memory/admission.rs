@@ -39,7 +39,7 @@ pub(crate) struct WorkerUsage {
     pub(crate) total_mib: u64,
     /// The estimates of the running sandboxes.
     pub(crate) admitted_mib: u64,
-    /// What running sandboxes use above their estimates.
+    /// The use of running sandboxes above their estimates.
     pub(crate) excess_mib: u64,
     /// The unused parts of the reservations of other functions.
     pub(crate) reserved_mib: u64,

@@ -60,7 +60,7 @@ pub(super) struct StartCounts {
     pub(super) others: RemoteCountTracker,
 }
 
-/// What the worker has reported about further sandboxes of the version.
+/// The worker's reports about further sandboxes of the version.
 #[derive(Debug, Default)]
 pub(super) struct StartFeedback {
     pub(super) last_rejection: Option<(StartRejection, MonotonicMs)>,
