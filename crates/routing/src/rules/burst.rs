@@ -29,6 +29,8 @@ pub(crate) struct BurstTracker {
     responded_at: MonotonicMs,
     /// The moving average over about 16 invocations.
     run_us: Option<u64>,
+    /// The lowest `run_us` of about the last thousand invocations.
+    base_run_us: Option<u64>,
 }
 
 impl BurstTracker {
@@ -44,8 +46,21 @@ impl BurstTracker {
     /// Records the response of an invocation that ran for `run_us` microseconds.
     pub(crate) fn on_response(&mut self, run_us: u64, now: MonotonicMs) {
         let before = self.run_us.unwrap_or(run_us);
-        self.run_us = Some(before.saturating_mul(15).saturating_add(run_us) / 16);
+        let average = before.saturating_mul(15).saturating_add(run_us) / 16;
+        let base = self.base_run_us.map_or(average, |base| base.min(average));
+        self.run_us = Some(average);
+        self.base_run_us = Some(base + (average - base) / 1_024);
         self.responded_at = now;
+    }
+
+    /// Returns the run time of invocations that do not compete for the CPUs, or 0 if it is unknown.
+    pub(crate) fn base_run_us(&self) -> u64 {
+        self.base_run_us.unwrap_or(0)
+    }
+
+    /// Whether invocations take no longer than the cheapest cold start.
+    pub(crate) fn has_short_runs(&self) -> bool {
+        self.base_run_us() <= RUN_MAX_US
     }
 
     /// Returns the time since the queue last stopped being empty.

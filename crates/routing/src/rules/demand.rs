@@ -18,6 +18,11 @@ const DRAIN_MS: f64 = 2_000.0;
 /// bursts, which the average rate hides.
 const EXTRA_EVERY_MS: u64 = 1_000;
 
+/// The time without a waiting invocation after which a [`Baseline`] is dropped.
+const BASELINE_MS: u64 = 1_000;
+/// The time constant with which its service time may rise.
+const BASELINE_RISE_MS: f64 = 30_000.0;
+
 /// Exponentially weighted sums over a version's recent invocations at one gateway.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DemandEstimator {
@@ -32,6 +37,15 @@ pub(crate) struct DemandEstimator {
     completed_at: MonotonicMs,
     stall_ms: f64,
     extra_at: MonotonicMs,
+    baseline: Option<Baseline>,
+}
+
+/// The best service time and throughput since invocations began to wait on saturated CPUs.
+#[derive(Clone, Copy, Debug)]
+struct Baseline {
+    at: MonotonicMs,
+    service_ms: f64,
+    completions: f64,
 }
 
 impl DemandEstimator {
@@ -68,13 +82,32 @@ impl DemandEstimator {
         self.completions >= COMPLETIONS_MIN && quiet_ms < self.stall_ms
     }
 
+    /// Returns the service time without the wait for saturated CPUs, which each further sandbox would
+    /// only lengthen. If the throughput has halved, the function itself has become slower.
+    fn service_ms(&mut self, has_free_cpu: bool) -> f64 {
+        let mut next = Baseline {
+            at: self.updated_at,
+            service_ms: self.busy_ms / self.completions,
+            completions: self.completions,
+        };
+        let applies = |last: &Baseline| !has_free_cpu && next.at.since(last.at) < BASELINE_MS;
+        if let Some(last) = self.baseline.filter(applies) {
+            if next.completions * 2.0 > last.completions {
+                let rise = 1.0 + next.at.since(last.at) as f64 / BASELINE_RISE_MS;
+                next.service_ms = next.service_ms.min(last.service_ms * rise);
+            }
+            next.completions = next.completions.max(last.completions);
+        }
+        self.baseline.insert(next).service_ms
+    }
+
     /// Returns the number of sandboxes that may be busy or starting, of which there are `current`.
     #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
-    pub(crate) fn pool_limit(&mut self, current: u32, waiting: u32) -> u32 {
+    pub(crate) fn pool_limit(&mut self, current: u32, waiting: u32, has_free_cpu: bool) -> u32 {
         if !self.is_known() {
             return u32::MAX;
         }
-        let service_ms = self.busy_ms / self.completions;
+        let service_ms = self.service_ms(has_free_cpu);
         let load = service_ms * self.arrivals / self.span_ms.max(1.0);
         // The square root covers random arrivals (Halfin and Whitt 1981). The tenth drains a backlog.
         let size = load * 1.1 + load.sqrt();
@@ -86,6 +119,38 @@ impl DemandEstimator {
             return limit.max(current + 1);
         }
         limit
+    }
+}
+
+/// The time between two steps of a [`GrowthPacer`].
+const GROWTH_STEP_MS: u64 = 100;
+
+/// Paces the growth of a pool on saturated CPUs. Starts lengthen the service time there, which would
+/// call for ever more starts.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct GrowthPacer {
+    stepped_at: MonotonicMs,
+    waiting: u32,
+    limit: u32,
+}
+
+impl GrowthPacer {
+    /// Returns the number of sandboxes that may be busy or starting. Each step adds an eighth to the
+    /// `current` number, unless the queue already shrinks fast enough to drain in time.
+    pub(crate) fn limit(&mut self, current: u32, waiting: u32, now: MonotonicMs) -> u32 {
+        let elapsed_ms = now.since(self.stepped_at);
+        if elapsed_ms >= GROWTH_STEP_MS {
+            let drained_per_ms =
+                f64::from(self.waiting.saturating_sub(waiting)) / elapsed_ms as f64;
+            let is_draining = drained_per_ms * DRAIN_MS >= f64::from(waiting);
+            let step = if is_draining { 0 } else { (current / 8).max(2) };
+            *self = Self {
+                stepped_at: now,
+                waiting,
+                limit: current.saturating_add(step),
+            };
+        }
+        self.limit
     }
 }
 
@@ -105,6 +170,7 @@ mod tests {
         busy_until: Vec<u64>,
         waiting: u32,
         rejected: u32,
+        is_saturated: bool,
     }
 
     impl Pool {
@@ -134,7 +200,12 @@ mod tests {
                 self.busy_until.push(now + service_ms);
             }
             let may_start = self.waiting > 0 && self.ready_at.is_none();
-            if may_start && self.sandboxes < self.demand.pool_limit(self.sandboxes, self.waiting) {
+            if may_start
+                && self.sandboxes
+                    < self
+                        .demand
+                        .pool_limit(self.sandboxes, self.waiting, !self.is_saturated)
+            {
                 self.ready_at = Some(now + start_ms);
             }
         }
@@ -171,6 +242,37 @@ mod tests {
             pool.step((clients - pool.waiting - pool.busy()).min(1), 1_000, 300);
         }
         assert_eq!((pool.sandboxes, pool.rejected), (200, 0));
+    }
+
+    #[test]
+    fn saturated_cpus_add_sandboxes_in_steps_until_the_queue_drains() {
+        let mut pacer = GrowthPacer::default();
+        for (ms, current, waiting, expected) in [
+            (1_000, 8, 200, 10),
+            (1_050, 10, 300, 10),
+            (1_100, 40, 400, 45),
+            (1_200, 45, 395, 50),
+            (1_300, 50, 350, 50),
+        ] {
+            assert_eq!(
+                pacer.limit(current, waiting, MonotonicMs(ms)),
+                expected,
+                "{ms}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_pool_on_saturated_cpus_grows_only_if_the_function_itself_slows_down() {
+        let mut pool = Pool {
+            is_saturated: true,
+            ..Pool::default()
+        };
+        // The CPUs complete at most 1,800 of the 2,000 requests a second.
+        (0..10_000).for_each(|_| pool.step(2, (u64::from(pool.busy()) * 10 / 18).max(10), 10));
+        assert!((20..50).contains(&pool.sandboxes), "{pool:?}");
+        (0..10_000).for_each(|_| pool.step(2, 200, 10));
+        assert!(pool.sandboxes >= 300, "{pool:?}");
     }
 
     #[test]

@@ -213,10 +213,15 @@ pub(crate) fn may_be_saturated(saturated_cpus: u32, busy_ms: u64) -> bool {
 /// as the waiting ones are served soon. More would only compete for the CPU caches.
 pub(crate) const PER_SATURATED_CPU: u32 = 4;
 
+/// The least CPU time of an invocation that waits for I/O, with its routing, in microseconds.
+const INVOCATION_CPU_US: u64 = 250;
+
 /// Whether a worker that runs `busy` invocations of a version may get one more. `saturated_cpus` is
-/// the worker's CPU count if its CPUs are saturated, or 0 if they have idle time.
-pub(crate) fn may_run_more(busy: u32, saturated_cpus: u32) -> bool {
-    saturated_cpus == 0 || busy < saturated_cpus.saturating_mul(PER_SATURATED_CPU)
+/// the worker's CPU count if its CPUs are saturated, or 0 if they have idle time. Invocations that
+/// take `base_run_us` even without competition may wait for I/O, so a CPU can serve more of them.
+pub(crate) fn may_run_more(busy: u32, saturated_cpus: u32, base_run_us: u64) -> bool {
+    let per_cpu = (base_run_us / INVOCATION_CPU_US).max(PER_SATURATED_CPU.into());
+    saturated_cpus == 0 || u64::from(busy) < per_cpu.saturating_mul(saturated_cpus.into())
 }
 
 /// Minimum time between two checks of a queue with waiting requests, milliseconds. It applies while
@@ -272,7 +277,15 @@ mod tests {
     fn saturated_cpus_run_few_invocations_at_a_time() {
         let table = [(500, 0, true), (7, 2, true), (8, 2, false), (8, 3, true)];
         for (busy, saturated_cpus, expected) in table {
-            assert_eq!(may_run_more(busy, saturated_cpus), expected, "{busy}");
+            assert_eq!(may_run_more(busy, saturated_cpus, 900), expected, "{busy}");
+        }
+    }
+
+    #[test]
+    fn invocations_that_wait_for_io_are_not_held_back() {
+        for (per_second, run_ms) in [(4_000, 3), (2_000, 10), (500, 100)] {
+            let busy = per_second * run_ms / 1_000;
+            assert!(may_run_more(busy, 2, u64::from(run_ms) * 1_000), "{busy}");
         }
     }
 

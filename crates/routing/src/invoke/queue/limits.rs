@@ -132,7 +132,7 @@ impl State {
     }
 
     /// Returns the rows of the workers with sandboxes that the version can use.
-    fn usable(&self) -> impl Iterator<Item = &WorkerRow> {
+    pub(super) fn usable(&self) -> impl Iterator<Item = &WorkerRow> {
         let rows = self.rows.values();
         rows.filter(move |row| row.worker.tables.is_trusted() && self.terms.allow(&row.worker))
     }

@@ -30,7 +30,7 @@ use super::InvokeError;
 use super::holders::CandidateQuery;
 use super::worker::Worker;
 use crate::rules::burst::BurstTracker;
-use crate::rules::demand::DemandEstimator;
+use crate::rules::demand::{DemandEstimator, GrowthPacer};
 use crate::rules::overload::{ServiceRate, StandingQueue};
 use crate::rules::placement::PermitWait;
 use crate::rules::queue::{SOON_MS, Ticket, WaitQueue};
@@ -95,6 +95,7 @@ struct Traffic {
     ended: ServiceRate<SOON_MS>,
     burst: BurstTracker,
     demand: DemandEstimator,
+    growth: GrowthPacer,
     standing: StandingQueue,
 }
 

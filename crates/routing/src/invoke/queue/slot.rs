@@ -93,7 +93,7 @@ impl State {
         for row in self.rows_from_random_offset(draws[0]) {
             let is_open = row.idle() > 0 && row.worker.tables.is_connected();
             let cpus = row.worker.tables.saturated_cpus();
-            if serves_soon && !may_run_more(row.busy, cpus) {
+            if serves_soon && !may_run_more(row.busy, cpus, self.traffic.burst.base_run_us()) {
                 continue;
             }
             if !is_open || tried.contains(&row.worker.id) || !self.terms.allow(&row.worker) {

@@ -74,7 +74,16 @@ impl State {
         let stalled = self.stalled(now);
         let mut demand = self.demand(&stalled);
         let current = demand.busy.saturating_add(demand.starting);
-        demand.limit = self.estimator(now).pool_limit(current, demand.queued);
+        let has_free_cpu = self
+            .usable()
+            .any(|row| row.worker.tables.saturated_cpus() == 0);
+        demand.limit = self
+            .estimator(now)
+            .pool_limit(current, demand.queued, has_free_cpu);
+        if !has_free_cpu && self.traffic.demand.is_known() {
+            let paced = self.traffic.growth.limit(current, demand.queued, now);
+            demand.limit = demand.limit.min(paced);
+        }
         let mut requested = demand.starts_needed().min(self.sandboxes_left(now));
         let mut starts: Vec<(Arc<Worker>, u32)> = Vec::new();
         let saturated = self.saturated(now);
@@ -139,7 +148,8 @@ impl State {
     /// Returns the workers that should get no new sandboxes, because their CPUs may be saturated
     /// and their busy sandboxes will soon serve the waiting invocations, or mostly wait for a CPU.
     fn saturated(&mut self, now: MonotonicMs) -> Vec<NodeId> {
-        let (serves_soon, busy_ms) = (self.serves_soon(now), self.traffic.served.busy_ms(now));
+        let serves_soon = self.serves_soon(now) && self.traffic.burst.has_short_runs();
+        let busy_ms = self.traffic.served.busy_ms(now);
         let busy = self.demand(&[]).busy;
         let is_absorbed = self
             .traffic

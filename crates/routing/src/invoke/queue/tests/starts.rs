@@ -388,7 +388,7 @@ fn a_free_sandbox_on_saturated_cpus_waits_while_others_serve_the_queue() {
 
 #[test]
 fn the_speed_of_a_burst_is_known_as_soon_as_invocations_end() {
-    let starts = |completed: u64, run_us| {
+    let starts = |completed: u64, first_us| {
         let (queue, a) = (queue(), worker(1, 99, 8_192));
         a.tables.set_saturated_cpus(2);
         for sent in 0..completed {
@@ -397,6 +397,7 @@ fn the_speed_of_a_burst_is_known_as_soon_as_invocations_end() {
                 AcquireResult::Slot(slot) => slot.mark_used(),
                 other => panic!("{other:?}"),
             }
+            let run_us = if sent == 0 { first_us } else { 20_000 };
             queue.on_response(&a, free(1, sent + 1), run_us, NOW);
         }
         queue.on_report(&a, free(0, completed), [0, 8], NOW);
@@ -404,7 +405,8 @@ fn the_speed_of_a_burst_is_known_as_soon_as_invocations_end() {
         let workers = [a];
         queue.plan(&workers, &workers, NOW).unwrap().starts.len()
     };
-    assert_eq!(starts(19, 20_000), 1, "more wait than have ended in 50 ms");
-    assert_eq!(starts(20, 20_000), 0);
+    assert_eq!(starts(19, 500), 1, "more wait than have ended in 50 ms");
+    assert_eq!(starts(20, 500), 0);
+    assert_eq!(starts(20, 20_000), 1, "always slow ones may wait for I/O");
     assert_eq!(starts(1, 500), 0, "one short invocation shows the speed");
 }
