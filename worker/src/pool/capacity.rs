@@ -50,20 +50,25 @@ impl Engine {
     /// Returns the largest measured estimate of each function with reserved concurrency, in MB.
     pub(crate) fn measured_charges(&self) -> Vec<(AccountId, FunctionName, u32)> {
         let mut charges = BTreeMap::new();
-        for pool in self
-            .all_pools()
-            .iter()
-            .filter(|pool| pool.memory.is_measured())
-        {
+        for pool in self.all_pools() {
             let runnable = self.sources.catalog.find(&pool.key);
             if runnable.is_some_and(|one| one.pools.on_demand.function.is_some()) {
-                let mib = charges.entry(function_of(&pool.key)).or_insert(0);
-                *mib = pool.charge_mib().max(*mib);
+                // A new version can raise the charge before it counts as measured.
+                let (mib, is_measured) =
+                    charges.entry(function_of(&pool.key)).or_insert((0, false));
+                if pool.memory.is_measured() || !pool.is_empty() {
+                    *mib = pool.memory.observed_mib().max(*mib);
+                }
+                *is_measured |= pool.memory.is_measured();
             }
         }
-        let charges = charges.into_iter();
-        charges
-            .map(|((account, function), mib)| (account, function, mib))
+        let measured = charges
+            .into_iter()
+            .filter(|(_, (_, is_measured))| *is_measured);
+        measured
+            .map(|((account, function), (mib, _))| {
+                (account, function, u32::try_from(mib).unwrap_or(u32::MAX))
+            })
             .collect()
     }
 
@@ -81,7 +86,7 @@ impl Engine {
         Capacity {
             total_mib,
             used_mib: observed.used_mib.load(Relaxed),
-            charged_mib,
+            charged_mib: charged_mib.min(total_mib),
             reserved_mib,
             free_mib: ledger.free_mib(),
             saturation_per_mille: u32::try_from(saturation).expect("at most a thousand"),

@@ -37,6 +37,8 @@ pub(crate) struct MemoryLedger {
     account_ceiling: Ceiling,
     accounts: Mutex<BTreeMap<AccountId, AccountEntry>>,
     peak_read_us: AtomicU64,
+    /// Whether the driver has ever measured a sandbox.
+    has_samples: AtomicBool,
 }
 
 /// The sums of the methods of [`Footprint`] with these names, and the unused reservations.
@@ -45,6 +47,7 @@ pub(super) struct Totals {
     admitted: Sum,
     excess: Sum,
     idle: Sum,
+    lendable: Sum,
     worst_case: Sum,
     pub(super) exiting: Sum,
     pub(super) reserved: Sum,
@@ -137,6 +140,7 @@ impl MemoryLedger {
             account_ceiling: Ceiling::default(),
             accounts: Mutex::default(),
             peak_read_us: AtomicU64::new(0),
+            has_samples: AtomicBool::new(false),
         })
     }
 
@@ -156,9 +160,18 @@ impl MemoryLedger {
         self.totals.idle.mib()
     }
 
+    /// Returns the charges without the precautions for new versions, which evict no idle sandbox.
+    pub(super) fn needed_mib(&self) -> u64 {
+        if !self.has_samples.load(Relaxed) {
+            return self.charged_mib();
+        }
+        self.charged_mib()
+            .saturating_sub(self.totals.lendable.mib())
+    }
+
     /// Returns the memory that evictions must free.
     pub(super) fn overdraft_mib(&self) -> u64 {
-        self.charged_mib().saturating_sub(self.policy.total_mib)
+        self.needed_mib().saturating_sub(self.policy.total_mib)
     }
 
     /// Whether the running sandboxes would outgrow the worker if they used their limits.
@@ -181,6 +194,7 @@ impl MemoryLedger {
             limit_mib: limit_mib.into(),
             profile: Mutex::default(),
             estimate_mib: AtomicU64::new(limit_mib.into()),
+            observed_mib: AtomicU64::new(limit_mib.into()),
             is_measured: AtomicBool::new(false),
         })
     }
@@ -259,6 +273,7 @@ pub(crate) struct VersionMemory {
     profile: Mutex<MemoryProfile>,
     /// Copies of the profile's results, for the invoke path.
     estimate_mib: AtomicU64,
+    observed_mib: AtomicU64,
     is_measured: AtomicBool,
 }
 
@@ -274,6 +289,10 @@ impl VersionMemory {
         self.estimate_mib.load(Relaxed)
     }
 
+    pub(super) fn observed_mib(&self) -> u64 {
+        self.observed_mib.load(Relaxed)
+    }
+
     pub(crate) fn is_measured(&self) -> bool {
         self.is_measured.load(Relaxed)
     }
@@ -287,6 +306,8 @@ impl VersionMemory {
         change(&mut profile);
         let mib = profile.estimate_mib(self.ledger.policy, self.limit_mib);
         self.estimate_mib.store(mib, Relaxed);
+        let mib = profile.observed_mib(self.ledger.policy, self.limit_mib);
+        self.observed_mib.store(mib, Relaxed);
         self.is_measured.store(profile.is_measured(), Relaxed);
     }
 
@@ -310,6 +331,7 @@ impl VersionMemory {
             activity: Activity::Exiting,
             limit_mib: self.limit_mib,
             estimate_mib: 0,
+            precaution_mib: 0,
             used_mib: None,
         }
     }
@@ -318,8 +340,15 @@ impl VersionMemory {
     /// account. Does nothing if the version has its fair share.
     pub(super) fn claim_share(&self, shortage: MemoryShortage, now: MonotonicMs) {
         let accounts = lock(&self.ledger.accounts);
-        let ceiling =
-            |usages, own_mib| fair_ceiling(usages, own_mib + self.estimate_mib(), shortage.mib);
+        let ceiling = |usages, own_mib| {
+            // A first sandbox that exceeds the share must run too, or it could never be measured.
+            let is_first = own_mib == 0 && !self.is_measured();
+            fair_ceiling(
+                usages,
+                own_mib + if is_first { 1 } else { self.estimate_mib() },
+                shortage.mib,
+            )
+        };
         let usages = accounts.values().map(|one| one.share.unreserved.mib());
         if let Some(mib) = ceiling(usages.collect(), self.account.unreserved.mib()) {
             return self.ledger.account_ceiling.lower(mib, now);
@@ -371,13 +400,23 @@ impl MemoryCharge {
     }
 
     fn admit(&mut self, class: AdmissionClass) -> Result<(), MemoryShortage> {
+        if self.is_provisioned {
+            return self.admit_with(self.version.limit_mib, class);
+        }
+        self.admit_with(self.version.estimate_mib(), class)
+            .or_else(|shortage| {
+                // A function that has outgrown its reservation keeps it. The rest counts as excess.
+                let share = self.version.share();
+                let others_mib = share.admitted_mib - self.footprint.admitted_mib();
+                let may_overcommit = self.version.ledger.policy.overcommit_percent > 100;
+                let fits = |mib: &u64| may_overcommit && others_mib + mib <= share.reservation_mib;
+                self.admit_with(share.sandbox_mib.filter(fits).ok_or(shortage)?, class)
+            })
+    }
+
+    fn admit_with(&mut self, mib: u64, class: AdmissionClass) -> Result<(), MemoryShortage> {
         let (version, ledger) = (&*self.version, &*self.version.ledger);
         let (totals, own_mib) = (&ledger.totals, self.footprint.admitted_mib());
-        let mib = if self.is_provisioned {
-            version.limit_mib
-        } else {
-            version.estimate_mib()
-        };
         let mut share = lock(&version.function);
         let mut rest = *share;
         rest.admitted_mib -= own_mib;
@@ -408,6 +447,7 @@ impl MemoryCharge {
         let after = Footprint {
             activity: Activity::Running,
             estimate_mib: mib,
+            precaution_mib: self.precaution_mib(mib),
             ..self.footprint
         };
         let was_overcommitted = ledger.is_overcommitted();
@@ -426,6 +466,18 @@ impl MemoryCharge {
         }
     }
 
+    /// Records that a sandbox of provisioned concurrency has become an ordinary one.
+    pub(super) fn on_unprovisioned(&mut self) {
+        if std::mem::take(&mut self.is_provisioned) {
+            let version = &self.version;
+            version
+                .ledger
+                .update_share(&version.account, &mut lock(&version.function), |share| {
+                    share.admitted_mib += self.footprint.admitted_mib();
+                });
+        }
+    }
+
     /// Releases the charge before the processes have exited, because a start may need it now.
     pub(super) fn on_stopped(&mut self) {
         self.update(|footprint| footprint.activity = Activity::Exiting);
@@ -436,16 +488,25 @@ impl MemoryCharge {
         (self.sampled_at, self.is_sample_final) = (Some(now), is_idle);
         self.version
             .update_profile(|profile| profile.on_sample(used_mib, now));
+        self.version.ledger.has_samples.store(true, Relaxed);
         self.update(|footprint| footprint.used_mib = Some(used_mib));
         self.lower_estimate();
     }
 
     /// Adopts the version's estimate if that has fallen. A higher one needs an admission.
     pub(super) fn lower_estimate(&mut self) {
-        let mib = self.version.estimate_mib();
-        if !self.is_provisioned && mib < self.footprint.estimate_mib {
-            self.update(|footprint| footprint.estimate_mib = mib);
+        if !self.is_provisioned {
+            let mib = self.version.estimate_mib().min(self.footprint.estimate_mib);
+            let precaution_mib = self.precaution_mib(mib);
+            self.update(|one| (one.estimate_mib, one.precaution_mib) = (mib, precaution_mib));
         }
+    }
+
+    fn precaution_mib(&self, estimate_mib: u64) -> u64 {
+        if self.is_provisioned {
+            return 0;
+        }
+        estimate_mib.saturating_sub(self.version.observed_mib())
     }
 
     /// Applies a change that does not raise the admitted memory.
@@ -469,6 +530,9 @@ impl MemoryCharge {
         totals
             .idle
             .replace(before.idle_mib(policy), after.idle_mib(policy));
+        totals
+            .lendable
+            .replace(before.lendable_mib(), after.lendable_mib());
         totals
             .exiting
             .replace(before.exiting_mib(), after.exiting_mib());
@@ -520,6 +584,62 @@ mod tests {
         let version = ledger.register(key, 1_024);
         version.update_profile(|profile| (0..3).for_each(|_| profile.on_run(20, NOW)));
         version
+    }
+
+    #[test]
+    fn a_new_version_evicts_idle_sandboxes_only_when_it_grows() {
+        let ledger = ledger(1_024);
+        let mut idle = measured(&ledger, &key(1, "old"))
+            .admit(AdmissionClass::Synchronous)
+            .unwrap();
+        idle.on_sample(20, true, NOW);
+        idle.on_idle();
+        let version = ledger.register(&key(1, "new"), 1_024);
+        let mut running = version.admit(AdmissionClass::Synchronous).unwrap();
+        for (used_mib, expected) in [(20, 0), (900, 22)] {
+            running.on_sample(used_mib, false, NOW);
+            assert_eq!(ledger.overdraft_mib(), expected);
+        }
+    }
+
+    #[test]
+    fn a_function_that_outgrows_its_reservation_still_runs_on_a_full_worker() {
+        let (ledger, reserved) = (ledger(1_024), key(1, "reserved"));
+        let version = measured(&ledger, &reserved);
+        ledger.set_reservations(&[Reservation {
+            account: reserved.account,
+            function: reserved.function,
+            sandboxes: 2,
+            sandbox_mib: 64,
+        }]);
+        let _others = fill(
+            &measured(&ledger, &key(2, "f")),
+            AdmissionClass::Synchronous,
+        );
+        version.update_profile(|profile| profile.on_run(400, NOW));
+        assert_eq!(fill(&version, AdmissionClass::Synchronous).len(), 2);
+    }
+
+    #[test]
+    fn a_formerly_provisioned_sandbox_counts_with_what_it_holds() {
+        let ledger = ledger(1_024);
+        let mut charge = measured(&ledger, &key(1, "f"))
+            .admit(AdmissionClass::Provisioned)
+            .unwrap();
+        charge.on_unprovisioned();
+        charge.on_sample(20, true, NOW);
+        charge.on_idle();
+        assert_eq!((ledger.charged_mib(), ledger.idle_mib()), (22, 22));
+    }
+
+    #[test]
+    fn a_new_function_that_needs_most_of_a_busy_worker_gets_its_turn() {
+        let (ledger, class) = (ledger(2_048), AdmissionClass::Synchronous);
+        let mut others = fill(&measured(&ledger, &key(1, "f")), class);
+        let large = ledger.register(&key(2, "large"), 1_280);
+        large.claim_share(large.admit(class).unwrap_err(), NOW);
+        others.retain_mut(|one| one.on_invocation(class).is_ok());
+        assert!(large.admit(class).is_ok() && !others.is_empty());
     }
 
     fn fill(version: &Arc<VersionMemory>, class: AdmissionClass) -> Vec<MemoryCharge> {

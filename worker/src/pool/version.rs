@@ -420,6 +420,11 @@ impl VersionPool {
         let ids = inner
             .warm
             .keep_fewer(usize::try_from(count).unwrap_or(usize::MAX));
+        for (id, sandbox) in &inner.sandboxes {
+            if sandbox.is_provisioned && !inner.warm.is_kept(*id) {
+                sandbox.on_unprovisioned();
+            }
+        }
         let stopped: Vec<_> = ids
             .iter()
             .filter_map(|id| inner.sandboxes.remove(id))
@@ -440,7 +445,7 @@ impl VersionPool {
         let counts = inner.warm.counts();
         let mut keep = inner.history.keep(counts, idle_limit_ms, now);
         let ledger = &self.shared.memory;
-        if is_memory_ample(ledger.charged_mib(), ledger.policy.total_mib) {
+        if is_memory_ample(ledger.needed_mib(), ledger.policy.total_mib) {
             keep = keep.with_ample_memory();
         }
         let mut ids = inner.warm.expire(now, keep);

@@ -116,6 +116,12 @@ fn failure(record: &InvocationRecord) -> Option<String> {
         Outcome::Throttled if kind.starts_with("Reserved") => {
             "The function's reserved concurrency was used up. Raise or remove it.".to_owned()
         }
+        Outcome::Throttled if kind == "InsufficientMemory" => format!(
+            "No worker had room for another sandbox. A new version counts with its full {} MB until \
+             its use is measured, and each function must leave some memory to others. Retry, reserve \
+             concurrency, or ask the operator for more workers.",
+            function.memory_mb
+        ),
         Outcome::Throttled if !kind.contains("Invocation") => format!("{message}."),
         Outcome::Throttled => format!(
             "A limit of the account or the cluster was reached ({kind}). Reserve concurrency for \
@@ -193,7 +199,7 @@ fn waits(record: &InvocationRecord) -> impl Iterator<Item = Advice> {
         "passed in the queue. A batching window, a delay or too little concurrency causes that."
     };
     let admission =
-        "passed before a sandbox was free. Check the concurrency limits and the workers' memory.";
+        "passed while waiting for a sandbox. Check the concurrency limits and the workers' memory.";
     let code = "went into fetching the code and creating the sandbox. A smaller package is faster.";
     let init = if record.function.version == "$LATEST" {
         "went into the init phase of a cold start. Import less, or invoke a published version \

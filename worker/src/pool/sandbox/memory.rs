@@ -24,6 +24,12 @@ impl Sandbox {
         let control = self.launched.control.get();
         if let Some(bytes) = control.and_then(|control| control.memory_used_bytes()) {
             charge.on_sample(mib(bytes).into(), life.freeze.is_frozen(), now);
+            if life.state == State::Busy && !self.pool.memory.is_measured() {
+                self.pool
+                    .memory
+                    .update_profile(|profile| profile.on_busy(now));
+                charge.lower_estimate();
+            }
         }
         // A sandbox must become evictable even if it is not frozen, as with a long `freeze_after`.
         if life.state == State::Idle {
@@ -34,6 +40,12 @@ impl Sandbox {
     pub(in crate::pool) fn lower_estimate(&self) {
         if let Some(charge) = &mut self.life().memory {
             charge.lower_estimate();
+        }
+    }
+
+    pub(in crate::pool) fn on_unprovisioned(&self) {
+        if let Some(charge) = &mut self.life().memory {
+            charge.on_unprovisioned();
         }
     }
 

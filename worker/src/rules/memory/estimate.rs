@@ -4,6 +4,10 @@ use hearth_core::ids::MonotonicMs;
 
 /// The number of measured invocations after which a version's peak is trusted.
 const RUNS_MIN: u32 = 3;
+/// The time for which running invocations must not grow to count as evidence, and how often they can.
+/// It is a little less than the time between two samples.
+const STEADY_MS: u64 = 900;
+const STEADY_PERIODS_MAX: u32 = 3;
 /// A peak counts for at least this long. It is forgotten after the next period with measurements.
 const PEAK_PERIOD_MS: u64 = 3_600_000;
 /// The fixed part of the margin above a peak. Estimates are multiples of it, so they rarely change.
@@ -44,6 +48,9 @@ pub(crate) struct MemoryProfile {
     peaks_mib: [u64; 2],
     period_end: MonotonicMs,
     runs: u32,
+    steady_periods: u32,
+    /// The start of the current steady period, and the peak at that time.
+    steady_since: Option<(MonotonicMs, u64)>,
     /// The estimate of another worker, which applies until this one has its own.
     pub(crate) hint_mib: Option<u64>,
 }
@@ -58,6 +65,19 @@ impl MemoryProfile {
         self.peaks_mib[0] = self.peaks_mib[0].max(mib);
     }
 
+    /// Records that the last sample was taken during an invocation.
+    pub(crate) fn on_busy(&mut self, now: MonotonicMs) {
+        let peak_mib = self.peak_mib();
+        match self.steady_since {
+            Some((at, _)) if now.since(at) < STEADY_MS => return,
+            Some((_, mib)) if peak_mib <= mib + 1 => {
+                self.steady_periods = STEADY_PERIODS_MAX.min(self.steady_periods + 1);
+            }
+            Some(_) | None => {}
+        }
+        self.steady_since = Some((now, peak_mib));
+    }
+
     /// Records the peak of a sandbox after an invocation.
     pub(crate) fn on_run(&mut self, peak_mib: u64, now: MonotonicMs) {
         self.on_sample(peak_mib, now);
@@ -68,14 +88,28 @@ impl MemoryProfile {
         self.runs >= RUNS_MIN
     }
 
-    /// Returns the peak plus a margin, or the limit while nothing is known.
+    fn peak_mib(&self) -> u64 {
+        self.peaks_mib[0].max(self.peaks_mib[1])
+    }
+
+    /// Returns the peak plus a margin.
+    pub(crate) fn observed_mib(&self, policy: MemoryPolicy, limit_mib: u64) -> u64 {
+        let mib = self.peak_mib() + self.peak_mib() / 4 + STEP_MIB;
+        policy.bound(mib.next_multiple_of(STEP_MIB), limit_mib)
+    }
+
+    /// Returns [`Self::observed_mib`], or more until the version is measured: at first its limit,
+    /// which each run and each steady period halves. Otherwise a few long first invocations would
+    /// block a worker for minutes.
     pub(crate) fn estimate_mib(&self, policy: MemoryPolicy, limit_mib: u64) -> u64 {
-        let peak_mib = self.peaks_mib[0].max(self.peaks_mib[1]);
-        let mut mib = (peak_mib + peak_mib / 4 + STEP_MIB).next_multiple_of(STEP_MIB);
-        if !self.is_measured() {
-            mib = mib.max(self.hint_mib.unwrap_or(limit_mib));
+        let observed_mib = self.observed_mib(policy, limit_mib);
+        if self.is_measured() {
+            return observed_mib;
         }
-        policy.bound(mib, limit_mib)
+        let prior_mib = limit_mib >> (self.runs + self.steady_periods);
+        self.hint_mib
+            .unwrap_or(prior_mib)
+            .clamp(observed_mib, limit_mib)
     }
 }
 
@@ -97,6 +131,8 @@ pub(crate) struct Footprint {
     pub(crate) limit_mib: u64,
     /// The estimate with which the sandbox was last admitted.
     pub(crate) estimate_mib: u64,
+    /// The part of the estimate that no measurement supports.
+    pub(crate) precaution_mib: u64,
     /// The last measured use, without the file cache.
     pub(crate) used_mib: Option<u64>,
 }
@@ -108,6 +144,11 @@ impl Footprint {
 
     pub(crate) fn admitted_mib(self) -> u64 {
         self.when(Activity::Running, self.estimate_mib)
+    }
+
+    /// Returns the admitted memory that idle sandboxes may occupy until it is really needed.
+    pub(crate) fn lendable_mib(self) -> u64 {
+        self.when(Activity::Running, self.precaution_mib)
     }
 
     /// Returns what a running sandbox uses above its estimate.
@@ -159,7 +200,9 @@ mod tests {
     #[test]
     fn the_estimate_is_the_peak_plus_a_margin_within_the_ratio() {
         for (runs, peak_mib, overcommit, expected) in [
-            (2, 20, 16, 1_024),
+            (0, 0, 16, 1_024),
+            (2, 20, 16, 256),
+            (2, 20, 1, 1_024),
             (3, 20, 16, 64),
             (3, 20, 2, 512),
             (3, 20, 1, 1_024),
@@ -169,6 +212,18 @@ mod tests {
         ] {
             let estimate = profile(runs, peak_mib).estimate_mib(policy(overcommit), 1_024);
             assert_eq!(estimate, expected, "{runs} {peak_mib} {overcommit}");
+        }
+    }
+
+    #[test]
+    fn a_long_first_invocation_lowers_the_estimate_unless_it_grows() {
+        for (mib_per_second, expected) in [(0, 128), (5, 1_024)] {
+            let mut profile = MemoryProfile::default();
+            for second in 0..10 {
+                profile.on_sample(20 + second * mib_per_second, NOW.plus(second * 1_000));
+                profile.on_busy(NOW.plus(second * 1_000));
+            }
+            assert_eq!(profile.estimate_mib(policy(16), 1_024), expected);
         }
     }
 
@@ -196,6 +251,7 @@ mod tests {
             activity: Activity::Idle,
             limit_mib: 1_024,
             estimate_mib: 1_024,
+            precaution_mib: 0,
             used_mib: Some(20),
         };
         assert_eq!((idle.admitted_mib(), idle.idle_mib(policy(16))), (0, 22));
