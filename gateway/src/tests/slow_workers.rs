@@ -83,8 +83,10 @@ async fn a_worker_that_goes_on_gets_invocations_again() {
     let back = async {
         loop {
             let before = cluster.worker(0).seen.lock().unwrap().invokes;
-            for _ in 0..8 {
-                assert_eq!(cluster.invoke("echo", "1").await.status, 200);
+            // Sequential invocations would all go to the worker with the most free sandboxes.
+            let several = (0..8).map(|_| cluster.invoke("echo", "1"));
+            for response in futures::future::join_all(several).await {
+                assert_eq!(response.status, 200);
             }
             if cluster.worker(0).seen.lock().unwrap().invokes > before + 1 {
                 return;
@@ -98,7 +100,8 @@ async fn a_worker_that_goes_on_gets_invocations_again() {
 
 #[tokio::test]
 async fn invocations_taken_by_a_stopped_worker_are_not_repeated() {
-    let workers = vec![worker(1, &[("stops-at-work", 1)]), worker(2, &[])];
+    // The worker with the sandbox is also the first in the function's order.
+    let workers = vec![worker(2, &[("stops-at-work", 1)]), worker(1, &[])];
     let cluster = cluster(&["stops-at-work"], workers, Some(9)).await;
     let waiting = tokio::time::timeout(
         Duration::from_millis(1_500),
@@ -142,7 +145,7 @@ async fn a_permit_on_a_worker_that_is_out_of_reach_is_asked_away() {
 async fn starts_are_for_others_while_a_disk_stalls() {
     let left = worker(1, &[("left", 9), ("right", 8)]);
     let right = worker(2, &[("left", 8), ("right", 9)]);
-    let functions = ["left", "right", "cold", "colder", "coldest"];
+    let functions = ["left", "right", "before", "during", "cold-3"];
     let cluster = cluster(&functions, vec![left, right], Some(9)).await;
     let stalled = cluster.worker(0);
     // The worker with more free sandboxes gets the invocation, once it is connected.
@@ -158,7 +161,7 @@ async fn starts_are_for_others_while_a_disk_stalls() {
         };
         (of(0), of(1))
     };
-    // Of two equal workers the one with the lower id starts the sandbox.
+    // The stalled worker is the first in the order of each of the three cold functions.
     stalled.starts_hang.store(true, SeqCst);
     let notice = async {
         while starts() == (0, 0) {
@@ -166,12 +169,12 @@ async fn starts_are_for_others_while_a_disk_stalls() {
         }
         stalled.report_disk(true).await;
     };
-    let both = async { tokio::join!(cluster.invoke("cold", "1"), notice) };
+    let both = async { tokio::join!(cluster.invoke("before", "1"), notice) };
     let (response, ()) = tokio::time::timeout(LONG, both)
         .await
         .expect("the other worker starts one");
     assert_eq!((response.status, starts()), (200, (1, 1)));
-    assert_eq!(cluster.invoke("colder", "1").await.status, 200);
+    assert_eq!(cluster.invoke("during", "1").await.status, 200);
     assert_eq!(starts(), (1, 2));
     // Report the disk as healthy, then invoke on this worker. Its response arrives after the
     // report, so the gateway knows that the worker is healthy before the next sandbox start.
@@ -179,6 +182,6 @@ async fn starts_are_for_others_while_a_disk_stalls() {
     let before = stalled.seen.lock().unwrap().invokes;
     assert_eq!(cluster.invoke("left", "1").await.status, 200);
     assert_eq!(stalled.seen.lock().unwrap().invokes, before + 1);
-    assert_eq!(cluster.invoke("coldest", "1").await.status, 200);
+    assert_eq!(cluster.invoke("cold-3", "1").await.status, 200);
     assert_eq!(starts(), (2, 2));
 }

@@ -390,6 +390,11 @@ impl WorkerTables {
         self.disk_stalls.load(Relaxed)
     }
 
+    /// Whether the worker has sent a report on its current link.
+    pub(crate) fn is_reported(&self) -> bool {
+        self.start_capacity() != StartCapacity::default() || !self.pools.load().is_empty()
+    }
+
     /// Whether the worker is trusted and not draining.
     pub(crate) fn accepts_work(&self) -> bool {
         self.is_trusted() && !self.is_draining()

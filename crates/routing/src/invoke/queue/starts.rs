@@ -140,9 +140,13 @@ impl State {
             .max()
     }
 
-    /// Whether the worker may be asked for a sandbox now.
+    /// Whether the worker may be asked for a sandbox now. Its first report may show warm ones.
     fn may_ask(&self, row: &WorkerRow, now: MonotonicMs) -> bool {
-        row.worker.tables.accepts_work() && row.may_start(now) && self.terms.allow(&row.worker)
+        let tables = &row.worker.tables;
+        tables.is_reported()
+            && tables.accepts_work()
+            && row.may_start(now)
+            && self.terms.allow(&row.worker)
     }
 
     /// Returns the workers that should get no new sandboxes, because their CPUs may be saturated
