@@ -448,10 +448,13 @@ struct ControllerComponents {
 impl ControllerComponents {
     fn deps(&self) -> LeaderDependencies {
         let workers = self.options.workers;
+        let defaults = PermitTiming::default();
         let timing = PermitTiming {
             worker_ttl_ms: workers.lease.as_millis(),
             margin_ms: workers.margin.as_millis(),
-            ..PermitTiming::default()
+            // The permits of a worker that is not yet known to be silent may be idle.
+            settle_ms: defaults.settle_ms.max(workers.silent_after.as_millis()),
+            ..defaults
         };
         LeaderDependencies {
             consensus: self.consensus.clone(),

@@ -63,6 +63,21 @@ fn unreported(
     shares.map(|(worker, _)| worker).collect()
 }
 
+/// Whether an unreported worker has yet to accept a grant with idle permits. Until then it rejects
+/// invocations, although the permits are not in use.
+fn awaits_grant(
+    worker: NodeId,
+    table: &GrantTable,
+    pool: &PoolKey,
+    permits: &LeaderPermits,
+    observed: &ObservedWorkers,
+) -> bool {
+    table.granted(worker, pool).is_some_and(|granted| {
+        let report = permits.report(worker, pool).unwrap_or_default();
+        report.in_flight < granted.n && !observed.has_accepted(worker, pool, granted.sequence)
+    })
+}
+
 /// Whether a worker's share of a pool may soon yield free permits. That is so in three cases:
 /// - The worker is draining, and so releases its unused permits.
 /// - The worker has lost its connection or has not found this leader yet, so it may have idle
@@ -182,6 +197,7 @@ impl LeaderTerm {
         let since = self.heard_since(now);
         let requested_mib = self.needs.memory_mib(key);
         let (mut ejected, preference) = (self.needs.ejected(key), self.needs.preference(key));
+        let exhausted = self.needs.exhausted(key);
         let (permits, observed) = (&mut self.permits, &self.observed);
         self.deps.consensus.read(|m| {
             let state = m.state();
@@ -196,6 +212,7 @@ impl LeaderTerm {
             let pool = function.pool();
             let need = CapacityNeed {
                 outside: holders_outside(table, &pool, place, observed),
+                exhausted,
                 preferred: preference.workers,
                 worker_count: observed.count(),
                 count: requested,
@@ -223,27 +240,30 @@ impl LeaderTerm {
             let plan = plan.unwrap_or_else(|| {
                 permits.plan_grow(table, &need, &candidates(usize::MAX, usize::MAX), now)
             });
-            let is_throttled = plan == GrowPlan::Throttle;
-            let unreported = if is_throttled {
-                unreported(table, &need, permits, observed, since)
-            } else {
-                Vec::new()
-            };
+            if plan != GrowPlan::Throttle {
+                return PlanOutcome::Grow {
+                    pool: need.pool,
+                    plan,
+                    unreported: Vec::new(),
+                };
+            }
+            let unreported = unreported(table, &need, permits, observed, since);
             // A worker that the gateways have ejected may hold idle permits that it has not
             // reported yet. Wait for its report, after which those permits can move to another
             // worker.
             let may_move = unreported.iter().any(|worker| ejected.contains(worker));
-            let may_spare = |(worker, granted)| {
+            let (pending, unreported): (Vec<_>, Vec<_>) = unreported
+                .into_iter()
+                .partition(|id| awaits_grant(*id, table, &need.pool, permits, observed));
+            let may_arrive =
+                !pending.is_empty() && unreported.iter().all(|id| need.exhausted.contains(id));
+            let may_return = table.shares(&need.pool).any(|(worker, granted)| {
                 may_spare(worker, granted, table, &need.pool, permits, observed, now)
-            };
-            let may_return = is_throttled && may_run && table.shares(&need.pool).any(may_spare);
+            });
+            let should_wait = may_run && (may_move || may_arrive || may_return);
             PlanOutcome::Grow {
-                pool: need.pool.clone(),
-                plan: if may_move || may_return {
-                    GrowPlan::Wait
-                } else {
-                    plan
-                },
+                pool: need.pool,
+                plan: if should_wait { GrowPlan::Wait } else { plan },
                 unreported,
             }
         })

@@ -189,6 +189,15 @@ impl CapacityRequests {
         ejected.unwrap_or_default()
     }
 
+    /// Returns the workers that have rejected an invocation of any waiting gateway for lack of a
+    /// permit.
+    pub(crate) fn exhausted(&self, key: &NeedKey) -> BTreeSet<NodeId> {
+        let groups = self.groups.get(key).into_iter();
+        let waiters = groups.flat_map(WaiterGroup::pending);
+        let exhausted = waiters.flat_map(|w| w.refused_by.difference(&w.ejected));
+        exhausted.copied().collect()
+    }
+
     /// Returns the workers that any waiting gateway prefers.
     pub(crate) fn preference(&self, key: &NeedKey) -> WorkerPreference {
         let waiters = || {
@@ -268,6 +277,14 @@ impl CapacityRequests {
             let Some(group) = self.groups.get_mut(&key) else {
                 continue;
             };
+            // The grant is newer than any rejection by this worker.
+            for waiter in group
+                .waiters
+                .iter_mut()
+                .filter(|w| !w.ejected.contains(&worker))
+            {
+                waiter.refused_by.remove(&worker);
+            }
             if group
                 .awaiting
                 .as_ref()

@@ -385,6 +385,7 @@ impl LeaderTerm {
         // the worker's report on the newer grant will follow.
         if granted.is_some_and(|g| g.sequence == sequence) {
             self.needs.on_taken(worker, &pool);
+            self.observed.on_accepted(worker, pool, sequence);
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hearth_core::ids::{Incarnation, MonotonicMs, NodeId, PoolKey};
+use hearth_core::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
 use hearth_core::permits::Candidate;
 use hearth_core::provider::{Labels, WorkerPlacement};
 use hearth_core::runtime::WorkerRuntimes;
@@ -64,6 +64,8 @@ pub(crate) struct ObservedWorkers {
     loads: BTreeMap<NodeId, u32>,
     /// The entries of `loads`, sorted by load.
     by_load: BTreeSet<(u32, NodeId)>,
+    /// The grants that each worker has accepted since its last report.
+    accepted: BTreeMap<NodeId, BTreeMap<PoolKey, GrantSequence>>,
 }
 
 impl ObservedWorkers {
@@ -74,6 +76,7 @@ impl ObservedWorkers {
 
     pub(crate) fn remove(&mut self, id: NodeId) {
         self.workers.remove(&id);
+        self.accepted.remove(&id);
         self.set_load(id, None);
     }
 
@@ -95,10 +98,20 @@ impl ObservedWorkers {
 
     /// Records a worker's report of its invocations in flight.
     pub(crate) fn on_load(&mut self, id: NodeId, in_flight: u32) {
+        self.accepted.remove(&id);
         if let Some(worker) = self.workers.get_mut(&id) {
             worker.in_flight = in_flight;
             self.set_load(id, Some(in_flight));
         }
+    }
+
+    pub(crate) fn on_accepted(&mut self, id: NodeId, pool: PoolKey, sequence: GrantSequence) {
+        self.accepted.entry(id).or_default().insert(pool, sequence);
+    }
+
+    /// Whether the worker has accepted this grant since its last report.
+    pub(crate) fn has_accepted(&self, id: NodeId, pool: &PoolKey, sequence: GrantSequence) -> bool {
+        self.accepted.get(&id).and_then(|pools| pools.get(pool)) == Some(&sequence)
     }
 
     /// Records that a worker is about to get this many more permits.

@@ -36,6 +36,8 @@ pub(crate) struct ScriptedState {
     pub(crate) charges: Option<pb::MeasuredCharges>,
     /// Whether the worker opens no new session.
     pub(crate) is_paused: bool,
+    /// The number of grants that the worker has ignored. With `None`, it accepts them.
+    pub(crate) ignored_grants: Option<u32>,
     /// The controller with which the worker has its session.
     pub(crate) leader: Option<u64>,
     /// Time at which the newest acknowledged heartbeat was sent.
@@ -78,6 +80,7 @@ impl ScriptedWorker {
             reservations: Vec::new(),
             charges: None,
             is_paused: false,
+            ignored_grants: None,
             leader: None,
             heard_at: now(),
             is_superseded: false,
@@ -305,6 +308,10 @@ impl SessionTask {
                 None
             }
             Order::Grant(grant) => {
+                if let Some(count) = &mut known.ignored_grants {
+                    *count += 1;
+                    return None;
+                }
                 let taken = pb::GrantTaken {
                     pool: grant.pool.clone(),
                     sequence: grant.sequence,

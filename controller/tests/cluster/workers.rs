@@ -248,6 +248,30 @@ async fn a_permit_on_its_way_to_another_worker_is_waited_for() {
     }
 }
 
+/// The worker rejects invocations until its grant arrives. That must not count as a used permit.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_grant_that_has_not_arrived_is_waited_for() {
+    let cluster = Cluster::start_with(1, |options| {
+        options.workers.silent_after = HumanDuration::from_secs(10);
+    })
+    .await;
+    let worker = ScriptedWorker::start(&cluster, 11, 1).await;
+    cluster.function(1, &create("f")).await;
+    active(&cluster, 1, "f").await;
+    cluster.function(1, &reserve("f", Some(1))).await;
+    worker.known().ignored_grants = Some(0);
+    let is_resent = until("the grant is sent again", async || {
+        (worker.known().ignored_grants > Some(1)).then_some(())
+    });
+    tokio::select! {
+        response = need(&cluster, 1, "f", 1, &[11]) => panic!("{response:?}"),
+        () = is_resent => {}
+    }
+    worker.known().ignored_grants = None;
+    assert_eq!(need(&cluster, 1, "f", 1, &[]).await.workers, [11]);
+    assert_eq!(worker.ceiling(&reserved_pool("f")), 1);
+}
+
 /// The worker with the only permit has just lost its connection. The permit may be idle, so no
 /// gateway may be throttled before the worker has had time to reconnect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

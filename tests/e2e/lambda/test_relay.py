@@ -98,13 +98,17 @@ def small(tmp_path_factory):
 
 
 def call(client, name, event):
-    """Invokes a function with a concurrency of one, whose sandbox may still be completing the previous invocation."""
+    """Invokes a function with a concurrency of one. As on AWS, that allows ten requests a second."""
 
     def admitted():
-        with contextlib.suppress(client.exceptions.TooManyRequestsException):
+        try:
             return invoke(client, name, event)
+        except client.exceptions.TooManyRequestsException as error:
+            reasons.add(error.response["Reason"])
 
-    response, result = until(admitted, "the sandbox is free")
+    reasons = set()
+    response, result = until(admitted, "the rate limit admits the request")
+    assert reasons <= {"ReservedFunctionInvocationRateLimitExceeded"}
     assert "FunctionError" not in response, result
     return result
 

@@ -422,17 +422,19 @@ impl LeaderSearch {
         let pool = required_pool(grant.pool.as_ref())
             .inspect_err(|error| warn!(%error, "a grant was skipped"))
             .ok()?;
-        self.engine.gates.on_grant(&Grant {
+        let is_accepted = self.engine.gates.on_grant(&Grant {
             pool,
             n: grant.permits,
             sequence: GrantSequence(grant.sequence),
             incarnation: Incarnation(grant.incarnation),
             session: grant.session,
         });
-        Some(Report::GrantTaken(pb::GrantTaken {
-            pool: grant.pool.clone(),
-            sequence: grant.sequence,
-        }))
+        is_accepted.then(|| {
+            Report::GrantTaken(pb::GrantTaken {
+                pool: grant.pool.clone(),
+                sequence: grant.sequence,
+            })
+        })
     }
 
     fn on_shrink(&self, shrink: &pb::Shrink) -> Option<Report> {

@@ -28,6 +28,8 @@ pub struct CapacityNeed {
     /// Workers that hold permits of the pool but may not run the function. They do not count when
     /// the function is spread over several workers.
     pub outside: BTreeSet<NodeId>,
+    /// Workers that rejected an invocation for lack of a permit, which is newer than their reports.
+    pub exhausted: BTreeSet<NodeId>,
     /// The workers on which the gateways want the permits, best first.
     pub preferred: Vec<NodeId>,
     /// The number of workers in the cluster.
@@ -305,6 +307,7 @@ mod tests {
             count,
             outside: BTreeSet::new(),
             preferred: Vec::new(),
+            exhausted: BTreeSet::new(),
             worker_count: 2,
         };
         plan_grow(table, &need, candidates)
@@ -544,6 +547,7 @@ mod tests {
             count: 1,
             outside: outside.iter().map(|id| NodeId(*id)).collect(),
             preferred: Vec::new(),
+            exhausted: BTreeSet::new(),
             worker_count: 4,
         };
         let two = GrowPlan::Commit(vec![grow(3, 10), grow(4, 10)]);
@@ -558,6 +562,7 @@ mod tests {
             count,
             outside: BTreeSet::new(),
             preferred: preferred.iter().copied().map(NodeId).collect(),
+            exhausted: BTreeSet::new(),
             worker_count: 100,
         }
     }

@@ -391,6 +391,7 @@ impl SimulatedCluster {
                 .map(|c| c.worker)
                 .filter(|id| id.0 == self.now / 700 % (WORKERS + 1))
                 .collect(),
+            exhausted: BTreeSet::new(),
             worker_count: u32::try_from(WORKERS).expect("small"),
         };
         let plan = leader

@@ -278,7 +278,7 @@ impl LeaderPermits {
         if self.is_committing(&need.pool, now) {
             return GrowPlan::Wait;
         }
-        let plan = plan_grow(table, need, &self.with_idle_permits(need, candidates, now));
+        let plan = self.plan_from_reports(table, need, candidates, now);
         self.record_plan(need, &plan, now);
         plan
     }
@@ -298,7 +298,7 @@ impl LeaderPermits {
         if self.is_committing(&need.pool, now) {
             return Some(GrowPlan::Wait);
         }
-        let plan = plan_grow(table, need, &self.with_idle_permits(need, some, now));
+        let plan = self.plan_from_reports(table, need, some, now);
         let is_as_good = match plan {
             GrowPlan::Commit(_) | GrowPlan::UseIdle(_) => true,
             // If no permit is free, only idle permits of current holders can help. So the plan is
@@ -320,20 +320,38 @@ impl LeaderPermits {
         since.is_some_and(|since| now.since(*since) < self.timing.resend_ms)
     }
 
-    fn with_idle_permits(
+    fn plan_from_reports(
         &self,
+        table: &GrantTable,
         need: &CapacityNeed,
         candidates: &[Candidate],
         now: MonotonicMs,
-    ) -> Vec<Candidate> {
-        candidates
+    ) -> GrowPlan {
+        let live: Vec<Candidate> = candidates
             .iter()
             .filter(|c| self.is_live(c.worker, now) && !self.draining.contains(&c.worker))
             .map(|c| Candidate {
-                idle_permits: self.idle_permits(c.worker, &need.pool),
+                idle_permits: self.idle_permits(table, need, c.worker),
                 ..*c
             })
-            .collect()
+            .collect();
+        match plan_grow(table, need, &live) {
+            GrowPlan::Throttle if self.is_releasing(table, &need.pool, now) => GrowPlan::Wait,
+            plan => plan,
+        }
+    }
+
+    /// Whether a worker was asked to give up idle permits, which are not free yet. The worker may
+    /// already reject invocations, although no invocation uses those permits.
+    fn is_releasing(&self, table: &GrantTable, pool: &PoolKey, now: MonotonicMs) -> bool {
+        let is_asked = |(worker, granted): (NodeId, CommittedShare)| {
+            let key = (worker, pool.clone());
+            let moved = self.moves.get(&key).map(|(n, _)| n);
+            let target = moved.or_else(|| self.shrinking.get(&key));
+            let in_flight = self.report(worker, pool).unwrap_or_default().in_flight;
+            self.is_expected(worker, now) && target.is_some_and(|n| in_flight.max(*n) < granted.n)
+        };
+        table.shares(pool).any(is_asked) && table.excess(pool).is_empty()
     }
 
     /// Records the commits and moves that a plan starts.
@@ -365,9 +383,13 @@ impl LeaderPermits {
         self.workers.get(&worker)?.reports.get(pool).copied()
     }
 
-    fn idle_permits(&self, worker: NodeId, pool: &PoolKey) -> u32 {
-        let report = self.report(worker, pool).unwrap_or_default();
-        report.ceiling.saturating_sub(report.in_flight)
+    /// Returns a worker's reported idle permits, without those that it is known to have lost since.
+    fn idle_permits(&self, table: &GrantTable, need: &CapacityNeed, worker: NodeId) -> u32 {
+        let granted = table.granted(worker, &need.pool);
+        let granted = granted.filter(|_| !need.exhausted.contains(&worker));
+        let report = self.report(worker, &need.pool).unwrap_or_default();
+        let ceiling = report.ceiling.min(granted.map_or(0, |share| share.n));
+        ceiling.saturating_sub(report.in_flight)
     }
 
     /// Whether the leader heard from the worker within the lease duration (TTL_w). After a longer
@@ -824,6 +846,7 @@ mod tests {
             count: 1,
             outside: BTreeSet::new(),
             preferred: Vec::new(),
+            exhausted: BTreeSet::new(),
             worker_count: 2,
         };
         let plan = leader.plan_grow(&table, &need, &candidates, ms(2));
@@ -881,6 +904,7 @@ mod tests {
             count: 1,
             outside: BTreeSet::new(),
             preferred: Vec::new(),
+            exhausted: BTreeSet::new(),
             worker_count: 2,
         };
         for (at, request) in [(3, 1), (4, 0), (1_002, 0), (1_003, 1)] {
@@ -888,6 +912,61 @@ mod tests {
             assert_eq!(plan, GrowPlan::Move(vec![(NodeId(1), 2)]));
             let shrinks = leader.plan_urgent_shrinks(&table, ms(at));
             assert_eq!(shrinks.len(), request, "at {at}");
+        }
+    }
+
+    /// The permit moves from worker 1 to worker 2 and back. Worker 1 sends no further report, and
+    /// rejects an invocation as soon as it has given up the permit.
+    #[test]
+    fn the_only_permit_is_not_reported_as_used_while_it_moves() {
+        let (mut table, mut leader) = setup();
+        let shrink = |n, base| GrantChange::Shrink {
+            worker: NodeId(1),
+            pool: pool(),
+            n,
+            base: GrantSequence(base),
+        };
+        table.apply(&shrink(1, 10), GrantSequence(11)).unwrap();
+        table.set_limit(&pool(), 1, GrantSequence(12));
+        leader.on_renewal(&table, renewal(1, 1, report(1, 0, 11)), ms(1));
+        leader.on_renewal(&table, renewal(2, 1, None), ms(1));
+        let plan = |leader: &mut LeaderPermits, table: &GrantTable, usable, exhausted: &[u64]| {
+            let candidates = [1, 2].map(|id| Candidate {
+                worker: NodeId(id),
+                incarnation: LIFE,
+                load: 0,
+                idle_permits: 0,
+                has_capacity: id == usable,
+                has_free_memory: true,
+            });
+            let need = CapacityNeed {
+                pool: pool(),
+                count: 1,
+                outside: BTreeSet::new(),
+                preferred: vec![NodeId(usable)],
+                exhausted: exhausted.iter().copied().map(NodeId).collect(),
+                worker_count: 2,
+            };
+            leader.plan_grow(table, &need, &candidates, ms(2))
+        };
+        let moves_from = |id| GrowPlan::Move(vec![(NodeId(id), 0)]);
+        assert_eq!(plan(&mut leader, &table, 1, &[1]), GrowPlan::Throttle);
+        assert_eq!(plan(&mut leader, &table, 2, &[]), moves_from(1));
+        assert_eq!(plan(&mut leader, &table, 1, &[1]), GrowPlan::Wait);
+
+        table.apply(&shrink(0, 11), GrantSequence(13)).unwrap();
+        let GrowPlan::Commit(changes) = plan(&mut leader, &table, 2, &[]) else {
+            panic!("the permit is free");
+        };
+        let granted = table.apply(&changes[0], GrantSequence(14)).unwrap();
+        leader.on_committed(&[granted], ms(2));
+        let reported = Renewal {
+            sent_at: ms(2),
+            ..renewal(2, 1, report(1, 0, 14))
+        };
+        leader.on_renewal(&table, reported, ms(2));
+        for exhausted in [&[][..], &[1]] {
+            assert_eq!(plan(&mut leader, &table, 1, exhausted), moves_from(2));
         }
     }
 
