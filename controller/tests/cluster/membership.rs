@@ -90,10 +90,14 @@ async fn a_learner_is_not_ready_and_the_next_leader_lets_it_vote() {
     }
     let leader = cluster.leader().await;
     cluster.start_node(4, false).await;
+    // Each voter must have the entry, or it could be lost with the leader.
     let is_learner = until("a learner", async || {
-        let members = cluster.admin(leader).members(pb::MembersRequest {}).await;
-        let members = members.ok()?.into_inner().members;
-        members.iter().any(|m| m.id == 4 && !m.voter).then_some(())
+        for id in [1, 2, 3] {
+            let members = cluster.admin(id).members(pb::MembersRequest {}).await;
+            let members = members.ok()?.into_inner().members;
+            members.iter().find(|m| m.id == 4 && !m.voter)?;
+        }
+        Some(())
     });
     tokio::select! {
         // Cancel the add request once the controller is a learner, as if the CLI command had
