@@ -3,6 +3,8 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use crate::sandbox::driver::CpuTimes;
+
 /// The condition under which the CPUs count as saturated. It includes a minimum measuring period,
 /// because the kernel counts idle time only in steps of 10 ms.
 struct SaturationThreshold {
@@ -40,7 +42,7 @@ pub(crate) struct CpuMonitor {
 #[derive(Debug, Default)]
 struct CpuSample {
     at_us: u64,
-    idle_us: u64,
+    times: CpuTimes,
     is_saturated: bool,
     busy_per_mille: u64,
 }
@@ -66,17 +68,15 @@ impl CpuMonitor {
             .busy_per_mille
     }
 
-    /// Returns the number of CPUs if they were saturated at the last reading, or else 0. `idle_us`
-    /// reads the idle time summed over all CPUs since boot.
-    pub(crate) fn saturated(&self, now_us: u64, idle_us: impl FnOnce() -> Option<u64>) -> u32 {
+    /// Returns the number of CPUs if they were saturated at the last reading, or else 0.
+    pub(crate) fn saturated(&self, now_us: u64, read: impl FnOnce() -> Option<CpuTimes>) -> u32 {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let passed_us = now_us.saturating_sub(last.at_us);
         let test = if last.is_saturated { GOES_ON } else { BEGINS };
         if passed_us >= test.after_us
-            && let Some(idle_us) = idle_us()
+            && let Some(times) = read()
         {
-            let could_us = passed_us.saturating_mul(self.count);
-            let idle_percent = idle_us.saturating_sub(last.idle_us).saturating_mul(100) / could_us;
+            let idle_percent = idle_percent(last.times, times, passed_us);
             let busy = 100_u64.saturating_sub(idle_percent) * 10;
             let (sum, weight) = (
                 last.busy_per_mille * AVERAGE_US + busy * passed_us,
@@ -85,7 +85,7 @@ impl CpuMonitor {
             *last = CpuSample {
                 busy_per_mille: (sum + weight / 2) / weight,
                 at_us: now_us,
-                idle_us,
+                times,
                 is_saturated: idle_percent < test.idle_percent,
             };
         }
@@ -97,15 +97,51 @@ impl CpuMonitor {
     }
 }
 
+/// Returns the share of the sandboxes' CPU time that was unused between two readings. Under a quota,
+/// the host's other CPUs are of no use.
+fn idle_percent(before: CpuTimes, after: CpuTimes, passed_us: u64) -> u64 {
+    let mut could_us = passed_us.saturating_mul(after.cpus);
+    let mut idle_us = after.idle_us.saturating_sub(before.idle_us);
+    if let (Some(before), Some(after)) = (before.quota, after.quota) {
+        could_us = could_us.min(passed_us.saturating_mul(after.millis) / 1_000);
+        let used_us = after.used_us.saturating_sub(before.used_us);
+        idle_us = idle_us.min(could_us.saturating_sub(used_us));
+    }
+    idle_us.saturating_mul(100) / could_us.max(1)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sandbox::driver::CpuQuota;
+
+    #[test]
+    fn a_container_is_limited_by_its_quota_and_by_the_host() {
+        let times = |idle_us, used_us| CpuTimes {
+            cpus: 64,
+            idle_us,
+            quota: Some(CpuQuota {
+                millis: 2_000,
+                used_us,
+            }),
+        };
+        for (idle_us, used_us, expected) in [(62_000, 2_000, 0), (63_500, 500, 75), (200, 500, 10)]
+        {
+            let after = times(idle_us, used_us);
+            assert_eq!(idle_percent(times(0, 0), after, 1_000), expected);
+        }
+    }
 
     #[test]
     fn cpus_are_saturated_while_they_have_nearly_no_idle_time() {
         let cpus = CpuMonitor::new(2);
         let at = |now_ms: u64, idle_ms: u64| {
-            cpus.saturated(now_ms * 1_000, || Some(idle_ms * 1_000)) == 2
+            let times = CpuTimes {
+                cpus: 2,
+                idle_us: idle_ms * 1_000,
+                quota: None,
+            };
+            cpus.saturated(now_ms * 1_000, || Some(times)) == 2
         };
         assert!(!at(10_000, 15_000));
         assert!(!at(10_100, 15_030), "15 % of two CPUs");

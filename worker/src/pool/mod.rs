@@ -396,7 +396,7 @@ impl Engine {
         let cpus = self
             .condition
             .cpus
-            .saturated(now_us, || self.sources.driver.cpu_idle_us());
+            .saturated(now_us, || self.sources.driver.cpu_times());
         self.starts.slots.set_saturated(cpus > 0);
         cpus
     }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use super::driver::{
-    Checkpointer, Diagnosis, Driver, DriverError, MemoryUsage, PreparedSandbox, SandboxSpec,
-    StartedSandbox,
+    Checkpointer, CpuTimes, Diagnosis, Driver, DriverError, MemoryUsage, PreparedSandbox,
+    SandboxSpec, StartedSandbox,
 };
 use super::native::NativeDriver;
 use super::oci::OciDriver;
@@ -79,13 +79,8 @@ impl Driver for DriverSet {
         self.default == NATIVE && self.native.can_prepare()
     }
 
-    fn cpu_idle_us(&self) -> Option<u64> {
-        let uptime = std::fs::read_to_string("/proc/uptime").ok()?;
-        let idle = uptime.split_whitespace().nth(1)?;
-        // `/proc/uptime` gives the idle time in seconds with two decimals, so removing the dot
-        // gives hundredths.
-        let hundredths: u64 = idle.replace('.', "").parse().ok()?;
-        hundredths.checked_mul(10_000)
+    fn cpu_times(&self) -> Option<CpuTimes> {
+        self.native.cpu_times()
     }
 
     fn sandboxes_max(&self) -> u32 {

@@ -88,9 +88,8 @@ pub trait Driver: Send + Sync + Debug {
         false
     }
 
-    /// Returns the idle time summed over all CPUs since boot, in microseconds. `None` where
-    /// sandboxes use no real CPU.
-    fn cpu_idle_us(&self) -> Option<u64> {
+    /// Returns the counters of the CPUs that sandboxes run on, or `None` if they use no real CPU.
+    fn cpu_times(&self) -> Option<CpuTimes> {
         None
     }
 
@@ -378,6 +377,26 @@ pub struct MemoryUsage {
     pub used_mib: u64,
     /// The memory that they could hold beside the other programs of the host.
     pub usable_mib: u64,
+}
+
+/// The counters of the CPUs that all sandboxes of a driver share.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CpuTimes {
+    /// The number of CPUs on which sandboxes may run.
+    pub cpus: u64,
+    /// The sum of their idle times since boot, in microseconds.
+    pub idle_us: u64,
+    /// The CPU limit of the container that holds the sandboxes, if it has one.
+    pub quota: Option<CpuQuota>,
+}
+
+/// A container's CPU limit, and its use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CpuQuota {
+    /// The limit in thousandths of a CPU.
+    pub millis: u64,
+    /// The CPU time of all its processes so far, in microseconds.
+    pub used_us: u64,
 }
 
 /// The CPU use of a sandbox, in microseconds.

@@ -31,8 +31,8 @@ use super::wire::{SnapshotRole, StartRequest};
 use crate::endpoint::connections_max;
 use crate::options::{host_memory_mib, parse_meminfo};
 use crate::sandbox::driver::{
-    Checkpointer, Diagnosis, Driver, DriverError, MemoryUsage, PreparedSandbox, SandboxSpec,
-    StartedSandbox,
+    Checkpointer, CpuTimes, Diagnosis, Driver, DriverError, MemoryUsage, PreparedSandbox,
+    SandboxSpec, StartedSandbox,
 };
 use crate::sandbox::private::{PrivateInterface, PrivateNetworks};
 
@@ -418,6 +418,14 @@ impl Driver for NativeDriver {
     fn limit_memory(&self, mib: u64) -> io::Result<()> {
         let hierarchy = self.hierarchy.as_ref();
         hierarchy.map_or(Ok(()), |hierarchy| hierarchy.limit_memory(mib << 20))
+    }
+
+    fn cpu_times(&self) -> Option<CpuTimes> {
+        let quota = self.hierarchy.as_ref().and_then(|one| one.cpu_quota());
+        Some(CpuTimes {
+            quota,
+            ..super::cpu_times::read()?
+        })
     }
 
     fn memory_usage(&self) -> Option<MemoryUsage> {

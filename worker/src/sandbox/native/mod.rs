@@ -18,6 +18,7 @@ mod client;
 mod clone;
 pub(in crate::sandbox) mod config;
 pub(in crate::sandbox) mod control;
+mod cpu_times;
 mod diagnosis;
 pub(in crate::sandbox) mod driver;
 mod init;

@@ -20,7 +20,7 @@ mod v2;
 
 use mountinfo::CgroupMounts;
 
-use crate::sandbox::driver::{CpuUsage, INIT_SHARE_MILLIS};
+use crate::sandbox::driver::{CpuQuota, CpuUsage, INIT_SHARE_MILLIS};
 
 /// The path in a sandbox at which programs read their cgroup limits.
 const SHOWN_AT: &str = "/sys/fs/cgroup";
@@ -69,6 +69,9 @@ pub trait CgroupHierarchy: Debug + Send + Sync {
 
     /// Returns the memory of all groups in bytes, without the file cache.
     fn memory_used_bytes(&self) -> Option<u64>;
+
+    /// Returns the CPU limit of the hierarchy's root, which has one only in a container.
+    fn cpu_quota(&self) -> Option<CpuQuota>;
 
     /// Removes the worker's own directories, once no group is left. Directories that are still in
     /// use stay.
@@ -232,6 +235,11 @@ fn cgroup_path(directory: &Path) -> PathBuf {
     std::iter::once(std::ffi::OsStr::new("/"))
         .chain(below.copied())
         .collect()
+}
+
+/// Returns the root of the hierarchy that has a worker's directory.
+fn hierarchy_root(base: &Path) -> Option<&Path> {
+    base.ancestors().nth(DEPTH - 1)
 }
 
 fn write(directory: &Path, file: &str, value: &str) -> io::Result<()> {

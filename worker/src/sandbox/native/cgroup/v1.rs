@@ -7,10 +7,10 @@ use std::{fs, io};
 
 use super::v2::{CgroupV2, HierarchyV2};
 use super::{
-    CPU_PERIOD_US, Cgroup, CgroupHierarchy, CpuUsage, INIT_SHARE_MILLIS, JoinDescriptors, Limits,
-    SHOWN, SHOWN_AT, StatNames, cgroup_path, cpu_quota_us, cpu_shares, create_directory, groups_in,
-    peak_without_cache, read_field, read_number, read_unreclaimable, remove_directory, sweep_group,
-    unwritable, write,
+    CPU_PERIOD_US, Cgroup, CgroupHierarchy, CpuQuota, CpuUsage, INIT_SHARE_MILLIS, JoinDescriptors,
+    Limits, SHOWN, SHOWN_AT, StatNames, cgroup_path, cpu_quota_us, cpu_shares, create_directory,
+    groups_in, hierarchy_root, peak_without_cache, read_field, read_number, read_unreclaimable,
+    remove_directory, sweep_group, unwritable, write,
 };
 
 /// The worker's directories in the cgroup v1 hierarchies.
@@ -18,6 +18,8 @@ use super::{
 pub(super) struct HierarchyV1 {
     memory: PathBuf,
     cpu: PathBuf,
+    /// The root of the hierarchy that counts CPU time, if it is mounted.
+    accounting: Option<PathBuf>,
     pids: PathBuf,
     /// The cgroup v2 hierarchy, used to freeze and kill. `None` if it cannot be mounted; sandboxes
     /// are then never frozen.
@@ -50,6 +52,7 @@ impl HierarchyV1 {
         Ok(Self {
             memory: base("memory")?,
             cpu: base("cpu")?,
+            accounting: mounts.get("cpuacct").cloned(),
             pids: base("pids")?,
             unified: mounted.or_else(|| HierarchyV2::mount(below).ok()),
             old_freezer: old_freezer.filter(|base| base.is_dir()),
@@ -128,6 +131,17 @@ impl CgroupHierarchy for HierarchyV1 {
 
     fn memory_used_bytes(&self) -> Option<u64> {
         used_bytes(&self.memory)
+    }
+
+    fn cpu_quota(&self) -> Option<CpuQuota> {
+        let root = hierarchy_root(&self.cpu)?;
+        // Without a limit the file has -1, which does not parse.
+        let quota_us = read_number(&root.join("cpu.cfs_quota_us"))?;
+        Some(CpuQuota {
+            millis: (quota_us * 1_000)
+                .checked_div(read_number(&root.join("cpu.cfs_period_us"))?)?,
+            used_us: read_number(&self.accounting.as_ref()?.join("cpuacct.usage"))? / 1_000,
+        })
     }
 
     fn retire(&self) {

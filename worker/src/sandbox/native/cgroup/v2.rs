@@ -11,10 +11,10 @@ use std::sync::OnceLock;
 use nix::sched::{CloneFlags, unshare};
 
 use super::{
-    CPU_PERIOD_US, Cgroup, CgroupHierarchy, CpuUsage, INIT_SHARE_MILLIS, JoinDescriptors, Limits,
-    SHOWN_AT, StatNames, cgroup_path, cpu_quota_us, cpu_shares, create_directory, field, groups_in,
-    peak_without_cache, read_field, read_number, read_unreclaimable, read_words, remove_directory,
-    sweep_group, write,
+    CPU_PERIOD_US, Cgroup, CgroupHierarchy, CpuQuota, CpuUsage, INIT_SHARE_MILLIS, JoinDescriptors,
+    Limits, SHOWN_AT, StatNames, cgroup_path, cpu_quota_us, cpu_shares, create_directory, field,
+    groups_in, hierarchy_root, peak_without_cache, read_field, read_number, read_unreclaimable,
+    read_words, remove_directory, sweep_group, write,
 };
 use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOEXEC, ATTR_NOSUID, new_file_system};
 
@@ -150,6 +150,17 @@ impl CgroupHierarchy for HierarchyV2 {
 
     fn memory_used_bytes(&self) -> Option<u64> {
         used_bytes(&self.base)
+    }
+
+    fn cpu_quota(&self) -> Option<CpuQuota> {
+        let root = hierarchy_root(&self.base)?;
+        // The file has the quota and its period. Without a limit the quota is `max`.
+        let words = read_words(&root.join("cpu.max"));
+        let number = |index: usize| words.get(index)?.parse::<u64>().ok();
+        Some(CpuQuota {
+            millis: (number(0)? * 1_000).checked_div(number(1)?)?,
+            used_us: read_field(&root.join("cpu.stat"), "usage_usec")?,
+        })
     }
 
     fn retire(&self) {
