@@ -1,6 +1,8 @@
 //! The reasons why a sandbox could not be created, and the messages returned to its function's
 //! callers.
 
+use std::io;
+
 use hearth_proto::internal::v1::start_refused::Reason;
 use tracing::warn;
 
@@ -28,6 +30,16 @@ pub(super) fn missing_code_rejection(error: &CodeError) -> StartRejection {
     }
 }
 
+/// Returns the rejection reason for an error that means that the machine is full for the moment.
+fn transient_reason(error: &io::Error) -> Option<Reason> {
+    match (error.kind(), error.raw_os_error()) {
+        (io::ErrorKind::OutOfMemory, _) => Some(Reason::NoMemory),
+        (io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock, _)
+        | (_, Some(libc::EMFILE | libc::ENFILE)) => Some(Reason::Overloaded),
+        _ => None,
+    }
+}
+
 /// Returns whether the function or the worker caused a driver error.
 pub(super) fn classify_driver_error(error: &DriverError) -> LaunchError {
     let platform = |reason| {
@@ -52,7 +64,7 @@ pub(super) fn classify_driver_error(error: &DriverError) -> LaunchError {
             // callers get just its cause.
             warn!(reason = %error, cause = %source, "a sandbox could not be created");
             LaunchError::Platform(StartRejection {
-                reason: Reason::NotRunnable,
+                reason: transient_reason(source).unwrap_or(Reason::NotRunnable),
                 detail: format!("its sandbox could not be created: {source}"),
             })
         }
@@ -82,5 +94,21 @@ mod tests {
             panic!("that is the worker's fault");
         };
         assert!(!rejection.detail.contains("/var"), "{}", rejection.detail);
+    }
+
+    #[test]
+    fn a_start_on_a_full_machine_can_be_retried() {
+        let errno = io::Error::from_raw_os_error;
+        for (source, expected) in [
+            (io::ErrorKind::TimedOut.into(), Reason::Overloaded),
+            (errno(libc::EAGAIN), Reason::Overloaded),
+            (errno(libc::EMFILE), Reason::Overloaded),
+            (errno(libc::ENOMEM), Reason::NoMemory),
+            (errno(libc::EPERM), Reason::NotRunnable),
+        ] {
+            let step = "clone".into();
+            let error = classify_driver_error(&DriverError::Setup { step, source });
+            assert!(matches!(error, LaunchError::Platform(one) if one.reason == expected));
+        }
     }
 }

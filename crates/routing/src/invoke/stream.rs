@@ -271,7 +271,8 @@ fn on_start_rejected(
     let why = match rejected.reason() {
         Reason::UnknownVersion => StartRejection::UnknownVersion,
         Reason::NotRunnable => StartRejection::NotRunnable(rejected.detail),
-        Reason::NoMemory | Reason::Draining | Reason::Unspecified => StartRejection::NoMemory,
+        Reason::NoMemory => StartRejection::NoMemory,
+        Reason::Overloaded | Reason::Draining | Reason::Unspecified => StartRejection::Unavailable,
     };
     if invoker.queue(&key).on_start_rejected(worker, why, now) {
         invoker.refresh(&key);

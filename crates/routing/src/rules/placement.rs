@@ -52,7 +52,7 @@ pub(crate) struct StartCandidate {
     pub(crate) capacity: StartCapacity,
     /// The memory that the worker would charge for one more sandbox, MB.
     pub(crate) charge_mib: u32,
-    /// The end of the pause after the last start, if the worker rejected it for lack of memory.
+    /// The end of the pause after the last start, if the worker rejected it for lack of capacity.
     pub(crate) rejected_until: Option<MonotonicMs>,
     pub(crate) has_saturated_cpus: bool,
     /// The free permits that no starting sandbox will need.

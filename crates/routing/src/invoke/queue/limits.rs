@@ -182,7 +182,7 @@ impl State {
     pub(super) fn record_saturation(&mut self, now: MonotonicMs) {
         let is_open = |row: &&WorkerRow| !row.worker.tables.is_draining() && !row.cannot_run(now);
         let open = || self.usable().filter(is_open);
-        let is_full = open().next().is_some() && open().all(|row| row.is_full(now));
+        let is_full = open().next().is_some() && open().all(|row| row.lacks_memory(now));
         self.saturated = if is_full {
             self.saturated.or(Some(now))
         } else {

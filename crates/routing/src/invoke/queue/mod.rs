@@ -59,6 +59,8 @@ const REFRESH_EVERY_MS: u64 = 1_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StartRejection {
     NoMemory,
+    /// The worker is overloaded or stops. Like one without memory, it is asked last from now on.
+    Unavailable,
     UnknownVersion,
     NotRunnable(String),
 }
@@ -354,7 +356,7 @@ impl VersionQueue {
         let row = state.row(worker);
         let not_started = row.forget_requested_starts();
         let pause = match why {
-            StartRejection::NoMemory => NO_MEMORY_PAUSE_MS,
+            StartRejection::NoMemory | StartRejection::Unavailable => NO_MEMORY_PAUSE_MS,
             StartRejection::UnknownVersion => UNKNOWN_VERSION_PAUSE_MS,
             StartRejection::NotRunnable(_) => NOT_RUNNABLE_PAUSE_MS,
         };

@@ -198,7 +198,7 @@ impl WorkerRow {
             worker: self.worker.id,
             capacity,
             charge_mib,
-            rejected_until: self.memory_rejection(now),
+            rejected_until: self.capacity_rejection(now),
             has_saturated_cpus: self.worker.tables.saturated_cpus() > 0,
             permits: self.spare_permits(&terms.pools),
             sandboxes: self.sandboxes(),
@@ -213,16 +213,23 @@ impl WorkerRow {
         free.saturating_sub(self.starting + self.requested.starts)
     }
 
-    /// Returns the end of the pause, if the worker recently rejected a start for lack of memory and
-    /// has accepted none since.
-    fn memory_rejection(&self, now: MonotonicMs) -> Option<MonotonicMs> {
+    /// Returns the end of the pause, if the worker recently rejected a start for lack of capacity
+    /// and has accepted none since.
+    fn capacity_rejection(&self, now: MonotonicMs) -> Option<MonotonicMs> {
         let (why, until) = self.feedback.last_rejection.as_ref()?;
-        (*why == StartRejection::NoMemory && now.since(*until) < FULL_FOR_MS).then_some(*until)
+        let is_full = matches!(why, StartRejection::NoMemory | StartRejection::Unavailable);
+        (is_full && now.since(*until) < FULL_FOR_MS).then_some(*until)
     }
 
-    /// Whether the worker lacked the memory for the last start. This stays true during a retry.
+    /// Whether the worker is full, and memory is the reason.
+    pub(super) fn lacks_memory(&self, now: MonotonicMs) -> bool {
+        let last = &self.feedback.last_rejection;
+        self.is_full(now) && matches!(last, Some((StartRejection::NoMemory, _)))
+    }
+
+    /// Whether the worker lacked the capacity for the last start. This stays true during a retry.
     pub(super) fn is_full(&self, now: MonotonicMs) -> bool {
-        self.memory_rejection(now).is_some()
+        self.capacity_rejection(now).is_some()
     }
 
     /// Whether the worker recently rejected a start, for any reason.

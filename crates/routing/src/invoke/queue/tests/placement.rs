@@ -93,3 +93,17 @@ fn a_worker_with_a_stalled_disk_is_asked_after_all_others_have_rejected() {
     queue.on_start_rejected(&workers[1], StartRejection::NoMemory, NOW);
     assert_eq!(starts(&queue, &workers, NOW), [1]);
 }
+
+#[test]
+fn a_call_waits_for_overloaded_workers_and_blames_no_memory() {
+    let (queue, workers) = (queue(), [worker(1, 9, 8_192), worker(2, 9, 8_192)]);
+    let _waiting = wait(&queue);
+    for _ in &workers {
+        let plan = queue.plan(&workers, &workers, NOW).unwrap();
+        queue.on_start_rejected(&plan.starts[0].0, StartRejection::Unavailable, NOW);
+    }
+    assert!(starts(&queue, &workers, NOW).is_empty());
+    assert_eq!((queue.waiting(), queue.state().saturated), (1, None));
+    let later = NOW.plus(NO_MEMORY_PAUSE_MS);
+    assert_eq!(starts(&queue, &workers, later).len(), 1);
+}
