@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::capacity::Reservation;
 use crate::rules::memory::{
     Activity, AdmissionClass, Footprint, MemoryPolicy, MemoryProfile, OwnerUsage, WorkerUsage,
-    fair_ceiling, shortage,
+    claimed_mib, fair_ceiling, reserved_charge, shortage,
 };
 
 /// The worker-wide minimum interval between two reads of a sandbox's peak, unless a caller waits for
@@ -341,13 +341,8 @@ impl VersionMemory {
     pub(super) fn claim_share(&self, shortage: MemoryShortage, now: MonotonicMs) {
         let accounts = lock(&self.ledger.accounts);
         let ceiling = |usages, own_mib| {
-            // A first sandbox that exceeds the share must run too, or it could never be measured.
-            let is_first = own_mib == 0 && !self.is_measured();
-            fair_ceiling(
-                usages,
-                own_mib + if is_first { 1 } else { self.estimate_mib() },
-                shortage.mib,
-            )
+            let wanted_mib = claimed_mib(own_mib, self.estimate_mib(), self.is_measured());
+            fair_ceiling(usages, wanted_mib, shortage.mib)
         };
         let usages = accounts.values().map(|one| one.share.unreserved.mib());
         if let Some(mib) = ceiling(usages.collect(), self.account.unreserved.mib()) {
@@ -405,12 +400,10 @@ impl MemoryCharge {
         }
         self.admit_with(self.version.estimate_mib(), class)
             .or_else(|shortage| {
-                // A function that has outgrown its reservation keeps it. The rest counts as excess.
-                let share = self.version.share();
-                let others_mib = share.admitted_mib - self.footprint.admitted_mib();
-                let may_overcommit = self.version.ledger.policy.overcommit_percent > 100;
-                let fits = |mib: &u64| may_overcommit && others_mib + mib <= share.reservation_mib;
-                self.admit_with(share.sandbox_mib.filter(fits).ok_or(shortage)?, class)
+                let (mut others, policy) = (self.version.share(), self.version.ledger.policy);
+                others.admitted_mib -= self.footprint.admitted_mib();
+                let charge = |mib| reserved_charge(policy, mib, others.unused_mib());
+                self.admit_with(others.sandbox_mib.and_then(charge).ok_or(shortage)?, class)
             })
     }
 

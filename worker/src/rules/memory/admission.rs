@@ -6,6 +6,8 @@
 
 use hearth_core::limits::MEMORY_MIN_MIB;
 
+use super::MemoryPolicy;
+
 /// An account leaves free this fraction of what it has. Its function and an event add their own.
 const ACCOUNT_DIVISOR: u64 = 16;
 const FUNCTION_DIVISOR: u64 = 12;
@@ -91,6 +93,25 @@ pub(crate) fn shortage(
         .max(above(owner.function_mib, owner.function_ceiling_mib))
 }
 
+/// Returns the smaller charge with which a function that has outgrown its reservation still runs in
+/// it. The rest counts as excess. `sandbox_mib` is the size for which the reservation was planned.
+pub(crate) fn reserved_charge(
+    policy: MemoryPolicy,
+    sandbox_mib: u64,
+    reserved_mib: u64,
+) -> Option<u64> {
+    (policy.overcommit_percent > 100 && sandbox_mib <= reserved_mib).then_some(sandbox_mib)
+}
+
+/// Returns the memory that an owner of `own_mib` claims in order to run one more sandbox. A first
+/// sandbox claims next to nothing: it must run even above the share, or it is never measured.
+pub(crate) fn claimed_mib(own_mib: u64, estimate_mib: u64, is_measured: bool) -> u64 {
+    if own_mib == 0 && !is_measured {
+        return 1;
+    }
+    own_mib + estimate_mib
+}
+
 /// Returns the ceiling to which the largest of `usages_mib` must shrink, for an owner that lacks
 /// `shortage_mib` to reach `wanted_mib`. `None` if they would then have less than that owner.
 ///
@@ -153,5 +174,26 @@ mod tests {
                 expected
             );
         }
+    }
+
+    #[test]
+    fn only_an_unmeasured_newcomer_may_exceed_its_share() {
+        let ceiling = |own_mib, is_measured| {
+            fair_ceiling(vec![900], claimed_mib(own_mib, 700, is_measured), 600)
+        };
+        assert_eq!(ceiling(0, false), Some(300));
+        assert_eq!((ceiling(0, true), ceiling(64, false)), (None, None));
+    }
+
+    #[test]
+    fn an_outgrown_reservation_is_used_only_with_overcommit() {
+        let policy = |overcommit_percent| MemoryPolicy {
+            total_mib: 1_000,
+            overcommit_percent,
+            sandboxes_max: 100,
+        };
+        assert_eq!(reserved_charge(policy(200), 64, 64), Some(64));
+        assert_eq!(reserved_charge(policy(200), 64, 63), None);
+        assert_eq!(reserved_charge(policy(100), 64, 64), None);
     }
 }

@@ -8,7 +8,9 @@ mod admission;
 mod estimate;
 mod reclaim;
 
-pub(crate) use admission::{AdmissionClass, OwnerUsage, WorkerUsage, fair_ceiling, shortage};
+pub(crate) use admission::{
+    AdmissionClass, OwnerUsage, WorkerUsage, claimed_mib, fair_ceiling, reserved_charge, shortage,
+};
 pub(crate) use estimate::{Activity, Footprint, MemoryPolicy, MemoryProfile};
 pub(crate) use reclaim::{
     EvictionCandidate, EvictionTier, RunningSandbox, check_interval_ms, plan_eviction,
