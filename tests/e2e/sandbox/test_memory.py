@@ -136,6 +136,7 @@ def test_a_flood_of_events_leaves_room_for_reservations_and_synchronous_calls(wo
 def test_sandboxes_that_outgrow_the_worker_are_terminated_and_events_are_retried(worker):
     client, pid = worker.client, worker.node["pid"]
     worker.reserve("reserved")
+    warm = worker.call("reserved")
     worker.deploy("provisioned", 256)
     client.publish_version(FunctionName="provisioned")
     version = {"FunctionName": "provisioned", "Qualifier": "1"}
@@ -151,12 +152,12 @@ def test_sandboxes_that_outgrow_the_worker_are_terminated_and_events_are_retried
     until(lambda: worker.memory("used") > 280, "the provisioned sandbox is the largest")
     worker.release()
     until(lambda: worker.outcomes("MemoryPressure"), "the worker is full")
-    assert isinstance(worker.call("reserved"), str)
+    assert worker.call("reserved") == warm, "its idle sandbox is not evicted"
     assert isinstance(largest.result(), str)
 
     failures = [result for result in worker.results(calls) if not isinstance(result, str)]
     assert {failure["Error"]["Code"] for failure in failures} == {"ServiceException"}
-    expected = 3 + 2 + 4 + len(calls) - len(failures)
+    expected = 3 + 3 + 4 + len(calls) - len(failures)
     until(lambda: worker.release() or worker.outcomes("Success") == expected, "all events complete", 200, 0.2)
     assert worker.cluster.nodes("worker")[0]["pid"] == pid
     why = [HEARTH, "why", failures[0]["ResponseMetadata"]["RequestId"]]

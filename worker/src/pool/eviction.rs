@@ -24,7 +24,9 @@ pub(super) enum EvictionScope<'a> {
     /// Not those of this version, which could serve the waiting invocation themselves, and not
     /// those between two invocations. Otherwise a full worker would only stop and start sandboxes.
     OtherVersions(&'a Arc<VersionPool>),
-    /// All of them: for provisioned concurrency, a reservation, or under memory pressure.
+    /// All except those within a reservation, whose memory no other function may take.
+    Unreserved,
+    /// All of them: for provisioned concurrency, a reservation, or as the last resort.
     AllVersions,
 }
 
@@ -101,9 +103,13 @@ impl Engine {
             let idle_ms = match scope {
                 EvictionScope::OtherVersions(own) if Arc::ptr_eq(own, pool) => continue,
                 EvictionScope::OtherVersions(_) => BETWEEN_MS,
-                EvictionScope::AllVersions => 0,
+                EvictionScope::Unreserved | EvictionScope::AllVersions => 0,
             };
             for candidate in pool.evictable(idle_ms, self.sources.catalog.is_current(&pool.key)) {
+                let is_reserved = candidate.tier == EvictionTier::Reservation;
+                if is_reserved && matches!(scope, EvictionScope::Unreserved) {
+                    continue;
+                }
                 owners.insert(candidate.id, pool);
                 *accounts_mib.entry(&pool.key.account).or_insert(0) += candidate.memory_mib;
                 candidates.push(candidate);

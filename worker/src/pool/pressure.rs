@@ -1,5 +1,5 @@
 //! Measures the memory of sandboxes, and frees some when they outgrow the worker: first idle
-//! sandboxes, then running ones. `crate::rules::memory` chooses them.
+//! sandboxes, then running ones, and last idle ones within a reservation. `crate::rules::memory` chooses them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,7 +54,7 @@ impl Engine {
     fn relieve_pressure(&self) -> u64 {
         let ledger = &self.shared.memory;
         if ledger.overdraft_mib() > 0 && ledger.idle_mib() > 0 {
-            self.plan_eviction(EvictionScope::AllVersions, ledger.overdraft_mib())
+            self.plan_eviction(EvictionScope::Unreserved, ledger.overdraft_mib())
                 .execute();
         }
         let lacking_mib = match self.unused_mib() {
@@ -64,10 +64,13 @@ impl Engine {
         self.condition.capacity.on_shortage(self.now());
         self.prepared_pool.shrink_to(0, self.now());
         self.sample_memory(usize::MAX);
-        self.plan_eviction(EvictionScope::AllVersions, lacking_mib)
+        self.plan_eviction(EvictionScope::Unreserved, lacking_mib)
             .execute();
-        if let Err(lacking_mib) = self.unused_mib() {
-            self.terminate_oversized(lacking_mib);
+        if let Err(lacking_mib) = self.unused_mib()
+            && !self.terminate_oversized(lacking_mib)
+        {
+            self.plan_eviction(EvictionScope::AllVersions, lacking_mib)
+                .execute();
         }
         0
     }
@@ -88,10 +91,12 @@ impl Engine {
         }
     }
 
-    fn terminate_oversized(&self, lacking_mib: u64) {
+    /// Returns whether any sandbox was above its estimate.
+    fn terminate_oversized(&self, lacking_mib: u64) -> bool {
         let all = self.all_sandboxes();
         let running = all.iter().filter_map(|one| one.as_running()).collect();
-        for victim in plan_termination(running, lacking_mib) {
+        let victims = plan_termination(running, lacking_mib);
+        for victim in &victims {
             if let Some(sandbox) = all.iter().find(|one| one.id == victim.id) {
                 warn!(
                     version = %sandbox.pool.key,
@@ -102,5 +107,6 @@ impl Engine {
                 sandbox.terminate_for_memory();
             }
         }
+        !victims.is_empty()
     }
 }

@@ -53,6 +53,10 @@ impl Killer for OwnedFd {
     }
 }
 
+/// The CPU share of a killed sandbox, in thousandths of a CPU. Freeing its memory takes CPU time, and
+/// the worker already counts that memory as free.
+const EXIT_SHARE_MILLIS: u32 = 100_000;
+
 /// The state that the table of running sandboxes and the control handle share.
 #[derive(Debug)]
 pub(in crate::sandbox) struct Sandbox {
@@ -120,6 +124,8 @@ impl Sandbox {
         let killed = self.killer.get().map_or(Ok(()), |killer| killer.kill());
         if let Err(error) = thawed.and(killed) {
             tracing::error!(%error, "a sandbox could not be killed");
+        } else if let Err(error) = self.with_group(Ok(()), |g| g.set_share(EXIT_SHARE_MILLIS)) {
+            tracing::debug!(%error, "the CPU share of a killed sandbox cannot be raised");
         }
     }
 
