@@ -122,6 +122,17 @@ def test_without_overcommit_a_throttle_names_the_memory(worker):
     assert len({result for result in worker.results(calls) if isinstance(result, str)}) == 2
 
 
+def test_a_reservation_follows_an_update_and_blocks_no_large_function(worker):
+    worker.reserve("reserved")
+    for _ in range(3):
+        worker.call("reserved")
+    until(lambda: 0 < worker.memory("reserved") < 128, "the reservation has the measured size")
+    worker.client.update_function_configuration(FunctionName="reserved", MemorySize=256)
+    until(lambda: worker.memory("reserved") == 256, "the reservation has the new limit")
+    worker.deploy("large", 1024)
+    assert isinstance(worker.call("large"), str)
+
+
 def test_a_flood_of_events_leaves_room_for_reservations_and_synchronous_calls(worker):
     worker.reserve("reserved")
     worker.deploy("ordinary", 128)

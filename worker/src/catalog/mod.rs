@@ -163,6 +163,17 @@ impl Catalog {
         known.is_some_and(|known| known.now.contains(&key.without_tenant()))
     }
 
+    /// Whether this version, or the one that replaced it, currently has this `MemorySize`.
+    pub(crate) fn is_current_size(&self, key: &VersionKey, memory_mib: u32) -> bool {
+        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let known = state.functions.get(&function_of(key));
+        let current = known.into_iter().flat_map(|known| &known.now);
+        current
+            .filter(|one| one.version == key.version)
+            .filter_map(|one| state.runnable.get(one))
+            .any(|one| one.version.config.memory_mib == memory_mib)
+    }
+
     /// Follows a function from now on, because it is needed.
     pub(crate) fn subscribe(&self, function: FunctionKey) {
         let now = MonotonicMs(self.clock.monotonic_ms());

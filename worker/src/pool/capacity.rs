@@ -48,17 +48,19 @@ impl Engine {
     }
 
     /// Returns the largest measured estimate of each function with reserved concurrency, in MB.
+    /// A replaced version stands in for its successor, unless `MemorySize` has changed.
     pub(crate) fn measured_charges(&self) -> Vec<(AccountId, FunctionName, u32)> {
         let mut charges = BTreeMap::new();
         for pool in self.all_pools() {
-            let runnable = self.sources.catalog.find(&pool.key);
-            if runnable.is_some_and(|one| one.pools.on_demand.function.is_some()) {
+            let catalog = &self.sources.catalog;
+            let runnable = catalog.find(&pool.key);
+            if runnable.is_some_and(|one| one.pools.on_demand.function.is_some())
+                && catalog.is_current_size(&pool.key, pool.memory_mib())
+            {
                 // A new version can raise the charge before it counts as measured.
                 let (mib, is_measured) =
                     charges.entry(function_of(&pool.key)).or_insert((0, false));
-                if pool.memory.is_measured() || !pool.is_empty() {
-                    *mib = pool.memory.observed_mib().max(*mib);
-                }
+                *mib = pool.memory.observed_mib().max(*mib);
                 *is_measured |= pool.memory.is_measured();
             }
         }

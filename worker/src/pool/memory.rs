@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::capacity::Reservation;
 use crate::rules::memory::{
     Activity, AdmissionClass, Footprint, MemoryPolicy, MemoryProfile, OwnerUsage, WorkerUsage,
-    claimed_mib, fair_ceiling, reserved_charge, shortage,
+    claimed_mib, fair_ceiling, reserved_charge, shortage, trial_charge,
 };
 
 /// The worker-wide minimum interval between two reads of a sandbox's peak, unless a caller waits for
@@ -403,7 +403,15 @@ impl MemoryCharge {
                 let (mut others, policy) = (self.version.share(), self.version.ledger.policy);
                 others.admitted_mib -= self.footprint.admitted_mib();
                 let charge = |mib| reserved_charge(policy, mib, others.unused_mib());
-                self.admit_with(others.sandbox_mib.and_then(charge).ok_or(shortage)?, class)
+                let trial = || {
+                    let version = &self.version;
+                    let reserved_mib = version.ledger.totals.reserved.mib();
+                    let (estimate_mib, observed_mib) =
+                        (version.estimate_mib(), version.observed_mib());
+                    trial_charge(policy, estimate_mib, observed_mib, reserved_mib)
+                };
+                let mib = others.sandbox_mib.and_then(charge).or_else(trial);
+                self.admit_with(mib.ok_or(shortage)?, class)
             })
     }
 

@@ -103,6 +103,20 @@ pub(crate) fn reserved_charge(
     (policy.overcommit_percent > 100 && sandbox_mib <= reserved_mib).then_some(sandbox_mib)
 }
 
+/// Returns a smaller charge for an unmeasured version whose `estimate_mib` exceeds all memory that is
+/// not reserved: the half of the worker that cannot be. Otherwise it would never run, and so never be
+/// measured.
+pub(crate) fn trial_charge(
+    policy: MemoryPolicy,
+    estimate_mib: u64,
+    observed_mib: u64,
+    reserved_mib: u64,
+) -> Option<u64> {
+    let is_blocked = reserved_mib > 0 && estimate_mib + reserved_mib > policy.total_mib;
+    let mib = policy.total_mib / 2;
+    (is_blocked && (observed_mib..estimate_mib).contains(&mib)).then_some(mib)
+}
+
 /// Returns the memory that an owner of `own_mib` claims in order to run one more sandbox. A first
 /// sandbox claims next to nothing: it must run even above the share, or it is never measured.
 pub(crate) fn claimed_mib(own_mib: u64, estimate_mib: u64, is_measured: bool) -> u64 {
@@ -195,5 +209,22 @@ mod tests {
         assert_eq!(reserved_charge(policy(200), 64, 64), Some(64));
         assert_eq!(reserved_charge(policy(200), 64, 63), None);
         assert_eq!(reserved_charge(policy(100), 64, 64), None);
+    }
+
+    #[test]
+    fn only_a_version_that_reservations_block_gets_a_trial() {
+        let policy = MemoryPolicy {
+            total_mib: 1_000,
+            overcommit_percent: 1_600,
+            sandboxes_max: 100,
+        };
+        for (observed_mib, reserved_mib, expected) in
+            [(64, 101, Some(500)), (64, 100, None), (501, 101, None)]
+        {
+            assert_eq!(
+                trial_charge(policy, 900, observed_mib, reserved_mib),
+                expected
+            );
+        }
     }
 }

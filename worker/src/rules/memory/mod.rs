@@ -10,6 +10,7 @@ mod reclaim;
 
 pub(crate) use admission::{
     AdmissionClass, OwnerUsage, WorkerUsage, claimed_mib, fair_ceiling, reserved_charge, shortage,
+    trial_charge,
 };
 pub(crate) use estimate::{Activity, Footprint, MemoryPolicy, MemoryProfile};
 pub(crate) use reclaim::{
