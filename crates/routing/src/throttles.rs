@@ -43,7 +43,8 @@ impl GatewayLimit {
             }
             Self::Memory => {
                 "Rate Exceeded. The workers' memory is full, or the function has its fair share of \
-                 it. Reserve concurrency, or ask the operator for more workers."
+                 it. Ask the operator for more workers. Reserved concurrency sets memory aside, as \
+                 far as it fits."
             }
             Self::Overload => {
                 "Rate Exceeded. Requests arrive faster than the workers can start or run the \

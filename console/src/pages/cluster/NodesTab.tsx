@@ -18,7 +18,7 @@ function nodeState(node: ClusterNode): string {
 const MEMORY = [
   { label: "Used", key: "UsedMemoryMb", note: "Held by sandboxes" },
   { label: "Charged", key: "ChargedMemoryMb", note: "With margins" },
-  { label: "Reserved", key: "ReservedMemoryMb", note: "For reserved concurrency" },
+  { label: "Reserved", key: "ReservedMemoryMb", note: "Unused part of reservations" },
   { label: "Free", key: "FreeMemoryMb", note: "Without evictions" },
 ] as const;
 

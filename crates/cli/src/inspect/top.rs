@@ -38,7 +38,8 @@ const LEAVE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 const COLUMNS: &str = "\
 Columns:
   USED, CHARGED         memory that sandboxes really hold, and with which they were admitted
-  RESERVED, FREE        memory that is held back for reserved concurrency, and the remainder
+  RESERVED              the unused part of reserved concurrency; idle sandboxes may occupy it
+  FREE                  memory that is neither charged nor reserved
   SATURATION            the larger of the CPU use and the memory that cannot be reclaimed
   REQ/S, FAILED, COLD   invocations per second, failures and cold starts in the last minute
   P50, P99              wall time, including queues and cold starts

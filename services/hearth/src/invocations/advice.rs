@@ -117,9 +117,10 @@ fn failure(record: &InvocationRecord) -> Option<String> {
             "The function's reserved concurrency was used up. Raise or remove it.".to_owned()
         }
         Outcome::Throttled if kind == "InsufficientMemory" => format!(
-            "No worker had room for another sandbox. A new version counts with its full {} MB until \
-             its use is measured, and each function must leave some memory to others. Retry, reserve \
-             concurrency, or ask the operator for more workers.",
+            "No worker had room for another sandbox. Running sandboxes and the reservations of other \
+             functions take memory, and each function must leave some to others. In its first few \
+             invocations, a version counts with up to {} MB. Retry, or ask the operator for more \
+             workers. Reserved concurrency sets memory aside; `hearth top` warns if it does not fit.",
             function.memory_mb
         ),
         Outcome::Throttled if !kind.contains("Invocation") => format!("{message}."),
