@@ -20,8 +20,8 @@ use super::{ClusterScale, cpu};
 const SMALL_CLUSTER: u64 = 10;
 /// In the first phase, most workers of a large cluster get their first permit and sandbox.
 const PHASES: [&str; 3] = ["unreserved, first", "unreserved, later", "reserved"];
-const PHASE_S: u32 = 10;
-const IDLE: Duration = Duration::from_secs(5);
+const PHASE_S: u32 = 30;
+const IDLE: Duration = Duration::from_secs(8);
 /// The time for the work that follows the last response, such as load reports.
 const SETTLE: Duration = Duration::from_secs(1);
 

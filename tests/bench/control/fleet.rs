@@ -65,9 +65,10 @@ fn options(fleet: &FleetArgs, id: u64, runtimes: &Path) -> Options {
         drain_timeout: HumanDuration::from_secs(1),
         ..Options::default()
     };
-    // Function logs are disabled, because a thousand log stores on one disk would distort the
-    // measurement.
+    // Logs, metrics and usage are disabled, because a thousand stores on one disk would distort the
+    // measurement. Each busy worker would also upload every few seconds, with or without cold starts.
     options.logs.enabled = false;
+    options.metrics.enabled = false;
     // With this many nodes on two cores, responses are slower than on a real network. Longer
     // timeouts keep failed keep-alive pings from affecting the measurement.
     options.channel.connect_timeout = HumanDuration::from_secs(10);

@@ -59,7 +59,7 @@ fn main() -> anyhow::Result<()> {
             runtime.block_on(fleet::run(std::path::Path::new(&file)))
         }
         Some("placement") => {
-            let (workers, rate) = (number("WORKERS", 1_000)?, number("RATE", 100)?);
+            let (workers, rate) = (number("WORKERS", 1_000)?, number("RATE", 50)?);
             runtime.block_on(cold_starts::run(workers, rate, &out))
         }
         Some(other) => anyhow::bail!("unknown argument {other:?}; use `placement` or none"),
