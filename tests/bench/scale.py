@@ -132,11 +132,14 @@ def placement(cluster):
 
 def new_clients(cluster):
     target = deploy_sdk_caller(cluster)
-    for number in range(1, 901):
+    # A call that follows a response at once may get a second sandbox, so one sandbox needs more than 900 calls.
+    for number in range(1, 3_000):
         [call] = send(target.calls([0]), 20)
         if not call.is_success:
             return False, f"invocation {number} fails after {call.latency:.1f} s"
-    return int(call.body) == number, f"{number} invocations succeed, {int(call.body)} of them in the last sandbox"
+        if int(call.body) == 900:
+            break
+    return int(call.body) == 900, f"{number} invocations succeed, {int(call.body)} of them in the last sandbox"
 
 
 def idle_connections(cluster):
