@@ -28,6 +28,9 @@ from support.metrics import metric, series
 
 CHART = ROOT / "target" / "scale.svg"
 SANDBOXES = int(os.environ.get("SANDBOXES", 150))
+SPIKE_MIB = int(os.environ.get("MEMORY", 1024))
+# All times of G are multiplied by this, for an emulated machine.
+SLOWDOWN = int(os.environ.get("SLOWDOWN", 1))
 # With the interpreter, this function uses about 20 MB.
 SLEEP = """import os, time
 memory, count = os.urandom(12 << 20), 0
@@ -61,14 +64,6 @@ def handler(event, context):
     while len(held) < event["connections"]:
         held.append(socket.create_connection((address, 80), 5))
         held[-1].sendall(b"GET / HTTP/1.1\\r\\nHost: sqs.us-east-1.amazonaws.com\\r\\n\\r\\n")
-"""
-# The interpreter needs the rest of the limit.
-SPIKE = """import time
-def handler(event, context):
-    time.sleep(max(event["begin"] - time.time(), 0))
-    if time.time() < event["end"]:
-        memory = b"x" * ((int(context.memory_limit_in_mb) - 32) << 20)
-        time.sleep(max(event["end"] - time.time(), 0))
 """
 
 
@@ -158,7 +153,7 @@ def idle_connections(cluster):
 
 def completed_events(sqs, queue):
     """Counts the distinct events in a destination. It waits long enough for both retries after a function error."""
-    seen, deadline = set(), time.monotonic() + 200
+    seen, deadline = set(), time.monotonic() + 200 * SLOWDOWN
     while len(seen) < SANDBOXES and time.monotonic() < deadline:
         response = sqs.receive_message(QueueUrl=queue, MaxNumberOfMessages=10, WaitTimeSeconds=1, VisibilityTimeout=600)
         seen |= {json.loads(message["Body"])["requestPayload"]["id"] for message in response.get("Messages", [])}
@@ -167,21 +162,24 @@ def completed_events(sqs, queue):
 
 def memory_spike(cluster):
     pids = {cluster.storage_pid(), *(node["pid"] for node in cluster.info["nodes"])}
-    reserved, target, sqs = deploy_reserved(cluster), deploy(cluster, "spike", SPIKE), cluster.client(service="sqs")
+    files = {"bootstrap": servers.RUST_SLEEP.with_name("spike").read_bytes()}
+    create(cluster.client(), "spike", files, "provided.al2023", MemorySize=SPIKE_MIB, Timeout=900)
+    reserved, target, sqs = deploy_reserved(cluster), Target(cluster, "spike"), cluster.client(service="sqs")
     queue = sqs.create_queue(QueueName="completed")["QueueUrl"]
     destinations = {"OnSuccess": {"Destination": "arn:aws:sqs:us-east-1:000000000000:completed"}}
     cluster.client().put_function_event_invoke_config(FunctionName="spike", DestinationConfig=destinations)
     for _ in range(5):
         target.call(begin=time.time() + 0.3, end=0)
-    begin = time.time() + 15
-    send_events(cluster, "spike", ({"id": number, "begin": begin, "end": begin + 20} for number in range(SANDBOXES)))
+    begin = time.time() + 15 * SLOWDOWN
+    times = {"begin": begin, "end": begin + 20 * SLOWDOWN}
+    send_events(cluster, "spike", ({"id": number, **times} for number in range(SANDBOXES)))
     time.sleep(max(begin - 0.5 - time.time(), 0))
     running = worker_total(cluster, "invocations_in_flight")
     # Filling the memory can take minutes, and the neighbour is called for all that time.
     with ThreadPoolExecutor(1) as pool:
         counting, calls = pool.submit(completed_events, sqs, queue), []
         while not counting.done():
-            calls += send(reserved.calls([1], ms=0), 12)
+            calls += send(reserved.calls([1], ms=0), 12 * SLOWDOWN)
     completed, exited = counting.result(), sum(not alive(pid) for pid in pids)
     [worker] = cluster.nodes("worker")
     terminated = sum(series(worker, "hearth_invocations_total", outcome="MemoryPressure"))
@@ -191,7 +189,8 @@ def memory_spike(cluster):
         summary(calls),
         f"{completed} of {SANDBOXES} events completed after {time.time() - begin:.0f} s",
     ]
-    return running == completed == SANDBOXES and not exited and not any(failures(calls)), "; ".join(parts)
+    is_full = running == SANDBOXES and terminated > 0
+    return is_full and completed == SANDBOXES and not exited and not any(failures(calls)), "; ".join(parts)
 
 
 @dataclasses.dataclass
@@ -234,10 +233,10 @@ def rows():
         Row("E. a new SDK client in each invocation", "900 succeed in one sandbox", new_clients),
         Row("F. a call beside 55 x 50 idle connections", "no delay (under 100 ms)", idle_connections),
         Row(
-            f"G. {SANDBOXES} sandboxes suddenly use 1,024 MB each",
+            f"G. {SANDBOXES} sandboxes suddenly use {SPIKE_MIB:,} MB each",
             "no node exits, all reserved calls succeed, all events complete",
             memory_spike,
-            deadline_seconds=300,
+            deadline_seconds=300 * SLOWDOWN,
         ),
     ]
 

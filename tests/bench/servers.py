@@ -134,7 +134,8 @@ class Servers(contextlib.ExitStack):
     """Starts servers, and ends them at its exit."""
 
     def folder(self):
-        return pathlib.Path(self.enter_context(tempfile.TemporaryDirectory(prefix="bench-", dir=ROOT / "target")))
+        parent = os.environ.get("BENCH_DIR", ROOT / "target")
+        return pathlib.Path(self.enter_context(tempfile.TemporaryDirectory(prefix="bench-", dir=parent)))
 
     def start(self, command, port=None, files=None, stdout=subprocess.DEVNULL, **variables):
         folder = self.folder()
