@@ -195,7 +195,7 @@ impl ObjectRequest<'_> {
     /// Checks that the caller may send the request.
     pub(crate) async fn authorize(&self, app: &App, cx: &Context) -> Result<(), ApiError> {
         let (mut head, _) = self.with_body(Bytes::new())?.into_parts();
-        authorize(app, cx, S3Target::from_request(&head, "", &[])?, &mut head)
+        authorize(app, cx, S3Target::from_request(&head, None)?, &mut head)
             .await
             .map(drop)
     }
@@ -211,7 +211,7 @@ impl ObjectRequest<'_> {
         let address = Box::pin(authorize(
             app,
             cx,
-            S3Target::from_request(&head, "", &[])?,
+            S3Target::from_request(&head, None)?,
             &mut head,
         ))
         .await?;

@@ -93,7 +93,7 @@ fn audited_request(
     body: &[u8],
 ) -> Option<Box<ApiCall>> {
     if service == "s3" {
-        let target = s3::S3Target::from_request(parts, "", &[]).ok()?;
+        let target = s3::S3Target::from_request(parts, None).ok()?;
         let mut call = audited_call(cx, service, &target.management_operation(&parts.method)?)?;
         call.parameters = serde_json::json!({ "bucketName": target.bucket });
         return Some(call);
@@ -115,7 +115,7 @@ async fn forward(
         if let Ok(value) = HeaderValue::from_str(&hex::encode(digest(&body))) {
             parts.headers.insert(CONTENT_SHA256, value);
         }
-        let address = s3::S3Target::from_request(&parts, "", &[])?;
+        let address = s3::S3Target::from_request(&parts, None)?;
         let address = Box::pin(buckets::authorize(app, cx, address, &mut parts)).await?;
         let app = app.me.upgrade();
         let app = app.ok_or_else(|| {

@@ -47,10 +47,8 @@ impl PublicEndpoint {
             .console_addr
             .map(|addr| Console::new(&options.console, addr, ports.addr));
         let url = options.cluster_url(port);
-        let names = ClusterNames {
-            url: url.map_err(|error| StartError::Options(OptionsError::Domain(error)))?,
-            other_services: options.other_aws_services,
-        };
+        let url = url.map_err(|error| StartError::Options(OptionsError::Domain(error)))?;
+        let names = cluster_names(options, url);
         let others = options.names.iter().chain([&options.url_domain]);
         let others = others.filter_map(|name| ClusterUrl::from_domain(&host_name(name), port).ok());
         let hosts: Vec<String> = others
@@ -89,6 +87,22 @@ impl PublicEndpoint {
             response.headers_mut().insert(CONTENT_TYPE, json);
             response
         })
+    }
+}
+
+/// Returns all names by which the options say that clients reach the cluster.
+fn cluster_names(options: &Options, url: Option<ClusterUrl>) -> ClusterNames {
+    let hosts = |addresses: Vec<&String>| {
+        let hosts = addresses.into_iter().map(|address| host_name(address));
+        hosts.filter(|host| !host.is_empty()).collect()
+    };
+    let console = options.console.url.as_ref().map(|url| &url.host);
+    let aliases = options.names.iter().chain([&options.iam.issuer]);
+    ClusterNames {
+        url,
+        other_services: options.other_aws_services,
+        other_domains: hosts(vec![&options.url_domain, &options.advertise]),
+        aliases: hosts(aliases.chain(console).collect()),
     }
 }
 

@@ -41,7 +41,7 @@ use hearth_ce::Billing;
 pub use hearth_cloudformation::compatibility::{Finding, Verdict};
 use hearth_core::ids::{AccountId, NodeId};
 use hearth_iam::Vaults;
-use hearth_kit::{ClusterHostNames, Directory, Mirror, NodeComponents};
+use hearth_kit::{Directory, Mirror, NodeComponents};
 pub use hearth_lambda::ProfilesError;
 pub use hearth_lambda::describe_archive;
 pub use hearth_lambda::events::EventOptions;
@@ -277,17 +277,6 @@ struct Node<'a> {
     on_storage_node: &'a [Service],
 }
 
-/// Returns the cluster's own host names, which no account may use as a custom domain.
-fn reserved_names(options: &Options) -> ClusterHostNames {
-    let issuer = reqwest::Url::parse(&options.iam.issuer).ok();
-    let issuer = issuer.and_then(|url| url.host_str().map(str::to_owned));
-    let named = [&options.advertise, &options.domain, &options.url_domain].into_iter();
-    let console = options.console.url.as_ref().map(|url| &url.host);
-    let named = named.chain(&issuer).chain(console);
-    let names = named.chain(&options.names).filter(|name| !name.is_empty());
-    ClusterHostNames(names.cloned().collect())
-}
-
 fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), StartError> {
     let identity = match options.cluster_id.as_str() {
         "" => ClusterIdentity::unknown(),
@@ -388,8 +377,7 @@ fn parts(options: &Options) -> NodeComponents {
     let parts = NodeComponents::default()
         .with(Arc::new(web::OutboundClient::new(options)))
         .with(Arc::new(http::sockets::SocketPermits::new(options)))
-        .with(Arc::new(proxy::lookup::DescriptionCache::default()))
-        .with(Arc::new(reserved_names(options)));
+        .with(Arc::new(proxy::lookup::DescriptionCache::default()));
     match hearth_ecr::ImageRegistry::new(&options.registries) {
         Some(images) => parts.with(Arc::new(images)),
         None => parts,

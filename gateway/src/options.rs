@@ -80,7 +80,7 @@ pub struct Options {
     /// More addresses that serve the same as `listen`, such as ports 443 and 80 for AWS's names.
     pub extra_listen: Vec<SocketAddr>,
     /// The domain of the URLs that the cluster generates, as a name or as a URL. Empty: they are
-    /// paths at the client's own origin.
+    /// under `localhost`, or paths at the client's own origin.
     pub domain: String,
     /// The policy for AWS services that Hearth does not have.
     pub other_aws_services: OtherServices,
@@ -89,8 +89,8 @@ pub struct Options {
     /// The gateway's address as shown to operators. If empty, it is the `listen` address, or, if
     /// that is a wildcard, the local address from which the gateway reaches the controllers.
     pub advertise: String,
-    /// The other names by which clients reach the cluster, such as those of load balancers. No
-    /// account may have them as custom domains of its APIs.
+    /// The other names by which clients reach the cluster, such as those of load balancers. They
+    /// serve the URLs of APIs and functions by path, and no account may have them as custom domains.
     pub names: Vec<String>,
     /// The address of `/metrics`, `/healthz` and `/readyz`.
     pub admin_listen: SocketAddr,
@@ -263,8 +263,8 @@ listen = "127.0.0.1:9100"
 # HTTPS. Default none.
 extra_listen = []
 # The domain of all URLs that the cluster generates; the same on all gateways. It and every name below it must lead to the cluster. A bare
-# name means HTTPS at this gateway's port. Behind a load balancer, give the URL: "https://hearth.example.com". Default "": URLs are paths at
-# the client's own origin.
+# name means HTTPS at this gateway's port. Behind a load balancer, give the URL: "https://hearth.example.com". Default "": URLs are under
+# localhost for a client on loopback, and otherwise paths at the client's own origin.
 domain = ""
 # The host names of AWS services that Hearth does not have, in functions, under `hearth exec` and in the DNS server: "block" rejects their
 # requests with an error, and "forward" lets them go to AWS. Default block.
@@ -274,8 +274,8 @@ trusted_proxies = []
 # The address shown to operators (hearth nodes). Default "": the listen address. If that is 0.0.0.0,
 # the local address from which the gateway reaches the controllers.
 advertise = ""
-# Other names by which clients reach the cluster, such as those of load balancers. No account may have them as custom domains of its
-# APIs. Default none.
+# Other names by which clients reach the cluster, such as those of load balancers. They serve the URLs of APIs and functions by path, and
+# no account may have them as custom domains. Default none.
 names = []
 # Where /metrics, /healthz and /readyz are served, without authentication. Default 127.0.0.1:9101.
 admin_listen = "127.0.0.1:9101"

@@ -12,6 +12,7 @@ pub mod error;
 pub mod events;
 pub mod fields;
 pub mod function;
+pub mod hosts;
 pub mod iam;
 pub mod ids;
 pub mod image;

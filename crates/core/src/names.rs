@@ -9,6 +9,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::hosts::Host;
+
 /// The DNS suffixes of AWS's endpoints.
 pub const AWS_DOMAINS: [&str; 4] = ["amazonaws.com", "amazoncognito.com", "api.aws", "on.aws"];
 
@@ -20,6 +22,9 @@ pub const API_PATH: &str = "/_aws/execute-api/";
 
 /// The path prefix of function URLs that have no host name of their own.
 pub const FUNCTION_URL_PATH: &str = "/_hearth/url/";
+
+/// The path prefix of a user pool's hosted pages that have no host name of their own.
+pub const USER_POOL_PATH: &str = "/_aws/cognito-idp/";
 
 /// The labels that name Hearth's services in AWS's host names, separated by spaces.
 const SERVICE_LABELS: &str = "apigateway auth ce cloudcontrolapi cloudformation cognito-idp \
@@ -40,13 +45,15 @@ pub fn host_name(address: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
+/// Whether a label of a host name has the form of one of AWS's regions, such as `us-east-1`.
+pub(crate) fn is_region(label: &str) -> bool {
+    label.ends_with(|c: char| c.is_ascii_digit()) && label.as_bytes().get(2) == Some(&b'-')
+}
+
 /// Returns the label that names the service in one of AWS's host names: `sqs` for
 /// `sqs.us-east-1.amazonaws.com`. Returns `None` if the host is not AWS's.
 pub fn aws_service(host: &str) -> Option<&str> {
     let domain = AWS_DOMAINS.iter().find(|domain| is_under(host, domain))?;
-    let is_region = |label: &str| {
-        label.ends_with(|c: char| c.is_ascii_digit()) && label.as_bytes().get(2) == Some(&b'-')
-    };
     let mut labels = host[..host.len() - domain.len()].rsplit('.');
     let service = labels.find(|label| {
         label.starts_with("s3-") || !(label.is_empty() || *label == "dualstack" || is_region(label))
@@ -111,6 +118,14 @@ impl ClusterUrl {
     /// Returns the host if it is an IP address, which cannot have subdomains.
     pub fn ip(&self) -> Option<Ipv4Addr> {
         self.host.parse().ok()
+    }
+
+    /// Returns the same URL at `localhost`, if it is on loopback. Names under `localhost` need no
+    /// DNS records (RFC 6761, section 6.3).
+    fn at_localhost(&self) -> Option<Self> {
+        let is_loopback = self.host == "localhost" || self.ip() == Some(Ipv4Addr::LOCALHOST);
+        let host = "localhost".to_owned();
+        is_loopback.then_some(Self { host, ..*self })
     }
 
     /// Returns the URL with `labels` in front of the host name.
@@ -186,6 +201,13 @@ pub struct ClusterNames {
     pub url: Option<ClusterUrl>,
     /// The policy for AWS services that Hearth does not have.
     pub other_services: OtherServices,
+    /// More domains with the names of buckets and functions, in lower case. Only gateways know them.
+    #[serde(skip)]
+    pub other_domains: Vec<String>,
+    /// More host names of the cluster, such as those of load balancers, in lower case. Only
+    /// gateways know them.
+    #[serde(skip)]
+    pub aliases: Vec<String>,
 }
 
 impl ClusterNames {
@@ -216,8 +238,9 @@ impl ClusterNames {
 
 /// Generates the URLs that appear in responses, stack attributes and messages.
 ///
-/// With a domain, all URLs are under that domain. Without one, they are paths at the client's own
-/// origin. AWS's host names are the last resort.
+/// With a domain, all URLs are under that domain. Without one, they are under `localhost` for a
+/// client on loopback, and otherwise paths at the client's own origin. AWS's host names are the
+/// last resort.
 #[derive(Clone, Copy, Debug)]
 pub struct UrlBuilder<'a> {
     names: &'a ClusterNames,
@@ -244,6 +267,25 @@ impl UrlBuilder<'_> {
         }
     }
 
+    /// Returns the URL below which each resource has a host name of its own, if there is one.
+    fn wildcard_base(&self) -> Option<ClusterUrl> {
+        let local = || self.base()?.parse::<ClusterUrl>().ok()?.at_localhost();
+        self.names.domain().cloned().or_else(local)
+    }
+
+    /// Returns the origin for APIs and functions without a host name of their own. Only the
+    /// cluster's own names serve them, so the configured URL replaces any other origin.
+    fn path_base(&self) -> Option<String> {
+        let base = self.base()?;
+        match (
+            self.names.classify(&host_name(&base), self.region),
+            &self.names.url,
+        ) {
+            (Host::Cluster, _) | (_, None) => Some(base),
+            (Host::Resource(_) | Host::Other, Some(url)) => Some(url.to_string()),
+        }
+    }
+
     fn aws(&self, labels: &str) -> String {
         format!("https://{labels}.{}.amazonaws.com", self.region)
     }
@@ -263,7 +305,7 @@ impl UrlBuilder<'_> {
 
     /// Returns the URL of an API, without a stage and a trailing slash.
     pub fn api(&self, id: &str) -> String {
-        match (self.names.domain(), self.base()) {
+        match (self.wildcard_base(), self.path_base()) {
             (Some(url), _) => url.subdomain(&format!("{id}.execute-api.{}", self.region)),
             (None, Some(base)) => format!("{base}{API_PATH}{id}"),
             (None, None) => self.aws(&format!("{id}.execute-api")),
@@ -273,7 +315,7 @@ impl UrlBuilder<'_> {
     /// Returns the function URL with this id, with a trailing slash.
     pub fn function(&self, id: &str) -> String {
         let labels = format!("{id}.lambda-url.{}", self.region);
-        match (self.names.domain(), self.base()) {
+        match (self.wildcard_base(), self.path_base()) {
             (Some(url), _) => url.subdomain(&labels) + "/",
             (None, Some(base)) => format!("{base}{FUNCTION_URL_PATH}{id}/"),
             (None, None) => format!("https://{labels}.on.aws/"),
@@ -283,13 +325,10 @@ impl UrlBuilder<'_> {
     /// Returns the URL of a bucket's website, without a trailing slash.
     pub fn website(&self, bucket: &str) -> String {
         let labels = format!("{bucket}.s3-website");
-        match self.names.url.as_ref().map(|url| (url, url.ip())) {
-            Some((url, None)) => url.subdomain(&labels),
-            Some((url, Some(ip))) if ip.is_loopback() => {
-                let host = "localhost".to_owned();
-                ClusterUrl { host, ..*url }.subdomain(&labels)
-            }
-            Some(_) | None => format!("http://{labels}-{}.amazonaws.com", self.region),
+        let local = || self.names.url.as_ref()?.at_localhost();
+        match self.wildcard_base().or_else(local) {
+            Some(url) => url.subdomain(&labels),
+            None => format!("http://{labels}-{}.amazonaws.com", self.region),
         }
     }
 
@@ -357,7 +396,7 @@ mod tests {
     fn names(url: &str) -> ClusterNames {
         ClusterNames {
             url: url.parse().ok(),
-            other_services: OtherServices::Block,
+            ..ClusterNames::default()
         }
     }
 
@@ -419,7 +458,12 @@ mod tests {
             (
                 "http://127.0.0.1:5",
                 "http://127.0.0.1:5/1/q",
-                "http://127.0.0.1:5/_aws/execute-api/a",
+                "http://a.execute-api.r-1.localhost:5",
+            ),
+            (
+                "http://10.0.0.1:5",
+                "http://10.0.0.1:5/1/q",
+                "http://10.0.0.1:5/_aws/execute-api/a",
             ),
             (
                 "https://h.example",
@@ -430,6 +474,18 @@ mod tests {
             let names = names(url);
             let urls = names.urls(origin, "r-1");
             assert_eq!((&*urls.queue("1", "q"), &*urls.api("a")), (queue, api));
+        }
+    }
+
+    #[test]
+    fn a_url_works_at_the_origin_that_the_client_has_used() {
+        for (origin, expected) in [
+            ("http://localhost:6", "http://a.lambda-url.r-1.localhost:6/"),
+            ("http://node:6", "http://node:6/_hearth/url/a/"),
+            ("http://not.listed:6", "http://10.0.0.1:5/_hearth/url/a/"),
+        ] {
+            let names = names("http://10.0.0.1:5");
+            assert_eq!(names.urls(origin, "r-1").function("a"), expected);
         }
     }
 

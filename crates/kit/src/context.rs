@@ -1,20 +1,19 @@
 //! One request as a handler sees it.
 
-use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use hearth_aws_protocol::{Timestamp, codes};
 use hearth_core::error::ErrorCode as CoreCode;
 use hearth_core::ids::AccountId;
-use hearth_core::names::{ClusterNames, OtherServices, UrlBuilder};
+use hearth_core::names::{ClusterNames, UrlBuilder, host_name};
 use hearth_core::store::{DocumentQuery, Key, KeyPrefix};
 use serde_json::{Map, Value};
 use time::OffsetDateTime;
 
 use crate::documents::{DocumentType, StoredDocument, TransactionBuilder};
 use crate::{
-    ArnScope, CallError, Caller, ClusterHostNames, Error, Permissions, Platform, ServiceCall,
-    WatchedDocument, journal,
+    ArnScope, CallError, Caller, Error, Permissions, Platform, ServiceCall, WatchedDocument,
+    journal,
 };
 
 /// The maximum number of attempts to commit a transaction before the request is rejected. An
@@ -59,45 +58,24 @@ impl Context {
         &self.caller.account
     }
 
-    /// Whether a domain name is one at which clients reach the cluster itself. No account may claim
+    /// Whether a domain name is the cluster's own, or one that Hearth generates. No account may claim
     /// such a domain, because it would then receive other accounts' requests.
     pub fn is_cluster_domain(&self, domain: &str) -> bool {
-        let host = |address: &str| {
-            let host = address.split_once("://").map_or(address, |(_, host)| host);
-            let port = host.rsplit_once(':').map_or("", |(_, port)| port);
-            let host = host.strip_suffix(port).unwrap_or(host);
-            host.trim_end_matches(':').to_ascii_lowercase()
-        };
-        let named = self.platform.parts().get::<ClusterHostNames>();
-        let mut host_names = vec![
-            host(&self.request.origin),
-            host(&self.platform.address()),
-            "localhost".to_owned(),
-        ];
-        host_names.extend(
-            named
-                .into_iter()
-                .flat_map(|names| names.0.iter().map(|name| host(name))),
-        );
-        let covers = |host_names: &String| match domain.strip_prefix('*') {
-            Some(parent) => {
-                host_names.ends_with(parent) || *host_names == parent.trim_start_matches('.')
-            }
-            None => host_names == domain,
-        };
-        domain.parse::<IpAddr>().is_ok() || host_names.iter().any(covers)
+        let mut names = self.names().clone();
+        let used = [&self.request.origin, &self.platform.address()];
+        names.aliases.extend(used.map(|address| host_name(address)));
+        names.is_reserved(domain, &self.region)
     }
 
     /// Returns the generator of the URLs that responses and messages contain.
     pub fn urls(&self) -> UrlBuilder<'_> {
-        static NO_DOMAIN: ClusterNames = ClusterNames {
-            url: None,
-            other_services: OtherServices::Block,
-        };
+        self.names().urls(&self.request.origin, &self.region)
+    }
+
+    fn names(&self) -> &ClusterNames {
+        static NO_DOMAIN: LazyLock<ClusterNames> = LazyLock::new(ClusterNames::default);
         let names = self.platform.parts().get::<ClusterNames>();
-        names
-            .unwrap_or(&NO_DOMAIN)
-            .urls(&self.request.origin, &self.region)
+        names.unwrap_or(&NO_DOMAIN)
     }
 
     /// Returns a service-specific component of this node.

@@ -95,12 +95,6 @@ pub struct StreamedInvocation {
     pub payload: Bytes,
 }
 
-/// The node component that lists additional host names at which clients reach the cluster, such as
-/// those of load balancers. No account may claim one as its own domain, because it would then
-/// receive other accounts' requests.
-#[derive(Clone, Debug, Default)]
-pub struct ClusterHostNames(pub Vec<String>);
-
 #[cfg(test)]
 mod tests {
     use crate::InMemoryPlatform;

@@ -79,9 +79,7 @@ pub use counters::{Counters, MetricScope};
 pub use directory::{Directory, DirectoryEntry};
 pub use documents::{DocumentType, NewDocument, StoredDocument, TransactionBuilder};
 pub use failure::CallError;
-pub use frontend::{
-    ClusterHostNames, FrontendFuture, HttpFrontend, RawRequestHead, Signer, StreamedInvocation,
-};
+pub use frontend::{FrontendFuture, HttpFrontend, RawRequestHead, Signer, StreamedInvocation};
 pub use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
 pub use hearth_aws_protocol::{ApiError as Error, ErrorCode};
 pub use keys::KeyUse;

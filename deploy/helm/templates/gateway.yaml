@@ -1,6 +1,7 @@
 {{- $values := .Values.gateway }}
 {{- /* A StatefulSet for its ordinals alone: they are the node ids. */}}
 {{- $role := dict "root" . "role" "gateway" "values" $values "base" 201 "portName" "http" "port" 9100 }}
+{{- $service := printf "%s.%s" (include "hearth.fullname" .) .Release.Namespace }}
 {{- $options := dict
       "cluster_id" (include "hearth.clusterId" .)
       "listen" (printf "%s:9100" .Values.listenHost)
@@ -10,6 +11,7 @@
       "account_id" .Values.accountId
       "auth" "sigv4"
       "domain" (include "hearth.url" .)
+      "names" (list $service (printf "%s.svc" $service) (printf "%s.svc.%s" $service .Values.clusterDomain))
       "trusted_proxies" .Values.trustedProxies
       "shutdown_timeout" (printf "%ds" (int $values.shutdownSeconds))
       "tls" (include "hearth.tls" $role | fromJson)

@@ -19,28 +19,28 @@ use super::audit::AuditRecord;
 use super::body::{self, BodyLimits};
 use super::handler::{Client, HandledResponse, ResponseBody, full};
 use super::url::without_forbidden_body;
-use super::{domains, invoke, origin, sockets, url};
+use super::{hosts, invoke, origin, sockets, url};
 use crate::app::App;
 use crate::platform;
 
-/// Finds the service and account that own the request's endpoint. A request signed for another
-/// service is never treated as an API request, whatever domains accounts have.
+/// Finds the service and account that a request to one of the cluster's own names is for. A request
+/// that is signed for another service is never treated as an API request.
 pub(super) fn find_service<'a>(
     app: &'a App,
-    parts: &mut Parts,
+    parts: &Parts,
 ) -> Option<(&'a Arc<Service>, AccountId)> {
     if is_invocation(parts) {
         return None;
     }
-    let found = domains::route(app, parts)?;
+    let found = hosts::frontend_by_path(app, parts)?;
     let signed = sigv4::claimed_service(parts);
     signed
         .is_none_or(|service| service == "execute-api")
         .then_some(found)
 }
 
-/// Whether a request is signed for Lambda, as most requests are. This cheap check avoids a lookup
-/// in the custom domains of all accounts.
+/// Whether a request is signed for Lambda, as most requests are. This cheap check avoids asking
+/// every frontend.
 fn is_invocation(parts: &Parts) -> bool {
     let signed = parts.headers.get(AUTHORIZATION);
     let signed = signed.and_then(|value| value.to_str().ok());
@@ -128,8 +128,7 @@ pub(super) async fn handle(
             return reject(status, "Request Too Long", !is_read);
         }
     };
-    if domains::is_query_call(app, &parts, &sent) || !app.services.mirror.is_account_active(&owner)
-    {
+    if hosts::is_query_call(app, &parts, &sent) || !app.services.mirror.is_account_active(&owner) {
         return reject(StatusCode::FORBIDDEN, "Forbidden", false);
     }
     let request_info = RequestInfo {
@@ -164,7 +163,8 @@ pub(super) async fn handle(
     }
 }
 
-fn reject(status: StatusCode, message: &str, must_close: bool) -> HandledResponse {
+/// Returns an error in the format of API Gateway.
+pub(super) fn reject(status: StatusCode, message: &str, must_close: bool) -> HandledResponse {
     let body = serde_json::json!({ "message": message }).to_string();
     let mut response = Response::new(full(Bytes::from(body)));
     *response.status_mut() = status;

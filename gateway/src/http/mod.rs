@@ -7,7 +7,7 @@
 //! - `in_process` sends the requests that gRPC calls become to `services`.
 //! - `public` has the unsigned requests to S3: public objects, upload forms and websites.
 //! - `console` has the console's port: its files, its sign-in, and the requests that it accepts.
-//! - `domains` decides which requests a custom domain receives.
+//! - `hosts` resolves a request's host to its owner.
 //! - `sockets` has the WebSockets at these endpoints.
 //! - `authorization_cache` has the invocations that policies have allowed.
 //! - `body` reads bodies within their limits.
@@ -24,13 +24,13 @@ mod code;
 pub(crate) mod console;
 mod cors;
 pub(crate) mod discovery;
-mod domains;
 mod exchanges;
 mod frontends;
 mod function_calls;
 mod grpc;
 mod handler;
 mod header_timeout;
+mod hosts;
 pub(crate) mod in_process;
 pub(crate) mod invoke;
 mod invoke_stream;

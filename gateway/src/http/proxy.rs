@@ -11,6 +11,8 @@ use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::other_service::UnmodeledService;
 use hearth_aws_protocol::sigv4::{CONTENT_SHA256, ChunkDecoder, StreamedBody, UNSIGNED_PAYLOAD};
+use hearth_core::hosts::{Host, ResourceKind};
+use hearth_core::names::host_name;
 use hearth_kit::{BodyLimit, Context, RequestInfo};
 use http::header::{
     ACCESS_CONTROL_REQUEST_METHOD, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, EXPECT,
@@ -28,10 +30,9 @@ use super::public::form::{self, FormRequest};
 use super::public::{self, AnonymousClient, website};
 use super::signed::Signer;
 use super::signed::{self, SignedRequestRejection};
-use super::{body, origin};
+use super::{body, hosts, origin};
 use crate::app::App;
 use crate::buckets::{self, AuthorizedS3Target};
-use crate::endpoint::PublicEndpoint;
 use crate::proxy::website::PageRequest;
 use crate::proxy::{json, s3};
 use crate::{platform, proxy};
@@ -89,14 +90,20 @@ pub(super) fn find_unsigned_s3(app: &App, parts: &Parts) -> Option<ProxyTarget> 
     })
 }
 
+/// Returns the bucket that a request's host stands for, and whether the host is its website.
+fn bucket_host(app: &App, parts: &Parts) -> Option<(String, bool)> {
+    let host = host_name(&origin::request_origin(parts));
+    let Host::Resource(resource) = hosts::classify(app, &host) else {
+        return None;
+    };
+    let is_website = resource.kind == ResourceKind::Website;
+    (is_website || resource.kind == ResourceKind::Bucket)
+        .then(|| (resource.id.to_owned(), is_website))
+}
+
 fn address(app: &App, parts: &Parts) -> Result<s3::S3Target, ApiError> {
-    let origin = origin::request_origin(parts);
-    let host = origin.split_once("://").map_or("", |(_, host)| host);
-    let advertised = app.options.advertise.split(':').next().unwrap_or_default();
-    let domain = PublicEndpoint::from_app(app).names.domain();
-    let domain = domain.map_or("", |url| &url.host);
-    let domains = [domain, "localhost", &app.options.url_domain, advertised];
-    s3::S3Target::from_request(parts, host, &domains)
+    let bucket = bucket_host(app, parts).map(|(bucket, _)| bucket);
+    s3::S3Target::from_request(parts, bucket.as_deref())
 }
 
 /// Serves a request to a website or an upload form. Returns `None` for all other requests.
@@ -112,7 +119,8 @@ async fn browser_request(
         .ok()
         .filter(|_| public::is_unsigned(head))?;
     let bucket = &address.bucket;
-    if website::is_host(&request_info.origin) && head.method != Method::OPTIONS {
+    let is_website = bucket_host(app, head).is_some_and(|(_, is_website)| is_website);
+    if is_website && head.method != Method::OPTIONS {
         audit.operation = Some("Website");
         let client = AnonymousClient {
             source: client.source,

@@ -13,7 +13,7 @@ use hearth_routing::{Budget, BudgetShare};
 use http::header::{CONNECTION, CONTENT_TYPE, EXPECT, HeaderValue, ORIGIN};
 use http::request::Parts;
 use http::{Request, Response, Uri, Version};
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use ipnet::IpNet;
 use tonic::service::Routes;
 use tower::layer::{LayerFn, layer_fn};
@@ -28,7 +28,9 @@ use super::handler::{Client, HandledResponse, full};
 use super::outgoing_body::OutgoingBody;
 use super::router::{self, Destination};
 use super::tracking::TrackedRequest;
-use super::{body, code, cors, frontends, grpc, otlp, proxy, s3_events, services, trace, url};
+use super::{
+    body, code, cors, frontends, grpc, hosts, otlp, proxy, s3_events, services, trace, url,
+};
 use crate::app::App;
 use crate::endpoint::PublicEndpoint;
 use crate::services::ServiceNameSource;
@@ -103,7 +105,7 @@ async fn serve_grpc(
         .is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
     if is_grpc
         && !request.connection.is_console
-        && url::target(&request.connection.app, uri, headers).is_none()
+        && !hosts::is_function_url(&request.connection.app, uri, headers)
     {
         return Box::pin(grpc::serve(request)).await;
     }
@@ -144,7 +146,9 @@ fn route(request: ClientRequest) -> PendingRequest {
         Destination::Frontend(..) | Destination::Service(_, ServiceNameSource::InForm) => {
             unauthenticated()
         }
-        Destination::Console(_) | Destination::SignIn(_) => unauthenticated(),
+        Destination::Console(_) | Destination::SignIn(_) | Destination::Rejection(_) => {
+            unauthenticated()
+        }
         Destination::CodeDownload => Arc::clone(&admission.code_memory),
         _ => admission.body_memory_shares.for_request(exchange.memory()),
     };
@@ -254,10 +258,8 @@ async fn dispatch(request: Box<RoutedRequest>) -> Result<HandledResponse, Infall
             }
             Destination::Frontend(service, owner) => {
                 let request = Request::from_parts(parts, body);
-                Box::pin(frontends::handle(
-                    app, &service, owner, client, request, id, audit,
-                ))
-                .await
+                let serve = frontends::handle(app, &service, owner, client, request, id, audit);
+                Box::pin(serve).await
             }
             Destination::CodeDownload => {
                 audit.service = "code";
@@ -291,6 +293,10 @@ async fn dispatch(request: Box<RoutedRequest>) -> Result<HandledResponse, Infall
             }
             Destination::Proxy(target) => {
                 Box::pin(proxy::handle(app, target, client, parts, body, id, audit)).await
+            }
+            Destination::Rejection(rejection) => {
+                audit.service = "other";
+                rejection.respond(!body.is_end_stream())
             }
             Destination::UnknownService(service) => {
                 audit.service = "other";

@@ -24,20 +24,19 @@ use hearth_aws_protocol::proxy::prelude::{self, Prelude};
 use hearth_aws_protocol::proxy::reply::{MalformedResponse, ProxyResponse, ResponseHead};
 use hearth_core::attached::{InvokeMode, UrlAuth};
 use hearth_core::limits::SYNC_REQUEST_MAX_BYTES;
-use hearth_core::names::host_name;
 use hearth_kit::Caller;
 use hearth_lambda::codes;
 use hearth_lambda::errors::{api_error, too_busy};
 use hearth_lambda::function_url::access::AuthorizationInputs;
 use hearth_lambda::function_url::address::FunctionUrlTarget;
 use hearth_lambda::function_url::event::{Signer, UrlRequestInfo};
-use hearth_lambda::function_url::{access, address, cors, event};
+use hearth_lambda::function_url::{access, cors, event};
 use hearth_lambda::invoke::{Invocation, prepare, run};
 use hearth_lambda::running::RunningInvocation;
 use hearth_routing::{FunctionUrlEntry, InvokeCall};
-use http::header::{CONTENT_LENGTH, EXPECT, HOST, HeaderName, HeaderValue};
+use http::header::{CONTENT_LENGTH, EXPECT, HeaderName, HeaderValue};
 use http::request::Parts;
-use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
+use http::{HeaderMap, Method, Request, Response, StatusCode, Version};
 use http_body_util::Either;
 use hyper::body::{Body, Frame, Incoming};
 
@@ -47,7 +46,6 @@ use super::handler::{Client, HandledResponse, Rejection, ResponseBody, full};
 use super::{frontends, invoke, trace};
 use crate::app::App;
 use crate::auth::UnverifiedCaller;
-use crate::endpoint::PublicEndpoint;
 use crate::platform::InvocationCaller;
 
 /// The operation name of function URL requests in metrics and traces. It is the name of AWS's IAM
@@ -58,26 +56,6 @@ const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const FORBIDDEN: &str = "Forbidden. For troubleshooting Function URL authorization issues, see: https://docs.aws.amazon.com/lambda/latest/dg/urls-auth.html";
 const UNKNOWN: &[u8] = b"{\"Message\":null}";
 const FAILED: &[u8] = b"Internal Server Error";
-
-/// Returns the URL that a request is for, if any.
-pub(super) fn target(app: &App, uri: &Uri, headers: &HeaderMap) -> Option<FunctionUrlTarget> {
-    let header = headers.get(HOST).and_then(|h| h.to_str().ok());
-    let authority = uri.authority().map(http::uri::Authority::as_str);
-    let host = header.or(authority).unwrap_or_default();
-    let (region, domain) = (&app.functions.catalog.region, &app.options.url_domain);
-    // A separate domain for function URLs excludes other domains, but not the cluster's own names.
-    let is_own_name = || {
-        PublicEndpoint::from_app(app)
-            .names
-            .leads_to_cluster(&host_name(host))
-    };
-    let domain = if domain.is_empty() || is_own_name() {
-        ""
-    } else {
-        domain
-    };
-    address::from_request(uri, host, region, domain)
-}
 
 /// Whether a function URL needs no signature. An unknown URL also counts as public.
 pub(super) fn is_public(app: &App, address: &FunctionUrlTarget) -> bool {

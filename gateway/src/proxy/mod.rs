@@ -541,7 +541,7 @@ mod tests {
             ("/", false),
         ] {
             let (parts, ()) = Request::get(path).body(()).unwrap().into_parts();
-            let needed = s3::S3Target::from_request(&parts, "", &[])
+            let needed = s3::S3Target::from_request(&parts, None)
                 .unwrap()
                 .required_permissions(&parts);
             let needed = &needed.unwrap()[0];

@@ -1,8 +1,6 @@
 //! The head of a request to S3. Its bucket, key, query and copy source are parsed, and the server
 //! gets them in one canonical form.
 
-use std::net::IpAddr;
-
 use hearth_aws_protocol::{ApiError, ErrorCode};
 use http::Method;
 use http::header::{Entry, HeaderName};
@@ -160,19 +158,18 @@ impl S3Target {
         (!name.starts_with("ListBucket")).then_some(name)
     }
 
-    /// Parses the URL of a request. `domains` are the host names of this cluster: in a host such as
-    /// `BUCKET.DOMAIN`, the first part is the bucket.
+    /// Parses the URL of a request. `bucket_in_host` is the bucket that the host name stands for.
+    /// Without one, the path starts with the bucket.
     ///
     /// # Errors
     /// The URL is ambiguous, so the S3 server could read a different bucket, key or parameter than
     /// the gateway.
     pub(crate) fn from_request(
         parts: &Parts,
-        host: &str,
-        domains: &[&str],
+        bucket_in_host: Option<&str>,
     ) -> Result<Self, ApiError> {
         let sent = parts.uri.path();
-        let sent_path = match bucket_in_host(host, domains) {
+        let sent_path = match bucket_in_host {
             Some(bucket) => format!("/{}{sent}", encoded(bucket)),
             None => sent.to_owned(),
         };
@@ -258,26 +255,6 @@ pub(super) fn validate(bucket: &str, key: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Returns the bucket in a host such as `bucket.s3.us-east-1.example.com` or `bucket.localhost`.
-fn bucket_in_host<'h>(host: &'h str, domains: &[&str]) -> Option<&'h str> {
-    let name = match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
-        _ => host,
-    };
-    if name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok() {
-        return None;
-    }
-    let aws = [".s3.", ".s3-"].iter().find_map(|label| name.find(label));
-    let end = aws.or_else(|| {
-        let domains = domains.iter().filter(|domain| !domain.is_empty());
-        let mut ends = domains.filter_map(|domain| name.strip_suffix(domain)?.strip_suffix('.'));
-        ends.next()
-            .map(|bucket| bucket.strip_suffix(".s3").unwrap_or(bucket).len())
-    })?;
-    let bucket = &name[..end];
-    (!bucket.is_empty() && bucket != "s3").then_some(bucket)
-}
-
 #[cfg(test)]
 mod tests {
     use http::Request;
@@ -285,10 +262,10 @@ mod tests {
     use super::*;
     use crate::proxy::xml::Element;
 
-    fn address(method: &str, path: &str, host: &str) -> (Parts, S3Target) {
+    fn address(method: &str, path: &str, bucket: Option<&str>) -> (Parts, S3Target) {
         let request = Request::builder().method(method).uri(path).body(());
         let (parts, ()) = request.unwrap().into_parts();
-        let address = S3Target::from_request(&parts, host, &["localhost", "hearth.example"]);
+        let address = S3Target::from_request(&parts, bucket);
         (parts, address.unwrap())
     }
 
@@ -304,11 +281,11 @@ mod tests {
             "/%2E./b",
         ] {
             let (parts, ()) = Request::get(path).body(()).unwrap().into_parts();
-            assert!(S3Target::from_request(&parts, "", &[]).is_err(), "{path}");
+            assert!(S3Target::from_request(&parts, None).is_err(), "{path}");
         }
-        for (host, path) in [("localhost", "/../k"), ("b/secret?x=.localhost", "/k")] {
+        for (bucket, path) in [(None, "/../k"), (Some("b/secret?x="), "/k")] {
             let (parts, ()) = Request::get(path).body(()).unwrap().into_parts();
-            let address = S3Target::from_request(&parts, host, &["localhost"]);
+            let address = S3Target::from_request(&parts, bucket);
             assert!(address.is_err(), "{address:?}");
         }
     }
@@ -317,37 +294,37 @@ mod tests {
     fn bucket_is_in_the_host_or_in_the_path() {
         for (host, path, bucket, key, passed) in [
             (
-                "127.0.0.1:9100",
+                None,
                 "/b/a%20b/c?versionId=1",
                 "b",
                 "a b/c",
                 "/b/a%20b/c?versionId=1",
             ),
-            ("[::1]:9100", "/b", "b", "", "/b"),
-            ("localhost:9100", "/", "", "", "/"),
-            ("b.localhost:9100", "/k", "b", "k", "/b/k"),
-            ("b.c.s3.hearth.example", "/", "b.c", "", "/b.c"),
-            ("s3.hearth.example", "/b/k", "b", "k", "/b/k"),
+            (None, "/b", "b", "", "/b"),
+            (None, "/", "", "", "/"),
+            (Some("b"), "/k", "b", "k", "/b/k"),
+            (Some("b.c"), "/", "b.c", "", "/b.c"),
+            (None, "/b/k", "b", "k", "/b/k"),
             (
-                "b.s3.eu-west-1.amazonaws.com",
+                Some("b"),
                 "/k?X-Amz-Signature=1&uploads=&X-Amz-Date=2",
                 "b",
                 "k",
                 "/b/k?uploads=",
             ),
             (
-                "h",
+                None,
                 "/%62?p%6flicy&prefix=a+b;c",
                 "b",
                 "",
                 "/b?policy&prefix=a%2Bb%3Bc",
             ),
-            ("gateway.internal", "/b//k", "b", "/k", "/b//k"),
+            (None, "/b//k", "b", "/k", "/b//k"),
         ] {
             let (mut parts, mut address) = address("GET", path, host);
             address.canonicalize(&mut parts).unwrap();
             let found = (&*address.bucket, &*address.key, &*parts.uri.to_string());
-            assert_eq!(found, (bucket, key, passed), "{host} {path}");
+            assert_eq!(found, (bucket, key, passed), "{host:?} {path}");
         }
     }
 
@@ -391,7 +368,7 @@ mod tests {
                 "arn:aws:s3:::b/k",
             ),
         ] {
-            let (parts, address) = address(method, path, "localhost");
+            let (parts, address) = address(method, path, None);
             let needed = address.required_permissions(&parts).unwrap();
             assert_eq!(needed[0].action, format!("s3:{action}"), "{method} {path}");
             assert_eq!(needed[0].resource, resource, "{method} {path}");
@@ -441,7 +418,7 @@ mod tests {
             ),
             ("DELETE", "/b?cors", "PutBucketCORS", "arn:aws:s3:::b"),
         ] {
-            let (parts, address) = address(method, path, "localhost");
+            let (parts, address) = address(method, path, None);
             let needed = address.required_permissions(&parts).unwrap();
             assert_eq!(needed[0].action, format!("s3:{action}"), "{method} {path}");
             assert_eq!(needed[0].resource, resource, "{method} {path}");
@@ -452,7 +429,7 @@ mod tests {
     /// needs the permission for each.
     #[test]
     fn no_subresource_hides_another_one() {
-        let (parts, address) = address("PUT", "/b?versioning&policy", "localhost");
+        let (parts, address) = address("PUT", "/b?versioning&policy", None);
         let needed = address.required_permissions(&parts).unwrap();
         let actions: Vec<_> = needed.iter().map(|one| one.action.as_str()).collect();
         assert_eq!(actions, ["s3:PutBucketPolicy", "s3:PutBucketVersioning"]);
@@ -478,7 +455,7 @@ mod tests {
             ("b/http://k", "b/http%3A//k", "GetObject", "b/http://k"),
             ("b/ü", "b/%C3%BC", "GetObject", "b/ü"),
         ] {
-            let (mut parts, mut address) = address("PUT", "/b/new", "localhost");
+            let (mut parts, mut address) = address("PUT", "/b/new", None);
             let value = HeaderValue::from_bytes(source.as_bytes()).unwrap();
             parts.headers.insert(COPY_SOURCE, value);
             address.canonicalize(&mut parts).unwrap();
@@ -499,7 +476,7 @@ mod tests {
             &["b"],
             &["b/open", "b/hide/it"],
         ] {
-            let (mut parts, mut address) = address("PUT", "/b/new", "localhost");
+            let (mut parts, mut address) = address("PUT", "/b/new", None);
             for source in sources {
                 parts.headers.append(COPY_SOURCE, source.parse().unwrap());
             }
@@ -510,7 +487,7 @@ mod tests {
     #[test]
     fn a_header_in_the_query_needs_its_permission() {
         let path = "/b/k?X-Amz-Copy-Source=c%2Fk&x-amz-object-lock-mode=COMPLIANCE";
-        let (mut parts, mut address) = address("PUT", path, "localhost");
+        let (mut parts, mut address) = address("PUT", path, None);
         address.canonicalize(&mut parts).unwrap();
         let needed = address.required_permissions(&parts).unwrap();
         let actions: Vec<_> = needed.iter().map(|one| one.action.as_str()).collect();
@@ -533,7 +510,7 @@ mod tests {
             ("PUT", "/"),
             ("PATCH", "/b/k"),
         ] {
-            let (parts, address) = address(method, path, "localhost");
+            let (parts, address) = address(method, path, None);
             assert!(
                 address.required_permissions(&parts).is_err(),
                 "{method} {path}"
@@ -543,7 +520,7 @@ mod tests {
 
     #[test]
     fn each_deleted_object_needs_its_own_permission() {
-        let (parts, list) = address("POST", "/b?d%65lete", "localhost");
+        let (parts, list) = address("POST", "/b?d%65lete", None);
         assert_eq!(
             list.document(&parts.method),
             Some(PermissionDocument::Deletions)

@@ -1,5 +1,5 @@
 //! The custom domains that an account may create. The gateway decides which requests reach them
-//! (`gateway/src/http/domains.rs`).
+//! (`gateway/src/http/hosts.rs`).
 
 use hearth_kit::Context;
 

@@ -23,8 +23,8 @@ use crate::signin::{AuthParams, SignInAttempt};
 use crate::tokens::RefreshClaims;
 use crate::users::AliasClaimMode;
 
-/// The path prefix that serves the pages on any host, for gateways without DNS records.
-const PREFIX: &str = "/_aws/cognito-idp/";
+/// The path prefix that serves the pages at the cluster's own names, for gateways without DNS records.
+const PREFIX: &str = hearth_core::names::USER_POOL_PATH;
 /// The maximum number of unredeemed authorization codes per user.
 const CODES_MAX: usize = 20;
 const CODE_MS: u64 = 300_000;

@@ -344,9 +344,8 @@ def test_a_custom_domain_captures_no_request_to_the_cluster(cluster, rest, http,
             **{**place, "httpMethod": verb}, type="AWS_PROXY", integrationHttpMethod="POST", uri=uri(function)
         )
     rest.create_deployment(restApiId=place["restApiId"], stageName="dev")
-    for domain in (f"*.{zone}", f"*.auth.us-east-1.{zone}"):
-        rest.create_domain_name(domainName=domain)
-        rest.create_base_path_mapping(domainName=domain, restApiId=place["restApiId"], stage="dev")
+    rest.create_domain_name(domainName=f"*.{zone}")
+    rest.create_base_path_mapping(domainName=f"*.{zone}", restApiId=place["restApiId"], stage="dev")
     cognito = cluster.client(service="cognito-idp")
     pool = cognito.create_user_pool(PoolName=name)["UserPool"]["Id"]
     app = cognito.create_user_pool_client(

@@ -48,7 +48,8 @@ def functions(cluster):
 
 def test_an_api_of_one_target_responds(cluster, apis, functions):
     api = apis.create_api(Name="quick", ProtocolType="HTTP", Target=functions[0])
-    assert api["ApiEndpoint"] == prefix(cluster, api["ApiId"])
+    own_host = f"{api['ApiId']}.execute-api.us-east-1.localhost"
+    assert api["ApiEndpoint"] == cluster.info["endpoint"].replace("127.0.0.1", own_host)
     response = until(lambda: (found := ask(api["ApiEndpoint"], "/a/b?x=1&x=2")).status == 200 and found, "an answer")
     event = response.json()
     assert (event["version"], event["routeKey"], event["rawPath"]) == ("2.0", "$default", "/a/b")

@@ -113,10 +113,12 @@ def test_no_content_of_a_tenant_has_the_consoles_origin(cluster):
     s3.put_object(**page, Body=b"tenant content", ContentType="text/html", CacheControl="public, max-age=999")
 
     forged = {"authorization": "AWS4-HMAC-SHA256 x"}
-    for url in (function_url, http_api["ApiEndpoint"] + "/", f"{api}/pages/a.html"):
-        assert url.startswith(api) and "tenant content" in get(url).data.decode()
-        assert get(url.replace(api, console)).status == 404
-        assert get(url.replace(api, console), headers=forged).status in (400, 403, 404)
+    by_path = [f"_hearth/url/{function_url[7:39]}/", f"_aws/execute-api/{http_api['ApiId']}/", "pages/a.html"]
+    api_port, console_port = (":" + url.rsplit(":", 1)[1] for url in (api, console))
+    for url in (function_url, http_api["ApiEndpoint"] + "/", *(f"{api}/{path}" for path in by_path)):
+        assert api_port in url and "tenant content" in get(url).data.decode()
+        assert get(url.replace(api_port, console_port)).status == 404
+        assert get(url.replace(api_port, console_port), headers=forged).status in (400, 403, 404)
     for version in ("s3", "s3v4"):
         for endpoint, status in ((api, 200), (console, 404)):
             signer = cluster.client(endpoint, "s3", signature_version=version)

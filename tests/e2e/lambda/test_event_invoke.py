@@ -112,7 +112,7 @@ def test_urls_are_shown_as_aws_shows_them(client, function):
     made = client.create_function_url_config(FunctionName=function, AuthType="NONE")
     assert made["ResponseMetadata"]["HTTPStatusCode"] == 201
     url = made["FunctionUrl"]
-    assert re.fullmatch(r"http://127\.0\.0\.1:\d+/_hearth/url/[0-9a-f]{32}/", url)
+    assert re.fullmatch(r"http://[0-9a-f]{32}\.lambda-url\.us-east-1\.localhost:\d+/", url)
     said = {"FunctionUrl": url, "FunctionArn": arn(function), "AuthType": "NONE", "CreationTime": made["CreationTime"]}
     assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z", made["CreationTime"])
     assert document(made) == said

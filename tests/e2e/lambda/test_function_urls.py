@@ -121,7 +121,7 @@ def test_the_event_is_payload_format_2(echo):
     before = time.time()
     response = ask(echo, "my/p%20ath//%2Fx?b=2&a=1&a=x%2Fy+z", "PUT", '{"k": "\u00e4"}'.encode(), headers)
     seen = response.json()
-    got, id = seen["event"], urllib.parse.urlsplit(echo).path.split("/")[3]
+    got, id = seen["event"], urllib.parse.urlsplit(echo).hostname.split(".")[0]
     netloc = urllib.parse.urlsplit(echo).netloc
     context = got["requestContext"]
     assert abs(context["timeEpoch"] / 1000 - before) < 60
@@ -195,7 +195,7 @@ def test_bodies_that_are_no_text_are_base64(echo):
 
 def test_hosts_name_urls_too(client, echo):
     parts = urllib.parse.urlsplit(echo)
-    id = parts.path.split("/")[3]
+    id = parts.hostname.split(".")[0]
     host = f"{id}.lambda-url.us-east-1.example.org"
     got = event(f"http://{parts.netloc}/", "2015-03-31/functions?x=1", headers={"Host": host})
     assert (got["rawPath"], got["headers"]["host"]) == ("/2015-03-31/functions", host)
@@ -206,7 +206,7 @@ def test_hosts_name_urls_too(client, echo):
     )
     assert (got["rawPath"], got["body"]) == ("/_hearth/url/x", "AA==")
     foreign = ask(f"http://{parts.netloc}/", headers={"Host": f"{id}.lambda-url.eu-west-1.example.org"})
-    assert foreign.status == 403 and b"Missing Authentication Token" in foreign.body
+    assert (foreign.status, foreign.json()) == (403, {"message": "Forbidden"})
 
 
 @pytest.mark.parametrize(
@@ -335,7 +335,7 @@ def test_a_url_lives_as_long_as_its_configuration(client, echo, name):
     assert again != url and ask(again).status == 200
     client.delete_function(FunctionName=name)
     assert ask(again).body == b'{"Message":null}'
-    assert ask(urllib.parse.urljoin(echo, "/_hearth/url/")).body == b'{"Message":null}'
+    assert ask(client.meta.endpoint_url, "/_hearth/url/").body == b'{"Message":null}'
 
 
 def test_a_url_of_an_alias_is_the_aliass(client, name):
@@ -645,7 +645,7 @@ def exchange(url, data):
 
 
 def test_hostile_requests_get_responses_and_the_gateway_lives(echo):
-    path = urllib.parse.urlsplit(echo).path.encode()
+    path = f"/_hearth/url/{urllib.parse.urlsplit(echo).hostname.split('.')[0]}/".encode()
     head = b"Host: x\r\nConnection: close\r\n"
     got = exchange(
         echo,

@@ -88,7 +88,9 @@ impl ReadinessReporter<'_> {
     pub(crate) async fn when_ready(&self, pids: &Pids, node_env: &NodeEnv) -> anyhow::Result<()> {
         let seen = self.first_ready(pids, node_env).await?;
         self.write_ready_file(&seen)?;
-        let text = screen::next_steps(self) + &Box::pin(screen::console(self)).await;
+        let text = screen::next_steps(self)
+            + screen::localhost_note(self.args).await
+            + &Box::pin(screen::console(self)).await;
         if let Err(error) = show(std::io::stdout(), &text) {
             // Standard output may be a file on a full disk. That is no reason to stop the cluster,
             // so only warn.

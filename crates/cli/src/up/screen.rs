@@ -115,6 +115,18 @@ pub(super) fn next_steps(announcement: &ReadinessReporter<'_>) -> String {
     text
 }
 
+/// Returns a note if this machine cannot resolve the host names that APIs and functions get.
+pub(super) async fn localhost_note(args: &UpArgs) -> &'static str {
+    // A resolver that does not know these names asks a name server, which may be unreachable.
+    let lookup = tokio::net::lookup_host("hearth.localhost:0");
+    let lookup = tokio::time::timeout(std::time::Duration::from_millis(300), lookup);
+    if args.domain.is_some() || matches!(lookup.await, Ok(Ok(_))) {
+        return "";
+    }
+    "\nAPIs and functions get host names under localhost, which browsers, curl and `hearth exec` resolve.\n\
+     For other programs on this machine: apt install libnss-myhostname\n"
+}
+
 /// Returns the paragraph about the console. A script's output gets no link, because it is a log.
 pub(super) async fn console(announcement: &ReadinessReporter<'_>) -> String {
     let gateway = super::addresses(announcement.cluster, Role::Gateway).next();

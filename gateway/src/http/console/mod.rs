@@ -124,6 +124,7 @@ impl Console {
             | Destination::S3Events
             | Destination::Discovery(_)
             | Destination::Preflight(_)
+            | Destination::Rejection(_)
             | Destination::Console(_) => false,
         };
         if is_allowed {

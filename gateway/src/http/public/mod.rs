@@ -31,10 +31,7 @@ pub(super) fn is_bucket_name(name: &str) -> bool {
     let is_valid = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.');
     let is_date =
         name.len() == 10 && name.starts_with("20") && name.split('-').map(str::len).eq([4, 2, 2]);
-    let is_other_host = [".execute-api", ".lambda-url"]
-        .iter()
-        .any(|label| name.contains(label));
-    (3..=63).contains(&name.len()) && name.bytes().all(is_valid) && !is_date && !is_other_host
+    (3..=63).contains(&name.len()) && name.bytes().all(is_valid) && !is_date
 }
 
 /// An anonymous client of S3.

@@ -28,13 +28,6 @@ const FORWARDED: [&str; 7] = [
     "range",
 ];
 
-/// Whether a host is that of a bucket's website.
-pub(in crate::http) fn is_host(host: &str) -> bool {
-    [".s3-website.", ".s3-website-"]
-        .iter()
-        .any(|label| host.contains(label))
-}
-
 /// Serves one request. `cx` is the context of the anonymous client, if the bucket has a policy.
 pub(in crate::http) async fn serve(
     app: &Arc<App>,

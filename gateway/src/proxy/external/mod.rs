@@ -62,7 +62,7 @@ struct Bucket<'a> {
 /// Serves an authorized request with a canonical head.
 pub(super) async fn send(app: &App, request: Request<Body>) -> Result<Response<Body>, ApiError> {
     let (mut head, body) = request.into_parts();
-    let target = S3Target::from_request(&head, "", &[])?;
+    let target = S3Target::from_request(&head, None)?;
     if target.bucket.is_empty() {
         return super::pass(app, Service::S3, Request::from_parts(head, body)).await;
     }

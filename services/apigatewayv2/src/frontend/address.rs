@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use hearth_core::ids::AccountId;
-use hearth_kit::{DocumentType as _, Mirror};
+use hearth_kit::Mirror;
 use http::header::HOST;
 use http::request::Parts;
 
@@ -12,7 +12,7 @@ use crate::documents::{Api, Domain, Stage};
 use crate::settings::{ApiSettingsView, StageView};
 use crate::sockets::connections;
 
-/// The path prefix that reaches APIs on any host.
+/// The path prefix that reaches APIs at the cluster's own host names.
 pub(crate) const PREFIX: &str = hearth_core::names::API_PATH;
 const LABEL: &str = "execute-api.";
 const DEFAULT: &str = "$default";
@@ -51,11 +51,6 @@ fn host(parts: &Parts) -> (String, Option<u16>) {
 
 /// Returns the owner of the API that a request is for, if there is one.
 pub(crate) fn owner(mirror: &Mirror, parts: &Parts) -> Option<AccountId> {
-    // Fast path: with this prefix, the path contains the API's ID, so the host need not be parsed.
-    if let Some(rest) = parts.uri.path().strip_prefix(PREFIX) {
-        let id = rest.split('/').next().unwrap_or(rest);
-        return mirror.owner(Api::KIND, id);
-    }
     find(mirror, parts).map(|address| address.account)
 }
 
@@ -63,6 +58,12 @@ pub(crate) fn owner(mirror: &Mirror, parts: &Parts) -> Option<AccountId> {
 pub(crate) fn find(mirror: &Mirror, parts: &Parts) -> Option<RequestTarget> {
     let path = parts.uri.path();
     let (domain, port) = host(parts);
+    if let Some((id, rest)) = domain.split_once('.')
+        && rest.starts_with(LABEL)
+    {
+        let id = id.to_owned();
+        return resolve_stage(mirror, &id, path, domain, port);
+    }
     if let Some(rest) = path.strip_prefix(PREFIX) {
         let (id, rest) = match rest.find('/') {
             Some(slash) => rest.split_at(slash),
@@ -72,9 +73,7 @@ pub(crate) fn find(mirror: &Mirror, parts: &Parts) -> Option<RequestTarget> {
     }
     // SDKs that have no custom endpoint for `@connections` requests send them to the cluster's
     // endpoint. The API and the stage then come from the connection ID.
-    if !domain.contains(LABEL)
-        && let Some(id) = connections::connection_id_from_path(path)
-    {
+    if let Some(id) = connections::connection_id_from_path(path) {
         let (api, stage) = connections::parse_api_and_stage(&id)?;
         let address = resolve_stage(mirror, &api, &format!("/{stage}{path}"), domain, port)?;
         // Do not apply `DisableExecuteApiEndpoint`, because the host may be a custom domain. This
@@ -83,12 +82,6 @@ pub(crate) fn find(mirror: &Mirror, parts: &Parts) -> Option<RequestTarget> {
             is_default_endpoint: false,
             ..address
         });
-    }
-    if let Some((id, rest)) = domain.split_once('.')
-        && rest.starts_with(LABEL)
-    {
-        let id = id.to_owned();
-        return resolve_stage(mirror, &id, path, domain, port);
     }
     let (account, domains) = mirror.by_id::<Domain>(&domain).or_else(|| {
         let (_, parent) = domain.split_once('.')?;

@@ -23,31 +23,31 @@ pub struct FunctionUrlTarget {
     pub path: String,
 }
 
-/// Returns the URL that a request is for, if any. `domain` is the suffix of the URLs' hosts. Empty:
-/// any suffix.
-pub fn from_request(
-    uri: &Uri,
-    host: &str,
-    region: &str,
-    domain: &str,
-) -> Option<FunctionUrlTarget> {
+/// Returns the URL that a request's host names, if any. `domain` is the suffix of the URLs' hosts.
+/// Empty: any suffix.
+pub fn from_host(uri: &Uri, host: &str, region: &str, domain: &str) -> Option<FunctionUrlTarget> {
+    let id = by_host(split_port(host).0, region, domain)?;
+    Some(target(id, host, uri.path()))
+}
+
+/// Returns the URL that a request's path names, if any.
+pub fn from_path(uri: &Uri, host: &str) -> Option<FunctionUrlTarget> {
+    by_path(uri.path()).map(|(id, path)| target(id, host, path))
+}
+
+fn target(id: &str, host: &str, path: &str) -> FunctionUrlTarget {
     let (name, port) = split_port(host);
-    let path = uri.path();
-    let (id, path) = match by_host(name, region, domain) {
-        Some(id) => (id, path),
-        None => by_path(path)?,
-    };
     let path = match path.strip_prefix('/') {
         Some(_) => path.to_owned(),
         // The path has no leading slash in a request like `OPTIONS *`.
         None => format!("/{}", path.trim_start_matches('*')),
     };
-    Some(FunctionUrlTarget {
+    FunctionUrlTarget {
         id: id.to_ascii_lowercase(),
         domain: name.to_ascii_lowercase(),
         port,
         path,
-    })
+    }
 }
 
 /// Returns the id in `<id>.lambda-url.<region>.<domain>`.
@@ -91,7 +91,7 @@ mod tests {
         domain: &str,
     ) -> Option<(String, String, Option<u16>)> {
         let uri: Uri = path.parse().unwrap();
-        let found = from_request(&uri, host, "eu-west-1", domain)?;
+        let found = from_host(&uri, host, "eu-west-1", domain).or_else(|| from_path(&uri, host))?;
         Some((found.id, found.path, found.port))
     }
 
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_names_a_url_at_any_host_and_stays_encoded() {
+    fn a_path_names_a_url_and_stays_encoded() {
         for (path, expected) in [
             ("/_hearth/url/ab/", Some("/")),
             ("/_hearth/url/ab", Some("/")),

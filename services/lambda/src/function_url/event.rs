@@ -211,8 +211,9 @@ mod tests {
             .headers
             .get("host")
             .map_or("a.lambda-url.r.d", |host| host.to_str().unwrap());
-        let address =
-            crate::function_url::address::from_request(&parts.uri, host, "r", "").unwrap();
+        let address = crate::function_url::address::from_host(&parts.uri, host, "r", "")
+            .or_else(|| crate::function_url::address::from_path(&parts.uri, host))
+            .unwrap();
         let request = UrlRequestInfo {
             address: &address,
             parts,
