@@ -16,6 +16,7 @@ use hearth_core::permits::PermitTiming;
 use hearth_node::NodeEnv;
 use hearth_node::admin::AdminServer;
 use hearth_node::data_dir::{DataDir, DataDirError, DataDirOwner};
+use hearth_node::disk::DiskBudget;
 use hearth_node::grpc::{ClusterIdError, ClusterIdentity};
 use hearth_node::health::Health;
 use hearth_node::listen::ListenError;
@@ -277,6 +278,7 @@ pub async fn start_on(
     let registry = Metrics::new("controller");
     let metrics = Arc::new(ControllerMetrics::new(&registry));
     tls.register(&registry);
+    DiskBudget::new(&options.data_dir).register(&registry, &health);
     let (bucket, backup_metrics) = (backup_bucket(&options)?, BackupMetrics::new(&registry));
     shutdown.spawn("tls", tls.clone().watch(shutdown.token()));
     AdminServer {

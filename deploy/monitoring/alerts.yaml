@@ -37,6 +37,13 @@ groups:
         annotations:
           summary: "Workers are too slow, and {{ $labels.instance }} sends them nothing."
           description: "Check the CPUs and the network of the workers."
+      - alert: HearthDiskLow
+        expr: hearth_disk_available_bytes < 2 * hearth_disk_reserve_bytes
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is almost full."
+          description: "New data of accounts is rejected when nothing is available. Delete data, or enlarge the disk."
       - alert: HearthWorkerDiskStalls
         expr: hearth_worker_disk_stalls == 1
         for: 1m

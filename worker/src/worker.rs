@@ -14,6 +14,7 @@ use hearth_link::{Acceptor, LinkListener};
 use hearth_logstore::{StoreError, Writer};
 use hearth_node::admin::AdminServer;
 use hearth_node::data_dir::{DataDir, DataDirError, DataDirOwner};
+use hearth_node::disk::DiskBudget;
 use hearth_node::grpc::{self, ClusterIdError, ClusterIdentity};
 use hearth_node::health::Health;
 use hearth_node::listen::{ListenError, parse_addr};
@@ -232,6 +233,7 @@ pub(crate) async fn start_with(
         drain_timeout: options.drain_timeout.0,
         _data_dir: data_dir,
     };
+    DiskBudget::new(&options.data_dir).register(&metrics, &health);
     AdminServer {
         health: health.clone(),
         metrics,

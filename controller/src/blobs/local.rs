@@ -3,7 +3,7 @@
 //! digest or the disk cannot read it.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Write as _};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use nix::sys::statvfs::fstatvfs;
+use hearth_node::disk::write_within_budget;
 
 use super::read::{DigestCheck, checked};
 use super::{BlobError, BlobInfo, BlobStore, BlobStream, CHUNK_BYTES, Digest};
@@ -20,14 +20,6 @@ use super::{BlobError, BlobInfo, BlobStore, BlobStream, CHUNK_BYTES, Digest};
 const TEMPORARY: &str = "tmp";
 /// The directory of corrupted files. They stay there until an operator inspects them.
 const QUARANTINE: &str = "quarantine";
-
-/// Disk space that blobs must leave free, bytes. The Raft logs are on the same disk, and the
-/// controller exits if it cannot write a log. The reserve is also large enough for the snapshots of
-/// the metadata and of the message log.
-const RESERVE_BYTES: u64 = 1024 * 1024 * 1024;
-/// On a small disk, the space that blobs must leave free is only the disk's size divided by this
-/// number.
-const RESERVE_PART: u64 = 20;
 
 /// A directory of blobs. Clones share it.
 #[derive(Debug, Clone)]
@@ -39,8 +31,6 @@ pub struct LocalBlobs {
     /// Serializes three operations on a blob's file: renaming it into place, refreshing its
     /// modification time, and deleting it because of its age.
     naming: Arc<Mutex<()>>,
-    /// Disk space that blobs must leave free, bytes.
-    reserve: u64,
 }
 
 impl LocalBlobs {
@@ -54,17 +44,13 @@ impl LocalBlobs {
             for item in fs::read_dir(&temporary)? {
                 fs::remove_file(item?.path())?;
             }
-            sync_dir(&dir)?;
-            let disk = fstatvfs(File::open(&dir)?)?;
-            let size = disk.blocks().saturating_mul(disk.fragment_size());
-            Ok(RESERVE_BYTES.min(size / RESERVE_PART))
+            sync_dir(&dir)
         };
-        let reserve = prepare().map_err(store_failed("open"))?;
+        prepare().map_err(store_failed("open"))?;
         Ok(Self {
             dir: Arc::new(dir),
             next: Arc::default(),
             naming: Arc::default(),
-            reserve,
         })
     }
 
@@ -85,7 +71,7 @@ impl LocalBlobs {
         let mut check = DigestCheck::default();
         while let Some(chunk) = content.try_next().await? {
             check.add(&chunk)?;
-            unfinished.write(chunk, self.reserve).await?;
+            unfinished.write(chunk).await?;
         }
         let actual = check.digest();
         if actual != expected {
@@ -164,17 +150,14 @@ impl PartialFile {
         .await
     }
 
-    /// Writes a chunk, if at least `reserve` bytes of the disk stay free.
-    async fn write(&mut self, chunk: Bytes, reserve: u64) -> Result<(), BlobError> {
-        let Some(mut file) = self.file.take() else {
+    /// Writes a chunk, unless that would use the disk's reserve.
+    async fn write(&mut self, chunk: Bytes) -> Result<(), BlobError> {
+        let Some(file) = self.file.take() else {
             let error = io::Error::other("an earlier write failed");
             return Err(io_failed(self.digest, "write")(error));
         };
         let written = blocking(self.digest, "write", move || {
-            if free_bytes(&file)? < reserve {
-                return Err(io::ErrorKind::StorageFull.into());
-            }
-            file.write_all(&chunk)?;
+            write_within_budget(&file, &chunk)?;
             Ok(file)
         });
         self.file = Some(written.await?);
@@ -211,12 +194,6 @@ impl Drop for PartialFile {
 
 fn lock(naming: &Mutex<()>) -> MutexGuard<'_, ()> {
     naming.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Returns the free space of the disk that a file is on, bytes.
-fn free_bytes(file: &File) -> io::Result<u64> {
-    let disk = fstatvfs(file)?;
-    Ok(disk.blocks_available().saturating_mul(disk.fragment_size()))
 }
 
 fn sync_dir(dir: &Path) -> io::Result<()> {
@@ -349,19 +326,6 @@ fn touch(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test]
-    async fn the_reserve_of_the_disk_stays_free() {
-        let dir = tempfile::tempdir().unwrap();
-        let mut store = LocalBlobs::open(dir.path()).unwrap();
-        store.reserve = u64::MAX;
-        let digest = Digest::of(b"code");
-        let put = store.put(digest, Bytes::from_static(b"code")).await;
-        assert!(matches!(put, Err(BlobError::Full(_))), "{put:?}");
-        assert!(!store.exists(digest).await.unwrap());
-        let unfinished = fs::read_dir(dir.path().join(TEMPORARY)).unwrap();
-        assert_eq!(unfinished.count(), 0);
-    }
 
     #[tokio::test]
     async fn a_file_that_the_disk_cannot_read_is_put_aside() {

@@ -14,6 +14,7 @@ use hearth_core::messages::{
     AppendRejection, GroupCapacity, Limits, LogUsage, MessageTotals, NewMessage, Target,
     TargetStats,
 };
+use hearth_node::disk::DiskSpace;
 
 use super::lease::Leases;
 use super::machine::MessageMachine;
@@ -37,16 +38,6 @@ pub(crate) struct MessageLog {
     pub(crate) disk: Option<PathBuf>,
     /// The size that the disk allows, at its last measurement.
     pub(crate) disk_limit: Arc<AtomicU64>,
-}
-
-/// The most disk space that is kept free for compactions, Raft logs and other data, bytes.
-const RESERVE_MAX: u64 = 4 << 30;
-
-/// Returns the size up to which a log of `held` bytes may grow on a disk of `total` bytes. A
-/// twentieth of the disk stays free, up to [`RESERVE_MAX`].
-fn disk_limit(held: u64, free: u64, total: u64) -> u64 {
-    held.saturating_add(free)
-        .saturating_sub(RESERVE_MAX.min(total / 20))
 }
 
 /// Returns the number of the group that holds a target's messages, out of `groups` groups. The
@@ -78,10 +69,8 @@ impl MessageLog {
     /// Updates the limit from the free space of the disk.
     pub(crate) fn measure_disk(&self) -> io::Result<()> {
         if let Some(dir) = &self.disk {
-            let disk = nix::sys::statvfs::statvfs(dir.as_path())?;
-            let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
-            let (free, total) = (bytes(disk.blocks_available()), bytes(disk.blocks()));
-            let limit = disk_limit(self.totals().bytes, free, total);
+            let available = DiskSpace::at(dir)?.available_bytes();
+            let limit = self.totals().bytes.saturating_add(available);
             self.disk_limit.store(limit, Ordering::Relaxed);
         }
         Ok(())
@@ -212,13 +201,6 @@ mod tests {
     use hearth_core::store::Key;
 
     use super::*;
-
-    #[test]
-    fn the_log_is_full_before_the_disk() {
-        assert_eq!(disk_limit(100, 900, 2_000), 900);
-        assert_eq!(disk_limit(500, 100, 2_000), 500, "the reserve is reached");
-        assert_eq!(disk_limit(0, 1 << 40, 1 << 40), (1 << 40) - RESERVE_MAX);
-    }
 
     /// The mapping from targets to groups must never change. Otherwise existing messages would be
     /// in a group where no consumer looks for them.

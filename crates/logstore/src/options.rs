@@ -72,12 +72,23 @@ impl StoreOptions {
         if let Some((name, _)) = sizes.iter().find(|(_, size)| *size == 0) {
             return Err(StoreOptionsError::Zero(name));
         }
-        let queues = (self.queue_bytes as u64).saturating_mul(2);
-        let least = self.segment_bytes.saturating_mul(4).saturating_add(queues);
+        let least = self.least_bytes();
         if self.max_bytes < least {
             return Err(StoreOptionsError::Small { least });
         }
         Ok(())
+    }
+
+    fn least_bytes(&self) -> u64 {
+        let queues = (self.queue_bytes as u64).saturating_mul(2);
+        self.segment_bytes.saturating_mul(4).saturating_add(queues)
+    }
+
+    /// Returns the size limit on a disk with so many available bytes. The store leaves twice its
+    /// size to others.
+    pub(crate) fn limit_bytes(&self, available_bytes: u64) -> u64 {
+        let share = (available_bytes / 2).max(self.least_bytes());
+        self.max_bytes.min(share)
     }
 
     /// Returns the part of `max_bytes` that is for the journal. It also bounds the records that

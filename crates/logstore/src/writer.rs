@@ -402,8 +402,11 @@ impl Writer {
     fn free_space(&mut self, groups: &BTreeMap<GroupKey, Vec<NumberedEvent>>) {
         let options = &self.shared.options;
         let more = space_estimate::max_growth(groups, options);
+        let disk = hearth_node::disk::DiskBudget::new(&self.shared.dir).space();
         let limits = LimitExcess {
-            bytes: options.max_bytes - options.journal_bytes(),
+            bytes: options
+                .limit_bytes(disk.available_bytes())
+                .saturating_sub(options.journal_bytes()),
             index_bytes: options.index_bytes,
         };
         let (excess, keys, facts, places): (_, _, _, Vec<SegmentPosition>) = {

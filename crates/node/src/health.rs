@@ -10,6 +10,7 @@ use serde::Serialize;
 use tokio::sync::watch;
 
 use crate::clock::SharedClock;
+use crate::disk::{DiskBudget, DiskSpace};
 
 /// The node's readiness conditions and liveness state. Clones share the same state.
 #[derive(Debug, Clone)]
@@ -25,6 +26,7 @@ struct HealthState {
     conditions: BTreeMap<String, Condition>,
     watchdogs: BTreeMap<String, WatchdogState>,
     failures: BTreeMap<String, String>,
+    disk: Option<DiskBudget>,
 }
 
 /// One named condition of readiness.
@@ -49,6 +51,9 @@ pub struct HealthReport {
     pub ok: bool,
     /// The conditions and failures by name.
     pub conditions: BTreeMap<String, Condition>,
+    /// The failures with which the node must still get requests, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub warnings: BTreeMap<&'static str, String>,
 }
 
 /// The heartbeat of one critical task. Dropping the watchdog stops the monitoring, because a task
@@ -80,6 +85,10 @@ impl Health {
         self.state()
             .conditions
             .insert(name.to_owned(), Condition { ready, reason });
+    }
+
+    pub(crate) fn watch_disk(&self, disk: DiskBudget) {
+        self.state().disk = Some(disk);
     }
 
     /// Marks the process as failed permanently. Only a restart helps then. See [`Health::failed`].
@@ -135,6 +144,18 @@ impl Health {
                 report.conditions.insert(name.clone(), condition.clone());
             }
         }
+        // A node with a full disk stays ready, because deletions must reach it.
+        let disk = self.state().disk.clone();
+        if let Some(DiskSpace { free_bytes, .. }) = disk
+            .map(|disk| disk.space())
+            .filter(|space| space.is_exhausted())
+        {
+            let text = format!(
+                "the disk is full: new data is rejected, and {} MiB are left for Raft and deletions",
+                free_bytes >> 20
+            );
+            report.warnings.insert("disk", text);
+        }
         report.ok = report.conditions.values().all(|condition| condition.ready);
         report
     }
@@ -165,6 +186,7 @@ impl Health {
         HealthReport {
             ok: conditions.values().all(|condition| condition.ready),
             conditions,
+            warnings: BTreeMap::new(),
         }
     }
 }

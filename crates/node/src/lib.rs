@@ -13,6 +13,7 @@ pub mod credentials;
 pub mod data_dir;
 pub mod development;
 pub mod dir_watcher;
+pub mod disk;
 pub mod dns;
 pub mod grpc;
 pub mod health;

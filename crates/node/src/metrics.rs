@@ -209,7 +209,7 @@ impl Collector for ProcessCollector {
     }
 }
 
-fn put(
+pub(crate) fn put(
     encoder: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,

@@ -15,6 +15,7 @@ use hearth_node::NodeEnv;
 use hearth_node::admin::AdminServer;
 use hearth_node::config::Secret;
 use hearth_node::data_dir::{DataDir, DataDirError, DataDirOwner, write_atomic};
+use hearth_node::disk::DiskBudget;
 use hearth_node::health::Health;
 use hearth_node::listen::ListenError;
 use hearth_node::metrics::Metrics;
@@ -106,6 +107,7 @@ pub async fn start(
     health.set_ready("storage", false, "opening the databases");
     let (shutdown, metrics) = (Shutdown::new(health.clone()), Metrics::new("storage"));
     tls.register(&metrics);
+    DiskBudget::new(&options.data_dir).register(&metrics, &health);
     // The admin port opens first, so that liveness probes succeed during a long start.
     let admin = AdminServer {
         health: health.clone(),

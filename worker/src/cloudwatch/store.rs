@@ -210,6 +210,11 @@ impl MetricDatabase {
         let connection = Connection::open(file)?;
         connection.execute_batch(SCHEMA)?;
         let metrics = count_metrics(&connection)?;
+        // The database may exceed its limit by half, and that must fit the reserve of a small disk.
+        let reserve_bytes = hearth_node::disk::DiskBudget::new(file)
+            .space()
+            .reserve_bytes();
+        let max_bytes = options.max_size.0.min(reserve_bytes / 2);
         Ok(Self {
             source: changes::open(&connection, CHANGES_SCHEMA, MARK_ALL)?,
             inner: Mutex::new(Inner {
@@ -217,10 +222,10 @@ impl MetricDatabase {
                 recent: None,
                 metrics,
                 full_accounts: Vec::new(),
-                free_at_bytes: options.max_size.0,
+                free_at_bytes: max_bytes,
             }),
             may_have_changes: AtomicBool::new(true),
-            max_bytes: options.max_size.0,
+            max_bytes,
             keep_s: u64::from(options.days) * DAY_S,
         })
     }

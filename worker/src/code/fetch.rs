@@ -2,7 +2,7 @@
 //! it is written. [`super`] unpacks and caches them.
 
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use hearth_core::function::CodeRef;
 use hearth_core::ids::Digest;
 use hearth_core::image::{Descriptor, Reference};
+use hearth_node::disk::write_within_budget;
 use hearth_node::{NodeEnv, blocking};
 use hearth_oci_registry::{Image, Registry};
 use hearth_proto::internal::v1 as pb;
@@ -101,8 +102,8 @@ async fn create(path: &Path) -> io::Result<File> {
     created.unwrap_or_else(|ended| Err(io::Error::other(ended)))
 }
 
-async fn write(mut file: File, data: Bytes) -> io::Result<File> {
-    let written = blocking::run(move || file.write_all(&data).map(|()| file)).await;
+async fn write(file: File, data: Bytes) -> io::Result<File> {
+    let written = blocking::run(move || write_within_budget(&file, &data).map(|()| file)).await;
     written.unwrap_or_else(|ended| Err(io::Error::other(ended)))
 }
 

@@ -28,6 +28,7 @@ use futures::future::{BoxFuture, Shared};
 use hearth_core::function::CodeRef;
 use hearth_core::ids::Digest;
 use hearth_core::image::{Descriptor, Reference};
+use hearth_node::disk::DiskBudget;
 use hearth_oci_registry::Image;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use size::TreeSize;
@@ -84,6 +85,7 @@ type SharedBuild = Shared<BoxFuture<'static, Result<Arc<CodeDir>, Arc<CodeError>
 pub(crate) struct CodeStore {
     dir: PathBuf,
     capacity_bytes: u64,
+    disk: DiskBudget,
     source: Arc<dyn PackageSource>,
     metrics: WorkerMetrics,
     next: AtomicU64,
@@ -169,6 +171,7 @@ impl CodeStore {
         useless.extend(state.reopen_images(images));
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let store = Self {
+            disk: DiskBudget::new(&dir),
             dir,
             capacity_bytes,
             source,
@@ -339,11 +342,15 @@ impl CodeStore {
     }
 
     /// Evicts unreferenced trees, least recently used first, until the remaining trees plus `extra`
-    /// bytes fit in the cache.
+    /// bytes fit in the cache. The cache keeps no more than the disk has available besides it.
     fn shrink(&self, extra: u64) {
         let mut evicted = Vec::new();
+        let available_bytes = self.disk.space().available_bytes();
         let mut state = self.state();
-        while state.bytes.saturating_add(extra) > self.capacity_bytes {
+        let capacity_bytes = self
+            .capacity_bytes
+            .min(state.bytes.midpoint(available_bytes));
+        while state.bytes.saturating_add(extra) > capacity_bytes {
             let Some(path) = state.remove_oldest_unused() else {
                 break;
             };

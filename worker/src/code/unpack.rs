@@ -8,12 +8,13 @@
 //! - The worker owns the tree, and the function's user can read it.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Read, Seek};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use hearth_core::limits::{UNZIPPED_MAX_BYTES, ZIP_ENTRIES_MAX};
+use hearth_node::disk::write_within_budget;
 use zip::result::ZipError;
 use zip::{ExtraField, ZipArchive};
 
@@ -248,7 +249,7 @@ impl Unpacker<'_> {
         // Set-user-id bits are dropped. Every user can read the file, because the function's user
         // is not its owner.
         let mode = if executable { 0o755 } else { 0o644 };
-        let mut file = OpenOptions::new()
+        let file = OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(true)
@@ -276,7 +277,7 @@ impl Unpacker<'_> {
             if self.written > self.limits.bytes {
                 return Err(UnpackError::TooLarge(self.limits.bytes));
             }
-            file.write_all(&buffer[..n]).map_err(self.disk(path))?;
+            write_within_budget(&file, &buffer[..n]).map_err(self.disk(path))?;
         }
     }
 
@@ -340,7 +341,7 @@ pub fn check_archive(zip: &[u8], root: &Path) -> Result<(), UnpackError> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Cursor;
+    use std::io::{Cursor, Write as _};
     use std::os::unix::fs::MetadataExt;
 
     use zip::ZipWriter;

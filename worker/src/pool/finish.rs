@@ -191,6 +191,7 @@ impl Sandbox {
                 let ended = match fault {
                     FunctionFailure::Exited(_)
                     | FunctionFailure::Stopped
+                    | FunctionFailure::DiskShareExceeded
                     | FunctionFailure::Extension { .. } => OutcomeLabel::Exit,
                     FunctionFailure::MemoryPressure => OutcomeLabel::MemoryPressure,
                     _ => OutcomeLabel::InitError,

@@ -1,5 +1,6 @@
 //! Measures the memory of sandboxes, and frees some when they outgrow the worker: first idle
 //! sandboxes, then running ones, and last idle ones within a reservation. `crate::rules::memory` chooses them.
+//! Their `/tmp` is kept within the disk in the same way, by `crate::rules::scratch`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use super::Engine;
 use super::eviction::EvictionScope;
 use super::sandbox::Sandbox;
 use crate::rules::memory::{check_interval_ms, plan_termination};
+use crate::rules::scratch::{self, ScratchUser};
 
 /// The number of sandboxes that are measured each second without pressure. Each takes about 40 us.
 const SAMPLES_PER_SWEEP: usize = 64;
@@ -25,6 +27,43 @@ impl Engine {
             let pause_ms = check_interval_ms(self.relieve_pressure(), cpus);
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         }
+    }
+
+    /// Keeps each account's `/tmp` within its share of the disk. Never returns.
+    pub(crate) async fn watch_scratch(&self) {
+        while let Some(pause_ms) = self.relieve_disk() {
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        }
+        std::future::pending().await
+    }
+
+    /// Returns the time until the next check, or `None` if `/tmp` is not on a disk.
+    fn relieve_disk(&self) -> Option<u64> {
+        let mut space = self.sources.driver.scratch_space()?;
+        let (mut sandboxes, mut users) = (Vec::new(), Vec::new());
+        let all = self.all_sandboxes();
+        for sandbox in &all {
+            let Some((usage, is_idle)) = sandbox.scratch_usage() else {
+                continue;
+            };
+            space.free_bytes = space.free_bytes.saturating_sub(usage.pending_bytes);
+            sandboxes.push(sandbox);
+            users.push(ScratchUser {
+                account: &sandbox.pool.key.account,
+                used_bytes: usage.used_bytes,
+                is_idle,
+            });
+        }
+        let plan = scratch::plan(&users, space, self.condition.cpus.count());
+        for index in plan.victims {
+            warn!(
+                version = %sandboxes[index].pool.key,
+                used_mib = users[index].used_bytes >> 20,
+                "a sandbox was terminated: its account's /tmp exceeds its share of the disk"
+            );
+            sandboxes[index].terminate_for_disk();
+        }
+        Some(plan.next_check_ms)
     }
 
     fn all_sandboxes(&self) -> Vec<Arc<Sandbox>> {

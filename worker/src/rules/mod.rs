@@ -11,5 +11,6 @@ pub(crate) mod prepared_pool;
 pub(crate) mod report;
 pub(crate) mod sandbox;
 pub(crate) mod scaling;
+pub(crate) mod scratch;
 pub(crate) mod starts;
 pub(crate) mod telemetry;

@@ -41,6 +41,8 @@ pub(crate) enum FunctionFailure {
     Stopped,
     /// The worker ran out of memory, and the sandbox was above its estimate.
     MemoryPressure,
+    /// The `/tmp` of the account's sandboxes exceeded its share of the worker's disk.
+    DiskShareExceeded,
     /// An extension failed.
     Extension {
         failure: ExtensionFailure,
@@ -69,6 +71,7 @@ impl FunctionFailure {
             Self::InitTimedOut => "Sandbox.Timedout",
             Self::ResponseTooLarge(_) => "Function.ResponseSizeTooLarge",
             Self::MemoryPressure => "Sandbox.MemoryPressure",
+            Self::DiskShareExceeded => "Sandbox.DiskShareExceeded",
             Self::Stopped => "Sandbox.Failure",
             Self::Extension { failure, .. } => failure.error_type(),
         }
@@ -103,6 +106,10 @@ impl FunctionFailure {
                 );
             }
             Self::MemoryPressure => (self.error_type(), "The worker ran out of memory".to_owned()),
+            Self::DiskShareExceeded => (
+                self.error_type(),
+                "No space left for /tmp: the account has used its share of the worker's disk. Write less, or ask the operator for more space".to_owned(),
+            ),
             Self::Stopped => (
                 self.error_type(),
                 "The execution environment was stopped".to_owned(),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use hearth_node::disk::DiskSpace;
 
 use super::driver::{
     Checkpointer, CpuTimes, Diagnosis, Driver, DriverError, MemoryUsage, PreparedSandbox,
@@ -93,6 +94,10 @@ impl Driver for DriverSet {
 
     fn memory_usage(&self) -> Option<MemoryUsage> {
         self.native.memory_usage()
+    }
+
+    fn scratch_space(&self) -> Option<DiskSpace> {
+        self.native.scratch_space()
     }
 
     fn private_networks(&self) -> Option<&dyn PrivateNetworks> {

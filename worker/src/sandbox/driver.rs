@@ -14,6 +14,7 @@ use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
+use hearth_node::disk::DiskSpace;
 use hearth_node::dns::DnsServer;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -109,6 +110,11 @@ pub trait Driver: Send + Sync + Debug {
 
     /// Returns the memory of all sandboxes together, or `None` without cgroups.
     fn memory_usage(&self) -> Option<MemoryUsage> {
+        None
+    }
+
+    /// Returns the space of the disk that has the sandboxes' `/tmp`, or `None` if no disk has them.
+    fn scratch_space(&self) -> Option<DiskSpace> {
         None
     }
 
@@ -370,6 +376,15 @@ pub trait RuntimeApiListener: Send + Debug {
     async fn accept(&mut self) -> io::Result<Box<dyn RuntimeApiStream>>;
 }
 
+/// The space that a sandbox's `/tmp` takes on the worker's disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ScratchUsage {
+    /// The bytes that the disk holds, or will hold after the writeback.
+    pub used_bytes: u64,
+    /// The part that is not written back yet, which the disk still counts as free.
+    pub pending_bytes: u64,
+}
+
 /// The memory of all sandboxes of a driver, in MB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryUsage {
@@ -441,6 +456,11 @@ pub trait SandboxControl: Send + Sync + Debug {
     /// Returns the current memory use in bytes, without the file cache. `None` without cgroups and
     /// after the exit.
     fn memory_used_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns the space that `/tmp` takes, or `None` if it is not on a disk and after the exit.
+    fn scratch_usage(&self) -> Option<ScratchUsage> {
         None
     }
 

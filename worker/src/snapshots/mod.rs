@@ -268,6 +268,8 @@ impl SnapshotStore {
             snapshot.discard();
             drop(self.take_unwanted(|_| true));
         })?;
+        // A snapshot only saves time, so it must leave as much as it takes.
+        hearth_node::disk::DiskBudget::new(&self.disk_dir).check_write(2 * (size_mib << 20))?;
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)

@@ -35,8 +35,9 @@ impl Worker {
             }
         });
         let (engine, token) = (Arc::clone(&self.engine), self.streams.clone());
-        self.shutdown.spawn("memory", async move {
-            token.run_until_cancelled(engine.watch_memory()).await;
+        self.shutdown.spawn("memory and /tmp", async move {
+            let watching = futures::future::join(engine.watch_memory(), engine.watch_scratch());
+            token.run_until_cancelled(watching).await;
         });
         if let Some(exporter) = self.engine.logs.span_exporter.clone() {
             // The session ends after the last sandbox has exited.

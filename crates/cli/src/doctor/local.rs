@@ -4,19 +4,24 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use hearth_node::NodeEnv;
+use hearth_node::disk::DiskSpace;
 use hearth_node::tls::{Credentials, NodeRole, TlsFiles, rfc3339};
 use hearth_worker::runtimes;
 use hearth_worker::sandbox::native::diagnose_host;
 
 use super::Report;
-use crate::machine::{DATA_DIR, LocalNode, Machine, RELEASE, host, probe, systemd};
+use crate::machine::{DATA_DIR, LocalNode, Machine, RELEASE, probe, systemd};
 
 /// The free space below which a disk gets a warning, in bytes.
 const DISK_LOW_BYTES: u64 = 5 << 30;
 /// The programs that a worker runs, each with its Debian package.
 const WORKER_PROGRAMS: [(&str, &str); 2] = [("nft", "nftables"), ("mkfs.ext4", "e2fsprogs")];
 
-pub(super) async fn check(report: &mut Report, machine: Option<&Machine>) -> anyhow::Result<()> {
+pub(super) async fn check(
+    report: &mut Report,
+    machine: Option<&Machine>,
+    data_dir: Option<&Path>,
+) -> anyhow::Result<()> {
     anyhow::ensure!(
         nix::unistd::geteuid().is_root(),
         "the checks of this machine need root"
@@ -25,7 +30,7 @@ pub(super) async fn check(report: &mut Report, machine: Option<&Machine>) -> any
         check_sandboxes(report);
     }
     let Some(machine) = machine else {
-        check_disk(report, DATA_DIR.as_ref());
+        check_disk(report, data_dir.unwrap_or_else(|| DATA_DIR.as_ref()));
         if !systemd::is_running() {
             let fix = "use `hearth up`, or set nodes up by hand (docs/operate/multi-node.md)";
             report.warn(
@@ -135,34 +140,24 @@ fn check_disks(report: &mut Report, nodes: &[LocalNode]) {
             check_disk(report, &node.data_dir);
         }
     }
-    let Some(worker) = nodes.iter().find(|node| node.role == NodeRole::Worker) else {
-        return;
-    };
-    let is_durable =
-        |node: &&LocalNode| matches!(node.role, NodeRole::Controller | NodeRole::Storage);
-    if let Some(other) = nodes
-        .iter()
-        .filter(is_durable)
-        .find(|n| device(n) == device(worker))
-    {
-        let text = format!("functions can fill the disk of {other} with their /tmp");
-        let fix = format!(
-            "mount a disk of its own at {} (docs/operate/operations.md, \"A disk is full\")",
-            worker.data_dir.display()
-        );
-        report.warn("disks", text, fix);
-    }
 }
 
 fn check_disk(report: &mut Report, dir: &Path) {
-    let fix = "free some space; never delete files of a controller or of the storage";
-    match host::free_bytes(dir) {
-        Ok(free) => {
-            let text = format!("{} has {} MiB free", dir.display(), free >> 20);
-            match free {
-                ..host::DISK_MIN_BYTES => report.fail("disks", text, fix),
-                host::DISK_MIN_BYTES..DISK_LOW_BYTES => report.warn("disks", text, fix),
-                _ => report.ok("disks", text),
+    let fix = "delete objects, items or functions, or free other space; never delete files of a controller or of the storage";
+    match DiskSpace::at(dir) {
+        Ok(space) => {
+            let text = format!(
+                "{} has {} MiB for accounts' data, besides a reserve of {} MiB",
+                dir.display(),
+                space.available_bytes() >> 20,
+                space.reserve_bytes() >> 20
+            );
+            if space.is_exhausted() {
+                report.fail("disks", format!("the disk is full: {text}"), fix);
+            } else if space.available_bytes() < DISK_LOW_BYTES {
+                report.warn("disks", text, fix);
+            } else {
+                report.ok("disks", text);
             }
         }
         Err(error) => report.fail(

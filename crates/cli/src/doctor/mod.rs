@@ -98,7 +98,7 @@ pub(crate) async fn run(args: DoctorArgs) -> anyhow::Result<()> {
     let machine = Machine::load()?;
     let is_remote = machine.is_none() && (context.is_some() || args.at.controller.is_some());
     if !is_remote {
-        local::check(&mut report, machine.as_ref()).await?;
+        local::check(&mut report, machine.as_ref(), args.at.data_dir.as_deref()).await?;
     }
     let summary = cluster::check(&mut report, &args.at, context.as_ref()).await?;
     crate::show(std::io::stdout(), &report.text())?;

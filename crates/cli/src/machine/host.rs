@@ -9,7 +9,7 @@ use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 
 /// The free space that a machine needs for its data, in bytes. Controllers leave 1 GiB free.
-pub(crate) const DISK_MIN_BYTES: u64 = 2 << 30;
+pub(super) const DISK_MIN_BYTES: u64 = 2 << 30;
 const LOCK_FILE: &str = "/run/hearth-machine.lock";
 /// An address for documentation, which only a default route covers.
 const OUTSIDE: &str = "203.0.113.1:9";
@@ -83,19 +83,11 @@ pub(super) fn check_port(address: SocketAddr) -> anyhow::Result<()> {
     }
 }
 
-/// Returns the free bytes of the file system that has, or will have, `path`.
-pub(crate) fn free_bytes(path: &Path) -> anyhow::Result<u64> {
-    let existing = path.ancestors().find(|path| path.exists()).unwrap_or(path);
-    let stats = nix::sys::statvfs::statvfs(existing)
-        .with_context(|| format!("inspecting the disk of {}", existing.display()))?;
-    Ok(stats
-        .blocks_available()
-        .saturating_mul(stats.fragment_size()))
-}
-
 /// Fails unless the file system of `path` has `needed` free bytes.
 pub(super) fn check_space(path: &Path, needed: u64) -> anyhow::Result<()> {
-    let free = free_bytes(path)?;
+    let space = hearth_node::disk::DiskSpace::at(path);
+    let space = space.with_context(|| format!("inspecting the disk of {}", path.display()))?;
+    let free = space.free_bytes;
     ensure!(
         free >= needed,
         "the disk of {} has {} MiB free, and {} MiB are needed: free some space, and run this command again",

@@ -10,7 +10,7 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, File, FileTimes, OpenOptions};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
@@ -21,6 +21,7 @@ use flate2::read::MultiGzDecoder;
 use hearth_core::ids::Digest;
 use hearth_core::image::ReferenceError;
 use hearth_core::limits::{IMAGE_ENTRIES_MAX, IMAGE_MAX_BYTES};
+use hearth_node::disk::write_within_budget;
 use sha2::{Digest as _, Sha256};
 use tar::{Archive, Entry, EntryType};
 
@@ -467,7 +468,7 @@ impl Unpacker<'_> {
         modified_s: u64,
         content: &mut impl Read,
     ) -> Result<(), LayerError> {
-        let mut file = self.create(name, path, mode)?;
+        let file = self.create(name, path, mode)?;
         let mut buffer = vec![0; 64 * 1024];
         loop {
             let n = content.read(&mut buffer).map_err(archive)?;
@@ -475,7 +476,7 @@ impl Unpacker<'_> {
                 break;
             }
             self.budget.take_bytes(n as u64)?;
-            file.write_all(&buffer[..n]).map_err(self.disk(path))?;
+            write_within_budget(&file, &buffer[..n]).map_err(self.disk(path))?;
         }
         // Preserve the modification time, because Python discards compiled byte code when its
         // source's time has changed.
@@ -511,7 +512,7 @@ impl Unpacker<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Cursor;
+    use std::io::{Cursor, Write as _};
     use std::os::unix::fs::MetadataExt;
 
     use flate2::write::GzEncoder;

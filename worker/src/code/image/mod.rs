@@ -216,6 +216,8 @@ impl CodeStore {
         budget: Arc<UnpackBudget>,
     ) -> Result<Arc<CodeDir>, CodeError> {
         self.shrink(layer.blob.size_bytes);
+        let room = self.disk.check_write(layer.blob.size_bytes);
+        room.map_err(|full| disk(&self.dir)(full.into()))?;
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let building = StagingArea::new(self.dir.join(BUILDING), number);
         self.source

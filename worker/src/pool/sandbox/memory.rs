@@ -1,10 +1,11 @@
-//! The measurements of a sandbox's memory, and its termination under memory pressure.
+//! The measurements of a sandbox's memory and `/tmp`, and its termination under pressure.
 
 use hearth_core::ids::MonotonicMs;
 
 use super::{FunctionFailure, Sandbox, mib};
 use crate::rules::memory::RunningSandbox;
 use crate::rules::sandbox::State;
+use crate::sandbox::driver::ScratchUsage;
 
 impl Sandbox {
     /// Returns the time of the last sample, or `None` if the use cannot have changed since.
@@ -80,7 +81,22 @@ impl Sandbox {
             .update_profile(|profile| profile.on_sample(limit_mib.into(), now));
         // The report of the invocation must have the current peak.
         self.life().peak.read_us = 0;
-        self.stop_with(FunctionFailure::MemoryPressure);
+        self.kill_with(FunctionFailure::MemoryPressure);
+    }
+
+    /// Returns the space that `/tmp` takes, and whether the sandbox is idle.
+    pub(in crate::pool) fn scratch_usage(&self) -> Option<(ScratchUsage, bool)> {
+        let usage = self.launched.control.get()?.scratch_usage()?;
+        Some((usage, self.life().state == State::Idle))
+    }
+
+    /// Kills the sandbox without a shutdown phase, in which it could continue to write.
+    pub(in crate::pool) fn terminate_for_disk(&self) {
+        self.kill_with(FunctionFailure::DiskShareExceeded);
+    }
+
+    fn kill_with(&self, failure: FunctionFailure) {
+        self.stop_with(failure);
         if let Some(control) = self.launched.control.get() {
             control.kill();
         }

@@ -1,6 +1,8 @@
 //! Removes the cgroups and scratch images of exited sandboxes, in a dedicated thread.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -21,23 +23,40 @@ const PAUSE: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 enum Leftover {
     Group(Box<dyn Cgroup>),
-    Scratch(ScratchMount),
+    Scratch {
+        mount: ScratchMount,
+        _space: PendingSpace,
+    },
+}
+
+/// The disk space of a queued image. It counts in [`Cleaner::pending_bytes`] until it is dropped.
+#[derive(Debug)]
+struct PendingSpace {
+    total: Arc<AtomicU64>,
+    bytes: u64,
+}
+
+impl Drop for PendingSpace {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
 }
 
 impl Leftover {
     fn remove(&self) -> io::Result<()> {
         match self {
             Self::Group(group) => group.remove(),
-            // Only the contents are discarded here. The kernel frees the disk image when its
-            // descriptor is closed.
-            Self::Scratch(scratch) => scratch.discard(),
+            Self::Scratch { mount, .. } => mount.discard(),
         }
     }
 }
 
 /// A handle that queues the cgroups and `/tmp` disk images of exited sandboxes for removal.
 #[derive(Debug, Clone)]
-pub(in crate::sandbox) struct Cleaner(SyncSender<Leftover>);
+pub(in crate::sandbox) struct Cleaner {
+    queue: SyncSender<Leftover>,
+    pending_bytes: Arc<AtomicU64>,
+}
 
 impl Cleaner {
     /// Starts the thread. It exits once every clone of the cleaner and every [`OwnedGroup`] is
@@ -47,7 +66,16 @@ impl Cleaner {
         let thread = std::thread::Builder::new()
             .name("cgroup-cleaner".to_owned())
             .spawn(move || clean(&receiver))?;
-        Ok((Self(sender), thread))
+        let cleaner = Self {
+            queue: sender,
+            pending_bytes: Arc::default(),
+        };
+        Ok((cleaner, thread))
+    }
+
+    /// Returns the disk space that the queued images still take.
+    pub(in crate::sandbox) fn pending_bytes(&self) -> u64 {
+        self.pending_bytes.load(Ordering::Relaxed)
     }
 
     pub(in crate::sandbox) fn own(&self, group: Box<dyn Cgroup>) -> OwnedGroup {
@@ -66,7 +94,7 @@ impl Cleaner {
 
     fn dispose(&self, rubbish: Leftover) {
         if let Err(TrySendError::Full(rubbish) | TrySendError::Disconnected(rubbish)) =
-            self.0.try_send(rubbish)
+            self.queue.try_send(rubbish)
             && let Err(error) = rubbish.remove()
         {
             tracing::warn!(?rubbish, %error, "a part of a terminated sandbox cannot be removed");
@@ -128,8 +156,13 @@ impl OwnedScratch {
 
 impl Drop for OwnedScratch {
     fn drop(&mut self) {
-        if let Some(scratch) = self.scratch.take() {
-            self.cleaner.dispose(Leftover::Scratch(scratch));
+        if let Some(mount) = self.scratch.take() {
+            // An image that cannot be measured counts as used space until it is removed.
+            let bytes = mount.written_bytes().unwrap_or(0);
+            let total = Arc::clone(&self.cleaner.pending_bytes);
+            total.fetch_add(bytes, Ordering::Relaxed);
+            let _space = PendingSpace { total, bytes };
+            self.cleaner.dispose(Leftover::Scratch { mount, _space });
         }
     }
 }

@@ -250,6 +250,18 @@ impl SandboxControl for LinuxControl {
         self.0.with_group(None, |group| group.memory_used_bytes())
     }
 
+    fn scratch_usage(&self) -> Option<crate::sandbox::driver::ScratchUsage> {
+        let owned = self
+            .0
+            .scratch
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let usage = owned.as_ref()?.scratch().usage();
+        usage
+            .inspect_err(|error| tracing::warn!(%error, "a sandbox's /tmp cannot be measured"))
+            .ok()
+    }
+
     fn freeze(&self) -> io::Result<()> {
         self.0.with_group(Ok(()), |group| group.set_frozen(true))
     }

@@ -11,6 +11,7 @@ use std::thread::JoinHandle;
 use async_trait::async_trait;
 use hearth_core::limits::MEMORY_MIN_MIB;
 use hearth_core::vpc::{Interface, Subnet};
+use hearth_node::disk::DiskSpace;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::net::unix::pipe::Receiver;
 
@@ -426,6 +427,17 @@ impl Driver for NativeDriver {
             quota,
             ..super::cpu_times::read()?
         })
+    }
+
+    fn scratch_space(&self) -> Option<DiskSpace> {
+        let directory = self.config.scratch_dir.as_ref()?;
+        // The space of exited sandboxes counts as free, so that no other is terminated for it.
+        let pending_bytes = self
+            .parts()
+            .map_or(0, |parts| parts.cleaner.pending_bytes());
+        let mut space = hearth_node::disk::DiskBudget::new(directory).space();
+        space.free_bytes += pending_bytes;
+        Some(space)
     }
 
     fn memory_usage(&self) -> Option<MemoryUsage> {

@@ -4,22 +4,25 @@
 //! A tmpfs is not used, because it would count towards the function's memory, unlike `/tmp` on AWS.
 //! Project quotas are not used, because many kernels lack them.
 //!
-//! One descriptor keeps everything alive. When it and the sandbox's mount are closed, the kernel
+//! Descriptors keep everything alive. When they and the sandbox's mount are closed, the kernel
 //! frees the loop device and the file, even after a crash of the worker.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::os::unix::fs::{FileExt, PermissionsExt, chown};
+use std::os::unix::fs::{FileExt, MetadataExt as _, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use nix::errno::Errno;
+use nix::fcntl::{FallocateFlags, fallocate};
+use nix::sys::statvfs::fstatvfs;
 use nix::unistd::{Whence, lseek};
 
 use super::prebuilt::PrebuiltPool;
+use crate::sandbox::driver::ScratchUsage;
 use crate::sandbox::sys;
 use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOSUID};
 
@@ -128,9 +131,14 @@ impl ImageBuilder {
         // The loop device's descriptor can be closed, because the mounted file system keeps the
         // device open.
         drop(device);
-        let scratch = ScratchMount { mount };
+        let mut scratch = ScratchMount {
+            mount,
+            image: file,
+            empty: ImageSize::default(),
+        };
         fs::set_permissions(scratch.path(), Permissions::from_mode(0o1777))?;
         fs::remove_dir(scratch.path().join("lost+found"))?;
+        scratch.empty = scratch.size()?;
         Ok(scratch)
     }
 }
@@ -224,9 +232,41 @@ fn attach(file: &File) -> io::Result<(File, std::ffi::CString)> {
 #[derive(Debug)]
 pub(in crate::sandbox) struct ScratchMount {
     mount: OwnedFd,
+    /// The file behind the loop device.
+    image: File,
+    /// The size before the first use.
+    empty: ImageSize,
+}
+
+/// The size of an image in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+struct ImageSize {
+    /// The used part of its file system. This includes writes that are still in the page cache.
+    files: u64,
+    /// The allocated part of its file. Deleting a file in `/tmp` does not reduce it.
+    allocated: u64,
 }
 
 impl ScratchMount {
+    fn size(&self) -> io::Result<ImageSize> {
+        let stats = fstatvfs(&self.mount)?;
+        Ok(ImageSize {
+            files: (stats.blocks() - stats.blocks_free()) * stats.fragment_size(),
+            allocated: self.image.metadata()?.blocks() * 512,
+        })
+    }
+
+    /// Returns the space that the sandbox's writes take on the worker's disk.
+    pub(in crate::sandbox) fn usage(&self) -> io::Result<ScratchUsage> {
+        let size = self.size()?;
+        let files = size.files.saturating_sub(self.empty.files);
+        let allocated = size.allocated.saturating_sub(self.empty.allocated);
+        Ok(ScratchUsage {
+            used_bytes: files.max(allocated),
+            pending_bytes: files.saturating_sub(allocated),
+        })
+    }
+
     /// Returns the mount's descriptor, for the spawner.
     pub(in crate::sandbox) fn descriptor(&self) -> BorrowedFd<'_> {
         self.mount.as_fd()
@@ -237,8 +277,24 @@ impl ScratchMount {
         format!("/proc/self/fd/{}", self.mount.as_raw_fd()).into()
     }
 
-    /// Discards the contents, so that the unmount has nothing to write.
+    /// Returns the space that the sandbox's writes have allocated on the worker's disk.
+    pub(in crate::sandbox) fn written_bytes(&self) -> io::Result<u64> {
+        let allocated = self.image.metadata()?.blocks() * 512;
+        Ok(allocated.saturating_sub(self.empty.allocated))
+    }
+
+    /// Discards the contents, so that the unmount has nothing to write, and frees their space. The
+    /// kernel would free it only some time after the last descriptor is closed.
     pub(in crate::sandbox) fn discard(&self) -> io::Result<()> {
-        sys::block::discard_ext4(File::open(self.path())?)
+        sys::block::discard_ext4(File::open(self.path())?)?;
+        if self.written_bytes()? == 0 {
+            return Ok(());
+        }
+        let mode = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+        let length = self.image.metadata()?.len().cast_signed();
+        match fallocate(&self.image, mode, 0, length) {
+            Ok(()) | Err(Errno::EOPNOTSUPP) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 }

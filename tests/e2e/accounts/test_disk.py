@@ -1,0 +1,111 @@
+"""Red fills a small disk in each way that it can. No node exits, blue gets no error, and red can clean up."""
+
+import contextlib
+import json
+import os
+import subprocess
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from support.accounts import create_account
+from support.harness import Cluster, create, hearth, invoke, until
+from support.metrics import metric
+from support.principals import error_of
+
+MIB = 1 << 20
+WRITE = """
+import os, uuid
+
+def handler(mib, context):
+    with open(f"/tmp/{uuid.uuid4()}", "wb", buffering=0) as file:
+        for _ in range(mib):
+            file.write(b"x" * (1 << 20))
+    return mib
+"""
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    disk = tmp_path_factory.mktemp("disk")
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=600m", "hearth-test", disk], check=True)
+    with contextlib.ExitStack() as stack:
+        stack.callback(subprocess.run, ["umount", "-l", disk], check=False)
+        cluster = Cluster(disk / "cluster").start()
+        stack.callback(cluster.stop)
+        cluster.disk = disk
+        yield cluster
+
+
+def create_tenant(cluster, name):
+    account = create_account(cluster, name)
+    account.functions, account.s3 = account.client(), account.client("s3")
+    create(account.functions, "write", {"app.py": WRITE}, role=account.role, MemorySize=2048, Timeout=60)
+    account.s3.create_bucket(Bucket=name)
+    return account
+
+
+@pytest.fixture(scope="module")
+def red(cluster):
+    return create_tenant(cluster, "red")
+
+
+@pytest.fixture(scope="module")
+def blue(cluster):
+    return create_tenant(cluster, "blue")
+
+
+def assert_works(account):
+    assert invoke(account.functions, "write", 1)[1] == 1
+    account.s3.put_object(Bucket=account.name, Key="small", Body=b"x" * MIB)
+    account.client("ssm").put_parameter(Name="p", Value="v", Type="String", Overwrite=True)
+
+
+def test_functions_that_fill_tmp_are_terminated(cluster, red, blue):
+    assert_works(blue)
+    with ThreadPoolExecutor(6) as pool:
+        calls = [pool.submit(invoke, red.functions, "write", 480) for _ in range(6)]
+        while not all(call.done() for call in calls):
+            assert_works(blue)
+    assert {call.result()[1]["errorType"] for call in calls} == {"Sandbox.DiskShareExceeded"}
+    assert invoke(red.functions, "write", 100)[1] == 100
+    # A new configuration replaces the sandbox, which frees its /tmp.
+    red.functions.update_function_configuration(FunctionName="write", Timeout=61)
+    assert_works(red)
+
+
+def test_objects_leave_room_for_other_accounts(cluster, red, blue):
+    keys = []
+    while not (code := error_of(red.s3.put_object, Bucket="red", Key=str(len(keys)), Body=b"x" * 8 * MIB)[0]):
+        keys.append(str(len(keys)))
+    assert len(keys) > 10, code
+    assert_works(blue)
+    for key in keys:
+        red.s3.delete_object(Bucket="red", Key=key)
+    until(lambda: not error_of(red.s3.put_object, Bucket="red", Key="big", Body=b"x" * 8 * MIB)[0], "space is free")
+
+
+def test_a_full_disk_is_reported_and_allows_deletions(cluster, red):
+    controller = cluster.nodes("controller")[0]
+
+    def warnings():
+        return json.load(urllib.request.urlopen(f"http://{controller['admin_addr']}/readyz")).get("warnings", {})
+
+    red.s3.put_object(Bucket="red", Key="old", Body=b"x")
+    assert not warnings()
+    with open(cluster.disk / "filler", "wb") as filler:
+        # This takes a part of the reserve too, so that space which nodes free meanwhile does not matter.
+        taken = metric(controller, "hearth_disk_available_bytes") + metric(controller, "hearth_disk_reserve_bytes") / 2
+        os.posix_fallocate(filler.fileno(), 0, int(taken))
+    try:
+        assert "disk" in warnings() and metric(controller, "hearth_disk_available_bytes") == 0
+        assert "the disk is full" in hearth(cluster, "doctor", check=False).stdout
+        assert "disk is full" in error_of(red.s3.put_object, Bucket="red", Key="new", Body=b"x")[1]
+        code = {"app.py": WRITE, "data": os.urandom(MIB)}
+        assert error_of(lambda: create(red.functions, "other", code, role=red.role))[0]
+        red.s3.delete_object(Bucket="red", Key="old")
+        red.functions.delete_function(FunctionName="write")
+    finally:
+        os.unlink(cluster.disk / "filler")
+    assert not warnings()
