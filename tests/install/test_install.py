@@ -210,6 +210,18 @@ def test_an_operator_deploys_the_example_over_tls_from_another_computer(three, t
     assert "3 of 3 controllers respond" in run(hearth, "doctor")
 
 
+def test_roles_without_sandboxes_are_confined(three):
+    first, roles = three[1], ("controller", "gateway", "storage")
+    for role in roles:
+        first.run(f"systemd-analyze security --threshold=30 hearth@{role}")
+        pid = first.run(f"systemctl show --value --property MainPID hearth@{role}").stdout.strip()
+        assert first.run(f"stat --format=%U /proc/{pid}").stdout.strip() == f"hearth-{role}"
+        find = f"setpriv --reuid=hearth-{role} --regid=hearth-{role} --clear-groups find"
+        assert first.run(f"cd /; {find} /etc/hearth/secrets /opt/hearth -writable").stdout == ""
+        others = " ".join(f"/var/lib/hearth/{one} /etc/hearth/{one}.toml" for one in ("worker", *roles) if one != role)
+        assert first.run(f"cd /; {find} {others} -maxdepth 0 -readable").stdout == ""
+
+
 def test_the_support_bundle_has_no_secret(three):
     first = three[1]
     first.run("hearth doctor --bundle support.zip")

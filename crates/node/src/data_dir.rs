@@ -237,6 +237,8 @@ fn write_synced(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
         .create(true)
         .truncate(true)
         .mode(mode)
+        // Root also writes into the directories of other users, who could have left a link there.
+        .custom_flags(nix::fcntl::OFlag::O_NOFOLLOW.bits())
         .open(path)?;
     // Set the mode explicitly, because a temporary file left by a crash would keep its old mode.
     // This happens before any secret is written to the file.

@@ -231,7 +231,9 @@ pub(super) fn remove_all(roles: &[NodeRole]) -> anyhow::Result<()> {
     begin(roles)?;
     remove(&config_path(MACHINE_FILE))?;
     remove_files()?;
-    remove(systemd::LOCAL_UNIT.as_ref())?;
+    for (name, _) in systemd::UNITS {
+        remove(&Path::new(systemd::LOCAL_UNIT_DIR).join(name))?;
+    }
     for name in ["current", "releases"] {
         remove(&Path::new(systemd::INSTALL_DIR).join(name))?;
     }

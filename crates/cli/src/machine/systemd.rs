@@ -15,10 +15,26 @@ use tokio::process::Command;
 
 use super::{LocalNode, RELEASE, host, probe};
 
-const UNIT: &str = include_str!("../../../../deploy/systemd/hearth@.service");
-const PACKAGED_UNIT: &str = "/lib/systemd/system/hearth@.service";
-/// The place of the unit on machines without the Debian package.
-pub(super) const LOCAL_UNIT: &str = "/etc/systemd/system/hearth@.service";
+/// The names and the contents of the unit files.
+pub(super) const UNITS: [(&str, &str); 2] = [
+    (
+        "hearth@.service",
+        include_str!("../../../../deploy/systemd/hearth@.service"),
+    ),
+    (
+        "hearth@worker.service",
+        include_str!("../../../../deploy/systemd/hearth@worker.service"),
+    ),
+];
+const PACKAGED_UNIT_DIR: &str = "/lib/systemd/system";
+/// The place of the units on machines without the Debian package.
+pub(super) const LOCAL_UNIT_DIR: &str = "/etc/systemd/system";
+/// The users of the roles without privileges, in the format of sysusers.d(5).
+const USERS: [&str; 3] = [
+    "u hearth-controller",
+    "u hearth-gateway",
+    "u hearth-storage",
+];
 pub(super) const INSTALL_DIR: &str = "/opt/hearth";
 /// The time limit of `systemctl`. It exceeds the unit's `TimeoutStopSec`.
 const COMMAND_LIMIT: Duration = Duration::from_secs(17 * 60);
@@ -79,6 +95,9 @@ pub(crate) async fn journal(role: NodeRole, count: u32) -> anyhow::Result<String
 pub(crate) async fn last_error(role: NodeRole) -> String {
     let log = journal(role, 200).await.unwrap_or_default();
     let error = log.lines().rev().find_map(|l| l.strip_prefix("hearth: "));
+    // Systemd reports it if the unit's user or namespaces cannot be set up.
+    let of_systemd = || log.lines().rev().find(|l| l.contains("Failed at step"));
+    let error = error.or_else(of_systemd);
     error.unwrap_or("it logged no error").to_owned()
 }
 
@@ -96,7 +115,7 @@ pub(crate) fn version_of(executable: &Path) -> Option<&str> {
     Some(name.split_once('_')?.0)
 }
 
-/// Installs the unit and a copy of this executable, and returns the path of the copy.
+/// Installs the units, their users and a copy of this executable, and returns the path of the copy.
 pub(super) async fn install() -> anyhow::Result<PathBuf> {
     let (content, path) = own_release()?;
     if !path.exists() {
@@ -105,10 +124,14 @@ pub(super) async fn install() -> anyhow::Result<PathBuf> {
         write_atomic(&path, &content, 0o755)
             .with_context(|| format!("writing {}", path.display()))?;
     }
-    if !Path::new(PACKAGED_UNIT).exists() {
-        write_atomic(LOCAL_UNIT.as_ref(), UNIT.as_bytes(), 0o644)
-            .with_context(|| format!("writing {LOCAL_UNIT}"))?;
+    for (name, text) in UNITS {
+        let local = Path::new(LOCAL_UNIT_DIR).join(name);
+        if !Path::new(PACKAGED_UNIT_DIR).join(name).exists() {
+            write_atomic(&local, text.as_bytes(), 0o644)
+                .with_context(|| format!("writing {}", local.display()))?;
+        }
     }
+    run("systemd-sysusers", &[&["--inline"][..], &USERS].concat()).await?;
     run("systemctl", &["daemon-reload"]).await?;
     Ok(path)
 }

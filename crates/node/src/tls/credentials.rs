@@ -96,7 +96,7 @@ impl KeyPem {
 
     /// Writes the key to a file that only its owner can read.
     pub fn save(&self, path: &Path) -> Result<(), CredentialsError> {
-        write_atomic(path, self.0.as_bytes(), 0o600).map_err(io_error("write", path))
+        save_file(path, &self.0, 0o600)
     }
 }
 
@@ -143,7 +143,7 @@ impl CaBundle {
 
     /// Writes the bundle to a file that every user can read.
     pub fn save(&self, path: &Path) -> Result<(), CredentialsError> {
-        write_atomic(path, self.pem().as_bytes(), 0o644).map_err(io_error("write", path))
+        save_file(path, &self.pem(), 0o644)
     }
 }
 
@@ -238,9 +238,23 @@ impl Credentials {
             .map_err(io_error("create", dir))?;
         let files = TlsFiles::in_dir(dir);
         self.bundle.save(&files.ca)?;
-        let text = self.node_pem();
-        write_atomic(&files.cert, text.as_bytes(), 0o600).map_err(io_error("write", &files.cert))
+        save_file(&files.cert, &self.node_pem(), 0o600)
     }
+}
+
+/// Writes a file that belongs to the owner of its directory. Root rotates the files of running nodes,
+/// which have users of their own.
+fn save_file(path: &Path, text: &str, mode: u32) -> Result<(), CredentialsError> {
+    use std::os::unix::fs::{MetadataExt as _, lchown};
+    let save = || {
+        write_atomic(path, text.as_bytes(), mode)?;
+        if std::fs::symlink_metadata(path)?.uid() != 0 {
+            return Ok(());
+        }
+        let dir = std::fs::metadata(std::path::absolute(path)?.with_file_name(""))?;
+        lchown(path, Some(dir.uid()), None)
+    };
+    save().map_err(io_error("write", path))
 }
 
 fn io_error<'a>(
