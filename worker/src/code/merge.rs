@@ -13,9 +13,9 @@ use hearth_core::ids::Digest;
 use sha2::Digest as _;
 
 /// Returns the cache key for the merged tree of several layers. It is a hash of their digests in
-/// order, and can never equal the digest of an archive.
+/// order. Archives are keyed by another hash function, so no upload has this key.
 pub(crate) fn merged_digest(layers: &[CodeRef]) -> Digest {
-    let mut hash = sha2::Sha256::new_with_prefix(b"hearth layers\n");
+    let mut hash = sha2::Sha512_256::new_with_prefix(b"hearth layers\n");
     for layer in layers {
         hash.update(layer.digest.0);
     }

@@ -281,7 +281,7 @@ fn image_wait(is_provisioned: bool, is_late: bool) -> Duration {
 async fn fetch(engine: &Engine, sandbox: &Sandbox) -> Result<Package, LaunchError> {
     let clock = &engine.node_env.clock;
     let began = clock.monotonic_us();
-    let package = Package::ensure(&engine.sources.code, &sandbox.pool.version)
+    let package = Package::ensure(&engine.sources.code, &sandbox.pool.key.account, &sandbox.pool.version)
         .await
         .map_err(|error| {
             let chain: Vec<String> = causes(&*error).map(ToString::to_string).collect();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_core::function::{FunctionConfig, FunctionVersion, PackageType};
+use hearth_core::ids::AccountId;
 use hearth_core::image::{ImageOverrides, Process};
 
 use super::prepared_pool::SandboxBase;
@@ -94,12 +95,13 @@ impl Package {
     /// Returns the version's package. Fetches it now if necessary.
     pub(crate) async fn ensure(
         store: &Arc<CodeStore>,
+        account: &AccountId,
         version: &FunctionVersion,
     ) -> Result<Self, Arc<CodeError>> {
         let config = &version.config;
         if config.package_type == PackageType::Image {
             return store
-                .ensure_image(&version.code, config)
+                .ensure_image(account, &version.code, config)
                 .await
                 .map(Self::Image);
         }

@@ -249,7 +249,7 @@ impl Engine {
         let Some(config) = pack.start_cache.as_ref().filter(is_current) else {
             return Ok(BuildOutcome::Skipped);
         };
-        let package = Package::ensure(&sources.code, version)
+        let package = Package::ensure(&sources.code, &key.account, version)
             .await
             .map_err(io::Error::other)?;
         let Package::Archive { code, layers } = &package else {

@@ -130,10 +130,10 @@ impl PrepareTasks {
             return Some(Err(("InvalidRuntime".into(), error.to_string())));
         }
         let ensured = match config.package_type {
-            PackageType::Image => self.image(&runnable.version).await?,
+            PackageType::Image => self.image(key, &runnable.version).await?,
             PackageType::Zip => {
                 let _place = self.places.acquire().await.ok()?;
-                Package::ensure(&self.engine.sources.code, &runnable.version).await
+                Package::ensure(&self.engine.sources.code, &key.account, &runnable.version).await
             }
         };
         if let Ok(package) = &ensured {
@@ -175,9 +175,14 @@ impl PrepareTasks {
 
     /// Returns the image of a version, or the reason why it is missing. Returns `None` when the
     /// worker stops.
-    async fn image(&self, version: &FunctionVersion) -> Option<Result<Package, Arc<CodeError>>> {
+    async fn image(
+        &self,
+        key: &VersionKey,
+        version: &FunctionVersion,
+    ) -> Option<Result<Package, Arc<CodeError>>> {
         let place = self.image_places.acquire().await.ok()?;
-        let mut ensuring = std::pin::pin!(Package::ensure(&self.engine.sources.code, version));
+        let code = &self.engine.sources.code;
+        let mut ensuring = std::pin::pin!(Package::ensure(code, &key.account, version));
         if let Ok(ensured) = tokio::time::timeout(IMAGE_PLACE_LIMIT, &mut ensuring).await {
             return Some(ensured);
         }

@@ -1,8 +1,8 @@
-//! Container images on this worker. Layers are fetched and unpacked once for each content. An image
-//! is built from its layers by hard links.
+//! Container images on this worker. Layers are fetched and unpacked once for each account and
+//! content. An image is built from its layers by hard links.
 //!
 //! ```text
-//! CODE/<key of a diff id>          a layer as it was packed, with whiteouts; shared by its images
+//! CODE/<key of a diff id>          a layer as it was packed, with whiteouts; shared by the account's images
 //! CODE/image-<key of a manifest>/  image.json (the configuration) and root/ (the sandbox's root)
 //! ```
 //!
@@ -22,13 +22,14 @@ use std::sync::atomic::Ordering;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use hearth_core::function::{CodeRef, FunctionConfig};
-use hearth_core::ids::Digest;
+use hearth_core::ids::{AccountId, Digest};
 use hearth_core::image::manifest::Layer;
 use hearth_core::image::{ImageConfigFile, Reference, manifest};
 use hearth_core::limits::IMAGE_MAX_BYTES;
 pub use layer::LayerError;
 use layer::UnpackBudget;
 pub(crate) use lookup::{find_file, find_program, has_directory};
+use serde::{Deserialize, Serialize};
 use sha2::Digest as _;
 
 use super::size::TreeSize;
@@ -53,20 +54,36 @@ pub(super) const UNPACKED_AT_A_TIME: usize = 4;
 /// layers take far longer.
 pub(super) const ASSEMBLED_AT_A_TIME: usize = 4;
 
-fn key(domain: &[u8], digest: Digest) -> Digest {
-    let mut hash = sha2::Sha256::new_with_prefix(domain);
+/// Returns the cache key of an account's content. A manifest can name any digest without having the
+/// content, so accounts share nothing. Packages in the same cache are keyed by SHA-256, and another
+/// hash function ensures that no upload has one of these keys.
+fn key(domain: &[u8], account: &AccountId, digest: Digest) -> Digest {
+    let mut hash = sha2::Sha512_256::new_with_prefix(domain);
+    hash.update(account.as_str().as_bytes());
     hash.update(digest.0);
     Digest(hash.finalize().into())
 }
 
-/// Returns the cache key of a layer's tree. The hash has its own prefix, so that the key can never
-/// equal the digest of a deployment package.
-fn layer_key(diff_id: Digest) -> Digest {
-    key(b"hearth image layer\n", diff_id)
+fn layer_key(account: &AccountId, diff_id: Digest) -> Digest {
+    key(b"hearth image layer\n", account, diff_id)
 }
 
-fn image_key(digest: Digest) -> Digest {
-    key(b"hearth image\n", digest)
+fn image_key(account: &AccountId, digest: Digest) -> Digest {
+    key(b"hearth image\n", account, digest)
+}
+
+/// An image in a registry, and the account that it is pulled for.
+#[derive(Debug)]
+struct Pull {
+    account: AccountId,
+    reference: Reference,
+}
+
+/// The content of [`FILE`].
+#[derive(Debug, Serialize, Deserialize)]
+struct StoredImage {
+    account: AccountId,
+    config: ImageConfigFile,
 }
 
 /// Returns the key under which concurrent fetches of an image or a layer share one task. It
@@ -108,7 +125,7 @@ impl ImageDir {
 
     /// Reads the configuration file. Blocks briefly.
     pub(crate) fn read_config(&self) -> Result<ImageConfigFile, CodeError> {
-        read_file(&self.0.path)
+        read_file(&self.0.path).map(|stored| stored.config)
     }
 }
 
@@ -121,7 +138,7 @@ fn is_limit_error(error: &CodeError) -> bool {
     matches!(source, LayerError::TooLarge | LayerError::TooManyEntries)
 }
 
-fn read_file(dir: &Path) -> Result<ImageConfigFile, CodeError> {
+fn read_file(dir: &Path) -> Result<StoredImage, CodeError> {
     let path = dir.join(FILE);
     let bytes = fs::read(&path).map_err(disk(&path))?;
     serde_json::from_slice(&bytes).map_err(|error| disk(&path)(error.into()))
@@ -131,6 +148,7 @@ impl CodeStore {
     /// Returns the unpacked image of a version. Fetches it now if necessary.
     pub(crate) async fn ensure_image(
         self: &Arc<Self>,
+        account: &AccountId,
         code: &CodeRef,
         config: &FunctionConfig,
     ) -> Result<ImageDir, Arc<CodeError>> {
@@ -140,29 +158,32 @@ impl CodeStore {
             let source = LayerError::Reference(error);
             Arc::new(CodeError::Image { digest, source })
         })?;
-        let reference = Arc::new(reference.pinned(digest));
-        let name = image_key(digest);
-        let work = work_key(name, &reference, digest);
+        let pull = Arc::new(Pull {
+            account: account.clone(),
+            reference: reference.pinned(digest),
+        });
+        let name = image_key(account, digest);
+        let work = work_key(name, &pull.reference, digest);
         let this = Arc::clone(self);
-        let build = async move { this.build_image(digest, reference, &architecture).await };
+        let build = async move { this.build_image(digest, pull, &architecture).await };
         self.ensure_with(name, work, build).await.map(ImageDir)
     }
 
     async fn build_image(
         self: &Arc<Self>,
         digest: Digest,
-        reference: Arc<Reference>,
+        pull: Arc<Pull>,
         architecture: &str,
     ) -> Result<Arc<CodeDir>, CodeError> {
-        let image = self.source.image(&reference, architecture).await?;
+        let image = self.source.image(&pull.reference, architecture).await?;
         let budget = Arc::new(UnpackBudget::default());
         let layers = image.manifest.layers.iter().zip(&image.file.diff_ids);
         let building: Vec<_> = layers
             .map(|(layer, diff_id)| {
                 let (this, budget) = (Arc::clone(self), Arc::clone(&budget));
-                let (reference, layer) = (Arc::clone(&reference), layer.clone());
+                let (pull, layer) = (Arc::clone(&pull), layer.clone());
                 let diff_id = *diff_id;
-                async move { this.ensure_layer(reference, layer, diff_id, budget).await }
+                async move { this.ensure_layer(pull, layer, diff_id, budget).await }
             })
             .collect();
         let layers: Vec<Arc<CodeDir>> = futures::stream::iter(building)
@@ -179,21 +200,25 @@ impl CodeStore {
                 source: LayerError::TooLarge,
             });
         }
-        self.assemble(digest, layers, image.file).await
+        let stored = StoredImage {
+            account: pull.account.clone(),
+            config: image.file,
+        };
+        self.assemble(digest, layers, stored).await
     }
 
     async fn ensure_layer(
         self: Arc<Self>,
-        reference: Arc<Reference>,
+        pull: Arc<Pull>,
         layer: Layer,
         diff_id: Digest,
         budget: Arc<UnpackBudget>,
     ) -> Result<Arc<CodeDir>, Arc<CodeError>> {
-        let digest = layer_key(diff_id);
-        let work = work_key(digest, &reference, layer.blob.digest);
+        let digest = layer_key(&pull.account, diff_id);
+        let work = work_key(digest, &pull.reference, layer.blob.digest);
         let build = || {
-            let (this, reference) = (Arc::clone(&self), Arc::clone(&reference));
-            this.build_layer(reference, layer.clone(), diff_id, Arc::clone(&budget))
+            let (this, pull) = (Arc::clone(&self), Arc::clone(&pull));
+            this.build_layer(pull, layer.clone(), diff_id, Arc::clone(&budget))
         };
         let mut created = self.ensure_with(digest, work, build()).await;
         // Retry after a limit error that is not this image's own. The shared task may have been
@@ -210,7 +235,7 @@ impl CodeStore {
 
     async fn build_layer(
         self: Arc<Self>,
-        reference: Arc<Reference>,
+        pull: Arc<Pull>,
         layer: Layer,
         diff_id: Digest,
         budget: Arc<UnpackBudget>,
@@ -221,11 +246,11 @@ impl CodeStore {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let building = StagingArea::new(self.dir.join(BUILDING), number);
         self.source
-            .layer(&reference, &layer.blob, &building.archive)
+            .layer(&pull.reference, &layer.blob, &building.archive)
             .await?;
         let (store, used) = (Arc::clone(&self), Arc::clone(&budget));
-        let unpack = move || building.unpack_layer(&store, &layer, diff_id, &used);
-        let digest = layer_key(diff_id);
+        let digest = layer_key(&pull.account, diff_id);
+        let unpack = move || building.unpack_layer(&store, digest, &layer, diff_id, &used);
         self.unpack_serially(&budget, digest, unpack).await
     }
 
@@ -233,13 +258,13 @@ impl CodeStore {
         self: &Arc<Self>,
         digest: Digest,
         layers: Vec<Arc<CodeDir>>,
-        file: ImageConfigFile,
+        file: StoredImage,
     ) -> Result<Arc<CodeDir>, CodeError> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let building = StagingArea::new(self.dir.join(BUILDING), number);
         let this = Arc::clone(self);
         run_in_slot(&self.assembling, digest, move || {
-            building.assemble(&this, image_key(digest), layers, &file)
+            building.assemble(&this, image_key(&file.account, digest), layers, &file)
         })
         .await
     }
@@ -266,6 +291,7 @@ impl StagingArea {
     fn unpack_layer(
         &self,
         store: &CodeStore,
+        name: Digest,
         layer: &Layer,
         diff_id: Digest,
         budget: &UnpackBudget,
@@ -278,7 +304,7 @@ impl StagingArea {
                 source,
             }
         })?;
-        self.finish(store, layer_key(diff_id))
+        self.finish(store, name)
     }
 
     fn assemble(
@@ -286,7 +312,7 @@ impl StagingArea {
         store: &CodeStore,
         name: Digest,
         layers: Vec<Arc<CodeDir>>,
-        file: &ImageConfigFile,
+        file: &StoredImage,
     ) -> Result<Arc<CodeDir>, CodeError> {
         let root = self.tree.join(ROOT);
         fs::create_dir_all(&root).map_err(disk(&root))?;
@@ -321,9 +347,10 @@ pub(super) fn reopen(
 ) -> Option<CodeDir> {
     let file = read_file(&path).ok()?;
     let layers = file
+        .config
         .diff_ids
         .iter()
-        .map(|diff_id| find(layer_key(*diff_id)));
+        .map(|diff_id| find(layer_key(&file.account, *diff_id)));
     let layers = layers.collect::<Option<Vec<_>>>()?;
     root::add_missing_files(&path.join(ROOT)).ok()?;
     let size = TreeSize::measure_exclusive(&path).ok()?;
@@ -438,8 +465,39 @@ mod tests {
         FunctionConfig::with_defaults("role".into())
     }
 
+    fn blue() -> AccountId {
+        "111111111111".parse().unwrap()
+    }
+
     async fn ensure(store: &Arc<CodeStore>, code: &CodeRef) -> Result<ImageDir, Arc<CodeError>> {
-        store.ensure_image(code, &config()).await
+        store.ensure_image(&blue(), code, &config()).await
+    }
+
+    #[tokio::test]
+    async fn a_digest_does_not_give_access_to_the_content_of_another_account() {
+        let mut fixture = Fixture::new();
+        let secret = tar_of(&[("secret", 100)]);
+        let private = fixture.push("private", std::slice::from_ref(&secret));
+        let forged = fixture.push("forged", &[tar_of(&[("other", 1)])]);
+        let claim = fixture.packages.images.get_mut(&forged.digest).unwrap();
+        claim.file.diff_ids[0] = digest(&secret);
+        let red: AccountId = "222222222222".parse().unwrap();
+        let (store, _) = fixture.open(1 << 22);
+        ensure(&store, &private).await.unwrap();
+        let error = store
+            .ensure_image(&red, &forged, &config())
+            .await
+            .unwrap_err();
+        assert_eq!(error.reason_code().0, "InvalidImage");
+        drop(store);
+        // The registry is empty now, so only the cache has the image.
+        let (store, _) = fixture.open(1 << 22);
+        ensure(&store, &private).await.unwrap();
+        let error = store
+            .ensure_image(&red, &private, &config())
+            .await
+            .unwrap_err();
+        assert_eq!(error.reason_code().0, "ImageDeleted");
     }
 
     #[tokio::test]
@@ -488,9 +546,12 @@ mod tests {
         drop(store);
         // A cached image with a missing layer must not be reused. The registry is empty this time,
         // so the image cannot be fetched again.
-        let (code, key) = (fixture.dir.path().join("code"), image_key(b.digest));
+        let (code, key) = (
+            fixture.dir.path().join("code"),
+            image_key(&blue(), b.digest),
+        );
         let own = digest(&tar_of(&[("own", 200)]));
-        let layer = tree_of(&code, &layer_key(own).to_string());
+        let layer = tree_of(&code, &layer_key(&blue(), own).to_string());
         fs::remove_dir_all(layer.unwrap()).unwrap();
         assert!(tree_of(&code, &format!("{PREFIX}{key}")).is_some());
         let (store, _) = fixture.open(1 << 22);
@@ -535,10 +596,14 @@ mod tests {
         let code = fixture.push("a", std::slice::from_ref(&base));
         let layer = fixture.packages.images[&code.digest].manifest.layers[0].clone();
         let reference: Reference = code.image.as_deref().unwrap().parse().unwrap();
-        let (store, reference) = (fixture.open(1 << 20).0, Arc::new(reference));
+        let account = blue();
+        let (store, pull) = (
+            fixture.open(1 << 20).0,
+            Arc::new(Pull { account, reference }),
+        );
         let ensure = |budget: UnpackBudget| {
-            let (store, reference) = (Arc::clone(&store), Arc::clone(&reference));
-            store.ensure_layer(reference, layer.clone(), digest(&base), Arc::new(budget))
+            let (store, pull) = (Arc::clone(&store), Arc::clone(&pull));
+            store.ensure_layer(pull, layer.clone(), digest(&base), Arc::new(budget))
         };
         // The first request, whose budget is exhausted, starts the unpacking task that both
         // requests share.
