@@ -321,6 +321,7 @@ impl Authenticator {
             },
             source: None,
             issued_ms: None,
+            lacks_mfa: false,
         };
         (AccessKeyLookup::Caller(caller), Some(secret))
     }

@@ -17,15 +17,20 @@ pub(crate) fn caller(session: &Session, directory: &Directory) -> Option<Caller>
         found.filter(|record| record.entity.id == id)
     };
     // A new root key ends the sessions of the old one, which may have leaked.
-    if let SessionOwner::Root | SessionOwner::Federated { user: None, .. } = session.whose
+    if let SessionOwner::Root
+    | SessionOwner::Console { user: None }
+    | SessionOwner::Federated { user: None, .. } = session.whose
         && let Some(record) = directory.account(&account)
         && session.issued_ms < record.root_key.as_ref()?.created_ms
     {
         return None;
     }
     let identity = match &session.whose {
-        SessionOwner::Root => Identity::Root,
-        SessionOwner::User { name, id } => {
+        SessionOwner::Root | SessionOwner::Console { user: None } => Identity::Root,
+        SessionOwner::User { name, id }
+        | SessionOwner::Console {
+            user: Some((name, id)),
+        } => {
             let user = find(IamKey::User(name.clone()), id)?;
             Identity::User {
                 name: name.clone(),
@@ -76,6 +81,10 @@ pub(crate) fn caller(session: &Session, directory: &Directory) -> Option<Caller>
         identity,
         source: None,
         issued_ms: Some(session.issued_ms),
+        lacks_mfa: matches!(
+            session.whose,
+            SessionOwner::Root | SessionOwner::User { .. }
+        ),
     })
 }
 

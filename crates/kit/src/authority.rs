@@ -520,6 +520,7 @@ mod tests {
             },
             source: None,
             issued_ms: Some(issued_ms),
+            lacks_mfa: false,
         }
     }
 

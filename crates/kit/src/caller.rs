@@ -19,6 +19,9 @@ pub struct Caller {
     pub source: Option<RequestSource>,
     /// The time at which the request's session token was issued. Long-term credentials have none.
     pub issued_ms: Option<u64>,
+    /// Whether the credentials come from `GetSessionToken`. They cannot call IAM without MFA, and
+    /// Hearth has no MFA devices.
+    pub lacks_mfa: bool,
 }
 
 /// The caller's identity within the account.
@@ -93,6 +96,7 @@ impl Caller {
             identity: Identity::Root,
             source: None,
             issued_ms: None,
+            lacks_mfa: false,
         }
     }
 
@@ -133,6 +137,17 @@ impl Caller {
     /// Whether the caller is the account's root user.
     pub fn is_root(&self) -> bool {
         self.identity == Identity::Root
+    }
+
+    /// Returns the attributes that a long-running operation stores, to resume as this caller.
+    pub fn session_attributes(&self) -> SessionAttributes {
+        match &self.identity {
+            Identity::Role { attributes, .. } => attributes.as_ref().clone(),
+            _ => SessionAttributes {
+                lacks_mfa: self.lacks_mfa,
+                ..SessionAttributes::default()
+            },
+        }
     }
 
     /// Returns the caller's ARN, or the name of a service.

@@ -74,20 +74,25 @@ impl Context {
 
     /// Restores the context of the caller who started a long-running operation, after the request
     /// has completed. `arn` is that of a user or role of this account, or `None` for the account's
-    /// root. `session` has the attributes of a role's session. If the user or role has been deleted
+    /// root. `session` has the attributes of the caller's session. If the user or role has been deleted
     /// since, the context has no permissions.
     #[must_use]
     pub fn resume_as(&self, arn: Option<&str>, session: &SessionAttributes) -> Self {
-        let Some(arn) = arn else {
-            let root = Caller::root(self.account().clone());
-            let permissions = self.platform.permissions(&root);
-            return self.with_identity(root, permissions);
+        let found = match arn {
+            Some(arn) => self
+                .platform
+                .identity(self.account(), arn)
+                .map(|(caller, _)| caller),
+            None => Some(Caller::root(self.account().clone())),
         };
-        let Some((mut caller, _)) = self.platform.identity(self.account(), arn) else {
+        let Some(mut caller) = found else {
             return self.in_account(self.account());
         };
+        caller.lacks_mfa = session.lacks_mfa;
         if let Identity::Role { attributes, .. } = &mut caller.identity {
             *attributes = session.clone().into();
+        }
+        if caller.lacks_mfa || matches!(caller.identity, Identity::Role { .. }) {
             // Mark the credentials as temporary. Their real issue time was not stored, so 0 stands
             // in for it.
             caller.issued_ms = Some(0);

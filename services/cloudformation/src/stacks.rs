@@ -92,10 +92,7 @@ pub(crate) fn operation(cx: &Context, kind: OperationKind, token: Option<String>
         } else {
             cx.caller.role_arn().unwrap_or_else(|| cx.caller.arn())
         },
-        session: match &cx.caller.identity {
-            Identity::Role { attributes, .. } => attributes.as_ref().clone(),
-            _ => Default::default(),
-        },
+        session: cx.caller.session_attributes(),
         started_ms: cx.platform.unix_ms(),
         ..Operation::default()
     }

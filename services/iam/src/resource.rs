@@ -51,6 +51,12 @@ pub(super) fn authorize<'a>(
     input: &'a hearth_kit::InputMembers,
 ) -> AuthorizeFuture<'a> {
     Box::pin(async move {
+        // "You cannot call any IAM API operations unless MFA authentication information is included
+        // in the request" to GetSessionToken.
+        if cx.caller.lacks_mfa {
+            let text = "The security token included in the request is invalid. Credentials from GetSessionToken cannot call IAM without MFA: use an access key, or assume a role.";
+            return Err(ApiError::new(codes::UNRECOGNIZED_CLIENT, text));
+        }
         if cx.caller.is_root() {
             return Ok(());
         }

@@ -154,6 +154,11 @@ async fn create_root_key(
     cx: &Context,
     input: CreateRootKeyRequest,
 ) -> Result<CreateRootKeyResponse, Error> {
+    if cx.caller.lacks_mfa {
+        return Err(Error::access_denied(
+            "Credentials from GetSessionToken cannot create keys without MFA. Use an access key, or assume a role.",
+        ));
+    }
     let account = input.account_id.parse().map_err(|_| not_found())?;
     let vaults: &Vaults = cx.part();
     let random = &vaults.node_env.random;

@@ -24,7 +24,10 @@ pub(super) async fn token(
 ) -> Result<GetFederationTokenResponse, ApiError> {
     let user = match session_owner(&cx.caller, "GetFederationToken")? {
         SessionOwner::User { name, id } => Some((name, id)),
-        SessionOwner::Root | SessionOwner::Role { .. } | SessionOwner::Federated { .. } => None,
+        SessionOwner::Root
+        | SessionOwner::Console { .. }
+        | SessionOwner::Role { .. }
+        | SessionOwner::Federated { .. } => None,
     };
     let (account, name) = (cx.account().as_str(), input.name);
     let arn = format!("arn:aws:sts::{account}:federated-user/{name}");

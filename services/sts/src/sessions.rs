@@ -55,11 +55,21 @@ pub(super) fn validation(text: impl Into<String>) -> ApiError {
     ApiError::new(codes::VALIDATION, text)
 }
 
+/// Rejects a request with an MFA device or code, because no code can be valid.
+fn reject_mfa(device: Option<&str>, code: Option<&str>) -> Result<(), ApiError> {
+    if device.or(code).is_none() {
+        return Ok(());
+    }
+    let text = "MultiFactorAuthentication failed, unable to validate MFA code. Hearth has no MFA devices: leave out SerialNumber and TokenCode.";
+    Err(ApiError::new(codes::ACCESS_DENIED, text))
+}
+
 pub(super) async fn assume_role(
     cx: &Context,
     input: AssumeRoleRequest,
 ) -> Result<AssumeRoleResponse, ApiError> {
     let caller = &cx.caller;
+    reject_mfa(input.serial_number.as_deref(), input.token_code.as_deref())?;
     let attributes = attributes(caller, &input)?;
     let (account, role) = assumable_role(cx, &input, &attributes)?;
     let IamKind::Role { max_session_s, .. } = role.entity.kind else {
@@ -323,12 +333,14 @@ pub(super) async fn session_token(
     input: GetSessionTokenRequest,
 ) -> Result<GetSessionTokenResponse, ApiError> {
     let owner = session_owner(&cx.caller, "GetSessionToken")?;
+    reject_mfa(input.serial_number.as_deref(), input.token_code.as_deref())?;
     let requested_s = input.duration_seconds.map(unsigned);
     let lifetime_s = match owner {
         SessionOwner::Root => requested_s.unwrap_or(ROOT_MAX_S).min(ROOT_MAX_S),
-        SessionOwner::User { .. } | SessionOwner::Role { .. } | SessionOwner::Federated { .. } => {
-            requested_s.unwrap_or(SESSION_MAX_S)
-        }
+        SessionOwner::User { .. }
+        | SessionOwner::Console { .. }
+        | SessionOwner::Role { .. }
+        | SessionOwner::Federated { .. } => requested_s.unwrap_or(SESSION_MAX_S),
     };
     let account = cx.account().clone();
     let issued = issue(cx, account.to_string(), owner, lifetime_s)?;

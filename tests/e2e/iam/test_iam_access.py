@@ -375,6 +375,32 @@ def test_a_session_of_a_user_is_the_user(cluster, user):
     assert refused(again.get_session_token)[0] == "AccessDenied"
 
 
+@pytest.mark.parametrize("is_root", [False, True])
+def test_a_session_token_cannot_call_iam_without_mfa(cluster, iam, user, is_root):
+    name, key = user
+    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document(allow("*")))
+    sts = cluster.client(service="sts") if is_root else as_somebody(cluster, "sts", key)
+    device = {"SerialNumber": f"arn:aws:iam::{ACCOUNT}:mfa/{name}", "TokenCode": "123456"}
+    assert refused(sts.get_session_token, **device)[0] == "AccessDenied"
+    session = sts.get_session_token()["Credentials"]
+    as_somebody(cluster, "lambda", session).list_functions()
+    denied = as_somebody(cluster, "iam", session)
+    assert refused(denied.create_access_key, UserName=name)[0] == "InvalidClientTokenId"
+    assert refused(denied.list_roles)[0] == "InvalidClientTokenId"
+    assert refused(as_somebody(cluster, "sts", session).get_federation_token, Name="bob")[0] == "AccessDenied"
+
+    stacks = as_somebody(cluster, "cloudformation", session)
+    template = json.dumps({"Resources": {"User": {"Type": "AWS::IAM::User"}}})
+    stacks.create_stack(StackName=name, TemplateBody=template, Capabilities=["CAPABILITY_IAM"], DisableRollback=True)
+
+    def final_status():
+        status = stacks.describe_stacks(StackName=name)["Stacks"][0]["StackStatus"]
+        return not status.endswith("IN_PROGRESS") and status
+
+    assert until(final_status, "the stack's result") == "CREATE_FAILED"
+    assert "without MFA" in str(stacks.describe_stack_events(StackName=name)["StackEvents"])
+
+
 def test_a_federated_user_may_do_what_both_its_user_and_its_policy_allow(cluster, iam, user):
     name, key = user
     sts = as_somebody(cluster, "sts", key)

@@ -55,6 +55,9 @@ pub struct SessionAttributes {
     /// The claims of a session from `AssumeRoleWithWebIdentity`. Role chaining does not keep them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub web_identity: Option<WebIdentityClaims>,
+    /// Whether the session comes from `GetSessionToken`, and so cannot call IAM.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_mfa: bool,
 }
 
 fn invalid(text: &str) -> Error {
@@ -73,6 +76,7 @@ impl SessionAttributes {
             tags: BTreeMap::new(),
             source_identity,
             web_identity: None,
+            lacks_mfa: false,
         };
         for (key, value) in tags {
             if request.has(&key) {

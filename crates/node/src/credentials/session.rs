@@ -47,14 +47,19 @@ impl fmt::Debug for Session {
 /// that the session is not valid for a new user or role with the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionOwner {
-    /// The account's root user.
+    /// The account's root user, in a session from `GetSessionToken`.
     Root,
-    /// An IAM user.
+    /// An IAM user, in a session from `GetSessionToken`.
     User {
         /// The user's name.
         name: String,
         /// The user's unique id.
         id: String,
+    },
+    /// The holder of an access key who has signed in to the console.
+    Console {
+        /// The name and the unique id of the user, or `None` for the account's root user.
+        user: Option<(String, String)>,
     },
     /// An assumed IAM role.
     Role {

@@ -146,8 +146,10 @@ fn issue_session(app: &App, signer: &Signer, parts: &Parts) -> Option<TemporaryC
     let mut issued_ms = app.unix_ms();
     let mut expires_ms = issued_ms + u64::from(SESSION_MAX_S) * 1_000;
     let owner = match (caller.identity.clone(), caller.issued_ms) {
-        (Identity::Root, None) => SessionOwner::Root,
-        (Identity::User { name, id, .. }, None) => SessionOwner::User { name, id },
+        (Identity::Root, None) => SessionOwner::Console { user: None },
+        (Identity::User { name, id, .. }, None) => SessionOwner::Console {
+            user: Some((name, id)),
+        },
         _ => {
             let token = parts.headers.get("x-amz-security-token")?.to_str().ok()?;
             let parent = Session::open(&signer.access_key_id, token, vault)?;

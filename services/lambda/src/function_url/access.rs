@@ -195,6 +195,7 @@ mod tests {
             },
             source: None,
             issued_ms: None,
+            lacks_mfa: false,
         };
         assert!(!may(&url(UrlAuth::AwsIam, &[]), Some(&user), false));
         let arn = user.arn();
