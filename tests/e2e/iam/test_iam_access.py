@@ -401,6 +401,20 @@ def test_a_session_token_cannot_call_iam_without_mfa(cluster, iam, user, is_root
     assert "without MFA" in str(stacks.describe_stack_events(StackName=name)["StackEvents"])
 
 
+def test_a_trust_policy_for_github_must_limit_the_subject(iam, unique):
+    github = "token.actions.githubusercontent.com"
+    anyone = {
+        "Effect": "Allow",
+        "Action": "sts:AssumeRoleWithWebIdentity",
+        "Principal": {"Federated": f"arn:aws:iam::{ACCOUNT}:oidc-provider/{github}"},
+    }
+    limited = {**anyone, "Condition": {"StringLike": {f"{github}:sub": "repo:my-org/*"}}}
+    code, text, _ = refused(iam.create_role, RoleName=unique, AssumeRolePolicyDocument=document(anyone))
+    assert code == "MalformedPolicyDocument" and f"{github}:sub" in text
+    iam.create_role(RoleName=unique, AssumeRolePolicyDocument=document(limited))
+    assert refused(iam.update_assume_role_policy, RoleName=unique, PolicyDocument=document(anyone))[0] == code
+
+
 def test_a_federated_user_may_do_what_both_its_user_and_its_policy_allow(cluster, iam, user):
     name, key = user
     sts = as_somebody(cluster, "sts", key)

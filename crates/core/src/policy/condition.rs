@@ -100,6 +100,15 @@ impl Operator {
         self.is_negated
     }
 
+    /// Whether the operator holds for text that matches one of its values.
+    pub(super) fn is_text_match(self) -> bool {
+        let is_text = matches!(
+            self.test,
+            ComparisonKind::Equal | ComparisonKind::EqualInAnyCase | ComparisonKind::Like
+        );
+        is_text && !self.is_negated
+    }
+
     pub(super) fn holds(
         self,
         key: &str,

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{Effect, Pattern, Policy, PolicyValues, Principal, Request, Statement, duplicate_keys};
+use super::{
+    Effect, Pattern, Policy, PolicyValues, Principal, Request, Statement, duplicate_keys,
+    shared_issuers,
+};
 use crate::error::{Error, ErrorCode, Result};
 use crate::limits::POLICY_MAX_BYTES;
 use crate::policy::condition::Operator;
@@ -108,6 +111,9 @@ impl Policy {
             ));
         }
         policy.check_new(text).map_err(malformed)?;
+        for statement in &policy.statement {
+            shared_issuers::check(statement).map_err(malformed)?;
+        }
         Ok(policy)
     }
 

@@ -7,6 +7,7 @@
 //! - `keys`: the condition keys that AWS sets, and the rule for unknown ones.
 //! - `explain`: the statements behind a decision.
 //! - `pattern`: text with wildcards and variables.
+//! - `shared_issuers`: the conditions that trust policies need for issuers such as GitHub.
 //! - `evaluation`: the combined result of several policies.
 
 mod condition;
@@ -17,6 +18,7 @@ mod grammar;
 mod keys;
 mod pattern;
 mod permission;
+mod shared_issuers;
 
 use std::collections::BTreeMap;
 
