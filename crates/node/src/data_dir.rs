@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 const LOCK_FILE: &str = "lock";
 const IDENTITY_FILE: &str = "identity.json";
 const IDENTITY_MODE: u32 = 0o600;
+const GROUP_AND_OTHERS: u32 = 0o077;
+const STICKY: u32 = 0o1000;
 
 /// The owner of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +47,17 @@ pub enum DataDirError {
         found: String,
         /// The value of this node.
         expected: String,
+    },
+    /// Other programs need the directory, so it cannot be made private.
+    #[error("data directory {} is shared with other programs; choose a directory below it with --data-dir", .0.display())]
+    Shared(PathBuf),
+    /// Other users have access to the directory, and this process cannot change that.
+    #[error("other users have access to data directory {}; make this user its owner, or choose a directory below it with --data-dir", path.display())]
+    Exposed {
+        path: PathBuf,
+        /// The error of the attempt to change its mode.
+        #[source]
+        source: io::Error,
     },
     /// The directory has a [`RestoreMarker`].
     #[error("the restore into {} did not complete: delete the directory, and restore again", .0.display())]
@@ -82,13 +95,37 @@ fn io_error<'a>(
     }
 }
 
+/// Creates a directory that only its owner can enter, or restricts an existing one. This protects all
+/// files below it, whatever modes the stores and their libraries give them.
 fn create_dir(path: &Path) -> Result<(), DataDirError> {
-    use std::os::unix::fs::DirBuilderExt;
+    use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
     let created = fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(path);
-    created.map_err(io_error("create data directory", path))
+    created.map_err(io_error("create data directory", path))?;
+    let metadata = fs::metadata(path).map_err(io_error("read", path))?;
+    let mode = metadata.permissions().mode();
+    if mode & GROUP_AND_OTHERS == 0 {
+        return Ok(());
+    }
+    // Restricting a directory such as `/tmp` or `/var` would break other programs.
+    let real = path.canonicalize().map_err(io_error("read", path))?;
+    if mode & STICKY != 0 || is_system_dir(&real) {
+        return Err(DataDirError::Shared(path.to_owned()));
+    }
+    let private = fs::Permissions::from_mode(mode & !GROUP_AND_OTHERS);
+    fs::set_permissions(path, private).map_err(|source| DataDirError::Exposed {
+        path: path.to_owned(),
+        source,
+    })
+}
+
+/// Whether a canonical path is a directory that all users of a machine need.
+fn is_system_dir(path: &Path) -> bool {
+    let names =
+        "/ /etc /home /media /mnt /opt /run /srv /usr /usr/local /var /var/cache /var/lib /var/log";
+    names.split(' ').any(|name| path == Path::new(name))
 }
 
 /// A file that keeps nodes from starting on a partly restored directory, which would look like that
@@ -121,7 +158,7 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Creates the directory if it is missing (mode 0700), and locks it.
+    /// Creates the directory if it is missing, restricts it to its owner, and locks it.
     pub fn open(path: &Path) -> Result<Self, DataDirError> {
         create_dir(path)?;
         if path.join(RestoreMarker::FILE).exists() {
@@ -267,6 +304,25 @@ mod tests {
         assert!(matches!(error, DataDirError::IncompleteRestore(_)));
         marker.remove().unwrap();
         DataDir::open(dir.path()).unwrap();
+    }
+
+    #[test]
+    fn an_existing_directory_becomes_private_unless_it_is_shared() {
+        use std::os::unix::fs::PermissionsExt;
+        let dir = tempfile::tempdir().unwrap();
+        let open_with = |mode| {
+            fs::set_permissions(dir.path(), fs::Permissions::from_mode(mode)).unwrap();
+            let is_open = DataDir::open(dir.path()).is_ok();
+            let mode = fs::metadata(dir.path()).unwrap().permissions().mode();
+            (is_open, mode & 0o7777)
+        };
+        for mode in [0o777, 0o755, 0o750, 0o701] {
+            assert_eq!(open_with(mode), (true, 0o700), "{mode:o}");
+        }
+        assert_eq!(open_with(0o1777), (false, 0o1777));
+        assert!(
+            is_system_dir(Path::new("/var/lib")) && !is_system_dir(Path::new("/var/lib/hearth"))
+        );
     }
 
     #[test]
