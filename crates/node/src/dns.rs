@@ -21,6 +21,8 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::debug;
 
+use crate::own_ports::PortMarker;
+
 /// The port of name servers.
 pub const PORT: u16 = 53;
 /// The time for which clients may cache a local address, in seconds.
@@ -159,6 +161,8 @@ pub struct DnsServer {
     pub tcp: TcpListener,
     /// The destination of forwarded queries.
     pub upstream: Upstream,
+    /// The marker of the TCP port, if that is a port of the host.
+    pub marker: PortMarker,
 }
 
 impl DnsServer {
@@ -174,6 +178,7 @@ impl DnsServer {
             udp: UdpSocket::bind(addr).await?,
             tcp: TcpListener::bind(addr).await?,
             upstream,
+            marker: PortMarker::new(addr.port()),
         })
     }
 

@@ -21,6 +21,7 @@ pub mod listen;
 pub mod metrics;
 pub mod net;
 pub mod node_env;
+pub mod own_ports;
 pub mod random;
 pub mod shutdown;
 mod stderr;

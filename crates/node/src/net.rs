@@ -17,6 +17,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::transport::server::Connected;
 
 use crate::listen::{self, ListenError};
+use crate::own_ports::PortMarker;
 use crate::tls::NodeName;
 use crate::tls::plain::{self, TlsMismatchLogFlag};
 
@@ -251,13 +252,18 @@ impl Net for TcpNet {
         let local = listener
             .local_addr()
             .map_err(|source| ListenError::from_io(addr, source))?;
-        Ok(Box::new(TcpNetListener { listener, local }))
+        Ok(Box::new(TcpNetListener {
+            listener,
+            local,
+            _marker: PortMarker::new(local.port()),
+        }))
     }
 }
 
 struct TcpNetListener {
     listener: TcpListener,
     local: SocketAddr,
+    _marker: PortMarker,
 }
 
 #[async_trait]

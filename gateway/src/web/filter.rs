@@ -34,9 +34,20 @@ pub(super) struct OutboundFilter {
     pub(super) networks: Vec<Network>,
     /// The ports of nodes and of storage servers.
     pub(super) internal: Vec<SocketAddr>,
+    /// Tells whether any process of Hearth on this host listens on a port.
+    pub(super) is_marked: Option<fn(u16) -> bool>,
 }
 
 impl OutboundFilter {
+    /// Whether a port is denied at some address.
+    pub(super) fn is_internal_port(&self, port: u16) -> bool {
+        self.internal.iter().any(|server| server.port() == port) || self.has_marker(port)
+    }
+
+    fn has_marker(&self, port: u16) -> bool {
+        self.is_marked.is_some_and(|is_marked| is_marked(port))
+    }
+
     /// Whether a connection to `target` is allowed. `is_local` tells whether an IP address belongs
     /// to this host.
     pub(super) fn allows(&self, target: SocketAddr, is_local: impl Fn(IpAddr) -> bool) -> bool {
@@ -78,7 +89,9 @@ impl OutboundFilter {
             let ip = canonical(server.ip());
             server.port() == target.port() && (ip == address || (is_here(ip) && is_here(address)))
         };
-        is_reserved(address) || self.internal.iter().any(is_target)
+        is_reserved(address)
+            || self.internal.iter().any(is_target)
+            || (self.has_marker(target.port()) && is_here(address))
     }
 }
 
@@ -140,6 +153,7 @@ mod tests {
         let filter = OutboundFilter {
             networks: networks.iter().map(|one| one.parse().unwrap()).collect(),
             internal: internal.iter().map(|one| one.parse().unwrap()).collect(),
+            is_marked: Some(|port| port == 9229),
         };
         let is_local = |ip| ip == IpAddr::from([10, 0, 0, 1]);
         filter.allows(target.parse().unwrap(), is_local)
@@ -176,6 +190,8 @@ mod tests {
             "[::1]:9101",
             "[::ffff:127.0.0.1]:9101",
             "10.0.0.2:7400",
+            "127.0.0.1:9229",
+            "10.0.0.1:9229",
             "[::ffff:10.0.0.2]:7400",
             "0.0.0.0:80",
             "[::]:80",
@@ -187,7 +203,12 @@ mod tests {
         ] {
             assert!(!allows(&all, target), "{target}");
         }
-        for target in ["127.0.0.1:7400", "10.0.0.2:9100", "10.0.0.3:7400"] {
+        for target in [
+            "127.0.0.1:7400",
+            "10.0.0.2:9100",
+            "10.0.0.3:7400",
+            "10.0.0.2:9229",
+        ] {
             assert!(allows(&all, target), "{target}");
         }
     }

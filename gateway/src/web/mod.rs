@@ -16,7 +16,7 @@ use hearth_aws_protocol::proxy::request::{FORWARDED_FOR, FORWARDED_PROTO};
 use hearth_core::names::{API_PATH, ClusterNames, FUNCTION_URL_PATH};
 use hearth_iam::TrustedThumbprints;
 use hearth_kit::CallError;
-use hearth_node::admin;
+use hearth_node::{admin, own_ports};
 use hearth_routing::Budget;
 use http::header::{HOST, SERVER};
 use http::{Request, Response};
@@ -77,6 +77,7 @@ impl OutboundClient {
         let private = options.apis_reach_private.then_some(Network::Private);
         let web = Self::default();
         lock(&web.filter).networks = listed.chain(private).collect();
+        lock(&web.filter).is_marked = Some(own_ports::is_marked);
         web
     }
 
@@ -143,8 +144,7 @@ impl OutboundClient {
     }
 
     fn client(&self, port: u16) -> Result<Client, CallError> {
-        let has_port = |server: &SocketAddr| server.port() == port;
-        let is_internal = lock(&self.filter).internal.iter().any(has_port);
+        let is_internal = lock(&self.filter).is_internal_port(port);
         let port = if is_internal { port } else { 0 };
         if let Some(client) = lock(&self.clients).get(&port) {
             return Ok(client.clone());
@@ -223,12 +223,7 @@ impl OutboundClient {
             .iter()
             .any(|path| url.path().starts_with(path))
             || APPLICATION_LABELS.iter().any(|label| host.contains(label));
-        if !is_application
-            || !lock(&self.filter)
-                .internal
-                .iter()
-                .any(|one| one.port() == port)
-        {
+        if !is_application || !lock(&self.filter).is_internal_port(port) {
             return false;
         }
         // Resolve subdomains of localhost as `localhost`, because not every resolver knows them.
@@ -405,6 +400,11 @@ mod tests {
         assert!(reaches(&private, "2130706433", "/").await);
         assert!(!reaches(&private, "0.0.0.0", "/").await);
         assert!(!reaches(&private, "localhost", "/admin").await);
+        let marker = own_ports::PortMarker::new(address.port());
+        for host in LOOPBACK {
+            assert!(!reaches(&private, host, "/").await, "{host}");
+        }
+        drop(marker);
         private.set_internal(vec![address]);
         for host in LOOPBACK {
             assert!(!reaches(&public, host, "/").await, "{host}");

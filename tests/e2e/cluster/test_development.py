@@ -9,6 +9,7 @@ import subprocess
 import time
 import urllib.request
 
+from support.apigateway import send
 from support.harness import HEARTH, ROOT, create, free_port, hearth, invoke, until
 
 TEMPLATE = """\
@@ -143,4 +144,9 @@ def test_node_offers_its_inspector(cluster, client, name):
         [target] = json.load(urllib.request.urlopen(f"http://127.0.0.1:{port}/json/list", timeout=60))
         assert target["webSocketDebuggerUrl"].startswith(f"ws://127.0.0.1:{port}/")
         assert is_inspected()
+        apis = cluster.client(service="apigatewayv2")
+        for host in ("127.0.0.1", "localhost"):
+            api = apis.create_api(Name=name, ProtocolType="HTTP", Target=f"http://{host}:{port}/json/list")["ApiId"]
+            until(lambda api=api: send(cluster, api, "/")[0] != 404, "the API is deployed")
+            assert send(cluster, api, "/")[0] >= 500, "an integration must not reach the debugger"
     until(lambda: not is_inspected(), "the function runs as deployed")

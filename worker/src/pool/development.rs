@@ -10,6 +10,7 @@ use hearth_core::ids::VersionKey;
 use hearth_node::development::{
     self, DEBUG_PORT, DEBUG_TOOLS_TARGET, Debugger, Notices, Session, SessionChange,
 };
+use hearth_node::own_ports::PortMarker;
 use hearth_proto::internal::v1::StartSandboxes;
 use hearth_proto::internal::v1::start_refused::Reason;
 use tokio::net::{TcpListener, TcpStream};
@@ -159,6 +160,7 @@ impl Engine {
 
     /// Connects debuggers to the sandbox of a version.
     async fn relay(self: Arc<Self>, key: VersionKey, debugger: Debugger, notices: Notices) {
+        let _marker = PortMarker::new(debugger.listen.port());
         // The relay of an earlier deployment of the function may not have released the port yet.
         let mut bound = TcpListener::bind(debugger.listen).await;
         if bound.is_err() {

@@ -53,6 +53,7 @@ pub(super) async fn run(
         .await
         .map_err(|e| failed(e.to_string()))?;
     let address = listener.local_addr().map_err(|e| failed(e.to_string()))?;
+    let _marker = hearth_node::own_ports::PortMarker::new(address.port());
     let api = Arc::new(RehearsalApi::new(plan));
     let serving = tokio::spawn(serve(listener, Arc::clone(&api)));
     let task = work.work().join(&plan.task);

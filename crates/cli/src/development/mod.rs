@@ -388,6 +388,8 @@ pub(crate) async fn debug(args: DebugArgs) -> anyhow::Result<()> {
         version.config.effective_runtime().unwrap_or_default(),
     )
     .await?;
+    // Gateways must deny the port before the worker opens it.
+    let _marker = hearth_node::own_ports::PortMarker::new(debugger.listen.port());
     let session = async {
         claimed
             .publish(&version, SessionChange::Debug(debugger.clone()))

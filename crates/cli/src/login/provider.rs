@@ -178,6 +178,7 @@ impl<'a> IdentityProvider<'a> {
         let port = self.settings.port.unwrap_or_default();
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
         let listener = listener.with_context(|| format!("listening on port {port}"))?;
+        let _marker = hearth_node::own_ports::PortMarker::new(listener.local_addr()?.port());
         let redirect = format!("http://{}{}", listener.local_addr()?, callback::PATH);
         let (verifier, state, nonce, scope) =
             (random_text(), random_text(), random_text(), self.scope());

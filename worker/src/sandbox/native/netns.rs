@@ -69,6 +69,7 @@ impl Netns {
                     .collect::<io::Result<_>>()?,
             ),
             dns: DnsServer {
+                marker: hearth_node::own_ports::PortMarker::default(),
                 udp: tokio::net::UdpSocket::from_std(bound.dns_udp)?,
                 tcp: watch(bound.dns_tcp)?,
                 upstream: Upstream {
