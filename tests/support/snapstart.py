@@ -5,6 +5,7 @@ import re
 from support.harness import invoke, until
 
 SNAP_START = {"ApplyOn": "PublishedVersions"}
+RESEEDS = {"HEARTH_RESEEDS_AFTER_RESTORE": "true"}
 
 
 def settled(client, version):

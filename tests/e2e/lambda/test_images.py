@@ -14,7 +14,7 @@ from support.harness import BOOTSTRAP, ROLE, ROOT, RUNTIMES, Cluster, active, cr
 from support.identity import TRUST
 from support.images import ENTRY, NAME, PASSWORD
 from support.registry import INDEX, MANIFEST, Authority, Builder, Registry, TokenServer, htpasswd, layer, run
-from support.snapstart import SNAP_START, cold_start, settled
+from support.snapstart import RESEEDS, SNAP_START, cold_start, settled
 from support.versions import refused
 
 INVALID = "InvalidParameterValueException"
@@ -169,12 +169,15 @@ def test_an_image_trusts_the_cluster_under_awss_names(place, name, sandbox):
     assert invoke(place.client, name, '"https://lambda.us-east-1.amazonaws.com/_hearth/endpoint"')[1] == 200
 
 
-@pytest.mark.parametrize(("sandbox", "status"), [("native", "On"), ("runc", "Off")])
-def test_an_image_with_snapstart_runs_its_hooks(place, name, sandbox, status):
+@pytest.mark.parametrize(
+    ("sandbox", "variables", "status"), [("native", RESEEDS, "On"), ("native", {}, "Off"), ("runc", RESEEDS, "Off")]
+)
+def test_an_image_with_snapstart_runs_its_hooks(place, name, sandbox, variables, status):
     source = (ROOT / "tests/functions/python/snap.py").read_text()
     place.builder.build(name, layer({"function/app.py": source}), base="python")
     uri = place.push(name, f"fn/{name}:one")
-    place.create(name, uri, SnapStart=SNAP_START, Publish=True, Tags={"hearth:sandbox": sandbox})
+    members = {"Environment": {"Variables": variables}, "Tags": {"hearth:sandbox": sandbox}}
+    place.create(name, uri, SnapStart=SNAP_START, Publish=True, **members)
     document = settled(place.client, f"{name}:1")
     assert document["SnapStart"]["OptimizationStatus"] == status, document
     first, second = [cold_start(place.client, f"{name}:1")[0] for _ in range(2)]

@@ -15,7 +15,7 @@ from support.identity import TRUST
 from support.layers import publish
 from support.metrics import metric, series
 from support.runtimes import NAMES
-from support.snapstart import SNAP_START, cold_start, optimized, settled
+from support.snapstart import RESEEDS, SNAP_START, cold_start, optimized, settled
 
 SOURCES, BUILT = ROOT / "tests/functions", ROOT / "target/functions"
 PYTHON = (SOURCES / "python/snap.py").read_text()
@@ -182,10 +182,19 @@ def test_the_init_phase_may_take_longer_than_the_restore_phase(client, name):
         invoke(client, optimized(client, version))
 
 
+def test_a_custom_runtime_gets_no_snapshot_unless_it_declares_that_it_reseeds(client, name):
+    version = published(client, name, "provided.al2023", ({"bootstrap": BOOTSTRAP}, "hooks"))
+    document = settled(client, version)
+    assert (document["State"], document["SnapStart"]["OptimizationStatus"]) == ("Active", "Off")
+    assert "HEARTH_RESEEDS_AFTER_RESTORE=true" in document["StateReason"]
+    assert "Init Duration" in cold_start(client, version)[1]
+
+
 @pytest.mark.parametrize("handler", ["plain", "hooks"])
 def test_a_custom_runtime_is_restored_with_or_without_the_protocol(client, name, handler):
     code = {"bootstrap": BOOTSTRAP}, handler
-    version = optimized(client, published(client, name, "provided.al2023", code, LoggingConfig={"LogFormat": "JSON"}))
+    version = published(client, name, "provided.al2023", code, RESEEDS, LoggingConfig={"LogFormat": "JSON"})
+    optimized(client, version)
     init, log = cold_start(client, version)
     assert init and cold_start(client, version)[0] == init
     events = [json.loads(line) for line in log.splitlines()]

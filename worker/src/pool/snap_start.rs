@@ -19,7 +19,7 @@ use super::launch_error::LaunchError;
 use super::prepared_pool::SandboxBase;
 use super::sandbox::{Sandbox, TemplateResult};
 use super::version::VersionPool;
-use super::{Engine, SharedPoolState, launch};
+use super::{Engine, SharedPoolState, launch, package};
 use crate::catalog::function_of;
 use crate::metrics::{SnapshotEvent, StartKind};
 use crate::rules::memory::AdmissionClass;
@@ -31,6 +31,9 @@ use crate::snapshots::{BuildError, Fingerprint, Snapshot, SnapshotStore};
 /// The file by which a pack declares that its client reseeds random numbers after a restore.
 const SNAPSHOT_SAFE: &str = "var/runtime/snapshot-safe";
 
+/// The variable by which a function or its image declares the same.
+const RESEEDS: &str = "HEARTH_RESEEDS_AFTER_RESTORE";
+
 /// The maximum wait for a snapshot on disk. After it the sandbox starts normally.
 const DECRYPT_LIMIT: Duration = Duration::from_secs(10);
 
@@ -41,6 +44,21 @@ const TEMPLATE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// (`controller/src/state/snap_start.rs`).
 pub(crate) fn has_snap_start(config: &FunctionConfig) -> bool {
     config.kept.contains_key("SnapStartFallback")
+}
+
+fn declares_reseeding(env: &[(String, String)]) -> bool {
+    env.iter()
+        .any(|(name, value)| name == RESEEDS && value == "true")
+}
+
+/// Whether a function may use another runtime client than that of its pack. An image has no `runtime`.
+/// A .NET handler that names no type is a program, and a wrapper can start any program.
+fn has_own_client(runtime: Option<&str>, handler: &str, env: &[(String, String)]) -> bool {
+    runtime.is_none_or(|runtime| {
+        runtime.starts_with("provided")
+            || (runtime.starts_with("dotnet") && !handler.contains(':'))
+            || package::wrapper(runtime, env).is_some()
+    })
 }
 
 /// The description of a template, and its fingerprint if a snapshot is possible.
@@ -115,11 +133,20 @@ impl Engine {
             return Err(unsupported("`hearth dev` or `hearth debug` runs it"));
         }
         let checkpointer = self.checkpointer(spec)?;
-        let has_client = base.is_some_and(|base| !base.runtime.starts_with("provided"));
-        if has_client && !spec.root.join(SNAPSHOT_SAFE).exists() {
-            return Err(unsupported(
-                "its runtime pack would repeat random numbers. Run `hearth runtime install` again",
-            ));
+        if !declares_reseeding(&spec.env) {
+            let runtime = base.map(|base| base.runtime.as_str());
+            let handler = sandbox.pool.version.config.handler.as_deref();
+            if has_own_client(runtime, handler.unwrap_or_default(), &spec.env) {
+                return Err(BuildError::Unsupported(format!(
+                    "it has its own runtime client, whose copies could repeat random numbers and TLS keys. \
+                     Reseed them in an after-restore hook, then set the variable {RESEEDS}=true and publish again"
+                )));
+            }
+            if !spec.root.join(SNAPSHOT_SAFE).exists() {
+                return Err(unsupported(
+                    "its runtime pack would repeat random numbers. Run `hearth runtime install` again",
+                ));
+            }
         }
         let host = checkpointer.fingerprint().await?;
         let pack = base.map(|base| base.pack.identity());
@@ -332,5 +359,32 @@ impl Engine {
         if !unwanted.is_empty() {
             self.work.tasks.spawn(blocking::run(move || drop(unwanted)));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn env(name: &str, value: &str) -> [(String, String); 1] {
+        [(name.to_owned(), value.to_owned())]
+    }
+
+    #[test]
+    fn images_programs_and_wrappers_have_their_own_client() {
+        assert!(has_own_client(None, "", &[]));
+        assert!(has_own_client(Some("provided.al2023"), "a::b", &[]));
+        assert!(has_own_client(Some("dotnet8"), "Program", &[]));
+        assert!(!has_own_client(Some("dotnet8"), "App::Type::Method", &[]));
+        assert!(!has_own_client(Some("python3.11"), "app.handler", &[]));
+        let wrapper = env("AWS_LAMBDA_EXEC_WRAPPER", "/opt/wrapper");
+        assert!(has_own_client(Some("python3.11"), "app.handler", &wrapper));
+    }
+
+    #[test]
+    fn only_the_value_true_declares_reseeding() {
+        assert!(declares_reseeding(&env(RESEEDS, "true")));
+        assert!(!declares_reseeding(&env(RESEEDS, "false")));
+        assert!(!declares_reseeding(&env("OTHER", "true")));
     }
 }
