@@ -1,10 +1,8 @@
 //! `hearth layers`: stores layers under the ARNs that they have on AWS, and builds the well-known
 //! ones from their packages.
 
-use std::ffi::OsString;
 use std::io::{Cursor, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
@@ -14,6 +12,8 @@ use hearth_core::limits::UNZIPPED_MAX_BYTES;
 use hearth_core::public_layer::{self, LayerRecipe};
 use hearth_core::store::{DocumentType as _, Key, Transaction, TransactionCheck};
 use hearth_node::NodeEnv;
+use hearth_node::installer::Installer;
+use tokio::process::Command;
 use zip::write::SimpleFileOptions;
 
 use crate::cli::MembersArgs;
@@ -23,8 +23,10 @@ const EXAMPLE: &str = "\
 To get the file, on a machine with an AWS account:
   curl -o layer.zip \"$(aws lambda get-layer-version-by-arn --arn ARN --query Content.Location --output text)\"";
 
-/// The packages that the Python runtimes have. A copy in a layer would hide the runtime's own.
-const RUNTIME_PACKAGES: [&str; 5] = ["boto3", "botocore", "s3transfer", "urllib3", "bin"];
+// `scripts/pin-layers` writes these files, which have the version and digest of each package.
+const PYTHON_PINS: &str = include_str!("../pins/python.toml");
+const TYPESCRIPT_V1_LOCK: &str = include_str!("../pins/typescript-v1.json");
+const TYPESCRIPT_V2_LOCK: &str = include_str!("../pins/typescript-v2.json");
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum LayersCommand {
@@ -170,83 +172,83 @@ async fn build(arn: &LayerArn) -> anyhow::Result<Vec<u8>> {
         )
     })?;
     println!("Building the layer {} from its packages", arn.name);
-    let root = tempfile::tempdir().context("creating a temporary directory")?;
-    match recipe {
+    let installer = Installer::new().context("creating the installer's directory")?;
+    let (dir, prefix) = match recipe {
         LayerRecipe::Python {
-            requirement,
+            pins,
             python,
             is_compiled,
         } => {
-            let dir = root.path().join("python");
-            let platform = |libc| format!("--platform=manylinux{libc}_{}", std::env::consts::ARCH);
-            let mut options = vec![format!("--python-version={python}"), requirement.to_owned()];
-            options.extend(if is_compiled {
+            let platform = |libc| format!("manylinux{libc}_{}", std::env::consts::ARCH);
+            let platforms = if is_compiled {
                 vec![platform("2014"), platform("_2_28")]
             } else {
-                vec!["--platform=any".to_owned()]
-            });
-            pip_install(&dir, &options).await?;
-            for entry in std::fs::read_dir(&dir)? {
-                let (entry, name) = entry.map(|entry| (entry.path(), entry.file_name()))?;
-                if RUNTIME_PACKAGES
-                    .contains(&name.to_string_lossy().split('-').next().unwrap_or_default())
-                {
-                    std::fs::remove_dir_all(entry)?;
-                }
-            }
+                vec!["any".to_owned()]
+            };
+            let dir = pip_install(&installer, &pins, &python, &platforms).await?;
+            (dir, "python/")
         }
-        LayerRecipe::Node { packages } => {
-            let options = [
-                "install",
-                "--ignore-scripts",
-                "--no-audit",
-                "--no-fund",
-                "--no-bin-links",
-                "--loglevel=error",
-                "--prefix",
-            ];
-            let mut arguments: Vec<OsString> = options.map(OsString::from).into();
-            arguments.push(root.path().join("nodejs").into());
-            arguments.extend(packages.into_iter().map(OsString::from));
-            run_installer("npm", &arguments, "npm").await?;
-        }
-    }
+        LayerRecipe::Node { major } => (npm_install(&installer, major).await?, "nodejs/"),
+    };
     let mut archive = zip::ZipWriter::new(Cursor::new(Vec::new()));
-    add_tree(&mut archive, root.path(), "")?;
+    add_tree(&mut archive, &dir, prefix)?;
     println!("The layer {} is built", arn.name);
     Ok(archive.finish()?.into_inner())
 }
 
-/// Installs wheels into `dir` with this machine's pip, which has the settings for its registry.
-pub(crate) async fn pip_install(dir: &Path, more: &[String]) -> anyhow::Result<()> {
-    let options = [
-        "-m",
-        "pip",
-        "install",
-        "--quiet",
-        "--disable-pip-version-check",
-        "--no-compile",
-        "--no-warn-conflicts",
-        "--retries=2",
-        "--only-binary=:all:",
-        "--target",
-    ];
-    let mut arguments: Vec<OsString> = options.map(OsString::from).into();
-    arguments.push(dir.into());
-    arguments.extend(more.iter().map(OsString::from));
-    run_installer("python3", &arguments, "python3-pip").await
+fn python_requirements(pins: &str) -> anyhow::Result<String> {
+    let all: toml::Table = toml::from_str(PYTHON_PINS)?;
+    let found = all.get(pins).and_then(toml::Value::as_str);
+    let found = found.with_context(|| format!("no packages are pinned for {pins}"))?;
+    Ok(found.to_owned())
 }
 
-async fn run_installer(program: &str, arguments: &[OsString], package: &str) -> anyhow::Result<()> {
-    let mut command = tokio::process::Command::new(program);
-    let output = command
-        .args(arguments)
-        .stdin(Stdio::null())
-        .kill_on_drop(true)
-        .output()
-        .await;
-    let output =
-        output.with_context(|| format!("running {program} (install the package {package})"))?;
+/// Installs the wheels that are pinned under the name `pins`, and returns their directory.
+pub(crate) async fn pip_install(
+    installer: &Installer,
+    pins: &str,
+    python: &str,
+    platforms: &[String],
+) -> anyhow::Result<PathBuf> {
+    installer.write("requirements.txt", python_requirements(pins)?.as_bytes())?;
+    let mut command = installer.command("python3");
+    command
+        // `-I` keeps the working directory and the user's packages out of the module search path.
+        .args(["-I", "-m", "pip", "install", "--quiet", "--no-input"])
+        .args(["--disable-pip-version-check", "--no-compile", "--retries=2"])
+        .args(["--only-binary=:all:", "--require-hashes", "--no-deps"])
+        .args(["--requirement=requirements.txt", "--target=python"])
+        .arg(format!("--python-version={python}"))
+        .args(platforms.iter().map(|name| format!("--platform={name}")));
+    run_installer(command, "python3-pip").await?;
+    Ok(installer.dir().join("python"))
+}
+
+/// Installs the pinned packages of Powertools for TypeScript, and returns their directory.
+async fn npm_install(installer: &Installer, major: u8) -> anyhow::Result<PathBuf> {
+    let lock = match major {
+        1 => TYPESCRIPT_V1_LOCK,
+        _ => TYPESCRIPT_V2_LOCK,
+    };
+    let parsed: serde_json::Value = serde_json::from_str(lock)?;
+    let project = parsed["packages"][""].to_string();
+    installer.write("nodejs/package.json", project.as_bytes())?;
+    installer.write("nodejs/package-lock.json", lock.as_bytes())?;
+    let dir = installer.dir().join("nodejs");
+    let mut command = installer.command("npm");
+    command
+        .args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"])
+        // Without `--prefix`, npm looks for a project and its settings in the parent directories.
+        .args(["--no-bin-links", "--loglevel=error", "--prefix"])
+        .arg(&dir);
+    run_installer(command, "npm").await?;
+    Ok(dir)
+}
+
+async fn run_installer(mut command: Command, package: &str) -> anyhow::Result<()> {
+    let output = command.output().await;
+    let output = output
+        .with_context(|| format!("running {package} (install that package for all users)"))?;
     if output.status.success() {
         return Ok(());
     }
@@ -270,7 +272,13 @@ fn add_tree(
     entries.sort_by_key(std::fs::DirEntry::file_name);
     for entry in entries {
         let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
-        if entry.file_type()?.is_dir() {
+        let kind = entry.file_type()?;
+        // A link could lead to a file that the installer's user may not read.
+        anyhow::ensure!(
+            kind.is_dir() || kind.is_file(),
+            "{name} is not a regular file"
+        );
+        if kind.is_dir() {
             add_tree(archive, &entry.path(), &format!("{name}/"))?;
         } else {
             archive.start_file(name, SimpleFileOptions::default().unix_permissions(0o755))?;
@@ -278,4 +286,49 @@ fn add_tree(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_python_layer_has_versions_and_digests() {
+        let v3 = (0..30).map(|minor| format!("V3-python3{minor}-x86_64"));
+        let mut count = 0;
+        for name in v3.chain([String::new(), "V2".to_owned()]) {
+            let layer = format!("017000801446:layer:AWSLambdaPowertoolsPython{name}:1");
+            let arn = version_arn(&format!("arn:aws:lambda:us-east-1:{layer}")).unwrap();
+            if let Some(LayerRecipe::Python { pins, .. }) = public_layer::recipe(&arn) {
+                let text = python_requirements(&pins).unwrap();
+                let is_pinned = |line: &str| line.contains("==") && line.contains("--hash=sha256:");
+                assert!(!text.is_empty() && text.lines().all(is_pinned), "{pins}");
+                count += 1;
+            }
+        }
+        assert!(count > 2);
+    }
+
+    #[test]
+    fn every_npm_package_has_a_digest_and_no_registry() {
+        for lock in [TYPESCRIPT_V1_LOCK, TYPESCRIPT_V2_LOCK] {
+            let lock: serde_json::Value = serde_json::from_str(lock).unwrap();
+            for (path, package) in lock["packages"].as_object().unwrap() {
+                assert!(
+                    path.is_empty() || package["integrity"].is_string(),
+                    "{path}"
+                );
+                assert!(package["resolved"].is_null(), "{path}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_link_is_not_followed_into_a_layer() {
+        let dir = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("/etc/passwd", dir.path().join("link")).unwrap();
+        let mut archive = zip::ZipWriter::new(Cursor::new(Vec::new()));
+        let error = add_tree(&mut archive, dir.path(), "").unwrap_err();
+        assert_eq!(error.to_string(), "link is not a regular file");
+    }
 }

@@ -1,6 +1,6 @@
 //! The public layers that Hearth builds from their packages: Powertools for AWS Lambda. The ARNs
 //! are those in the documentation of Powertools. A layer's version number does not tell the release
-//! of the library, so each version gets the newest release of its major version.
+//! of the library, so each version gets the pinned release of its major version.
 
 use crate::layer::LayerArn;
 
@@ -10,13 +10,16 @@ const TYPESCRIPT_ACCOUNT: &str = "094274105915";
 /// The highest version that is built. It limits what a caller can make the cluster store.
 const VERSION_MAX: u64 = 300;
 
+/// The minor versions of Python for which Powertools 3 is pinned.
+const PYTHON_MINORS: std::ops::RangeInclusive<u8> = 8..=15;
+
 /// The packages that a layer is built from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LayerRecipe {
     /// Packages from PyPI, for the directory `python`.
     Python {
-        /// The requirement, as pip accepts it.
-        requirement: &'static str,
+        /// The name of the pinned requirements in `crates/cli/pins/python.toml`.
+        pins: String,
         /// The Python version that the packages must support, such as `3.12`.
         python: String,
         /// Whether the layer is for exactly that version, and so may contain compiled modules.
@@ -24,8 +27,8 @@ pub enum LayerRecipe {
     },
     /// Packages from npm, for the directory `nodejs`.
     Node {
-        /// The packages with their version ranges, as npm accepts them.
-        packages: Vec<String>,
+        /// The major version of Powertools.
+        major: u8,
     },
 }
 
@@ -34,56 +37,29 @@ pub fn recipe(arn: &LayerArn) -> Option<LayerRecipe> {
     arn.version
         .filter(|version| (1..=VERSION_MAX).contains(version))?;
     let name = arn.name.as_str().strip_prefix("AWSLambdaPowertools")?;
-    let pure = |requirement| LayerRecipe::Python {
-        requirement,
+    let pure = |pins: &str| LayerRecipe::Python {
+        pins: pins.to_owned(),
         python: "3.8".to_owned(),
         is_compiled: false,
     };
     match (arn.account.as_str(), name) {
-        (PYTHON_ACCOUNT, "Python" | "PythonExtras") => {
-            Some(pure("aws-lambda-powertools[pydantic]>=1.25,<2"))
-        }
-        (PYTHON_ACCOUNT, "PythonV2" | "PythonV2-Arm64") => {
-            Some(pure("aws-lambda-powertools[all]>=2,<3"))
-        }
+        (PYTHON_ACCOUNT, "Python" | "PythonExtras") => Some(pure("v1")),
+        (PYTHON_ACCOUNT, "PythonV2" | "PythonV2-Arm64") => Some(pure("v2")),
         (PYTHON_ACCOUNT, _) => {
             let (minor, architecture) = name.strip_prefix("PythonV3-python3")?.split_once('-')?;
-            let minor = (8..=20).find(|known: &u8| known.to_string() == minor)?;
+            let mut minors = PYTHON_MINORS;
+            let minor = minors.find(|known: &u8| known.to_string() == minor)?;
             ["x86_64", "x86", "arm64"]
                 .contains(&architecture)
                 .then(|| LayerRecipe::Python {
-                    requirement: "aws-lambda-powertools[all]>=3,<4",
+                    pins: format!("v3-python3{minor}"),
                     python: format!("3.{minor}"),
                     is_compiled: true,
                 })
         }
-        (TYPESCRIPT_ACCOUNT, "TypeScript") => Some(node(1, &[], &[])),
-        (TYPESCRIPT_ACCOUNT, "TypeScriptV2") => Some(node(
-            2,
-            &["jmespath", "parser", "validation", "event-handler"],
-            &["zod@4"],
-        )),
+        (TYPESCRIPT_ACCOUNT, "TypeScript") => Some(LayerRecipe::Node { major: 1 }),
+        (TYPESCRIPT_ACCOUNT, "TypeScriptV2") => Some(LayerRecipe::Node { major: 2 }),
         _ => None,
-    }
-}
-
-fn node(major: u8, more: &[&str], peers: &[&str]) -> LayerRecipe {
-    let common = [
-        "commons",
-        "logger",
-        "metrics",
-        "tracer",
-        "parameters",
-        "idempotency",
-        "batch",
-    ];
-    let own = common
-        .iter()
-        .chain(more)
-        .map(|name| format!("@aws-lambda-powertools/{name}@{major}"));
-    let peers = peers.iter().map(|&peer| peer.to_owned());
-    LayerRecipe::Node {
-        packages: own.chain(peers).collect(),
     }
 }
 

@@ -17,6 +17,7 @@ pub mod disk;
 pub mod dns;
 pub mod grpc;
 pub mod health;
+pub mod installer;
 pub mod listen;
 pub mod metrics;
 pub mod net;

@@ -8,10 +8,13 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::process::Command;
 
+use crate::installer;
+
 /// The maximum length of a returned error message, in characters.
 const ERROR_MAX: usize = 1_000;
 
-/// Runs `hearth ARGUMENTS`, and passes each line of its output to `progress`.
+/// Runs `hearth ARGUMENTS`, and passes each line of its output to `progress`. The command
+/// runs in `/`, so paths must be absolute. It inherits none of the node's secrets.
 ///
 /// # Errors
 /// The command's error message, or the reason why it did not complete.
@@ -20,9 +23,15 @@ pub async fn run(
     limit: Duration,
     progress: impl Fn(&str),
 ) -> Result<(), String> {
+    let variables = installer::inherited(std::env::vars_os());
+    let directories = std::env::vars_os().filter(|(name, _)| name == "HOME" || name == "TMPDIR");
+    let variables: Vec<_> = variables.chain(directories).collect();
     let mut child = Command::new("/proc/self/exe")
         .arg0("hearth")
         .args(arguments)
+        .env_clear()
+        .envs(variables)
+        .current_dir("/")
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())

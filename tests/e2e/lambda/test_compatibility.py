@@ -1,7 +1,10 @@
 """What existing applications need besides the API: runtimes on first use, public layers, and arm64."""
 
 import concurrent.futures
+import os
+import pathlib
 import subprocess
+import tempfile
 
 import pytest
 
@@ -116,6 +119,26 @@ def test_powertools_are_built_on_first_use(cluster, name):
 
     with concurrent.futures.ThreadPoolExecutor() as pool:
         list(pool.map(run, range(3), cases))
+
+
+def test_an_installer_gets_neither_root_nor_the_directory_nor_the_secrets_of_its_caller(tmp_path):
+    planted = f"open({str(tmp_path / 'ran')!r}, 'w')"
+    (tmp_path / "pip.py").write_text(planted)
+    arn = "arn:aws:lambda:us-east-1:017000801446:layer:AWSLambdaPowertoolsPython:9"
+
+    def build(**env):
+        env = {**os.environ, "PYTHONPATH": str(tmp_path), "HEARTH_SECRET_ACCESS_KEY": "secret", **env}
+        command = [HEARTH, "layers", "build", arn, "layer.zip"]
+        return subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True, timeout=60).stderr
+
+    assert "python3-pip failed" in build(PIP_NO_INDEX="1", PIP_FIND_LINKS="")
+    assert not (tmp_path / "ran").exists()
+    with tempfile.TemporaryDirectory(dir="/tmp") as programs:
+        os.chmod(programs, 0o755)
+        python = pathlib.Path(programs, "python3")
+        python.write_text('#!/bin/sh\necho "$(id -u) [$HEARTH_SECRET_ACCESS_KEY] $PIP_INDEX_URL" >&2; exit 1')
+        python.chmod(0o755)
+        assert "failed: 65533 [] mirror" in build(PATH=f"{programs}:/usr/bin:/bin", PIP_INDEX_URL="mirror")
 
 
 def test_arm64_runs_on_x86_unless_it_has_arm_machine_code(client, name):

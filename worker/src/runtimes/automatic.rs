@@ -155,12 +155,19 @@ impl AutomaticInstaller {
     }
 
     async fn run(&self, command: &str, subject: &Path) -> Result<(), String> {
+        let absolute = |path: &Path| std::path::absolute(path).map_err(|error| error.to_string());
+        let runtimes_dir = absolute(&self.runtimes_dir)?;
+        // The subject of `install` is a runtime's name.
+        let subject = match command {
+            "install" => subject.to_owned(),
+            _ => absolute(subject)?,
+        };
         let arguments = [
             "runtime".as_ref(),
             command.as_ref(),
             subject.as_os_str(),
             "--runtimes-dir".as_ref(),
-            self.runtimes_dir.as_os_str(),
+            runtimes_dir.as_os_str(),
         ];
         subcommand::run(&arguments, INSTALL_LIMIT, |line| {
             self.notices.post(&format!("  {line}"))

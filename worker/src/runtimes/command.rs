@@ -2,6 +2,7 @@
 
 use std::process::{Output, Stdio};
 
+use hearth_node::installer::Installer;
 use tokio::process::Command;
 
 use super::install::InstallError;
@@ -31,6 +32,14 @@ const UNREACHABLE: [&str; 15] = [
     "proxyerror",
     "unknown host",
 ];
+
+/// Creates the private directory in which a package manager runs without root.
+pub(super) fn installer() -> Result<Installer, InstallError> {
+    Installer::new().map_err(|error| InstallError::Step {
+        step: "creating the installer's directory".to_owned(),
+        output: error.to_string(),
+    })
+}
 
 /// Runs a program to completion. The caller chooses where the standard output goes.
 pub(super) async fn run(

@@ -5,14 +5,14 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
+use hearth_node::installer::Installer;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use tokio::process::Command;
 
 use super::build_dir::BuildDir;
-use super::command::fetch;
+use super::command::{fetch, installer, run};
 use super::install::{InstallError, disk, write};
 use super::recipe::CondaPackage;
 
@@ -44,10 +44,10 @@ struct PackageFile {
 }
 
 /// Returns the first client that starts on this host.
-async fn find_client() -> Result<&'static str, InstallError> {
+async fn find_client(installer: &Installer) -> Result<&'static str, InstallError> {
     let mut source = std::io::ErrorKind::NotFound.into();
     for client in CLIENTS {
-        match Command::new(client).arg("--version").output().await {
+        match installer.command(client).arg("--version").output().await {
             Ok(_) => return Ok(client),
             Err(error) => source = error,
         }
@@ -64,9 +64,9 @@ pub(super) async fn unpack(
     packages: &BTreeMap<String, CondaPackage>,
     work: &BuildDir,
 ) -> Result<(), InstallError> {
-    let client = find_client().await?;
-    // The client takes a relative path for the name of an environment.
-    let dir = std::path::absolute(&work.dir).map_err(disk(&work.dir))?;
+    let installer = installer()?;
+    let client = find_client(&installer).await?;
+    let dir = installer.dir();
     let downloads = dir.join("conda-downloads");
     let target = work.work().join("conda");
     fs::create_dir_all(&target).map_err(disk(&target))?;
@@ -74,9 +74,8 @@ pub(super) async fn unpack(
     // conflict, even though it downloads none of those.
     for (name, pin) in packages {
         let spec = format!("{name}=={}={}", pin.version, pin.build);
-        let mut command = Command::new(client);
+        let mut command = installer.command(client);
         command
-            .stdout(Stdio::piped())
             .env("CONDA_PKGS_DIRS", &downloads)
             .args(["create", "--yes", "--download-only", "--no-deps"])
             .args(["--override-channels", "--channel", "conda-forge"])
@@ -99,7 +98,16 @@ pub(super) async fn unpack(
             });
         }
         let package = target.join(name);
-        fs::rename(archive.with_extension(""), &package).map_err(disk(&package))?;
+        // A copy, because the files must not belong to the installer's user.
+        let mut copy = Command::new("cp");
+        copy.args([
+            "--archive",
+            "--no-preserve=ownership",
+            "--no-target-directory",
+        ])
+        .arg(archive.with_extension(""))
+        .arg(&package);
+        run(&mut copy, &format!("copying {spec}"), ADVICE).await?;
         relocate(&package)?;
     }
     Ok(())

@@ -5,14 +5,14 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-use std::process::Stdio;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use hearth_node::installer::Installer;
 use sha2::{Digest as _, Sha256, Sha512};
 use tokio::process::Command;
 
-use super::command::{fetch, run};
+use super::command::{fetch, installer, run};
 use super::install::{InstallError, disk, write};
 use super::recipe::{MavenArtifact, NpmPackage};
 
@@ -35,22 +35,24 @@ pub(super) async fn npm(
     packages: &BTreeMap<String, NpmPackage>,
     work: &Path,
 ) -> Result<(), InstallError> {
-    let downloads = work.join("npm-downloads");
-    fs::create_dir_all(&downloads).map_err(disk(&downloads))?;
+    let installer = installer()?;
     let specs: Vec<String> = packages
         .iter()
         .map(|(name, pin)| format!("{name}@{}", pin.version))
         .collect();
     let share = specs.len().div_ceil(NPM_CLIENTS).max(1);
-    let packed = specs.chunks(share).map(|specs| pack(specs, &downloads));
+    let packed = specs.chunks(share).map(|specs| pack(specs, &installer));
     futures::future::try_join_all(packed).await?;
     for ((name, pin), spec) in packages.iter().zip(&specs) {
-        let archive = downloads.join(archive_name(name, &pin.version));
+        let archive = installer.dir().join(archive_name(name, &pin.version));
         let content = fs::read(&archive).map_err(disk(&archive))?;
         let found = format!("sha512-{}", STANDARD.encode(Sha512::digest(&content)));
         if found != pin.integrity {
             return Err(mismatch(spec, &pin.integrity, &found));
         }
+        // Unpack the bytes that were checked, which the installer's user cannot replace.
+        let archive = work.join("npm-package.tgz");
+        write(&archive, &content)?;
         let target = work.join("npm").join(name);
         fs::create_dir_all(&target).map_err(disk(&target))?;
         let mut unpack = Command::new("tar");
@@ -70,14 +72,13 @@ pub(super) async fn npm(
     Ok(())
 }
 
-/// Downloads the archives of packages into a directory.
-async fn pack(specs: &[String], directory: &Path) -> Result<(), InstallError> {
-    let mut command = Command::new("npm");
+/// Downloads the archives of packages into the installer's directory.
+async fn pack(specs: &[String], installer: &Installer) -> Result<(), InstallError> {
+    let mut command = installer.command("npm");
     command
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .current_dir(directory)
-        .args(["pack", "--ignore-scripts", "--fetch-retries=1"])
+        // Without `--prefix`, npm looks for a project and its settings in the parent directories.
+        .args(["pack", "--ignore-scripts", "--fetch-retries=1", "--prefix"])
+        .arg(installer.dir())
         .args(specs);
     let what = match specs {
         [first, _, ..] => format!("{first} and {} other packages", specs.len() - 1),
@@ -98,29 +99,36 @@ pub(super) async fn maven(
     artifacts: &BTreeMap<String, MavenArtifact>,
     work: &Path,
 ) -> Result<(), InstallError> {
-    let target = work.join("maven");
-    let project = work.join("maven-project");
-    write(&project.join("pom.xml"), pom(artifacts).as_bytes())?;
-    let mut command = Command::new("mvn");
+    let installer = installer()?;
+    let (home, project) = (installer.dir(), pom(artifacts));
+    // Without `.mvn`, Maven looks for one in the parent directories, and takes options from it.
+    for (name, content) in [("pom.xml", project.as_str()), (".mvn/jvm.config", "")] {
+        installer
+            .write(name, content.as_bytes())
+            .map_err(disk(home))?;
+    }
+    let downloads = home.join("downloads");
+    let mut command = installer.command("mvn");
     command
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .current_dir(&project)
+        // Java ignores `HOME`.
+        .env("MAVEN_OPTS", format!("-Duser.home={}", home.display()))
         .args([
             "--batch-mode",
             "--quiet",
             "dependency:copy-dependencies",
             "-DexcludeTransitive=true",
         ])
-        .arg(format!("-DoutputDirectory={}", target.display()));
+        .arg(format!("-DoutputDirectory={}", downloads.display()));
     let what = artifacts.keys().cloned().collect::<Vec<_>>().join(", ");
     fetch(&mut command, "Maven's repositories", &what, MAVEN_ADVICE).await?;
     for (name, pin) in artifacts {
         let artifact = name.split(':').next_back().unwrap_or(name);
         let classifier = pin.classifier.iter().map(|name| format!("-{name}"));
         let classifier: String = classifier.collect();
-        let jar = target.join(format!("{artifact}-{}{classifier}.jar", pin.version));
-        let found = hex::encode(Sha256::digest(fs::read(&jar).map_err(disk(&jar))?));
+        let file_name = format!("{artifact}-{}{classifier}.jar", pin.version);
+        let jar = downloads.join(&file_name);
+        let content = fs::read(&jar).map_err(disk(&jar))?;
+        let found = hex::encode(Sha256::digest(&content));
         if found != pin.sha256 {
             return Err(mismatch(
                 &format!("{name}:{}", pin.version),
@@ -128,6 +136,7 @@ pub(super) async fn maven(
                 &found,
             ));
         }
+        write(&work.join("maven").join(file_name), &content)?;
     }
     Ok(())
 }

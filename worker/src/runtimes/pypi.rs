@@ -45,6 +45,7 @@ fn python(root: &Path, program: &str) -> Command {
         .stderr(Stdio::piped())
         .env("PYTHONHOME", root.join("usr"))
         .env_remove("PYTHONPATH")
+        .env("PYTHONNOUSERSITE", "1")
         .env("PYTHONDONTWRITEBYTECODE", "1");
     command
 }

@@ -358,17 +358,10 @@ async fn install_debugpy(dir: &Path, python: &str) -> anyhow::Result<PathBuf> {
     if !target.exists() {
         println!("Downloading debugpy");
         let partial = tempfile::tempdir_in(dir)?;
-        let options = [
-            format!("--python-version={python}"),
-            "--platform=any".to_owned(),
-            "debugpy>=1.8,<2".to_owned(),
-        ];
-        layers::pip_install(&partial.path().join("wheel"), &options).await?;
+        let installer = hearth_node::installer::Installer::new()?;
+        let wheel = layers::pip_install(&installer, "debugpy", python, &["any".to_owned()]).await?;
         // The copy is readable for a sandbox's user, whatever the umask is.
-        let mut readable = Mirror::new(
-            partial.path().join("wheel"),
-            partial.path().join("readable"),
-        )?;
+        let mut readable = Mirror::new(wheel, partial.path().join("readable"))?;
         readable.update()?;
         std::fs::rename(&readable.copy, &target)?;
     }
