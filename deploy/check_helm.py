@@ -160,6 +160,7 @@ BAD = [
     ({"domain": "http://h.io", "gateway": {"ingress": {"enabled": True}, "console": {"host": "h.io"}}}, "its own"),
     ({"domain": "http://10.0.0.1", "gateway": {"ingress": {"enabled": True}}}, "need a host name"),
     ({"domain": "https://hearth.example.com", "gateway": {"ingress": {"enabled": True}}}, "needs trustedProxies"),
+    ({"plainHttp": False, "domain": "http://h.io"}, "needs an https domain"),
     ({"clientTls": {"secretName": "a", "issuerRef": {"name": "b"}}}, "both secretName and issuerRef"),
     ({"externalStorage": {"s3": {"existingSecret": "s3"}}}, "externalStorage.s3.url is missing"),
     ({"externalStorage": {"dynamo": {"url": "http://tables"}}}, "dynamo"),
@@ -198,7 +199,8 @@ OF_ALL_ROLES = "node_id cluster_id listen advertise admin_listen data_dir contro
 RESERVED = {
     "controller": "peers workers.lease",
     "worker": "runtimes_dir memory_mib lease drain_timeout labels",
-    "gateway": "auth access_key_id secret_access_key shutdown_timeout domain trusted_proxies client_tls storage.address",
+    "gateway": "auth access_key_id secret_access_key shutdown_timeout domain trusted_proxies client_tls storage.address"
+    " plain_http client_ca_file",
     "storage": "",
 }
 JSON_TYPES = {str: "string", bool: "boolean", int: "integer", float: "number", list: "array", dict: "object"}

@@ -13,6 +13,7 @@ imagePullSecrets: []          # [{name: ...}]
 # Default: http://127.0.0.1:9100, the address of `kubectl port-forward`. With a NodePort or a LoadBalancer: the address that the client used.
 domain: ""
 trustedProxies: []            # addresses or ranges, such as those of the ingress controller, whose X-Forwarded-* headers count
+plainHttp: true               # false: the gateways serve clients and the console only with TLS
 
 # The certificate for clients, on the gateways and on the Ingress. Default: the cluster's own CA signs certificates (hearth ca export).
 clientTls:

@@ -1,6 +1,7 @@
 //! The gateway as clients see it: its ports, host names and certificates, and its DNS server.
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use hearth_core::names::{
 };
 use hearth_node::NodeEnv;
 use hearth_node::client_tls::{ClientTlsError, EndpointCa, ServerTls};
+use hearth_node::data_dir::write_atomic;
 use hearth_node::dns::{DnsServer, Resolution};
 use hearth_node::net::NetListener;
 use hearth_node::shutdown::Shutdown;
@@ -32,6 +34,8 @@ pub(crate) struct PublicEndpoint {
     /// The [`EndpointInfo`] as JSON, for workers and `hearth exec`.
     pub(crate) info: Bytes,
     pub(crate) console: Option<Console>,
+    /// The CA with which gateways verify each other, if they serve no plain HTTP.
+    pub(crate) required_ca: Option<String>,
 }
 
 impl PublicEndpoint {
@@ -57,14 +61,17 @@ impl PublicEndpoint {
             .collect();
         let ca = EndpointCa::derive(secret, &hosts)
             .map_err(|error| StartError::ClientTls(ClientTlsError::Library(error.to_string())))?;
+        store_ca(&options.client_ca_file, ca.pem()).map_err(StartError::ClientCaFile)?;
         let info = EndpointInfo {
             ca: ca.pem().to_owned(),
             region: options.region.clone(),
             names: names.clone(),
         };
         let tls = ServerTls::new(ca, &options.client_tls, &node_env.clock);
+        let tls = tls.map(|tls| tls.with_plaintext(options.plain_http));
         let proxies = options.trusted_proxies.iter();
         Ok(Self {
+            required_ca: (!options.plain_http).then(|| info.ca.clone()),
             console: console.transpose().map_err(StartError::ConsoleArchive)?,
             names: Arc::new(names),
             tls: tls.map_err(StartError::ClientTls)?,
@@ -104,6 +111,15 @@ fn cluster_names(options: &Options, url: Option<ClusterUrl>) -> ClusterNames {
         other_domains: hosts(vec![&options.url_domain, &options.advertise]),
         aliases: hosts(aliases.chain(console).collect()),
     }
+}
+
+/// Writes the CA's certificate. An unchanged file is left alone, so that a full disk does not
+/// prevent a restart.
+fn store_ca(file: &Path, pem: &str) -> std::io::Result<()> {
+    if file.as_os_str().is_empty() || std::fs::read_to_string(file).is_ok_and(|old| old == pem) {
+        return Ok(());
+    }
+    write_atomic(file, pem.as_bytes(), 0o644)
 }
 
 impl DnsOptions {

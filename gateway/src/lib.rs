@@ -106,6 +106,9 @@ pub enum StartError {
         "cannot serve DNS on {0}; stop the name server that holds the port, or choose another address"
     )]
     Dns(SocketAddr, #[source] std::io::Error),
+    /// `client_ca_file` cannot be written.
+    #[error("write client_ca_file")]
+    ClientCaFile(#[source] std::io::Error),
     /// The admin port cannot be opened.
     #[error("listen for the admin port")]
     AdminListen(#[source] ListenError),
@@ -220,6 +223,9 @@ pub async fn start(mut options: Options, node_env: NodeEnv) -> Result<Gateway, S
     let address = advertised.unwrap_or_else(|| addr.to_string());
     let own = [addr, admin_addr].into_iter().chain(ports.console_addr);
     web::OutboundClient::from_app(&app).set_address(address.clone(), own.collect());
+    if let Some(ca) = &endpoint.required_ca {
+        web::OutboundClient::from_app(&app).relay_with_tls(ca);
+    }
     ports.spawn_tasks(&endpoint, &shutdown);
     routing.follow(address, endpoint.info.clone(), &health, &shutdown);
     development::follow(&options, &routing, &shutdown);

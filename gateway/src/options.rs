@@ -86,6 +86,10 @@ pub struct Options {
     pub other_aws_services: OtherServices,
     /// The addresses or address ranges of proxies whose `X-Forwarded-*` headers are believed.
     pub trusted_proxies: Vec<String>,
+    /// Whether the ports for clients and for the console serve plain HTTP besides TLS.
+    pub plain_http: bool,
+    /// The file to which the certificate of the clients' CA is written at the start. Empty: none.
+    pub client_ca_file: PathBuf,
     /// The gateway's address as shown to operators. If empty, it is the `listen` address, or, if
     /// that is a wildcard, the local address from which the gateway reaches the controllers.
     pub advertise: String,
@@ -202,6 +206,8 @@ impl Default for Options {
             domain: String::new(),
             other_aws_services: OtherServices::Block,
             trusted_proxies: Vec::new(),
+            plain_http: true,
+            client_ca_file: PathBuf::new(),
             advertise: String::new(),
             names: Vec::new(),
             admin_listen: SocketAddr::from(([127, 0, 0, 1], 9101)),
@@ -271,6 +277,10 @@ domain = ""
 other_aws_services = "block"
 # Addresses or ranges of proxies whose X-Forwarded-For and X-Forwarded-Proto determine aws:SourceIp and aws:SecureTransport. Default none.
 trusted_proxies = []
+# Whether the ports for clients and for the console serve plain HTTP besides TLS; the same on all gateways. Default true.
+plain_http = true
+# A file to which the certificate of the clients' CA is written at the start, for commands on this machine. Default "": none.
+client_ca_file = ""
 # The address shown to operators (hearth nodes). Default "": the listen address. If that is 0.0.0.0,
 # the local address from which the gateway reaches the controllers.
 advertise = ""
@@ -482,6 +492,9 @@ pub enum OptionsError {
     /// `domain` is invalid.
     #[error("domain: {0}")]
     Domain(ClusterUrlError),
+    /// The cluster would generate URLs that it does not serve.
+    #[error("plain_http is false, so domain must not begin with http://")]
+    PlainDomain,
     /// An entry of `trusted_proxies` is invalid.
     #[error("trusted_proxies: {0:?} is not an address or an address range")]
     Proxy(String),
@@ -574,6 +587,9 @@ impl Options {
         }
         self.cluster_url(443).map_err(OptionsError::Domain)?;
         let url = self.cluster_url(self.listen.port()).ok().flatten();
+        if !self.plain_http && url.as_ref().is_some_and(|url| !url.is_https) {
+            return Err(OptionsError::PlainDomain);
+        }
         self.console
             .validate(url.as_ref())
             .map_err(OptionsError::Console)?;

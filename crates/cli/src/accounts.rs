@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::aws_client::AwsClient;
-use crate::{show, trial};
+use crate::connection::Trust;
+use crate::show;
 
 const POLL_EVERY: Duration = Duration::from_millis(500);
 /// The number of polls after which `delete` stops waiting: ten minutes.
@@ -26,7 +27,7 @@ pub(crate) struct AccountsArgs {
     /// Print JSON.
     #[arg(long, global = true)]
     json: bool,
-    /// Address of a gateway or a load balancer. [default: that of AWS_ENDPOINT_URL, else of the
+    /// Address or URL of a gateway or a load balancer. [default: that of AWS_ENDPOINT_URL, else of the
     /// context, else 127.0.0.1:9100]
     #[arg(long, global = true, value_name = "HOST:PORT")]
     gateway: Option<String>,
@@ -284,7 +285,7 @@ fn table(accounts: &[Account]) -> String {
 }
 
 pub(crate) async fn run(args: AccountsArgs) -> anyhow::Result<()> {
-    let client = AccountsClient(AwsClient::new(&trial::choose_gateway(args.gateway)?)?);
+    let client = AccountsClient(AwsClient::as_root(args.gateway, &Trust::configured()?).await?);
     let accounts = match args.command {
         AccountsCommand::Create {
             name,

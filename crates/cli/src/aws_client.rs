@@ -1,15 +1,15 @@
 //! Signed requests from CLI commands to a gateway's AWS APIs.
 
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use hearth_aws_protocol::sigv4::{self, SecretKey, Signer};
-use hearth_core::names::{ENDPOINT_INFO_PATH, EndpointInfo};
 use hearth_node::NodeEnv;
+use http::header::HOST;
 use http::{Method, Request, StatusCode};
 use time::OffsetDateTime;
 
+use crate::connection::{GatewayConnection, Trust};
 use crate::credentials::Credentials;
 use crate::trial;
 
@@ -21,8 +21,7 @@ const REGION: &str = "us-east-1";
 
 /// A client for a gateway's AWS APIs, which signs its requests.
 pub(crate) struct AwsClient {
-    http: reqwest::Client,
-    url: String,
+    connection: GatewayConnection,
     access_key_id: String,
     secret: String,
     session_token: Option<String>,
@@ -31,58 +30,37 @@ pub(crate) struct AwsClient {
 }
 
 impl AwsClient {
-    /// Creates a client with the root user's credentials.
-    pub(crate) fn new(gateway: &str) -> anyhow::Result<Self> {
-        let root = trial::root_credentials(gateway)?;
-        Self::at(&format!("http://{gateway}"), root, None, None)
+    /// Connects to a gateway with the root user's credentials.
+    pub(crate) async fn as_root(gateway: Option<String>, trust: &Trust) -> anyhow::Result<Self> {
+        let gateway = trial::choose_gateway(gateway)?;
+        let root = trial::root_credentials(&gateway)?;
+        let connection = GatewayConnection::open(&gateway, trust).await?;
+        Ok(Self::new(connection, root, None))
     }
 
-    /// Creates a client for a URL. With HTTPS, it trusts `ca_bundle` besides the system's CAs.
-    pub(crate) fn at(
-        url: &str,
+    pub(crate) fn new(
+        connection: GatewayConnection,
         key: Credentials,
         session_token: Option<String>,
-        ca_bundle: Option<&Path>,
-    ) -> anyhow::Result<Self> {
-        let mut http = reqwest::Client::builder()
-            .no_proxy()
-            // Each request has a new connection, so that a load balancer spreads them.
-            .pool_max_idle_per_host(0)
-            .timeout(TIMEOUT);
-        if url.starts_with("http://") {
-            http = http.tls_certs_only(Vec::new());
-        } else if let Some(file) = ca_bundle {
-            let pem = std::fs::read(file).with_context(|| format!("reading {}", file.display()))?;
-            http = http.tls_certs_merge(reqwest::Certificate::from_pem_bundle(&pem)?);
-        }
-        Ok(Self {
-            http: http.build()?,
-            url: url.trim_end_matches('/').to_owned(),
+    ) -> Self {
+        Self {
+            connection,
             access_key_id: key.access_key_id,
             secret: key.secret_access_key,
             session_token,
             region: REGION.to_owned(),
             node_env: NodeEnv::system(),
-        })
+        }
     }
 
     pub(crate) fn url(&self) -> &str {
-        &self.url
+        &self.connection.url
     }
 
-    /// Asks the gateway for the cluster's region, which the requests to regional services need.
-    pub(crate) async fn in_cluster_region(mut self) -> anyhow::Result<Self> {
-        let request = self.http.get(format!("{}{ENDPOINT_INFO_PATH}", self.url));
-        let response = request
-            .send()
-            .await
-            .and_then(reqwest::Response::error_for_status);
-        let response = response.with_context(|| format!("asking {}", self.url))?;
-        let info = serde_json::from_slice::<EndpointInfo>(&response.bytes().await?);
-        self.region = info
-            .with_context(|| format!("{} is not a gateway", self.url))?
-            .region;
-        Ok(self)
+    /// Signs for the cluster's region, which the requests to regional services need.
+    pub(crate) fn in_cluster_region(mut self) -> Self {
+        self.region.clone_from(&self.connection.info.region);
+        self
     }
 
     /// Sends a POST, and returns the status and the body of the response.
@@ -92,7 +70,7 @@ impl AwsClient {
         headers: &[(&str, &str)],
         body: String,
     ) -> anyhow::Result<(StatusCode, String)> {
-        let mut request = Request::post(format!("{}/", self.url));
+        let mut request = Request::post(format!("{}/", self.connection.origin));
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
@@ -119,7 +97,7 @@ impl AwsClient {
     ) -> anyhow::Result<(StatusCode, String)> {
         let request = Request::builder()
             .method(method)
-            .uri(format!("{}{path}", self.url));
+            .uri(format!("{}{path}", self.connection.origin));
         self.send(service, request.body(body)?).await
     }
 
@@ -129,6 +107,7 @@ impl AwsClient {
         request: Request<String>,
     ) -> anyhow::Result<(StatusCode, String)> {
         let (mut parts, body) = request.into_parts();
+        parts.headers.insert(HOST, self.connection.host.clone());
         let signer = Signer {
             access_key_id: &self.access_key_id,
             secret: &SecretKey::new(self.secret.clone()),
@@ -139,9 +118,10 @@ impl AwsClient {
         let now_s = i64::try_from(self.node_env.clock.unix_ms() / 1_000)?;
         let now = OffsetDateTime::from_unix_timestamp(now_s)?;
         sigv4::sign(&mut parts, body.as_bytes(), signer, now)?;
-        let request = reqwest::Request::try_from(Request::from_parts(parts, body))?;
-        let response = self.http.execute(request).await;
-        let response = response.with_context(|| format!("asking {}", self.url))?;
+        let mut request = reqwest::Request::try_from(Request::from_parts(parts, body))?;
+        *request.timeout_mut() = Some(TIMEOUT);
+        let response = self.connection.http.execute(request).await;
+        let response = response.with_context(|| format!("asking {}", self.url()))?;
         let (status, body) = (response.status(), response.bytes().await?);
         Ok((status, String::from_utf8_lossy(&body).into_owned()))
     }

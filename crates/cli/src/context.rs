@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use hearth_controller::enrollment::SECRETS_FILE;
+use hearth_core::names::ClusterUrl;
 use hearth_node::NodeEnv;
 use hearth_node::data_dir::write_atomic;
 use hearth_node::grpc::{ClusterChannel, with_deadline};
@@ -20,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cli::{DEFAULT_DATA_DIR, MembersArgs};
 use crate::credentials::{self, ACCESS_KEY_VAR, SECRET_VAR};
-use crate::machine::{ClusterSettings, Machine, config_path, read_toml};
+use crate::machine::{ClusterSettings, Machine, config_path, gateway_ca_path, read_toml};
 use crate::trust::ca::CaDir;
 use crate::{members, nodes, show};
 
@@ -60,6 +61,8 @@ pub(crate) struct ClusterAddresses {
     pub(crate) controllers: Vec<String>,
     pub(crate) gateways: Vec<String>,
     pub(crate) storage: Option<String>,
+    /// The CA of the gateways' certificates for clients, PEM.
+    pub(crate) client_ca: Option<String>,
 }
 
 /// The format of `hearth context export`.
@@ -154,6 +157,7 @@ impl ClusterContext {
                 controllers: machine.known_controllers()?,
                 gateways: self.gateways(),
                 storage: cluster.storage.clone(),
+                client_ca: self.client_ca(),
             },
         })
     }
@@ -166,6 +170,17 @@ impl ClusterContext {
                 vec![std::net::SocketAddr::new(machine.address, cluster.port).to_string()]
             }
             Self::Local(_, cluster) => cluster.gateway.iter().cloned().collect(),
+        }
+    }
+
+    /// Returns the CA of the gateways' certificates for clients, as PEM. This needs no root.
+    pub(crate) fn client_ca(&self) -> Option<String> {
+        match self {
+            Self::Imported(_, addresses) => addresses.client_ca.clone(),
+            // The gateway's own copy follows a change of the key or of the names.
+            Self::Local(_, cluster) => std::fs::read_to_string(gateway_ca_path())
+                .ok()
+                .or_else(|| cluster.client_ca.clone()),
         }
     }
 
@@ -307,8 +322,24 @@ fn variables(context: &ClusterContext) -> anyhow::Result<String> {
     let root = root.context("run this as root, on a machine with a controller or a gateway")?;
     let cluster = context.addresses()?;
     let gateway = cluster.gateways.first().context("no gateway is known")?;
+    let endpoint = match context {
+        ClusterContext::Local(_, settings) if settings.is_tls_only => {
+            let domain = settings.domain.as_ref().unwrap_or(gateway);
+            let url = ClusterUrl::from_domain(domain, settings.port)?;
+            // A bundle replaces the system's CAs, so it is named only for an IP address, for which
+            // the cluster's CA signs the certificate.
+            match url.ip().filter(|_| gateway_ca_path().exists()) {
+                Some(_) => format!(
+                    "{url}\nexport AWS_CA_BUNDLE={}",
+                    gateway_ca_path().display()
+                ),
+                None => url.to_string(),
+            }
+        }
+        ClusterContext::Local(..) | ClusterContext::Imported(..) => format!("http://{gateway}"),
+    };
     Ok(format!(
-        "export AWS_ENDPOINT_URL=http://{gateway}\nexport AWS_DEFAULT_REGION={}\nexport AWS_ACCESS_KEY_ID={}\nexport AWS_SECRET_ACCESS_KEY={}\n",
+        "export AWS_ENDPOINT_URL={endpoint}\nexport AWS_DEFAULT_REGION={}\nexport AWS_ACCESS_KEY_ID={}\nexport AWS_SECRET_ACCESS_KEY={}\n",
         cluster.region, root.access_key_id, root.secret_access_key
     ))
 }

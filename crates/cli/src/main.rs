@@ -6,6 +6,7 @@ mod aws_client;
 mod backup;
 mod check;
 mod cli;
+mod connection;
 mod context;
 mod credentials;
 mod development;

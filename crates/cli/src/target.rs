@@ -2,17 +2,15 @@
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use hearth_core::names::{ClusterUrl, ENDPOINT_INFO_PATH, EndpointInfo};
+use hearth_core::names::ClusterUrl;
 
 use crate::cli::DEFAULT_DATA_DIR;
+use crate::connection::{GatewayConnection, Trust};
 use crate::context::ClusterContext;
 use crate::credentials::{self, Credentials};
 use crate::up::{Role, addresses, read_cluster};
-
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The cluster that a client command is for.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -30,7 +28,7 @@ pub(crate) struct TargetArgs {
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) url: ClusterUrl,
-    pub(crate) info: EndpointInfo,
+    pub(crate) connection: GatewayConnection,
     /// The data directory in which the cluster was found, if it was found there.
     pub(crate) data_dir: Option<PathBuf>,
     /// The root credentials of the context, if the cluster was found by it.
@@ -51,15 +49,15 @@ impl TargetArgs {
         if (&self.endpoint, &self.data_dir, &from_env) == (&None, &None, &None)
             && let Some(context) = ClusterContext::find()?
         {
-            let (url, info) = first_responding(&context.gateways()).await?;
+            let connection = first_responding(&context).await?;
             return Ok(Target {
-                url,
-                info,
+                url: connection.url.parse()?,
+                connection,
                 data_dir: None,
                 context_root: context.root_credentials(),
             });
         }
-        let (url, data_dir) = match (&self.endpoint, &self.data_dir, from_env) {
+        let (url, data_dir): (ClusterUrl, _) = match (&self.endpoint, &self.data_dir, from_env) {
             (Some(url), ..) => (url.clone(), None),
             (None, None, Some(url)) => (url.parse().context("AWS_ENDPOINT_URL")?, None),
             (None, dir, _) => {
@@ -79,11 +77,13 @@ impl TargetArgs {
                 (format!("http://{gateway}").parse()?, Some(dir))
             }
         };
-        let info = fetch_info(&url).await;
-        let info = info.with_context(|| format!("no Hearth gateway responds at {url}"))?;
+        let trust = match &data_dir {
+            Some(dir) => Trust::of_data_dir(dir)?,
+            None => Trust::configured()?,
+        };
         Ok(Target {
+            connection: GatewayConnection::open(&url.to_string(), &trust).await?,
             url,
-            info,
             data_dir,
             context_root: None,
         })
@@ -108,45 +108,20 @@ impl Target {
     }
 }
 
-/// Returns the URL and the response of the first of these gateways (`host:port`) that responds.
+/// Connects to the first gateway of a context that responds.
 pub(crate) async fn first_responding(
-    gateways: &[String],
-) -> anyhow::Result<(ClusterUrl, EndpointInfo)> {
+    context: &ClusterContext,
+) -> anyhow::Result<GatewayConnection> {
+    let trust = match context.client_ca() {
+        Some(ca) => Trust::Cluster(ca),
+        None => Trust::configured()?,
+    };
     let mut last = anyhow::anyhow!("no gateway is known: name one with --endpoint");
-    for gateway in gateways {
-        let url: ClusterUrl = format!("http://{gateway}").parse()?;
-        match fetch_info(&url).await {
-            Ok(info) => return Ok((url, info)),
-            Err(error) => last = error.context(format!("no Hearth gateway responds at {url}")),
+    for gateway in context.gateways() {
+        match GatewayConnection::open(&gateway, &trust).await {
+            Ok(connection) => return Ok(connection),
+            Err(error) => last = error,
         }
     }
     Err(last)
-}
-
-async fn fetch_info(url: &ClusterUrl) -> anyhow::Result<EndpointInfo> {
-    let mut client = reqwest::Client::builder().no_proxy().timeout(TIMEOUT);
-    if !url.is_https {
-        client = client.tls_certs_only(Vec::new());
-    } else if let Some(file) = std::env::var_os("AWS_CA_BUNDLE") {
-        let bundle = std::fs::read(file).context("reading AWS_CA_BUNDLE")?;
-        client = client.tls_certs_only(reqwest::Certificate::from_pem_bundle(&bundle)?);
-    }
-    let response = client
-        .build()?
-        .get(format!("{url}{ENDPOINT_INFO_PATH}"))
-        .send()
-        .await;
-    let response = response.map_err(|error| {
-        let error = anyhow::Error::new(error.without_url());
-        if format!("{error:#}").contains("certificate") {
-            error.context("its certificate is not trusted (put the output of `hearth ca export` into the file that AWS_CA_BUNDLE names)")
-        } else {
-            anyhow::anyhow!("{}", error.root_cause())
-        }
-    })?;
-    let body = response.error_for_status()?.bytes().await?;
-    let info: EndpointInfo =
-        serde_json::from_slice(&body).context("the response is not a gateway's")?;
-    anyhow::ensure!(!info.ca.is_empty(), "the response has no CA");
-    Ok(info)
 }

@@ -19,6 +19,7 @@ use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
 
 use crate::aws_client::AwsClient;
+use crate::connection::Trust;
 use crate::credentials::{self, Credentials};
 use crate::role;
 
@@ -67,11 +68,8 @@ struct TrialResults {
 
 pub(crate) async fn run(args: TryArgs) -> anyhow::Result<()> {
     let node_env = NodeEnv::system();
-    let client = AwsClient::new(&choose_gateway(args.gateway)?)?;
-    let client = client
-        .in_cluster_region()
-        .await
-        .context("the gateway does not create a function")?;
+    let client = AwsClient::as_root(args.gateway, &Trust::Unverified).await?;
+    let client = client.in_cluster_region();
     let gateway = GatewayTarget { client };
     let name = format!("hearth-try-{:016x}", node_env.random.u64());
     let mut has_role = false;
@@ -135,17 +133,16 @@ pub(crate) fn choose_gateway(given: Option<String>) -> anyhow::Result<String> {
     Ok(gateway.unwrap_or_else(|| "127.0.0.1:9100".to_owned()))
 }
 
-/// Returns the gateway that AWS clients use: host and port of `AWS_ENDPOINT_URL`.
+/// Returns the gateway that AWS clients use: host and port of `AWS_ENDPOINT_URL`, or the whole URL
+/// if it requires TLS.
 fn endpoint() -> Option<String> {
     let url = variable("AWS_ENDPOINT_URL")?;
-    // `hearth exec` sets an HTTPS URL. The same port serves plaintext, which is safe on loopback.
+    // `hearth exec` sets an HTTPS URL also for a gateway on loopback.
     let local = url
         .strip_prefix("https://")
         .filter(|addr| addr.starts_with("127.0.0.1:"));
-    let addr = local
-        .or_else(|| url.strip_prefix("http://"))?
-        .trim_end_matches('/');
-    Some(addr.to_owned())
+    let addr = local.or_else(|| url.strip_prefix("http://"));
+    Some(addr.unwrap_or(&url).trim_end_matches('/').to_owned())
 }
 
 impl GatewayTarget {

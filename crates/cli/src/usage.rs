@@ -16,7 +16,8 @@ use time::{Date, OffsetDateTime};
 
 use self::table::{Dimension, SortKey};
 use crate::aws_client::AwsClient;
-use crate::{show, trial};
+use crate::connection::Trust;
+use crate::show;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct UsageArgs {
@@ -190,8 +191,9 @@ fn split_arn(arn: &str) -> (&str, String) {
 }
 
 impl CostExplorerClient {
-    fn new(gateway: Option<String>) -> anyhow::Result<Self> {
-        AwsClient::new(&trial::choose_gateway(gateway)?).map(Self)
+    async fn new(gateway: Option<String>) -> anyhow::Result<Self> {
+        let trust = Trust::configured()?;
+        AwsClient::as_root(gateway, &trust).await.map(Self)
     }
 
     async fn call(&self, operation: &str, input: &Value) -> anyhow::Result<Value> {
@@ -245,7 +247,7 @@ impl CostExplorerClient {
 }
 
 pub(crate) async fn run(args: UsageArgs) -> anyhow::Result<()> {
-    let client = CostExplorerClient::new(args.gateway)?;
+    let client = CostExplorerClient::new(args.gateway).await?;
     let month = match &args.month {
         Some(month) => Month::read(month)?,
         None => Month::containing(client.0.node_env.clock.unix_ms() / 1_000)?,

@@ -87,7 +87,7 @@ app.kubernetes.io/component: {{ .role }}
 
 {{/* The cluster's URL. A Service that only pods reach is used through `kubectl port-forward`, as the notes say. */}}
 {{- define "hearth.url" -}}
-{{- .Values.domain | default (ternary "http://127.0.0.1:9100" "" (eq .Values.gateway.service.type "ClusterIP")) -}}
+{{- .Values.domain | default (ternary (printf "%s://127.0.0.1:9100" (ternary "http" "https" .Values.plainHttp)) "" (eq .Values.gateway.service.type "ClusterIP")) -}}
 {{- end -}}
 
 {{/* The Secret with the certificate for clients, if there is one. */}}

@@ -13,9 +13,13 @@
       "domain" (include "hearth.url" .)
       "names" (list $service (printf "%s.svc" $service) (printf "%s.svc.%s" $service .Values.clusterDomain))
       "trusted_proxies" .Values.trustedProxies
+      "plain_http" .Values.plainHttp
       "shutdown_timeout" (printf "%ds" (int $values.shutdownSeconds))
       "tls" (include "hearth.tls" $role | fromJson)
       "telemetry" (include "hearth.telemetry" . | fromJson) }}
+{{- if and (not .Values.plainHttp) (or $values.ingress.enabled (hasPrefix "http:" .Values.domain)) }}
+{{- fail "plainHttp: false needs an https domain and no gateway.ingress, which sends plain HTTP to the gateways: use gateway.service.type" }}
+{{- end }}
 {{- if $values.console.enabled }}
 {{- $_ := set $options "console" (dict "listen" (printf "%s:%d" .Values.listenHost (int $values.console.port))) }}
 {{- end }}

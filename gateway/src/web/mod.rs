@@ -16,6 +16,7 @@ use hearth_aws_protocol::proxy::request::{FORWARDED_FOR, FORWARDED_PROTO};
 use hearth_core::names::{API_PATH, ClusterNames, FUNCTION_URL_PATH};
 use hearth_iam::TrustedThumbprints;
 use hearth_kit::CallError;
+use hearth_node::client_tls::GATEWAY_SERVER_NAME;
 use hearth_node::{admin, own_ports};
 use hearth_routing::Budget;
 use http::header::{HOST, SERVER};
@@ -23,7 +24,7 @@ use http::{Request, Response};
 use http_body_util::{BodyExt as _, Limited};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::redirect::Policy;
-use reqwest::{Client, ClientBuilder, Url};
+use reqwest::{Certificate, Client, ClientBuilder, Url};
 use tokio::sync::OnceCell;
 
 pub(crate) use self::filter::Network;
@@ -38,6 +39,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of connection pools that are kept.
 const CLIENTS_MAX: usize = 16;
+/// The maximum number of gateways whose connections are kept.
+const RELAY_CLIENTS_MAX: usize = 256;
 /// The maximum number of concurrent requests that the gateway sends to its own functions and APIs.
 /// The limit stops endless recursion if an API's integration points to the API itself.
 const OWN_REQUESTS_MAX: usize = 256;
@@ -57,8 +60,10 @@ pub(crate) struct OutboundClient {
     /// stored under port 0. Clients are created on demand, because reading the system's
     /// certificates is slow.
     clients: Mutex<BTreeMap<u16, Client>>,
-    /// The client for other gateways.
-    relay_client: OnceLock<Client>,
+    /// The clients for gateways, by `host:port`.
+    relay_clients: Mutex<BTreeMap<String, Client>>,
+    /// The CA of the gateways, as PEM. It is set only if they serve no plain HTTP.
+    relay_ca: OnceLock<String>,
     /// The address by which other gateways reach this one, and the ports that this one listens on.
     listener: OnceLock<(String, Vec<SocketAddr>)>,
     /// The budget that limits concurrent requests from this gateway to itself.
@@ -123,24 +128,48 @@ impl OutboundClient {
         gateway: &str,
         request: Request<Bytes>,
     ) -> Result<Response<Bytes>, CallError> {
-        let client = match self.relay_client.get() {
-            Some(client) => client,
-            None => {
-                let client = builder().build().map_err(unreachable)?;
-                self.relay_client.get_or_init(|| client)
-            }
-        };
+        let client = self.relay_client(gateway)?;
         let (mut parts, body) = request.into_parts();
         // A gateway may share its address with a trusted proxy, but must not speak for the client.
         for name in [FORWARDED_FOR, FORWARDED_PROTO] {
             parts.headers.remove(name);
         }
         let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-        let uri = format!("http://{gateway}{path}").parse();
+        let uri = if self.relay_ca.get().is_some() {
+            format!("https://{GATEWAY_SERVER_NAME}{path}").parse()
+        } else {
+            format!("http://{gateway}{path}").parse()
+        };
         parts.uri =
             uri.map_err(|_| CallError::new("BadGateway", "The address is invalid.", 502))?;
         let request = reqwest::Request::try_from(Request::from_parts(parts, body));
-        send(client, request.map_err(unreachable)?).await
+        send(&client, request.map_err(unreachable)?).await
+    }
+
+    /// Makes requests to gateways use TLS. It is not the default, because a relayed request of a
+    /// client without TLS would then count as `aws:SecureTransport`.
+    pub(crate) fn relay_with_tls(&self, ca: &str) {
+        self.relay_ca.get_or_init(|| ca.to_owned());
+    }
+
+    fn relay_client(&self, gateway: &str) -> Result<Client, CallError> {
+        if let Some(client) = lock(&self.relay_clients).get(gateway) {
+            return Ok(client.clone());
+        }
+        let ca = self.relay_ca.get().map_or("", String::as_str);
+        let ca = Certificate::from_pem_bundle(ca.as_bytes()).map_err(unreachable)?;
+        let client = builder()
+            .tls_certs_only(ca)
+            // HTTP/2 would take the host from the URL.
+            .http1_only()
+            .dns_resolver(GatewayResolver(gateway.to_owned()));
+        let client = client.build().map_err(unreachable)?;
+        let mut clients = lock(&self.relay_clients);
+        if clients.len() >= RELAY_CLIENTS_MAX {
+            clients.clear();
+        }
+        clients.insert(gateway.to_owned(), client.clone());
+        Ok(client)
     }
 
     fn client(&self, port: u16) -> Result<Client, CallError> {
@@ -344,6 +373,19 @@ impl Resolve for FilteringResolver {
                 return Err(DENIED.into());
             }
             Ok(Box::new(allowed.into_iter()) as Addrs)
+        })
+    }
+}
+
+/// Resolves every name to the `host:port` of one gateway. A URL without a port gets this one.
+struct GatewayResolver(String);
+
+impl Resolve for GatewayResolver {
+    fn resolve(&self, _: Name) -> Resolving {
+        let gateway = self.0.clone();
+        Box::pin(async move {
+            let found: Vec<SocketAddr> = tokio::net::lookup_host(gateway).await?.collect();
+            Ok(Box::new(found.into_iter()) as Addrs)
         })
     }
 }

@@ -3,6 +3,7 @@
 import datetime
 import json
 import os
+import pathlib
 import socket
 import ssl
 import struct
@@ -227,6 +228,51 @@ def test_a_site_has_its_domain_its_dns_and_a_certificate_that_is_reloaded(tmp_pa
         assert presented() == first
         _, second = write_certificate(tmp_path, domain, 60)
         until(lambda: presented() == second, "the new certificate is served", every=0.2)
+    finally:
+        cluster.stop()
+
+
+def test_commands_trust_no_offered_ca_beyond_loopback(site, tmp_path):
+    # Commands take no other name than `localhost` for loopback, so this one stands for a remote gateway.
+    (tmp_path / "hosts").write_text("127.0.0.1 remote.example\n")
+    script = f'mount --bind {tmp_path}/hosts /etc/hosts && exec "$@"'
+    remote = ["unshare", "--mount", "sh", "-c", script, "sh", HEARTH]
+    url = site.info["endpoint"].replace("127.0.0.1", "remote.example")
+    env = {**site.env(), "AWS_ENDPOINT_URL": url, "AWS_CA_BUNDLE": ""}
+    trusting = {**env, "AWS_CA_BUNDLE": str(site.data_dir / "data/client-ca.pem")}
+    for command in (["accounts", "create", "remote"], ["exec", "--", "true"], ["ca", "export"]):
+        done = subprocess.run([*remote, *command], env=env, capture_output=True, text=True, timeout=60)
+        assert done.returncode != 0 and "AWS_CA_BUNDLE" in done.stderr, done
+        subprocess.run([*remote, *command], env=trusting, check=True, capture_output=True, timeout=60)
+
+
+def test_a_gateway_must_have_the_ca_of_its_data_directory(site, tmp_path):
+    (tmp_path / "cluster.json").write_bytes((site.data_dir / "data/cluster.json").read_bytes())
+    flags, _ = write_certificate(tmp_path, "other.example.com", 1)
+    (tmp_path / "client-ca.pem").write_bytes(pathlib.Path(flags[1]).read_bytes())
+    done = subprocess.run([HEARTH, "ca", "export", "--data-dir", tmp_path], capture_output=True, text=True, timeout=60)
+    assert done.returncode != 0 and "certificate" in done.stderr, done
+
+
+def test_a_cluster_works_without_plain_http(tmp_path, monkeypatch):
+    cluster = Cluster(tmp_path, extra=["--no-plain-http"]).start()
+    try:
+        ca = tmp_path / "data/client-ca.pem"
+        monkeypatch.setenv("AWS_CA_BUNDLE", str(ca))
+        for url in (cluster.info["endpoint"], cluster.console_url()):
+            with pytest.raises(urllib.error.HTTPError, match="403") as rejected:
+                urllib.request.urlopen(url.replace("https:", "http:"), timeout=20)
+            assert b"https://" in rejected.value.read()
+        api = publish_api(cluster.with_role())
+        assert call(cluster, {"service": "sts", "operation": "get_caller_identity"})[1] == 200
+        # The gateway sends this integration's request to itself.
+        own = f"https://{api['ApiId']}.execute-api.us-east-1.amazonaws.com/"
+        proxy = cluster.client(service="apigatewayv2").create_api(Name="p", ProtocolType="HTTP", Target=own)
+        url = f"https://{proxy['ApiId']}.execute-api.us-east-1.amazonaws.com/"
+        until(lambda: api["ApiId"] in call(cluster, {"get": url})["host"], "the API reaches the other API")
+        assert cluster.console_link().startswith(cluster.console_url())
+        assert hearth(cluster, "ca", "export").stdout == ca.read_text()
+        subprocess.run([HEARTH, "accounts", "create", "a"], env=cluster.env(), check=True, capture_output=True)
     finally:
         cluster.stop()
 

@@ -170,6 +170,9 @@ pub(crate) struct UpArgs {
         help_heading = "Security"
     )]
     pub(crate) tls_key: Option<PathBuf>,
+    /// Serve clients only with TLS, also on loopback.
+    #[arg(long, help_heading = "Security")]
+    pub(crate) no_plain_http: bool,
     /// TLS between nodes.
     #[arg(long, value_enum, default_value = "on", help_heading = "Security")]
     pub(crate) tls: UpTls,
@@ -193,6 +196,14 @@ pub(crate) struct UpArgs {
     /// OTLP/gRPC endpoint that receives traces.
     #[arg(long, value_name = "URL", help_heading = "Automation")]
     pub(crate) otlp_endpoint: Option<String>,
+}
+
+impl UpArgs {
+    /// Returns the URL of a gateway's port.
+    pub(crate) fn url(&self, addr: SocketAddr) -> String {
+        let scheme = if self.no_plain_http { "https" } else { "http" };
+        format!("{scheme}://{addr}")
+    }
 }
 
 /// A label of a worker.

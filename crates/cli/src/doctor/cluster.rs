@@ -59,7 +59,7 @@ pub(super) async fn check(
     }
     if let Some(context) = context {
         check_storage(report, context).await?;
-        check_names(report, &context.gateways()).await;
+        check_names(report, context).await;
     }
     Ok(summary)
 }
@@ -244,12 +244,12 @@ async fn check_storage(report: &mut Report, context: &ClusterContext) -> anyhow:
     Ok(())
 }
 
-async fn check_names(report: &mut Report, gateways: &[String]) {
-    if gateways.is_empty() {
+async fn check_names(report: &mut Report, context: &ClusterContext) {
+    if context.gateways().is_empty() {
         return;
     }
-    let info = match target::first_responding(gateways).await {
-        Ok((_, info)) => info,
+    let info = match target::first_responding(context).await {
+        Ok(connection) => connection.info,
         Err(error) => {
             return report.fail(
                 "names",

@@ -37,7 +37,7 @@ pub(super) fn configure(command: &mut Command, target: &Target, dir: &Path) -> a
         }
     }
     for name in ["AWS_REGION", "AWS_DEFAULT_REGION"] {
-        command.env(name, &target.info.region);
+        command.env(name, &target.connection.info.region);
     }
     // The endpoint of a single service would take precedence.
     for (name, _) in
@@ -56,7 +56,13 @@ pub(super) fn configure(command: &mut Command, target: &Target, dir: &Path) -> a
     // Queries over UDP work too, but older resolvers check the address that a response comes from.
     append(command, "RES_OPTIONS", " ", "use-vc ndots:1");
     // A proxy would resolve the names itself, and send the requests to AWS.
-    let domain = target.info.names.url.as_ref().map(|url| url.host.as_str());
+    let domain = target
+        .connection
+        .info
+        .names
+        .url
+        .as_ref()
+        .map(|url| url.host.as_str());
     let hosts = AWS_DOMAINS.into_iter().chain(["localhost"]).chain(domain);
     let hosts: Vec<String> = hosts.map(|host| format!("{host},.{host}")).collect();
     let bypassed = ["no_proxy", "NO_PROXY"].map(|name| env::var(name).unwrap_or_default());
@@ -66,12 +72,12 @@ pub(super) fn configure(command: &mut Command, target: &Target, dir: &Path) -> a
         let list = list.join(",") + ",127.0.0.1";
         command.env("no_proxy", &list).env("NO_PROXY", &list);
     }
-    Ok(trust(command, &target.info.ca, dir)?)
+    Ok(trust(command, &target.connection.info.ca, dir)?)
 }
 
 /// Returns the value of `AWS_ENDPOINT_URL`. Without one, SDKs use AWS's host names.
 fn sdk_endpoint(target: &Target) -> Option<ClusterUrl> {
-    let names = &target.info.names;
+    let names = &target.connection.info.names;
     let local = target.url.host == "localhost" || target.url.host == "127.0.0.1";
     let url = match names.domain() {
         _ if names.other_services == OtherServices::Forward => return None,

@@ -111,7 +111,8 @@ pub(crate) async fn run(args: ExecArgs) -> anyhow::Result<ExitCode> {
         };
         interceptor.serve(&stopped, Some(&redirect));
     });
-    let resolve = |host: &str| Resolution::for_client(&target.info.names, host, CLUSTER_ADDRESS);
+    let resolve =
+        |host: &str| Resolution::for_client(&target.connection.info.names, host, CLUSTER_ADDRESS);
     let code = tokio::select! {
         code = wait(child) => code,
         () = resolver.serve(&resolve) => unreachable!("the resolver serves until it is dropped"),

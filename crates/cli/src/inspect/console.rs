@@ -1,11 +1,13 @@
 //! `hearth console`: prints a link that signs in to the web console.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use super::text::escape;
 use super::{ConnectionArgs, api};
 use crate::aws_client::AwsClient;
+use crate::connection::{GatewayConnection, Trust};
 use crate::credentials::Credentials;
 use crate::show;
 
@@ -37,9 +39,16 @@ pub(crate) async fn run(args: ConsoleArgs) -> anyhow::Result<()> {
 }
 
 /// Returns a link for the root user of a cluster that has just started.
-pub(crate) async fn root_link(gateway: SocketAddr, root: &Credentials) -> anyhow::Result<String> {
-    let client = AwsClient::at(&format!("http://{gateway}"), root.clone(), None, None)?;
-    Ok(tokio::time::timeout(UP_TIMEOUT, api::create_link(&client))
-        .await??
-        .url)
+pub(crate) async fn root_link(
+    gateway: SocketAddr,
+    data_dir: &Path,
+    root: &Credentials,
+) -> anyhow::Result<String> {
+    let trust = Trust::of_data_dir(data_dir)?;
+    let creating = Box::pin(async {
+        let connection = GatewayConnection::open(&gateway.to_string(), &trust).await?;
+        let client = AwsClient::new(connection, root.clone(), None);
+        anyhow::Ok(api::create_link(&client).await?.url)
+    });
+    tokio::time::timeout(UP_TIMEOUT, creating).await?
 }

@@ -56,12 +56,6 @@ impl ConnectionArgs {
         let (key, token) = root.or_else(own).context(
             "no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or use --profile after `hearth login`",
         )?;
-        let ca_bundle = variable("AWS_CA_BUNDLE");
-        AwsClient::at(
-            &target.url.to_string(),
-            key,
-            token,
-            ca_bundle.as_ref().map(AsRef::as_ref),
-        )
+        Ok(AwsClient::new(target.connection, key, token))
     }
 }

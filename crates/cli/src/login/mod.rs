@@ -23,6 +23,7 @@ use self::profile::{LoginSettings, Profile, ProfileFile, Tokens};
 use self::provider::IdentityProvider;
 use self::sts::RoleCredentials;
 use crate::aws_client::AwsClient;
+use crate::connection::{GatewayConnection, Trust, is_loopback};
 use crate::credentials::Credentials;
 use crate::show;
 use crate::target::TargetArgs;
@@ -118,17 +119,21 @@ impl SettingsArgs {
         let secret = secret.filter(|secret| !secret.is_empty());
         let ca_bundle = self.ca_bundle.map(std::path::absolute).transpose()?;
         let ca_bundle = ca_bundle.or(last.ca_bundle);
-        let endpoint = match self.endpoint {
-            Some(url) => url.to_string(),
-            None if !last.endpoint.is_empty() => last.endpoint,
+        let mut url: ClusterUrl = match self.endpoint {
+            Some(url) => url,
+            None if !last.endpoint.is_empty() => last.endpoint.parse()?,
             None => {
                 let found = TargetArgs::default().connect().await;
-                found
-                    .context("name the cluster with --endpoint")?
-                    .url
-                    .to_string()
+                let found = found.context("name the cluster with --endpoint")?;
+                // Beyond loopback, AWS's tools need a name that the gateways' certificates have.
+                let public = found.connection.info.names.url;
+                let public = public.filter(|_| !is_loopback(&found.url.host));
+                public.unwrap_or(found.url)
             }
         };
+        // Tokens and credentials cross this connection. Each port of a gateway serves TLS.
+        url.is_https |= !is_loopback(&url.host);
+        let endpoint = url.to_string();
         Ok(LoginSettings {
             region: sts::region(&endpoint, ca_bundle.as_deref()).await?,
             endpoint,
@@ -219,13 +224,9 @@ pub(crate) async fn client(name: &str) -> anyhow::Result<AwsClient> {
         access_key_id: session.access_key_id,
         secret_access_key: session.secret_access_key,
     };
-    let ca_bundle = settings.ca_bundle.as_deref();
-    AwsClient::at(
-        &settings.endpoint,
-        key,
-        Some(session.session_token),
-        ca_bundle,
-    )
+    let trust = Trust::with_bundle(settings.ca_bundle.as_deref())?;
+    let connection = GatewayConnection::open(&settings.endpoint, &trust).await?;
+    Ok(AwsClient::new(connection, key, Some(session.session_token)))
 }
 
 /// Returns the stored credentials, or new ones if those expire soon.

@@ -140,6 +140,8 @@ fn gateway_options(cluster: &ClusterSettings, machine: &Machine) -> Table {
         listen = (SocketAddr::new(any, cluster.port).to_string())
         advertise = (SocketAddr::new(machine.address, cluster.port).to_string())
         domain = (cluster.domain.as_deref().unwrap_or_default())
+        plain_http = (!cluster.is_tls_only)
+        client_ca_file = (super::gateway_ca_path().display().to_string())
         shutdown_timeout = "15m"
         [console]
         listen = (SocketAddr::new(any, hearth_gateway::ConsoleOptions::PORT).to_string())
@@ -194,6 +196,8 @@ mod tests {
             domain: Some("hearth.example.com".to_owned()),
             storage: Some("10.0.0.1:7600".to_owned()),
             gateway: None,
+            is_tls_only: true,
+            client_ca: None,
         };
         let machine = Machine {
             number: 2,

@@ -50,6 +50,9 @@ pub(crate) struct InitArgs {
     /// lead to the gateways. [default: URLs have this machine's address]
     #[arg(long)]
     domain: Option<String>,
+    /// Serve clients only with TLS.
+    #[arg(long)]
+    no_plain_http: bool,
     /// Name or address of the machine with the storage role. With a name, the role can move later.
     /// [default: this machine, if it has the role]
     #[arg(long, value_name = "HOST")]
@@ -118,6 +121,8 @@ impl InitArgs {
             domain: self.domain.clone().or(cluster.domain),
             storage: storage.or(cluster.storage),
             gateway: cluster.gateway,
+            is_tls_only: self.no_plain_http || cluster.is_tls_only,
+            client_ca: cluster.client_ca,
         }
     }
 
@@ -183,14 +188,17 @@ impl InitArgs {
         let gateway = own(NodeRole::Gateway, port);
         // Functions have no IPv6, so such an address is of no use in URLs.
         let url = gateway.as_ref().filter(|_| machine.address.is_ipv4());
+        let scheme = if self.no_plain_http { "https" } else { "http" };
         let cluster = self.apply(ClusterSettings {
             id: format!("hearth-{}", hex::encode(node_env.random.bytes(4))),
             region: defaults.region,
             account_id: defaults.account_id,
             port,
-            domain: url.map(|gateway| format!("http://{gateway}")),
+            domain: url.map(|gateway| format!("{scheme}://{gateway}")),
             storage: own(NodeRole::Storage, STORAGE_PORT),
             gateway,
+            is_tls_only: false,
+            client_ca: None,
         });
         super::join::check_storage_host(&cluster, &machine)?;
         NodeName::new(&cluster.id, NodeRole::Operator, 0)?;
@@ -250,7 +258,8 @@ async fn print_summary(machine: &Machine, store: &OperatorStore) -> anyhow::Resu
     let cluster = ClusterSettings::load()?;
     println!("\nThe cluster {} is ready.", cluster.id);
     if let Some(gateway) = &cluster.gateway {
-        println!("  endpoint  http://{gateway}");
+        let scheme = if cluster.is_tls_only { "https" } else { "http" };
+        println!("  endpoint  {scheme}://{gateway}");
     }
     if let Some(domain) = &cluster.domain {
         println!(

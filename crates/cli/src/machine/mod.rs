@@ -51,6 +51,11 @@ pub(crate) struct ClusterSettings {
     pub(crate) storage: Option<String>,
     /// The `host:port` of the first machine's gateway, for commands on machines without a gateway.
     pub(crate) gateway: Option<String>,
+    /// Whether gateways reject plain HTTP.
+    #[serde(default)]
+    pub(crate) is_tls_only: bool,
+    /// The CA of the gateways' certificates for clients, PEM. `None` until a gateway has started.
+    pub(crate) client_ca: Option<String>,
 }
 
 /// This machine's place in its cluster.
@@ -177,6 +182,13 @@ pub(crate) fn config_path(name: &str) -> PathBuf {
 
 pub(crate) fn options_path(role: NodeRole) -> PathBuf {
     config_path(&format!("{role}.toml"))
+}
+
+/// Returns the file in which this machine's gateway stores the clients' CA.
+pub(crate) fn gateway_ca_path() -> PathBuf {
+    data_path(NodeRole::Gateway)
+        .join("tls")
+        .join(crate::connection::CA_FILE)
 }
 
 fn data_path(role: NodeRole) -> PathBuf {

@@ -214,7 +214,22 @@ pub(super) async fn start(machine: &Machine) -> anyhow::Result<()> {
         };
         systemd::wait_until(&node, state).await?;
     }
-    Ok(())
+    store_client_ca()
+}
+
+/// Copies the clients' CA from this machine's gateway into the cluster's settings, which every user
+/// may read and which machines receive when they join.
+fn store_client_ca() -> anyhow::Result<()> {
+    let Ok(ca) = fs::read_to_string(super::gateway_ca_path()) else {
+        return Ok(());
+    };
+    let mut cluster = ClusterSettings::load()?;
+    cluster.client_ca = Some(ca);
+    write(
+        &config_path(SETTINGS_FILE),
+        &toml::to_string(&cluster)?,
+        0o644,
+    )
 }
 
 async fn add_controller(node: &LocalNode) -> anyhow::Result<()> {

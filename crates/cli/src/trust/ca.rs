@@ -160,7 +160,7 @@ pub(crate) async fn run(command: &CaCommand) -> anyhow::Result<()> {
     match command {
         CaCommand::Export(target) => Ok(crate::show(
             std::io::stdout(),
-            &target.connect().await?.info.ca,
+            &target.connect().await?.connection.info.ca,
         )?),
         CaCommand::Init { dir, cluster_id } => {
             NodeName::new(cluster_id, NodeRole::Controller, 1)?;

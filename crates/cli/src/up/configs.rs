@@ -80,7 +80,7 @@ fn controllers(cluster: &ClusterPlan) -> Vec<String> {
 fn issuer(args: &UpArgs, cluster: &ClusterPlan) -> String {
     let gateway = super::addresses(cluster, Role::Gateway).next();
     let gateway = gateway.filter(|_| matches!(args.auth, AuthMode::Sigv4));
-    gateway.map_or_else(String::new, |addr| format!("http://{addr}"))
+    gateway.map_or_else(String::new, |addr| args.url(addr))
 }
 
 pub(crate) fn controller(
@@ -215,7 +215,14 @@ pub(crate) fn gateway(
         .runtime_substitutes
         .0
         .extend(args.runtime_substitute.clone());
-    options.domain = args.domain.clone().unwrap_or_else(|| default_url(first));
+    options.domain = args
+        .domain
+        .clone()
+        .unwrap_or_else(|| default_url(args, first));
+    options.plain_http = !args.no_plain_http;
+    if node.addr == first {
+        options.client_ca_file = args.data_dir.join(crate::connection::CA_FILE);
+    }
     options.client_tls.cert = args.tls_cert.clone().unwrap_or_default();
     options.client_tls.key = args.tls_key.clone().unwrap_or_default();
     if args.forward_other_aws_services {
@@ -255,7 +262,7 @@ pub(crate) fn gateway(
 
 /// Returns the URL of a gateway without a domain. For a wildcard address, it has the source address
 /// of this machine's default route. It is empty for IPv6, which functions do not have.
-fn default_url(mut gateway: SocketAddr) -> String {
+fn default_url(args: &UpArgs, mut gateway: SocketAddr) -> String {
     if gateway.ip().is_unspecified() {
         // Connecting a UDP socket sends no packet. The address is reserved for documentation.
         let routed = UdpSocket::bind("0.0.0.0:0").and_then(|socket| {
@@ -265,7 +272,7 @@ fn default_url(mut gateway: SocketAddr) -> String {
         gateway.set_ip(routed.map_or_else(|_| Ipv4Addr::LOCALHOST.into(), |own| own.ip()));
     }
     if gateway.is_ipv4() {
-        format!("http://{gateway}")
+        args.url(gateway)
     } else {
         String::new()
     }

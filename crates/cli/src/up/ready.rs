@@ -201,7 +201,7 @@ impl ReadinessReporter<'_> {
             })
             .collect();
         let endpoints: Vec<String> = super::addresses(self.cluster, Role::Gateway)
-            .map(|a| format!("http://{a}"))
+            .map(|addr| self.args.url(addr))
             .collect();
         let file = ReadyFile {
             endpoint: endpoints
@@ -229,7 +229,7 @@ impl ReadinessReporter<'_> {
             .filter(|n| n.role == Role::Gateway);
         let urls = gateways.filter_map(|node| {
             let options = super::configs::gateway(self.args, self.cluster, node, None).ok()?;
-            Some(format!("http://{}", options.console.address()?))
+            Some(self.args.url(options.console.address()?))
         });
         urls.collect()
     }

@@ -70,12 +70,18 @@ pub(super) fn nodes(cluster: &ClusterPlan) -> String {
 pub(super) fn next_steps(announcement: &ReadinessReporter<'_>) -> String {
     let (args, cluster) = (announcement.args, announcement.cluster);
     let gateway = super::addresses(cluster, Role::Gateway).next();
-    let endpoint = gateway.map_or_else(String::new, |addr| format!("http://{addr}"));
+    let endpoint = gateway.map_or_else(String::new, |addr| args.url(addr));
+    let bundle = if args.no_plain_http && args.tls_cert.is_none() {
+        let file = args.data_dir.join(crate::connection::CA_FILE);
+        format!("export AWS_CA_BUNDLE={}\n  ", file.display())
+    } else {
+        String::new()
+    };
     let mut text = format!(
         "\nHearth is ready at {endpoint}. Ctrl-C stops it.\n\n\
          Set this in another terminal:\n\n  \
          export AWS_ENDPOINT_URL={endpoint}\n  \
-         export AWS_ACCESS_KEY_ID={}\n  \
+         {bundle}export AWS_ACCESS_KEY_ID={}\n  \
          export AWS_SECRET_ACCESS_KEY={}\n  \
          export AWS_DEFAULT_REGION={}\n\n\
          Then try:\n\n  \
@@ -134,7 +140,14 @@ pub(super) async fn console(announcement: &ReadinessReporter<'_>) -> String {
         return String::new();
     };
     let is_script = announcement.args.ready_file.is_some() && !std::io::stdout().is_terminal();
-    if !is_script && let Ok(link) = root_link(gateway, announcement.credentials).await {
+    if !is_script
+        && let Ok(link) = root_link(
+            gateway,
+            &announcement.args.data_dir,
+            announcement.credentials,
+        )
+        .await
+    {
         format!(
             "\nOpen the console. This link signs in once, and `hearth console` prints a new one:\n\n  {link}\n"
         )

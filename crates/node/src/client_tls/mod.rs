@@ -21,3 +21,7 @@ const HANDSHAKE: u8 = 22;
 /// The byte that a worker sends before a TLS handshake. It asks for a certificate of the cluster's
 /// CA, because sandboxes may not trust the operator's. It grants nothing, so anyone may send it.
 const RELAY_MARKER: u8 = 1;
+
+/// The server name for which every gateway has a certificate of the cluster's CA, whatever its
+/// address is. No public CA certifies it.
+pub const GATEWAY_SERVER_NAME: &str = "gateway.hearth.localhost";

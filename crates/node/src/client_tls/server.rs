@@ -15,6 +15,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SigningKey};
 use rustls::{ProtocolVersion, ServerConfig};
 use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
@@ -33,6 +34,13 @@ const CACHED_MAX: usize = 1_024;
 const CACHED_FOR_MS: u64 = 86_400_000;
 /// The interval at which the operator's files are read again.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The response to a client without TLS, if plain HTTP is off.
+const TLS_REQUIRED: &str = "HTTP/1.1 403 Forbidden\r\nconnection: close\r\ncontent-type: application/json\r\n\
+    x-amzn-errortype: AccessDeniedException\r\n\r\n\
+    {\"__type\":\"AccessDeniedException\",\"message\":\"Plain HTTP is off. Use https:// with the same port.\"}";
+/// The maximum number of bytes that are read from such a client.
+const DISCARDED_MAX_BYTES: u64 = 64 << 10;
 
 /// The files of the operator's certificate. Both are empty if there is none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -193,6 +201,7 @@ pub struct ServerTls {
     files: CertificateFiles,
     for_clients: Arc<ServerConfig>,
     for_functions: Arc<ServerConfig>,
+    allows_plaintext: bool,
 }
 
 impl ServerTls {
@@ -234,13 +243,21 @@ impl ServerTls {
             for_functions: config(false)?,
             certificates,
             files: files.clone(),
+            allows_plaintext: true,
         })
+    }
+
+    /// Sets whether clients may connect without TLS.
+    #[must_use]
+    pub fn with_plaintext(mut self, is_allowed: bool) -> Self {
+        self.allows_plaintext = is_allowed;
+        self
     }
 
     /// Performs the handshake if the client starts one. The caller sets the deadline.
     ///
     /// # Errors
-    /// The connection closed, or the handshake failed.
+    /// The connection closed, the handshake failed, or the client must use TLS and does not.
     pub async fn accept(&self, mut stream: NetStream) -> io::Result<ClientStream> {
         let first_byte = stream.peek().await?;
         let (mut tls_version, is_relayed) = (None, first_byte == RELAY_MARKER);
@@ -258,6 +275,13 @@ impl ServerTls {
                 _ => "1.2",
             });
             stream = NetStream::new(encrypted, peer);
+        } else if !self.allows_plaintext {
+            stream.write_all(TLS_REQUIRED.as_bytes()).await?;
+            stream.shutdown().await?;
+            // Closing with unread bytes would reset the connection before the client has the response.
+            let mut rest = stream.take(DISCARDED_MAX_BYTES);
+            tokio::io::copy(&mut rest, &mut tokio::io::sink()).await?;
+            return Err(io::Error::other("plain HTTP is off"));
         }
         Ok(ClientStream {
             stream,
