@@ -238,9 +238,9 @@ async fn npm_install(installer: &Installer, major: u8) -> anyhow::Result<PathBuf
     let mut command = installer.command("npm");
     command
         .args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"])
-        // Without `--prefix`, npm looks for a project and its settings in the parent directories.
-        .args(["--no-bin-links", "--loglevel=error", "--prefix"])
-        .arg(&dir);
+        // With workspaces, npm looks for a project and its settings in the parent directories.
+        .args(["--no-bin-links", "--loglevel=error", "--no-workspaces"])
+        .current_dir(&dir);
     run_installer(command, "npm").await?;
     Ok(dir)
 }

@@ -36,6 +36,9 @@ pub(super) async fn npm(
     work: &Path,
 ) -> Result<(), InstallError> {
     let installer = installer()?;
+    // Without a project, or with workspaces, npm takes settings from the parent directories.
+    let project = installer.write("package.json", b"{}");
+    project.map_err(disk(installer.dir()))?;
     let specs: Vec<String> = packages
         .iter()
         .map(|(name, pin)| format!("{name}@{}", pin.version))
@@ -76,9 +79,8 @@ pub(super) async fn npm(
 async fn pack(specs: &[String], installer: &Installer) -> Result<(), InstallError> {
     let mut command = installer.command("npm");
     command
-        // Without `--prefix`, npm looks for a project and its settings in the parent directories.
-        .args(["pack", "--ignore-scripts", "--fetch-retries=1", "--prefix"])
-        .arg(installer.dir())
+        .args(["pack", "--ignore-scripts", "--fetch-retries=1"])
+        .arg("--no-workspaces")
         .args(specs);
     let what = match specs {
         [first, _, ..] => format!("{first} and {} other packages", specs.len() - 1),
