@@ -382,7 +382,6 @@ fn billing(options: &Options, root: &AccountId) -> Result<Arc<Billing>, StartErr
 fn parts(options: &Options) -> NodeComponents {
     let parts = NodeComponents::default()
         .with(Arc::new(web::OutboundClient::new(options)))
-        .with(Arc::new(http::sockets::SocketPermits::new(options)))
         .with(Arc::new(proxy::lookup::DescriptionCache::default()));
     match hearth_ecr::ImageRegistry::new(&options.registries) {
         Some(images) => parts.with(Arc::new(images)),

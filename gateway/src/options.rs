@@ -149,7 +149,8 @@ pub struct Options {
     pub shutdown_timeout: HumanDuration,
     /// The maximum number of requests in flight. Further requests are rejected.
     pub max_requests: u32,
-    /// The maximum number of connections. More connections wait in the kernel's queue.
+    /// The maximum number of connections, including WebSockets. A further one replaces a connection
+    /// of the address or account that has the most.
     pub max_connections: u32,
     /// The memory budget for request bodies and responses, in bytes. A request is rejected if the
     /// budget is used up, or if its connection already holds more than remains free. Unsigned
@@ -341,7 +342,7 @@ drain_grace = "5s"
 shutdown_timeout = "30s"
 # Requests in flight; more are refused. Default 10000 requests.
 max_requests = 10000
-# Connections; more wait in the kernel's queue. Default 10000 connections.
+# Connections, including WebSockets. A further one replaces a connection of the address or account that has the most. Default 10000 connections.
 max_connections = 10000
 # The maximum bytes of bodies and answers held at once. Requests beyond the limit are refused. So
 # are requests of a connection that holds more bytes than are left. Unsigned requests (public URLs

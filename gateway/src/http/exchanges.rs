@@ -3,7 +3,7 @@
 //! connection: if the client stops reading a response, or sends no request for a long time.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use hearth_core::ids::MonotonicMs;
@@ -60,6 +60,29 @@ impl CloseReason {
     }
 }
 
+/// The state of a connection's requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Activity {
+    /// There is no request, or only a part of a handshake or of a head.
+    Idle,
+    /// All responses wait for the client to read them.
+    Unread,
+    Running,
+}
+
+/// A view of a connection's activity that does not keep its tracker alive.
+#[derive(Debug)]
+pub(super) struct ActivityProbe(Weak<Mutex<ExchangeTable>>);
+
+impl ActivityProbe {
+    /// Returns the activity and its start. `None`: the connection has become a WebSocket.
+    pub(super) fn read(&self) -> Option<(Activity, MonotonicMs)> {
+        let table = self.0.upgrade()?;
+        let table = table.lock().unwrap_or_else(PoisonError::into_inner);
+        Some(table.activity())
+    }
+}
+
 #[derive(Debug)]
 struct ExchangeTable {
     /// The open requests by id, each with the time since which it has waited for the client to
@@ -67,8 +90,8 @@ struct ExchangeTable {
     open: HashMap<u64, Option<MonotonicMs>>,
     /// The number of the next request.
     next: u64,
-    /// The time at which the last request completed.
-    idle_since: MonotonicMs,
+    /// The time at which a request last began or completed.
+    changed_at: MonotonicMs,
 }
 
 impl ExchangeTable {
@@ -76,7 +99,7 @@ impl ExchangeTable {
         Self {
             open: HashMap::new(),
             next: 0,
-            idle_since: now,
+            changed_at: now,
         }
     }
 
@@ -89,7 +112,17 @@ impl ExchangeTable {
 
     fn end(&mut self, id: u64, now: MonotonicMs) {
         self.open.remove(&id);
-        self.idle_since = now;
+        self.changed_at = now;
+    }
+
+    fn activity(&self) -> (Activity, MonotonicMs) {
+        if self.open.values().any(Option::is_none) {
+            return (Activity::Running, self.changed_at);
+        }
+        match self.open.values().flatten().max() {
+            Some(since) => (Activity::Unread, *since),
+            None => (Activity::Idle, self.changed_at),
+        }
     }
 
     fn overdue(&self, now: MonotonicMs, limits: ConnectionTimeouts) -> Option<CloseReason> {
@@ -102,7 +135,7 @@ impl ExchangeTable {
             } else {
                 limits.first
             };
-            return is_over(self.idle_since, limit).then_some(CloseReason::Idle);
+            return is_over(self.changed_at, limit).then_some(CloseReason::Idle);
         }
         let waiting = self.open.values().flatten();
         let stalled = waiting.filter(|since| is_over(**since, limits.stall));
@@ -155,12 +188,19 @@ impl ExchangeTracker {
 
     /// Starts an exchange for a new request.
     pub(super) fn begin(&self) -> Exchange {
-        let id = self.table().begin();
+        let now = self.now();
+        let mut table = self.table();
+        table.changed_at = now;
+        let id = table.begin();
         Exchange {
             id,
             of: self.clone(),
             counted: None,
         }
+    }
+
+    pub(super) fn activity_probe(&self) -> ActivityProbe {
+        ActivityProbe(Arc::downgrade(&self.table))
     }
 
     /// Returns a test of whether no request is in flight. It is false once the tracker is dropped,

@@ -144,7 +144,8 @@ pub(super) async fn handle(
     let serving = AssertUnwindSafe((frontend.serve)(&cx, Request::from_parts(parts, sent)));
     match serving.catch_unwind().await {
         Ok(response) => {
-            let opened = sockets::upgrade_if_accepted(app, &cx, opening, response);
+            let opened =
+                sockets::upgrade_if_accepted(app, &cx, client.connection, opening, response);
             let mut handled = streamed(app, &cx, opened).await;
             handled.response = without_forbidden_body(version, &method, handled.response);
             if stays {

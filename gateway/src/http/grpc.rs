@@ -55,6 +55,7 @@ pub(super) async fn serve(request: ClientRequest) -> Response<OutgoingBody> {
             app: Arc::clone(app),
             source,
             memory: Arc::clone(&memory),
+            connection: Arc::clone(&connection.slot),
         };
         let call = Call::new(client, *peer, request.headers(), Arc::clone(&taken));
         // As for HTTP, anonymous clients cannot make the gateway read a message.

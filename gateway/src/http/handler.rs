@@ -16,6 +16,7 @@ use hyper::body::Incoming;
 use tracing::debug;
 
 use super::body;
+use super::connections::ConnectionSlot;
 use crate::app::App;
 
 /// A response body. It is complete, or it arrives in parts: from gRPC, or from a streamed response.
@@ -31,12 +32,14 @@ pub(super) struct Client<'a> {
     pub(super) memory: &'a Arc<Budget>,
     /// The request's slot among the requests in flight.
     pub(super) slot: &'a BudgetShare,
+    pub(super) connection: &'a Arc<ConnectionSlot>,
 }
 
 impl Client<'_> {
     /// Counts the request and its memory for an account, or rejects it if the account has used up
     /// its share. The body of a rejected request must not be drained, because that holds the slot.
     pub(super) fn admit(self, app: &App, account: &AccountId) -> Result<(), ApiError> {
+        self.connection.assign(account);
         self.memory.assign(account);
         if self.slot.assign(account) {
             return Ok(());

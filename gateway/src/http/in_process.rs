@@ -16,6 +16,7 @@ use tracing::field::Empty;
 use tracing::{Instrument as _, debug_span};
 
 use super::audit::AuditLine;
+use super::connections::ConnectionSlot;
 use super::handler::Client;
 use super::tracking::TrackedRequest;
 use super::{services, trace};
@@ -30,6 +31,7 @@ pub(crate) struct InProcessClient {
     pub(crate) source: RequestSource,
     /// The memory budget of the client's call.
     pub(crate) memory: Arc<Budget>,
+    pub(super) connection: Arc<ConnectionSlot>,
 }
 
 impl InProcessClient {
@@ -55,6 +57,7 @@ impl InProcessClient {
             source: self.source,
             memory: &self.memory,
             slot: &slot,
+            connection: &self.connection,
         };
         let line = AuditLine::new(request_id.to_owned(), Some(self.source.ip));
         let mut tracked = TrackedRequest::begin(app, line);

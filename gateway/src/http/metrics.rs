@@ -22,6 +22,7 @@ pub(crate) struct Metrics {
     pub(crate) requests: Family<RequestLabels, Counter>,
     pub(crate) request_seconds: Histogram,
     pub(crate) shed: Counter,
+    pub(crate) evicted_connections: Counter,
     pub(crate) audit_dropped: Counter,
     /// The requests in flight. See `http::exchanges`.
     pub(crate) in_flight: Gauge,
@@ -37,6 +38,10 @@ impl Metrics {
             shed: metrics.register_counter(
                 "gateway_shed",
                 "Requests rejected because too many were in flight or took too much memory",
+            ),
+            evicted_connections: metrics.register_counter(
+                "gateway_evicted_connections",
+                "Connections closed to accept others at max_connections",
             ),
             audit_dropped: metrics.register_counter(
                 "gateway_audit_dropped",

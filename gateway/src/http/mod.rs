@@ -14,13 +14,14 @@
 //! - `cors` allows calls from web pages.
 //! - `header_timeout` disconnects slow clients.
 //! - `outgoing_body` is a response being sent.
-//! - `exchanges` has the state of a connection.
+//! - `exchanges` has the state of a connection. `connections` chooses those to close at the limit.
 //! - `tracking` records a request in the metrics and in the audit log (`audit`).
 
 pub(crate) mod audit;
 pub(crate) mod authorization_cache;
 mod body;
 mod code;
+mod connections;
 pub(crate) mod console;
 mod cors;
 pub(crate) mod discovery;
@@ -45,7 +46,7 @@ mod s3_events;
 pub(crate) mod server;
 mod services;
 mod signed;
-pub(crate) mod sockets;
+mod sockets;
 mod source;
 mod stack;
 pub(crate) mod trace;

@@ -334,6 +334,7 @@ async fn prepare(
     caller.source = Some(client.source);
     audit.set_caller(&caller);
     app.record_use(&caller, &access_key_id, "s3");
+    client.connection.assign_verified(&caller.account);
     app.pace(&caller.account, 0).await?;
     let mut cx = platform::context(app, &caller, request);
     audit.observe(app, &mut cx, parts);

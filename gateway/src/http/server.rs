@@ -14,12 +14,13 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use tokio::sync::{Semaphore, SetOnce};
+use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 use tracing::debug;
 
+use super::connections::{ConnectionSlot, ConnectionTable};
 use super::exchanges::{ConnectionTimeouts, ExchangeTracker};
 use super::header_timeout::{HeaderTimeout, RequestProgress};
 use super::source;
@@ -37,7 +38,7 @@ const CATALOG_WAIT: Duration = Duration::from_secs(2);
 /// connection pools in AWS's SDKs.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// The same time while over nine tenths of `max_connections` are in use. The idle connections of
-/// many workers' functions could otherwise keep new clients waiting.
+/// many workers' functions would otherwise cause evictions.
 const IDLE_TIMEOUT_WHEN_FULL: Duration = Duration::from_secs(2);
 /// The interval of HTTP/2 pings, which detect clients that vanished.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
@@ -59,7 +60,8 @@ pub(crate) async fn run(
     mut listeners: Vec<PublicListener>,
     token: CancellationToken,
 ) {
-    let places = Arc::new(Semaphore::new(app.options.max_connections as usize));
+    let evictions = app.admission.metrics.evicted_connections.clone();
+    let table = ConnectionTable::new(app.options.max_connections as usize, evictions);
     let connections = TaskTracker::new();
     let builder = Arc::new(builder());
     let complete = app.functions.catalog.wait_until_complete();
@@ -69,9 +71,9 @@ pub(crate) async fn run(
     loop {
         let accepted = tokio::select! {
             () = token.cancelled() => break,
-            accepted = accept(&mut listeners, &places) => accepted,
+            accepted = accept(&mut listeners) => accepted,
         };
-        let (stream, is_console, place) = match accepted {
+        let (stream, is_console) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
                 debug!(%error, "a connection could not be accepted");
@@ -87,21 +89,23 @@ pub(crate) async fn run(
             // of a token takes its lock.
             token.child_token(),
         );
-        connections.spawn(async move {
+        let exchanges = ExchangeTracker::new(
+            Arc::clone(&app.node_env.clock),
+            &app.admission.body_memory,
+            &app.admission.unauthenticated,
+        );
+        let slot = table.open(stream.peer().ip(), &exchanges);
+        let evicted = slot.evicted().clone();
+        let serving = Box::pin(async move {
             let _open = app.admission.drain.open();
-            let exchanges = ExchangeTracker::new(
-                Arc::clone(&app.node_env.clock),
-                &app.admission.body_memory,
-                &app.admission.unauthenticated,
-            );
             let accepted = token
-                .run_until_cancelled(handshake(app, grpc, stream, is_console, &exchanges))
+                .run_until_cancelled(handshake(app, grpc, stream, is_console, &exchanges, slot))
                 .await;
             if let Some((connection, stream)) = accepted.flatten() {
-                let places = place.semaphore();
-                serve(connection, &builder, stream, exchanges, places, token).await;
+                serve(connection, &builder, stream, exchanges, token).await;
             }
         });
+        connections.spawn(async move { evicted.run_until_cancelled(serving).await });
     }
     drop(listeners);
     connections.close();
@@ -109,15 +113,8 @@ pub(crate) async fn run(
     connections.wait().await;
 }
 
-/// Returns the next connection, whether it is to the console's port, and its permit.
-async fn accept(
-    listeners: &mut [PublicListener],
-    places: &Arc<Semaphore>,
-) -> std::io::Result<(NetStream, bool, tokio::sync::OwnedSemaphorePermit)> {
-    let place = Arc::clone(places)
-        .acquire_owned()
-        .await
-        .expect("the semaphore is never closed");
+/// Returns the next connection, and whether it is to the console's port.
+async fn accept(listeners: &mut [PublicListener]) -> std::io::Result<(NetStream, bool)> {
     let accepting = listeners
         .iter_mut()
         .map(|listener| listener.socket.accept());
@@ -125,7 +122,7 @@ async fn accept(
     let is_console = listeners[ready].is_console;
     // The listener that was ready goes last, so that a busy port does not starve the others.
     listeners.rotate_left(ready + 1);
-    Ok((accepted?, is_console, place))
+    Ok((accepted?, is_console))
 }
 
 /// Waits for the client's first bytes, and performs the handshake if they start TLS.
@@ -135,6 +132,7 @@ async fn handshake(
     stream: NetStream,
     is_console: bool,
     exchanges: &ExchangeTracker,
+    slot: Arc<ConnectionSlot>,
 ) -> Option<(Connection, NetStream)> {
     let ip = stream.peer().ip().to_canonical();
     let endpoint = PublicEndpoint::from_app(&app);
@@ -158,6 +156,7 @@ async fn handshake(
         peer: RequestSource { ip, tls_version },
         app,
         grpc,
+        slot,
     };
     Some((connection, client.stream))
 }
@@ -182,13 +181,12 @@ fn builder() -> auto::Builder<TokioExecutor> {
     builder
 }
 
-fn limits(app: &App, places: &Semaphore) -> ConnectionTimeouts {
-    let is_full = places.available_permits() * 10 < app.options.max_connections as usize;
+fn limits(app: &App, slot: &ConnectionSlot) -> ConnectionTimeouts {
     ConnectionTimeouts {
         // A client gets as much time to read one response chunk as to send a whole request body.
         stall: app.options.body_timeout.0,
         first: app.options.header_timeout.0,
-        idle: if is_full {
+        idle: if slot.is_table_nearly_full() {
             IDLE_TIMEOUT_WHEN_FULL
         } else {
             IDLE_TIMEOUT
@@ -210,7 +208,6 @@ async fn serve(
     builder: &auto::Builder<TokioExecutor>,
     stream: NetStream,
     exchanges: ExchangeTracker,
-    places: &Semaphore,
     token: CancellationToken,
 ) {
     let app = Arc::clone(&connection.app);
@@ -221,7 +218,8 @@ async fn serve(
     let stream = HeaderTimeout::new(stream, app.options.header_timeout.0, in_request.clone());
     let last_minute = app.options.shutdown_timeout.0;
     let started = exchanges.clone();
-    let limits = || limits(&app, places);
+    let slot = Arc::clone(&connection.slot);
+    let limits = || limits(&app, &slot);
     let connection = Arc::new(connection);
     let service = service_fn(move |mut request: Request<Incoming>| {
         if request.version() >= Version::HTTP_2 {
@@ -243,6 +241,7 @@ async fn serve(
             http: request,
             exchange,
         };
+        request.connection.slot.begin_request(request.source.ip);
         stack().run(request).map(move |response| {
             // After a WebSocket upgrade no further request head follows, so the header timeout must
             // not start again.

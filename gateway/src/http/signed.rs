@@ -63,6 +63,7 @@ pub(super) async fn read(
         Ok(mut caller) => {
             caller.source = Some(client.source);
             app.record_use(&caller, &access_key_id, service);
+            client.connection.assign_verified(&caller.account);
             let paced = app.pace(&caller.account, sent.len()).await;
             paced.map_err(|error| SignedRequestRejection {
                 error,

@@ -21,7 +21,6 @@ use http::request::Parts;
 use http::{Response, StatusCode};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
@@ -30,8 +29,8 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 use tokio_tungstenite::tungstenite::{Message as Frame, Utf8Bytes};
 use tracing::{debug, error};
 
+use super::connections::ConnectionSlot;
 use crate::app::App;
-use crate::options::Options;
 
 /// "WebSocket message payload size: 128 KB".
 const MESSAGE_MAX_BYTES: usize = 128 << 10;
@@ -46,16 +45,6 @@ const WAITING_MAX: usize = 8;
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Stream = WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>;
-
-/// The semaphore that limits the number of open WebSockets. Its limit equals the connection limit.
-#[derive(Debug)]
-pub(crate) struct SocketPermits(Arc<Semaphore>);
-
-impl SocketPermits {
-    pub(crate) fn new(options: &Options) -> Self {
-        Self(Arc::new(Semaphore::new(options.max_connections as usize)))
-    }
-}
 
 /// The client's side of a handshake.
 #[derive(Debug)]
@@ -89,6 +78,7 @@ fn reject(status: StatusCode) -> Response<Bytes> {
 pub(super) fn upgrade_if_accepted(
     app: &Arc<App>,
     cx: &Context,
+    slot: &Arc<ConnectionSlot>,
     opening: Option<WebSocketHandshake>,
     mut response: Response<Bytes>,
 ) -> Response<Bytes> {
@@ -97,11 +87,6 @@ pub(super) fn upgrade_if_accepted(
     };
     let Some(WebSocketHandshake { connection, key }) = opening else {
         return reject(StatusCode::UPGRADE_REQUIRED);
-    };
-    let places = app.parts.get::<SocketPermits>();
-    let place = places.and_then(|places| Arc::clone(&places.0).try_acquire_owned().ok());
-    let Some(place) = place else {
-        return reject(StatusCode::SERVICE_UNAVAILABLE);
     };
     let mut reply = reject(StatusCode::SWITCHING_PROTOCOLS);
     let headers = reply.headers_mut();
@@ -117,18 +102,18 @@ pub(super) fn upgrade_if_accepted(
     let tasks = app.tasks.clone();
     tasks.spawn(
         "websocket",
-        serve_socket(app, cx, accept, connection, place),
+        serve_socket(app, cx, accept, connection, Arc::clone(slot)),
     );
     reply
 }
 
-/// Serves a socket, forwarding its messages.
+/// Serves a socket, forwarding its messages. It keeps the slot of its connection.
 async fn serve_socket(
     app: Arc<App>,
     cx: Context,
     accept: WebSocketUpgrade,
     connection: OnUpgrade,
-    _place: OwnedSemaphorePermit,
+    slot: Arc<ConnectionSlot>,
 ) {
     let (to_service, incoming) = mpsc::channel(WAITING_MAX);
     let (outgoing, from_service) = mpsc::channel(WAITING_MAX);
@@ -148,6 +133,7 @@ async fn serve_socket(
             .max_write_buffer_size(4 * MESSAGE_MAX_BYTES);
         let stream = WebSocketStream::from_raw_socket(connection, Role::Server, Some(config));
         let forwarding = forward_messages(&app, stream.await, to_service, from_service);
+        let forwarding = slot.evicted().run_until_cancelled(Box::pin(forwarding));
         // Ignore the timeout error, which only means that the connection has reached its maximum
         // lifetime.
         let _ = timeout(LIFE_MAX, forwarding).await;

@@ -22,6 +22,7 @@ use tracing::field::Empty;
 use tracing::{Instrument as _, Span, debug_span, info_span};
 
 use super::audit::{AuditLine, is_unaudited};
+use super::connections::ConnectionSlot;
 use super::console::{self, sign_in};
 use super::exchanges::Exchange;
 use super::handler::{Client, HandledResponse, full};
@@ -60,6 +61,7 @@ pub(super) struct Connection {
     pub(super) trusted_proxies: Arc<[IpNet]>,
     /// Whether the client connected to the console's port.
     pub(super) is_console: bool,
+    pub(super) slot: Arc<ConnectionSlot>,
 }
 
 /// A request as it arrives, with an unread body.
@@ -246,6 +248,7 @@ async fn dispatch(request: Box<RoutedRequest>) -> Result<HandledResponse, Infall
         source,
         memory: &memory,
         slot: &slot,
+        connection: &connection.slot,
     };
     let mut tracked = TrackedRequest::begin(app, AuditLine::new(id, Some(source.ip)));
     let (id, audit) = (tracked.line.request_id.as_str(), &mut tracked.line.record);
