@@ -19,7 +19,7 @@ use http::header::{
     HeaderName, HeaderValue, TRANSFER_ENCODING,
 };
 use http::request::Parts;
-use http::{Method, Request, Response};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::Either;
 use hyper::body::{Body as _, Frame, Incoming};
 
@@ -122,12 +122,13 @@ async fn browser_request(
     let is_website = bucket_host(app, head).is_some_and(|(_, is_website)| is_website);
     if is_website && head.method != Method::OPTIONS {
         audit.operation = Some("Website");
-        let client = AnonymousClient {
+        let visitor = AnonymousClient {
             source: client.source,
             head,
             bucket,
         };
-        let cx = client.context(app, request_info.clone()).await;
+        let cx = visitor.context(app, request_info.clone()).await;
+        let cx = cx.and_then(|cx| client.admit(app, cx.account()).map(|()| cx));
         let request = PageRequest {
             origin: &request_info.origin,
             key: &address.key,
@@ -247,7 +248,9 @@ async fn forward_s3_request(
     ))
     .await
     {
-        if !body::drain(&mut body).await {
+        // A request over its account's share must give up its slot at once.
+        let is_shed = response.status() == StatusCode::SERVICE_UNAVAILABLE;
+        if is_shed || !body::drain(&mut body).await {
             response
                 .headers_mut()
                 .insert(CONNECTION, HeaderValue::from_static("close"));

@@ -103,6 +103,7 @@ impl FormRequest<'_> {
                 client.context(app, self.request_info.clone()).await?
             }
         };
+        self.client.admit(app, cx.account())?;
         let sizes = fields.check_policy(app.unix_ms())?;
         let request = ObjectRequest {
             method: Method::PUT,

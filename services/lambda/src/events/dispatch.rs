@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
+use super::account_shares::EventShares;
 use super::attempt::attempt;
 use super::log::{self, EventGroup, LeaseQuery, LeasedEvent};
 use super::log_time::LogTime;
@@ -47,6 +48,8 @@ const SLOT_WAIT: Duration = Duration::from_secs(1);
 /// The delay, in milliseconds, before an event is due again after it was returned to the log to
 /// free capacity for other events.
 const ROOM_MADE_MS: u64 = 10_000;
+/// The delay, in milliseconds, before an event is due again that exceeded its account's share.
+const OVER_SHARE_MS: u64 = 1_000;
 /// The maximum number of settlements that wait to be sent.
 const SETTLEMENTS: usize = 1_024;
 /// How long running attempts get to finish when the gateway shuts down.
@@ -61,6 +64,7 @@ struct DispatchCapacity {
     total: usize,
     slots: Arc<Semaphore>,
     memory: Arc<Semaphore>,
+    shares: EventShares,
     /// Whether capacity was nearly or fully exhausted when permits were requested.
     is_short: AtomicBool,
 }
@@ -89,6 +93,7 @@ impl DispatchCapacity {
             total: slots as usize,
             slots: Arc::new(Semaphore::new(slots as usize)),
             memory: Arc::new(Semaphore::new(MEMORY_KIB)),
+            shares: EventShares::new(slots as usize, MEMORY_KIB),
             is_short: AtomicBool::new(false),
         }
     }
@@ -257,17 +262,19 @@ impl Dispatcher {
         let attempting = self
             .running
             .start_renewing(event.lease, events.functions.now(), time);
+        let kib = place.memory.num_permits();
+        let share = capacity.shares.take(&event.entry.function, kib);
         async move {
+            // The share is released first, so that shares never add up to more than the capacity.
             let _place = place;
+            let held_share = share;
             let function = &event.entry.function;
-            let run_slot = run_slot(
-                &capacity,
-                &run_slots,
-                function,
-                &events.functions.node_env.clock,
-                &stop,
-            )
-            .await;
+            let clock = &events.functions.node_env.clock;
+            let run_slot = if held_share.is_some() {
+                run_slot(&capacity, &run_slots, function, clock, &stop).await
+            } else {
+                Err(OVER_SHARE_MS)
+            };
             let (request_id, lease) = (event.entry.request_id.clone(), event.lease);
             let decided = OnceLock::new();
             let settlement = match run_slot {
@@ -306,8 +313,9 @@ impl Dispatcher {
         }
         let max = if run_slots.are_limited() { FEW } else { max };
         let places = capacity.acquire_permits(max).await;
-        let skip =
+        let mut skip =
             run_slots.saturated_functions(capacity.free_capacity(&places), events.functions.now());
+        skip.extend(capacity.shares.blocked_functions());
         // If functions are being skipped or capacity is short, wait only briefly for events,
         // because other groups of the log may have events that need these permits.
         let is_wanted_elsewhere = !skip.is_empty() || capacity.is_short.load(Relaxed);

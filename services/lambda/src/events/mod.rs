@@ -11,6 +11,7 @@
 //! - `settle`: settlements of events in batches, and lease renewals for long attempts;
 //! - `tell`: destinations and dead-letter queues.
 
+mod account_shares;
 mod adaptive_limit;
 mod attempt;
 #[cfg(test)]
