@@ -32,6 +32,7 @@ use tracing::info;
 use crate::channel::{Dialer, MESSAGE_MAX_BYTES};
 use crate::rejections::UpgradeRejections;
 use crate::rules::hedge::{self, CONCURRENT_MAX, ControllerStatus, HEDGE_AFTER_MS};
+use crate::write_scheduler::WriteScheduler;
 
 /// The time limit for one attempt at one controller: longer than a commit under load, shorter than
 /// the timeout of an SDK.
@@ -69,6 +70,7 @@ pub struct ControllerClient {
     /// Whether the controllers deduplicate operations, executing each once however often it is
     /// sent.
     take_once: AtomicBool,
+    pub(crate) writes: WriteScheduler,
 }
 
 /// The result of a failed attempt.
@@ -97,6 +99,7 @@ impl ControllerClient {
             preferred: AtomicUsize::new(0),
             timeout,
             take_once: AtomicBool::new(false),
+            writes: WriteScheduler::new(Arc::clone(&node_env.clock)),
         };
         let known = addrs.iter().map(|addr| controllers.controller(addr));
         let known = known.collect::<Result<_, _>>()?;
@@ -227,23 +230,31 @@ impl ControllerClient {
     /// Runs an operation.
     pub async fn execute(&self, request: &ControlRequest) -> Result<ControlReply> {
         let rejections = UpgradeRejections::default();
+        let call = encode_request(request);
+        let permit = match written_account(request) {
+            Some(account) => Some(self.writes.admit(account, call.request.len()).await),
+            None => None,
+        };
         let work = async {
             let once = match written_account(request) {
                 Some(account) => self.supports_deduplication(account).await,
                 None => false,
             };
             if !once && is_write(request) {
-                return self.execute_with_retries(request, &rejections).await;
+                return self.execute_with_retries(&call, &rejections).await;
             }
-            match self.execute_hedged(request, once, &rejections).await {
+            match self.execute_hedged(&call, once, &rejections).await {
                 // A controller with an earlier release has joined, so deduplication is unavailable.
                 // The operation was not executed, so it is safe to send it again without hedging.
-                Err(ExecuteError::NotOnce) => self.execute_with_retries(request, &rejections).await,
+                Err(ExecuteError::NotOnce) => self.execute_with_retries(&call, &rejections).await,
                 Err(ExecuteError::Response(error)) => Err(error),
                 Ok(reply) => Ok(reply),
             }
         };
         let done = tokio::time::timeout(self.timeout, work).await;
+        if let (Some(permit), Ok(Ok(_))) = (permit, &done) {
+            permit.succeed();
+        }
         done.unwrap_or_else(|_| Err(rejections.into_error()))
     }
 
@@ -254,7 +265,7 @@ impl ControllerClient {
     async fn supports_deduplication(&self, account: &AccountId) -> bool {
         if !self.take_once.load(Relaxed) {
             let account = account.clone();
-            let question = ControlRequest::GetAccount { account };
+            let question = encode_request(&ControlRequest::GetAccount { account });
             let rejections = UpgradeRejections::default();
             drop(self.execute_hedged(&question, false, &rejections).await);
         }
@@ -265,14 +276,14 @@ impl ControllerClient {
     /// the overall deadline.
     async fn execute_hedged(
         &self,
-        request: &ControlRequest,
+        call: &pb::ControlCall,
         once: bool,
         rejections: &UpgradeRejections,
     ) -> Result<ControlReply, ExecuteError> {
         let call = pb::ControlCall {
             token: self.node_env.random.uuid(),
             once,
-            ..encode_request(request)
+            ..call.clone()
         };
         let mut running = FuturesUnordered::new();
         let mut may_have_happened = false;
@@ -328,10 +339,9 @@ impl ControllerClient {
     /// Runs an operation that must not be sent twice.
     async fn execute_with_retries(
         &self,
-        request: &ControlRequest,
+        call: &pb::ControlCall,
         rejections: &UpgradeRejections,
     ) -> Result<ControlReply> {
-        let call = encode_request(request);
         // The overall deadline terminates this loop.
         loop {
             for controller in self.in_order() {

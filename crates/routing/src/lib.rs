@@ -30,6 +30,7 @@ mod sharded;
 #[cfg(test)]
 mod testing;
 mod throttles;
+mod write_scheduler;
 
 pub use blobs::BlobClient;
 pub use budget::{AccountShares, Budget, BudgetShare};

@@ -115,6 +115,8 @@ impl MessageLog {
         terms: Option<pb::QueueTerms>,
         is_optional: bool,
     ) -> Result<pb::AppendMessageReply> {
+        let (account, bytes) = (&message.target.account, message.payload.len());
+        let permit = self.controllers.writes.admit(account, bytes).await;
         let request = pb::AppendMessageRequest {
             id: message.id,
             target: Some(target(&message.target)),
@@ -126,7 +128,9 @@ impl MessageLog {
         };
         let append =
             async |mut client: MessageLogClient<Channel>| client.append(request.clone()).await;
-        self.call_with_failover(append).await
+        let reply = self.call_with_failover(append).await?;
+        permit.succeed();
+        Ok(reply)
     }
 
     /// Tries each controller in turn until one can respond. All of these requests are safe to

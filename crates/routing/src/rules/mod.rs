@@ -10,3 +10,4 @@ pub(crate) mod placement;
 pub(crate) mod queue;
 pub(crate) mod rate;
 pub(crate) mod retry;
+pub(crate) mod write_window;
