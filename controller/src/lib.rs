@@ -15,6 +15,7 @@
 //! | `messages` | the message log, in Raft groups of its own |
 //! | `leader` | the leader's soft state: sessions, permits, capacity |
 //! | `enrollment` | the rules by which whole machines join |
+//! | `membership` | the check of every caller against the revoked certificates |
 //! | `promotion` | the promotion of added controllers to voters |
 //! | `rules` | pure decisions outside the state: the times of elections |
 //! | `reconcile` | desired versus observed state: pure plan, execution |
@@ -32,6 +33,7 @@ mod encryption;
 pub mod enrollment;
 mod leader;
 mod machine;
+mod membership;
 mod messages;
 mod metrics;
 mod mirror;

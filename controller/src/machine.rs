@@ -20,6 +20,7 @@ use crate::state::State;
 use crate::state::command::{self, ClusterRole, Command};
 use crate::state::nodes::RegisteredWorker;
 use crate::state::reply::{Effect, Reply};
+use crate::state::revocations::Revocations;
 use crate::state::snapshot::Snapshot;
 
 /// Number of changes by which a catalog reader may lag before it needs a new full snapshot. It
@@ -74,6 +75,8 @@ pub(crate) struct ReplicatedState {
     pending: Mutex<Vec<CatalogChange>>,
     /// Set to the reason when the state has missed a command and is no longer valid.
     broken: watch::Sender<Option<String>>,
+    /// A copy of the state's revocations, so that the check of a call does not wait for the state.
+    revocations: watch::Sender<Revocations>,
     documents: DocumentCache,
     function_sizes: FunctionSizes,
 }
@@ -87,6 +90,7 @@ impl Default for ReplicatedState {
             watched: Mutex::default(),
             pending: Mutex::default(),
             broken: watch::Sender::default(),
+            revocations: watch::Sender::default(),
             documents: DocumentCache::default(),
             function_sizes: FunctionSizes::default(),
         }
@@ -144,10 +148,21 @@ impl ReplicatedState {
         self.broken.subscribe()
     }
 
+    /// Returns a receiver of the current revocations.
+    pub(crate) fn watch_revocations(&self) -> watch::Receiver<Revocations> {
+        self.revocations.subscribe()
+    }
+
+    fn publish_revocations(&self) {
+        self.revocations
+            .send_replace(self.state.revocations.clone());
+    }
+
     /// Turns the state into that of a new cluster, which starts at `index`, after `term`; see
     /// [`State::detach`].
     pub(crate) fn detach(&mut self, index: u64, term: u64, restore_id: String) {
         self.state.detach(index, term);
+        self.publish_revocations();
         self.state.restore_id = restore_id;
         self.applied = index;
     }
@@ -211,6 +226,9 @@ impl Machine for ReplicatedState {
         let reply = match serde_json::from_slice::<Command>(command) {
             Ok(command) => {
                 let (reply, effects) = self.state.apply(index, &command);
+                if matches!(command, Command::SetRevoked { .. }) {
+                    self.publish_revocations();
+                }
                 for effect in &effects {
                     if let Effect::Function(account, name) = effect {
                         let function = self.state.functions.function(account, name);
@@ -265,6 +283,7 @@ impl Machine for ReplicatedState {
             std::mem::swap(&mut machine.state, &mut state);
             std::mem::swap(&mut machine.function_sizes, &mut sizes);
             machine.applied = applied;
+            machine.publish_revocations();
             machine.keep([CatalogChange::Restored]);
         }))
     }

@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use futures::TryFutureExt as _;
+use futures::future::{Either, ready};
 use hearth_node::config::HumanSize;
 use hearth_node::grpc::{ClusterIdCheckService, ServerOptions};
 use hearth_node::net::{NetListener, NetStream};
@@ -25,6 +26,8 @@ use tonic::service::Routes;
 use tonic::transport::server::Connected as _;
 use tower::ServiceExt as _;
 
+use crate::membership::MembershipCheck;
+
 /// The time by which a ping and its timeout are postponed while a connection has no call.
 const IDLE_DELAY: Duration = Duration::from_secs(15);
 /// The pause after a failed accept. The usual cause is a lack of file descriptors.
@@ -38,6 +41,7 @@ pub(crate) type Router = ClusterIdCheckService<Routes>;
 /// Serves until `stop`, and then waits for the running calls.
 pub(crate) async fn serve(
     router: Router,
+    members: MembershipCheck,
     mut listener: Box<dyn NetListener>,
     options: ServerOptions,
     stop: CancellationToken,
@@ -62,7 +66,17 @@ pub(crate) async fn serve(
         match accepted {
             Ok(stream) => {
                 let (builder, router) = (builder.clone(), router.clone());
-                connections.spawn(serve_connection(builder, router, stream, stop.clone()));
+                let removal = members.clone().removal(stream.connect_info().caller);
+                let serving =
+                    serve_connection(builder, router, members.clone(), stream, stop.clone());
+                // Dropping a connection also stops its open streams.
+                connections.spawn(async move {
+                    tokio::select! {
+                        biased;
+                        () = removal => {}
+                        () = serving => {}
+                    }
+                });
             }
             Err(error) => {
                 tracing::warn!(%error, "a connection could not be accepted");
@@ -77,17 +91,23 @@ pub(crate) async fn serve(
 async fn serve_connection(
     mut builder: Builder<TokioExecutor>,
     router: Router,
+    members: MembershipCheck,
     stream: NetStream,
     stop: CancellationToken,
 ) {
     let (peer, timer) = (stream.connect_info(), PingTimer::default());
     let calls = timer.clone();
     let service = hyper::service::service_fn(move |mut request: http::Request<Incoming>| {
+        if let Err(status) = members.check(&peer.caller) {
+            return Either::Left(ready(Ok(status.into_http::<Body>())));
+        }
         // The router's check of the role, and the services' checks of ids, read the peer.
         request.extensions_mut().insert(peer.clone());
         let call = calls.open_call();
         let response = router.clone().oneshot(request.map(Body::new));
-        response.map_ok(move |response| response.map(|body| call.last_until_end_of(body)))
+        Either::Right(
+            response.map_ok(move |response| response.map(|body| call.last_until_end_of(body))),
+        )
     });
     builder.timer(timer.clone());
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));

@@ -33,6 +33,7 @@ use crate::blobs::{BlobError, BlobPeers, BlobStore, LocalBlobs, ObjectBlobs, Rep
 use crate::encryption::KeyError;
 use crate::leader::{self, LeaderDependencies, LeaderOptions};
 use crate::machine::ReplicatedState;
+use crate::membership::MembershipCheck;
 use crate::messages::log::MessageLog;
 use crate::metrics::ControllerMetrics;
 use crate::net_dialer::NetDialer;
@@ -486,7 +487,8 @@ impl ControllerComponents {
         let router = self.router(stores, &leader);
         let options = self.options.server.clone();
         let stop = self.shutdown.token();
-        let serving = crate::server::serve(router, listener, options, stop);
+        let members = MembershipCheck(self.consensus.read(ReplicatedState::watch_revocations));
+        let serving = crate::server::serve(router, members, listener, options, stop);
         self.shutdown.spawn("grpc", serving);
     }
 

@@ -118,6 +118,7 @@ def test_a_worker_is_forgotten_only_when_it_is_silent_or_by_force(three):
         assert invoke(three.client(), "load", 1)[1] == ["ok", 1]
     finally:
         os.kill(worker["pid"], signal.SIGCONT)
-    # It was not dead, but its life is over: it ends by itself, and another one is welcome.
+    # It was not dead, so it exits by itself. Its next process is accepted after the operator has allowed that.
+    hearth(three, "revoke", "worker", worker["id"], "--undo")
     three.wait_restarted(worker)
     until(lambda: nodes(three)["worker", worker["id"]]["alive"], "it is back", 30)

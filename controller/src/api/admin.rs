@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use hearth_core::ids::NodeId;
 use hearth_node::grpc;
+use hearth_node::tls::NodeRole;
 use hearth_proto::internal::v1 as pb;
+use hearth_proto::status::to_status;
 use pb::cluster_admin_client::ClusterAdminClient;
 use pb::cluster_admin_server::ClusterAdmin;
 use tonic::{Code, Request, Response, Status};
@@ -17,11 +19,13 @@ use super::forward::{ControllerChannels, forwarded, is_forwarded};
 use super::readers::Readers;
 use crate::leader::LeaderWatch;
 use crate::machine::ReplicatedState;
+use crate::membership::check_name;
 use crate::messages::log::MessageLog;
 use crate::messages::members;
 use crate::promotion::{LearnerPromoter, VOTERS_MAX};
 use crate::raft::{Consensus, MembershipError, Progress, ProposeError};
 use crate::state::command::{ClusterRole, Command};
+use crate::state::reply::Reply;
 
 /// Timeout for a membership change at the leader. It includes copying code blobs and updating the
 /// message log's group.
@@ -187,6 +191,9 @@ impl AdminService {
         if request.id == 0 || request.addr.is_empty() {
             return Err(Status::invalid_argument("id and address are needed"));
         }
+        let role = NodeRole::Controller.as_str();
+        self.consensus
+            .read(|m| check_name(&m.state().revocations, role, request.id))?;
         let members = self.consensus.members();
         if members.voters.len() >= VOTERS_MAX && !members.voters.contains_key(&request.id) {
             return Err(Status::failed_precondition(format!(
@@ -357,9 +364,23 @@ impl ClusterAdmin for AdminService {
             }
             Some(_) | None => {}
         }
-        super::interfaces::close_all(&self.consensus, id).await?;
-        self.propose(&Command::ForgetWorker { worker: id }).await?;
+        self.remove_member(NodeRole::Worker, id.0).await?;
         Ok(Response::new(pb::ForgetWorkerReply {}))
+    }
+
+    async fn revoke(
+        &self,
+        request: Request<pb::RevokeRequest>,
+    ) -> Result<Response<pb::RevokeReply>, Status> {
+        let pb::RevokeRequest { role, id, undo } = request.into_inner();
+        let role = role.parse::<NodeRole>();
+        let role = role.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        if undo {
+            self.set_revoked(role, id, false).await?;
+        } else {
+            self.remove_member(role, id).await?;
+        }
+        Ok(Response::new(pb::RevokeReply {}))
     }
 
     async fn drain(
@@ -388,16 +409,58 @@ impl ClusterAdmin for AdminService {
 }
 
 impl AdminService {
+    /// Revokes the certificates of a node or an operator, and frees what a worker holds.
+    async fn remove_member(&self, role: NodeRole, id: u64) -> Result<(), Status> {
+        if role == NodeRole::Operator && id == 0 {
+            return Err(Status::failed_precondition(
+                "operator 0 is everyone who has the CA's key: replace the CA with `hearth ca rotate`",
+            ));
+        }
+        if role == NodeRole::Controller {
+            let caught_up = self.consensus.read_index().await;
+            caught_up.map_err(|error| unavailable(error.to_string()))?;
+            let members = self.consensus.members();
+            if members.voters.contains_key(&id) || members.learners.contains_key(&id) {
+                return Err(Status::failed_precondition(format!(
+                    "controller {id} is a member: run `hearth controllers remove {id}` first"
+                )));
+            }
+        }
+        // The revocation is first, so that a worker cannot register again in between.
+        self.set_revoked(role, id, true).await?;
+        if role == NodeRole::Worker {
+            let worker = NodeId(id);
+            super::interfaces::close_all(&self.consensus, worker).await?;
+            self.propose(&Command::ForgetWorker { worker }).await?;
+        }
+        Ok(())
+    }
+
+    async fn set_revoked(&self, role: NodeRole, id: u64, revoked: bool) -> Result<(), Status> {
+        let command = Command::SetRevoked {
+            role: role.as_str().to_owned(),
+            id,
+            revoked,
+        };
+        self.propose(&command).await?;
+        tracing::info!(%role, id, revoked, "the revoked certificates have changed");
+        Ok(())
+    }
+
     /// Commits an operator's command. It may be proposed more than once, so it must be idempotent.
     async fn propose(&self, command: &Command) -> Result<(), Status> {
         let committed = self.consensus.commit_idempotent(command).await;
-        committed.map(drop).map_err(|error| match error {
+        let reply = committed.map_err(|error| match error {
             ProposeError::Level { .. } => Status::failed_precondition(error.to_string()),
             ProposeError::NotLeader { .. }
             | ProposeError::TooLarge { .. }
             | ProposeError::Unavailable(_)
             | ProposeError::OutcomeUnknown(_) => unavailable(error.to_string()),
-        })
+        })?;
+        if let Reply::Refused(error) = reply {
+            return Err(to_status(&error));
+        }
+        Ok(())
     }
 }
 

@@ -124,6 +124,7 @@ fn growth_of<'a>(command: &'a Command, documents: &Documents) -> Vec<StateGrowth
         | Command::CreateJoinToken { .. }
         | Command::UseJoinToken { .. }
         | Command::SetDrain { .. }
+        | Command::SetRevoked { .. }
         | Command::RaiseLevel { .. }
         | Command::OwnBlobs { .. } => Vec::new(),
     }

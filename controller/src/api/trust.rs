@@ -20,6 +20,7 @@ use tonic::{Request, Response, Status};
 use super::operations::Operations;
 use super::readers::Readers;
 use crate::enrollment::MACHINE_ROLE;
+use crate::membership::check_name;
 use crate::state::command::Command;
 use crate::state::tokens::JoinAttempt;
 
@@ -113,12 +114,12 @@ impl TrustService {
         consensus.read(|m| m.state().join_tokens.check(joining, is_known))
     }
 
-    /// Denies certificate renewal to a removed or forgotten node.
+    /// Denies certificate renewal to a removed controller, and to a worker that is not registered.
     fn check_renewal(&self, name: &NodeName) -> Result<(), Status> {
         let advice = match name.role {
             NodeRole::Gateway | NodeRole::Storage | NodeRole::Operator => return Ok(()),
             NodeRole::Controller => "it is added with `hearth controllers add`",
-            NodeRole::Worker => "a worker that was forgotten has to be restarted",
+            NodeRole::Worker => "a worker registers before it renews its certificate",
         };
         if self.node_exists(name.role, name.id) {
             return Ok(());
@@ -186,6 +187,8 @@ impl Trust for TrustService {
         };
         let checked = self.check_token(&joining).await;
         checked.map_err(rejected)?;
+        let consensus = &self.operations.consensus;
+        consensus.read(|m| check_name(&m.state().revocations, role.as_str(), name.id))?;
         // Load the CA bundle and sign before redeeming the token, so that a failure here does not
         // use up the token.
         let bundle = self.bundle()?;

@@ -19,7 +19,9 @@ use hearth_core::store::Transaction;
 use serde::{Deserialize, Serialize};
 
 /// The newest command level (version of the command set) that this release can read.
-pub const LEVEL: u32 = 3;
+pub const LEVEL: u32 = 4;
+/// The level from which the operator decides what a node's certificate is good for.
+const NODE_AUTHORIZATION_LEVEL: u32 = 4;
 /// The level from which a version with SnapStart waits for its snapshot.
 pub(super) const SNAP_START_LEVEL: u32 = 3;
 /// The level of the first release. Every controller can read its commands.
@@ -274,6 +276,15 @@ pub enum Command {
         /// The reason why the version runs without a snapshot. It is empty if there is one.
         fallback: String,
     },
+    /// Revokes the certificates of a node or an operator, or accepts them again.
+    SetRevoked {
+        /// The role in the certificates.
+        role: String,
+        /// The id in the certificates.
+        id: u64,
+        /// Whether the certificates are rejected from now on.
+        revoked: bool,
+    },
 }
 
 impl Command {
@@ -288,6 +299,7 @@ impl Command {
             // Earlier releases would ignore the quota in an account's record.
             Self::Transact { transaction } if super::accounts::changes_record(transaction) => 2,
             Self::SettleVersion { .. } => SNAP_START_LEVEL,
+            Self::SetRevoked { .. } => NODE_AUTHORIZATION_LEVEL,
             _ => FIRST_LEVEL,
         }
     }

@@ -15,6 +15,7 @@ pub mod nodes;
 mod provisioned;
 mod published;
 pub mod reply;
+pub mod revocations;
 pub(crate) mod segments;
 mod settings;
 pub(crate) mod snap_start;
@@ -40,6 +41,7 @@ use hearth_core::permits::GrantChange;
 use hearth_core::store::Documents;
 use nodes::Nodes;
 use reply::{Effect, Reply};
+use revocations::Revocations;
 use serde::{Deserialize, Serialize};
 use tokens::JoinTokens;
 
@@ -62,6 +64,9 @@ pub struct State {
     /// The tokens with which nodes join.
     #[serde(default, skip_serializing_if = "JoinTokens::is_empty")]
     pub join_tokens: JoinTokens,
+    /// The nodes and operators whose certificates are no longer accepted.
+    #[serde(default, skip_serializing_if = "Revocations::is_empty")]
+    pub revocations: Revocations,
     /// The resources of the services, stored as generic documents.
     #[serde(default, skip_serializing_if = "Documents::is_empty")]
     pub documents: Documents,
@@ -169,6 +174,9 @@ impl State {
             Command::SetDrain { role, node, drain } => Ok(self.set_drain(*role, *node, *drain)),
             Command::CreateJoinToken { .. } => self.create_join_token(command),
             Command::UseJoinToken { .. } => self.use_join_token(command),
+            Command::SetRevoked { role, id, revoked } => {
+                self.revocations.set(role, *id, *revoked).map(|()| done())
+            }
             Command::RaiseLevel { level } => {
                 self.level = self.level.max(*level);
                 Ok(done())

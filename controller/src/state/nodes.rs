@@ -122,6 +122,7 @@ impl State {
         for worker in workers.collect::<BTreeSet<NodeId>>() {
             drop(self.forget_worker(index, worker));
         }
+        self.revocations.clear_nodes();
         self.leader_term = term;
     }
 }

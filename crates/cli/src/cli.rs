@@ -147,8 +147,10 @@ pub(crate) enum Command {
     Restore(RestoreArgs),
     /// Take a node out of service after its current work; --undo reverses this.
     Drain(DrainArgs),
-    /// Declare an unreachable worker dead, which frees its quotas at once.
+    /// Declare an unreachable worker dead, which frees its quotas and revokes its certificate.
     Forget(ForgetArgs),
+    /// Make the controllers reject the certificates of a node or an operator; --undo reverses this.
+    Revoke(crate::trust::revoke::RevokeArgs),
     /// List, add or remove controllers of a running cluster.
     Controllers {
         #[command(subcommand)]
@@ -439,7 +441,7 @@ pub(crate) enum CaCommand {
         /// Role of the owner: controller, worker, gateway, storage or operator.
         #[arg(long)]
         role: NodeRole,
-        /// Id of the node; 0 for an operator.
+        /// Id of the node. An operator without one gets a random id, for `hearth revoke`.
         #[arg(long, default_value_t = 0)]
         id: u64,
         /// Directory for the new files.

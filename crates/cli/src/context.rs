@@ -188,7 +188,7 @@ impl ClusterContext {
     /// there is none to expire.
     pub(crate) fn credentials(&self, now_ms: u64) -> anyhow::Result<Credentials> {
         let Self::Imported(dir, _) = self else {
-            return self.issue(now_ms, COMMAND_LIFE);
+            return self.issue(0, now_ms, COMMAND_LIFE);
         };
         let stored = Credentials::load(&TlsFiles::in_dir(dir))?;
         ensure!(
@@ -199,13 +199,13 @@ impl ClusterContext {
         Ok(stored)
     }
 
-    fn issue(&self, now_ms: u64, life: Duration) -> anyhow::Result<Credentials> {
+    fn issue(&self, id: u64, now_ms: u64, life: Duration) -> anyhow::Result<Credentials> {
         let cluster = match self {
             Self::Local(machine, cluster) if machine.has(NodeRole::Controller) => cluster,
             _ => bail!("run this on a machine with a controller"),
         };
         let (authority, bundle) = CaDir::new(&config_path("ca")).load()?;
-        let name = NodeName::new(&cluster.id, NodeRole::Operator, 0)?;
+        let name = NodeName::new(&cluster.id, NodeRole::Operator, id)?;
         Ok(authority.issue(&bundle, &name, now_ms, life)?)
     }
 
@@ -303,7 +303,11 @@ fn describe(context: &ClusterContext) -> anyhow::Result<String> {
         ClusterContext::Imported(dir, _) => {
             let stored = Credentials::load(&TlsFiles::in_dir(dir))?;
             let until = rfc3339(stored.validity.not_after_ms);
-            format!("{}, valid until {until}", dir.display())
+            format!(
+                "{}, operator {}, valid until {until}",
+                dir.display(),
+                stored.name.id
+            )
         }
         ClusterContext::Local(machine, _) => format!("this machine, number {}", machine.number),
     };
@@ -346,7 +350,8 @@ fn variables(context: &ClusterContext) -> anyhow::Result<String> {
 
 async fn export() -> anyhow::Result<String> {
     let context = ClusterContext::local()?.context("run this on a machine with a controller")?;
-    let operator = context.issue(NodeEnv::system().clock.unix_ms(), EXPORTED_LIFE)?;
+    let id = crate::trust::revoke::new_operator_id();
+    let operator = context.issue(id, NodeEnv::system().clock.unix_ms(), EXPORTED_LIFE)?;
     let (_, channel) = members::find(&MembersArgs::of_this_machine()).await?;
     Ok(toml::to_string(&ExportedContext {
         ca: operator.bundle.pem(),

@@ -167,7 +167,10 @@ fn remaining_work(node: &NodeSummary, applied: u64, summary: &ClusterSummary) ->
 
 pub(crate) async fn forget(args: ForgetArgs) -> anyhow::Result<()> {
     forget_worker(&args.at, args.id, args.force).await?;
-    println!("worker {} is forgotten; its permits are free", args.id);
+    println!(
+        "worker {} is forgotten; its permits are free, and its certificate is revoked",
+        args.id
+    );
     Ok(())
 }
 

@@ -324,7 +324,7 @@ def test_a_forgotten_worker_gets_no_new_certificate(tmp_path):
             timeout=30,
         )
         assert "grpc-status: 7" in asked.stdout, asked
-        assert f"worker/{worker['id']} is no node of this cluster" in urllib.parse.unquote(asked.stdout), asked
+        assert f"worker/{worker['id']} was removed from this cluster" in urllib.parse.unquote(asked.stdout), asked
     finally:
         os.kill(worker["pid"], signal.SIGCONT)
         cluster.stop()

@@ -24,7 +24,7 @@ use prepare::PrepareTasks;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::Status;
+use tonic::{Code, Status};
 use tracing::{debug, error, info, warn};
 
 use crate::controllers::Controllers;
@@ -81,8 +81,18 @@ enum SessionEnd {
     /// This incarnation of the worker was superseded. The value says whether another process now
     /// has its node id.
     Superseded(bool),
+    /// The controller rejects the worker's certificate or its labels.
+    Rejected(Status),
     /// The worker is stopping.
     Left,
+}
+
+impl SessionEnd {
+    /// Returns the outcome of a stream of orders that was closed, with or without an error.
+    fn of_stream(error: Option<Status>, registered: bool) -> Self {
+        let denial = error.filter(|status| status.code() == Code::PermissionDenied);
+        denial.map_or(Self::Lost(registered), Self::Rejected)
+    }
 }
 
 /// Maintains a session with the current leader until the token is cancelled, and then returns the
@@ -104,6 +114,7 @@ pub(crate) async fn run(
     };
     search.report_health(false);
     let (mut hint, mut failed) = (None::<String>, 0_u32);
+    let mut was_registered = false;
     while !token.is_cancelled() {
         // Try the leader that a controller last named first, and then all known controllers.
         let mut addrs: Vec<String> = hint.take().into_iter().collect();
@@ -118,7 +129,18 @@ pub(crate) async fn run(
                         break;
                     }
                 }
-                SessionEnd::Lost(true) => failed = 0,
+                SessionEnd::Lost(true) => (failed, was_registered) = (0, true),
+                SessionEnd::Rejected(status) => {
+                    warn!(
+                        controller = addr,
+                        reason = status.message(),
+                        "the worker is rejected"
+                    );
+                    // Its permits may belong to other workers by now.
+                    if was_registered {
+                        return search.superseded(false);
+                    }
+                }
                 SessionEnd::Lost(false) => {
                     debug!(controller = addr, "there is no session with the leader")
                 }
@@ -251,6 +273,7 @@ impl LeaderSearch {
                 let sent = SentLists { runtimes, charges };
                 self.follow(addr, orders, reports, sent, token).await
             }
+            Err(status) if status.code() == Code::PermissionDenied => SessionEnd::Rejected(status),
             Err(status) => {
                 debug!(
                     controller = addr,
@@ -311,7 +334,7 @@ impl LeaderSearch {
             };
             silent_since = self.engine.node_env.clock.monotonic_ms();
             let Some(Ok(order)) = order else {
-                return SessionEnd::Lost(registered);
+                return SessionEnd::of_stream(order.and_then(Result::err), registered);
             };
             match order.order {
                 Some(Order::NotLeader(not)) => {

@@ -1,12 +1,14 @@
 //! `hearth leave`: removes this machine, or a lost one, from its cluster.
 
 use anyhow::{Context as _, bail, ensure};
-use hearth_controller::enrollment::{machine_number, node_id};
+use hearth_controller::enrollment::{ROLES, machine_number, node_id};
 use hearth_core::control::NodeSummary;
 use hearth_node::tls::NodeRole;
+use hearth_proto::internal::v1 as pb;
 
 use super::{LocalNode, Machine, host, probe, setup, systemd};
 use crate::cli::MembersArgs;
+use crate::trust::revoke;
 use crate::{members, nodes};
 
 #[derive(Clone, Debug, clap::Args)]
@@ -56,6 +58,7 @@ pub(crate) async fn run(args: LeaveArgs) -> anyhow::Result<()> {
     for role in machine.roles.iter().rev() {
         if let (NodeRole::Controller, Some(at)) = (role, &remaining) {
             remove_own(at, &nodes).await?;
+            revoke_machine(at, machine.number).await?;
         }
         println!("Stopping the {role}, after its current work");
         stop(*role).await?;
@@ -178,6 +181,21 @@ async fn remove_controller(at: &MembersArgs, id: u64) -> anyhow::Result<()> {
         .with_context(|| format!("removing controller {id}"))
 }
 
+/// Revokes the certificates of all nodes that a machine can have. Its number is never used again.
+async fn revoke_machine(at: &MembersArgs, number: u64) -> anyhow::Result<()> {
+    for role in ROLES {
+        let id = node_id(number, role);
+        let request = pb::RevokeRequest {
+            role: role.to_string(),
+            id,
+            undo: false,
+        };
+        let revoked = revoke::send(at, request).await;
+        revoked.with_context(|| format!("`hearth revoke {role} {id}` failed"))?;
+    }
+    Ok(())
+}
+
 async fn remove_lost(number: u64) -> anyhow::Result<()> {
     let at = &MembersArgs::default();
     let nodes = find_nodes(at, |node| machine_number(node.id) == number).await?;
@@ -199,6 +217,7 @@ async fn remove_lost(number: u64) -> anyhow::Result<()> {
     for node in nodes.iter().filter(|node| node.role == "controller") {
         remove_controller(at, node.id).await?;
     }
+    revoke_machine(at, number).await?;
     println!("Machine {number} is removed. If it comes back, run `hearth leave --force` on it.");
     Ok(())
 }

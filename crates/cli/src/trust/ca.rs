@@ -180,7 +180,11 @@ pub(crate) async fn run(command: &CaCommand) -> anyhow::Result<()> {
             out,
             life,
         } => {
-            let name = NodeName::new(cluster_id, *role, *id)?;
+            let id = match (*role, *id) {
+                (NodeRole::Operator, 0) => super::revoke::new_operator_id(),
+                (_, id) => id,
+            };
+            let name = NodeName::new(cluster_id, *role, id)?;
             let (authority, bundle) = CaDir::new(ca).load()?;
             let credentials = authority.issue(&bundle, &name, now_ms, life.0)?;
             credentials.save(out)?;

@@ -6,6 +6,7 @@ pub(crate) mod ca;
 mod join;
 pub(crate) mod operator;
 mod renewal;
+pub(crate) mod revoke;
 #[cfg(test)]
 mod test_support;
 pub(crate) mod token;
