@@ -2,11 +2,12 @@
 //! replies and snapshots. On every controller, applying a command also publishes its catalog
 //! changes. The commands themselves are implemented in `state`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use hearth_core::account::AccountRecord;
+use hearth_core::function::{Function, FunctionVersion};
 use hearth_core::iam::IamEntity;
 use hearth_core::ids::{AccountId, NodeId};
 use hearth_core::name::FunctionName;
@@ -17,6 +18,7 @@ use crate::document::{DocumentCache, FunctionDocument};
 use crate::raft::{Machine, RestoreError, StateInstaller, WriteSnapshot, check_level};
 use crate::shares::{FunctionSizes, Usage};
 use crate::state::State;
+use crate::state::assignment;
 use crate::state::command::{self, ClusterRole, Command};
 use crate::state::nodes::RegisteredWorker;
 use crate::state::reply::{Effect, Reply};
@@ -27,6 +29,9 @@ use crate::state::snapshot::Snapshot;
 /// covers a few seconds of the busiest deployment. A retained change holds only the function's
 /// name, because a function may take megabytes.
 const CHANGES_RETAINED: usize = 4_096;
+/// Number of replaced versions that workers may still start. An invocation that was routed just
+/// before an update needs its version for a few more seconds.
+const REPLACED_RETAINED: usize = 256;
 
 /// A change of the catalog, in log order.
 #[derive(Clone, Debug)]
@@ -77,6 +82,8 @@ pub(crate) struct ReplicatedState {
     broken: watch::Sender<Option<String>>,
     /// A copy of the state's revocations, so that the check of a call does not wait for the state.
     revocations: watch::Sender<Revocations>,
+    /// The versions that the latest updates have replaced, oldest first. They are not replicated.
+    replaced: VecDeque<(AccountId, FunctionName, FunctionVersion)>,
     documents: DocumentCache,
     function_sizes: FunctionSizes,
 }
@@ -91,6 +98,7 @@ impl Default for ReplicatedState {
             pending: Mutex::default(),
             broken: watch::Sender::default(),
             revocations: watch::Sender::default(),
+            replaced: VecDeque::new(),
             documents: DocumentCache::default(),
             function_sizes: FunctionSizes::default(),
         }
@@ -146,6 +154,31 @@ impl ReplicatedState {
     /// The process must then exit.
     pub(crate) fn watch_broken(&self) -> watch::Receiver<Option<String>> {
         self.broken.subscribe()
+    }
+
+    /// Returns all versions that a worker may have to start, with their functions.
+    pub(crate) fn versions(&self) -> impl Iterator<Item = (&Function, &FunctionVersion)> {
+        let current = self.state.functions.iter().flat_map(|function| {
+            assignment::versions(function).map(move |version| (function, version))
+        });
+        let replaced = self.replaced.iter().filter_map(|(account, name, version)| {
+            Some((self.state.functions.function(account, name)?, version))
+        });
+        current.chain(replaced)
+    }
+
+    /// Remembers the serving version that a command is about to replace.
+    fn remember_replaced(&mut self, command: &Command) {
+        if let Command::SettleFunction { account, name, .. } = command
+            && let Some(function) = self.state.functions.function(account, name)
+            && let Some(serving) = &function.serving
+        {
+            if self.replaced.len() >= REPLACED_RETAINED {
+                self.replaced.pop_front();
+            }
+            self.replaced
+                .push_back((account.clone(), name.clone(), serving.clone()));
+        }
     }
 
     /// Returns a receiver of the current revocations.
@@ -225,6 +258,7 @@ impl Machine for ReplicatedState {
         self.applied = index;
         let reply = match serde_json::from_slice::<Command>(command) {
             Ok(command) => {
+                self.remember_replaced(&command);
                 let (reply, effects) = self.state.apply(index, &command);
                 if matches!(command, Command::SetRevoked { .. }) {
                     self.publish_revocations();

@@ -387,7 +387,7 @@ impl Options {
 
     /// Returns the labels that the operator configured, plus a label with this host's CPU
     /// architecture as AWS names it.
-    pub(crate) fn all_labels(&self) -> Labels {
+    pub fn all_labels(&self) -> Labels {
         let mut labels = self.labels.clone();
         let known = labels.entry(ARCHITECTURE_LABEL.to_owned());
         known.or_insert_with(|| hearth_core::architecture::NATIVE.to_owned());

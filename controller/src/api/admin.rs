@@ -54,6 +54,9 @@ const TRY_PAUSE: Duration = Duration::from_millis(100);
 /// which is longer than an election.
 const TRIES_MAX: u32 = 100;
 
+/// The maximum size of a worker's approved labels. Those of any registration fit.
+const LABELS_MAX_BYTES: usize = 33 * 1024;
+
 /// A change of controller membership.
 #[derive(Clone, Debug)]
 enum MembershipChange {
@@ -381,6 +384,25 @@ impl ClusterAdmin for AdminService {
             self.remove_member(role, id).await?;
         }
         Ok(Response::new(pb::RevokeReply {}))
+    }
+
+    async fn approve_labels(
+        &self,
+        request: Request<pb::ApproveLabelsRequest>,
+    ) -> Result<Response<pb::ApproveLabelsReply>, Status> {
+        let pb::ApproveLabelsRequest { worker, labels } = request.into_inner();
+        let bytes: usize = labels.iter().map(|(k, v)| k.len() + v.len() + 1).sum();
+        if bytes > LABELS_MAX_BYTES {
+            return Err(Status::invalid_argument(format!(
+                "the labels of a worker have at most {LABELS_MAX_BYTES} bytes"
+            )));
+        }
+        self.propose(&Command::ApproveLabels {
+            worker: NodeId(worker),
+            labels: labels.into_iter().collect(),
+        })
+        .await?;
+        Ok(Response::new(pb::ApproveLabelsReply {}))
     }
 
     async fn drain(

@@ -1,4 +1,4 @@
-//! Streams the catalog to its readers (gateways and workers): first a full snapshot, then every
+//! Streams the catalog to its readers, the gateways: first a full snapshot, then every
 //! change in log order. An idle stream sends an empty update each second, so that a reader can
 //! treat silence as a lost connection. A reader that falls too far behind gets a new snapshot.
 
@@ -25,6 +25,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::authorizer::{WorkerAccess, authorize, calling_worker};
 use super::batch::{ChangeBatch, encoded, push_worker};
 use super::control::is_from_controller;
 use super::environments::SecretCipher;
@@ -89,13 +90,8 @@ impl Catalog for CatalogService {
         if audience == Audience::Unspecified {
             return Err(Status::invalid_argument("the audience is missing"));
         }
-        // The caller must have the node role that matches the requested audience, because only
-        // workers may receive the environment variables of functions.
-        let role = match audience {
-            Audience::Worker => NodeRole::Worker,
-            Audience::Gateway | Audience::Unspecified => NodeRole::Gateway,
-        };
-        grpc::check_claim(request.extensions(), role, request.get_ref().node_id)?;
+        let gateway = request.get_ref().node_id;
+        grpc::check_claim(request.extensions(), NodeRole::Gateway, gateway)?;
         let kinds: BTreeSet<String> = request.get_ref().kinds.iter().cloned().collect();
         if kinds.len() > KINDS_MAX {
             return Err(Status::invalid_argument("too many kinds of documents"));
@@ -107,12 +103,11 @@ impl Catalog for CatalogService {
             freshness: self.freshness.clone(),
             limits: self.limits,
             metrics: Arc::clone(&self.metrics),
-            environments: (audience == Audience::Worker).then(|| Arc::clone(&self.environments)),
-            gateway: (audience == Audience::Gateway).then_some(NodeId(request.get_ref().node_id)),
+            gateway: NodeId(gateway),
             kinds,
             updates,
         };
-        let reading = feed.gateway.map(|_| self.readers.begin(request.get_ref()));
+        let reading = self.readers.begin(request.get_ref());
         let stop = self.stop.clone();
         tokio::spawn(async move {
             let _held = (place, reading);
@@ -134,6 +129,7 @@ impl Catalog for CatalogService {
         let place = self.acquire_slot()?;
         let (updates, stream) = mpsc::channel(follow::UPDATES_MAX);
         let feed = follow::FollowFeed {
+            worker: calling_worker(&requests),
             consensus: self.consensus.clone(),
             freshness: self.freshness.clone(),
             followers: self.followers.clone(),
@@ -157,6 +153,8 @@ impl Catalog for CatalogService {
         &self,
         request: Request<pb::LogGroupsRequest>,
     ) -> Result<Response<pb::LogGroupsReply>, Status> {
+        let worker = calling_worker(&request);
+        authorize(&self.consensus, worker, WorkerAccess::Records).await?;
         let keys = log_groups::keys(request.into_inner())?;
         let rules = |m: &ReplicatedState| log_groups::rules(m.state(), &keys);
         Ok(Response::new(self.consensus.read(rules)))
@@ -185,7 +183,8 @@ impl Catalog for CatalogService {
     ) -> Result<Response<pb::InterfacesAnswer>, Status> {
         let worker = request.get_ref().node_id;
         grpc::check_claim(request.extensions(), NodeRole::Worker, worker)?;
-        let response = interfaces::sync_interfaces(&self.consensus, request.into_inner());
+        let caller = calling_worker(&request);
+        let response = interfaces::sync_interfaces(&self.consensus, caller, request.into_inner());
         response.await.map(Response::new)
     }
 
@@ -240,11 +239,8 @@ struct CatalogFeed {
     freshness: Freshness,
     limits: pb::AccountLimits,
     metrics: Arc<ControllerMetrics>,
-    /// Decrypts the environment variables of functions. It is set only for readers that run
-    /// functions.
-    environments: Option<Arc<SecretCipher>>,
-    /// The id of the reader, if it is a gateway.
-    gateway: Option<NodeId>,
+    /// The id of the reader.
+    gateway: NodeId,
     /// Kinds of documents that the reader mirrors.
     kinds: BTreeSet<String>,
     updates: mpsc::Sender<Result<pb::CatalogUpdate, Status>>,
@@ -326,10 +322,10 @@ impl CatalogFeed {
             .voters
             .into_values()
             .chain(members.learners.into_values());
-        let drain = self.gateway.is_some_and(|id| {
-            self.consensus
-                .read(|m| m.state().nodes.is_drain_requested(ClusterRole::Gateway, id))
-        });
+        let id = self.gateway;
+        let drain = self
+            .consensus
+            .read(|m| m.state().nodes.is_drain_requested(ClusterRole::Gateway, id));
         sent.add_changed(all.collect(), drain, update);
     }
 
@@ -373,7 +369,7 @@ impl CatalogFeed {
         // stream, which may be weeks.
         let functions = functions
             .into_iter()
-            .map(|function| SnapshotPart::Function(self.encoded(&function)));
+            .map(|function| SnapshotPart::Function(function.without_environments()));
         let documents = documents
             .into_iter()
             .map(|document| SnapshotPart::Document(encoded(&document)));
@@ -456,7 +452,7 @@ impl CatalogFeed {
             } => {
                 batch.update.index = index;
                 let function = self.consensus.read(|m| m.document(&account, &name));
-                let document = function.map(|function| self.encoded(&function));
+                let document = function.map(|function| function.without_environments());
                 batch.add(account, name, document, is_deleted);
             }
             CatalogChange::Document {
@@ -490,13 +486,6 @@ impl CatalogFeed {
             CatalogChange::Drain { index } => batch.update.index = index,
             // The caller handles a replaced state by sending a new snapshot.
             CatalogChange::Restored => {}
-        }
-    }
-
-    fn encoded(&self, function: &FunctionDocument) -> Bytes {
-        match &self.environments {
-            Some(environments) => function.with_environments(environments),
-            None => function.without_environments(),
         }
     }
 }

@@ -2,16 +2,19 @@
 //! runs, and receives changes only for those. A change wakes only the readers that follow the
 //! function, so its cost does not grow with the number of workers. A function's document is read
 //! from the state at the time of sending, so a slow reader skips outdated versions and never
-//! receives an older version after a newer one.
+//! receives an older version after a newer one. A function that may not run on the reader is
+//! reported as absent.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use hearth_core::function::Function;
 use hearth_core::iam::IamEntity;
-use hearth_core::ids::{AccountId, MonotonicMs};
+use hearth_core::ids::{AccountId, MonotonicMs, NodeId};
 use hearth_core::name::FunctionName;
 use hearth_core::store::DocumentType as _;
 use hearth_proto::internal::v1 as pb;
@@ -23,8 +26,10 @@ use tonic::{Status, Streaming};
 
 use super::environments::SecretCipher;
 use super::roles::{CredentialIssuer, IssuedCredentialsByRole};
+use crate::document::FunctionDocument;
 use crate::machine::{CatalogChange, ReplicatedState};
 use crate::raft::Consensus;
+use crate::state::assignment::Assignment;
 use crate::watch::Freshness;
 
 /// Maximum functions that one worker may follow. It is more than the number of function documents
@@ -210,6 +215,13 @@ impl FollowerGuard {
         }
     }
 
+    /// Marks all followed functions as due.
+    fn recheck(&self) {
+        if let Some(follower) = self.followers.index().followers.get(&self.number) {
+            self.due.add(follower.followed.iter().cloned());
+        }
+    }
+
     fn follows(&self, key: &Key) -> bool {
         let index = self.followers.index();
         let follower = index.followers.get(&self.number);
@@ -230,6 +242,8 @@ impl Drop for FollowerGuard {
 
 /// Produces the stream of updates for one subscribed worker.
 pub(super) struct FollowFeed {
+    /// The id in the reader's certificate. Without TLS there is none, and no restriction.
+    pub(super) worker: Option<NodeId>,
     pub(super) consensus: Consensus<ReplicatedState>,
     pub(super) freshness: Freshness,
     pub(super) followers: Followers,
@@ -242,6 +256,8 @@ pub(super) struct FollowFeed {
 /// again.
 #[derive(Default)]
 struct SentValues {
+    /// The assignment with which the reader's functions were last checked.
+    assignment: Option<Assignment>,
     controllers: Vec<String>,
     /// Digests of the documents that the reader has.
     documents: BTreeMap<Key, Vec<u8>>,
@@ -304,7 +320,7 @@ impl FollowFeed {
             self.add_controller_addrs(sent, &mut update);
             self.renew_roles(sent, &mut update);
         }
-        let mut due = std::mem::take(&mut *following.due.keys());
+        let mut due = self.take_due(following, sent);
         let mut bytes = 0;
         while let Some(key) = due.pop_first() {
             if !following.follows(&key) {
@@ -338,6 +354,31 @@ impl FollowFeed {
         Ok(())
     }
 
+    /// Takes the functions that are due. They stay due while the worker is not registered, because
+    /// this controller may not have applied its registration yet.
+    fn take_due(&self, following: &FollowerGuard, sent: &mut SentValues) -> BTreeSet<Key> {
+        if let Some(worker) = self.worker {
+            let assignment = self.consensus.read(|m| m.state().assignment(worker));
+            if assignment.is_none() {
+                return BTreeSet::new();
+            }
+            if assignment != sent.assignment {
+                sent.assignment = assignment;
+                following.recheck();
+            }
+        }
+        std::mem::take(&mut *following.due.keys())
+    }
+
+    /// Returns a function as the reader may see it. Documents and credentials both come from here.
+    fn view<'a>(&self, machine: &'a ReplicatedState, key: &Key) -> Option<Cow<'a, Function>> {
+        let function = machine.state().functions.function(&key.0, &key.1)?;
+        match self.worker {
+            Some(worker) => machine.state().assignment(worker)?.view(function),
+            None => Some(Cow::Borrowed(function)),
+        }
+    }
+
     /// Returns an empty update with the current log index. Any document that is added afterwards is
     /// at least as new as that index.
     fn empty(&self) -> pb::FollowUpdate {
@@ -355,7 +396,11 @@ impl FollowFeed {
     }
 
     fn build_response(&self, key: &Key, sent: &mut SentValues) -> FunctionLookup {
-        let Some(document) = self.consensus.read(|m| m.document(&key.0, &key.1)) else {
+        let document = self.consensus.read(|m| match self.view(m, key)? {
+            Cow::Borrowed(_) => m.document(&key.0, &key.1),
+            Cow::Owned(partial) => Some(Arc::new(FunctionDocument::new(partial))),
+        });
+        let Some(document) = document else {
             sent.documents.remove(key);
             sent.roles.remove(key);
             return FunctionLookup::Absent;
@@ -381,10 +426,10 @@ impl FollowFeed {
         }
         let issued = sent.roles.entry(key.clone()).or_default();
         let due = self.consensus.read(|m| {
-            let function = m.state().functions.function(&key.0, &key.1)?;
+            let function = self.view(m, key)?;
             Some(
                 self.issuer
-                    .due_credentials(function, &m.state().documents, issued),
+                    .due_credentials(&function, &m.state().documents, issued),
             )
         });
         update.roles.extend(due.unwrap_or_default());

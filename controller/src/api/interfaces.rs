@@ -8,6 +8,7 @@ use hearth_core::vpc::{self, InterfaceSpec, InterfacesReply, InterfacesRequest};
 use hearth_proto::internal::v1 as pb;
 use tonic::Status;
 
+use super::authorizer::{WorkerAccess, authorize};
 use crate::machine::ReplicatedState;
 use crate::raft::Consensus;
 use crate::state::command::Command;
@@ -23,6 +24,7 @@ type MetadataLog = Consensus<ReplicatedState>;
 /// Applies the changes that a worker requests, and returns all its interfaces.
 pub(super) async fn sync_interfaces(
     log: &MetadataLog,
+    caller: Option<NodeId>,
     call: pb::InterfacesCall,
 ) -> Result<pb::InterfacesAnswer, Status> {
     let worker = NodeId(call.node_id);
@@ -35,7 +37,10 @@ pub(super) async fn sync_interfaces(
     // firewall rules.
     catch_up(log).await?;
     let rejection = match &request.open {
-        Some(requested) => open(log, worker, requested).await?.err(),
+        Some(requested) => {
+            authorize(log, caller, WorkerAccess::Interface(requested)).await?;
+            open(log, worker, requested).await?.err()
+        }
         None => None,
     };
     let reply = log.read(|machine| InterfacesReply {

@@ -2,6 +2,7 @@
 //! blobs and operators' commands. Decisions are in `state`, `leader` and `hearth_core`.
 
 pub(crate) mod admin;
+pub(crate) mod authorizer;
 pub(crate) mod backup;
 mod batch;
 pub(crate) mod catalog;

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use hearth_core::ids::NodeId;
+use hearth_core::provider::Labels;
 use hearth_node::grpc::check_claim;
 use hearth_node::tls::NodeRole;
 use hearth_proto::internal::v1 as pb;
@@ -63,6 +65,28 @@ impl RegistryService {
         }
     }
 
+    /// Checks that a worker registers with its own id, and with labels that it may have.
+    fn check_registration(
+        &self,
+        caller: &Extensions,
+        register: &pb::RegisterWorker,
+    ) -> Result<(), Status> {
+        let worker = NodeId(register.node_id);
+        check_claim(caller, NodeRole::Worker, worker.0)?;
+        let labels: Labels = register.labels.clone().into_iter().collect();
+        if self
+            .consensus
+            .read(|m| m.state().nodes.accepts_labels(worker, &labels))
+        {
+            return Ok(());
+        }
+        let words: Vec<String> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
+        Err(Status::permission_denied(format!(
+            "worker {worker} has other labels than the cluster expects: restore them, or approve them with `hearth label {worker} {}`",
+            words.join(" ")
+        )))
+    }
+
     async fn session(
         &self,
         caller: &Extensions,
@@ -84,7 +108,7 @@ impl RegistryService {
             return;
         };
         let worker = register.node_id;
-        if let Err(status) = check_claim(caller, NodeRole::Worker, worker) {
+        if let Err(status) = self.check_registration(caller, &register) {
             let _closed = out.send(Err(status)).await;
             return;
         }

@@ -125,6 +125,7 @@ fn growth_of<'a>(command: &'a Command, documents: &Documents) -> Vec<StateGrowth
         | Command::UseJoinToken { .. }
         | Command::SetDrain { .. }
         | Command::SetRevoked { .. }
+        | Command::ApproveLabels { .. }
         | Command::RaiseLevel { .. }
         | Command::OwnBlobs { .. } => Vec::new(),
     }

@@ -11,6 +11,9 @@ use hearth_proto::status::to_status;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{BlobError, BlobStore, BlobStream, Digest, LocalBlobs, ObjectBlobs};
+use crate::api::authorizer::{WorkerAccess, authorize, calling_worker};
+use crate::machine::ReplicatedState;
+use crate::raft::Consensus;
 
 /// Largest chunk from a caller, bytes.
 pub(super) const MAX_CHUNK_BYTES: usize = 256 * 1024;
@@ -23,20 +26,33 @@ pub struct BlobPeerService {
     cluster_id: String,
     local: LocalBlobs,
     shared: Option<ObjectBlobs>,
+    /// The state that decides which blobs a worker gets. Without it, a worker gets none.
+    consensus: Option<Consensus<ReplicatedState>>,
 }
 
 impl BlobPeerService {
-    /// Returns the service for the controller's gRPC server. It has this controller's own copies,
-    /// and the store that all controllers share, if there is one.
+    /// Returns the service for controllers only. It has this controller's own copies, and the store
+    /// that all controllers share, if there is one.
     pub fn server(
         cluster_id: impl Into<String>,
         local: LocalBlobs,
         shared: Option<ObjectBlobs>,
     ) -> BlobPeerServer<Self> {
+        Self::server_with_state(cluster_id.into(), local, shared, None)
+    }
+
+    /// Like [`Self::server`]. With `consensus`, workers get the code that they may run.
+    pub(crate) fn server_with_state(
+        cluster_id: String,
+        local: LocalBlobs,
+        shared: Option<ObjectBlobs>,
+        consensus: Option<Consensus<ReplicatedState>>,
+    ) -> BlobPeerServer<Self> {
         let service = Self {
-            cluster_id: cluster_id.into(),
+            cluster_id,
             local,
             shared,
+            consensus,
         };
         BlobPeerServer::new(service)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -84,8 +100,17 @@ impl BlobPeer for BlobPeerService {
         &self,
         request: Request<pb::GetBlobRequest>,
     ) -> Result<Response<Self::GetBlobStream>, Status> {
+        let worker = calling_worker(&request);
         let message = request.into_inner();
         let digest = self.check(&message.cluster_id, &message.sha256)?;
+        if let Some(consensus) = &self.consensus {
+            let access = WorkerAccess::Blob(hearth_core::ids::Digest(*digest.as_bytes()));
+            authorize(consensus, worker, access).await?;
+        } else if worker.is_some() {
+            return Err(Status::permission_denied(
+                "this server has no code for workers",
+            ));
+        }
         // Never fetch the blob from another controller here, because the caller asks each
         // controller itself.
         let content = match (self.local.get_stream(digest).await, &self.shared) {

@@ -417,6 +417,14 @@ impl LeaderTerm {
         let Ok(key) = key else {
             return;
         };
+        let is_assigned = self.deps.consensus.read(|m| {
+            let function = m.state().functions.function(&key.account, &key.function);
+            let assignment = m.state().assignment(worker);
+            assignment.is_some_and(|own| function.is_none_or(|f| own.allows_function(f)))
+        });
+        if !is_assigned {
+            return;
+        }
         let message: String = prepared.reason.chars().take(4 * TEXT_MAX).collect();
         let response = if prepared.ok {
             if prepared.reason_code == "SnapStart" {

@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status};
 
 use super::totals::QueryResult;
 use super::{SegmentChange, SegmentStore, locked, logs, unavailable};
+use crate::api::authorizer::{WorkerAccess, authorize, calling_worker};
 
 /// The maximum number of entries in a part of a response. A metric has up to 40 kB.
 const PART: usize = 100;
@@ -121,6 +122,8 @@ impl segment_store_server::SegmentStore for SegmentService {
         &self,
         request: Request<pb::UploadSegmentRequest>,
     ) -> Result<Response<pb::UploadSegmentReply>, Status> {
+        let worker = calling_worker(&request);
+        authorize(&self.store.consensus, worker, WorkerAccess::Records).await?;
         let request = request.into_inner();
         let account = account(&request.account)?;
         let mut kinds = SegmentKind::ALL.into_iter();

@@ -96,10 +96,11 @@ impl ControllerComponents {
         let registry = pb::worker_registry_server::WorkerRegistryServer::new(registry)
             .max_decoding_message_size(max);
         let routes = Routes::new(self.consensus.peer_service())
-            .add_service(BlobPeerService::server(
+            .add_service(BlobPeerService::server_with_state(
                 self.options.cluster_id.clone(),
                 stores.local.clone(),
                 stores.shared.clone(),
+                Some(self.consensus.clone()),
             ))
             .add_service(control)
             .add_service(pb::catalog_server::CatalogServer::new(catalog))

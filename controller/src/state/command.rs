@@ -285,6 +285,12 @@ pub enum Command {
         /// Whether the certificates are rejected from now on.
         revoked: bool,
     },
+    /// Sets the labels with which a worker may register next.
+    ApproveLabels {
+        worker: NodeId,
+        /// All labels. The architecture may be omitted.
+        labels: BTreeMap<String, String>,
+    },
 }
 
 impl Command {
@@ -299,7 +305,7 @@ impl Command {
             // Earlier releases would ignore the quota in an account's record.
             Self::Transact { transaction } if super::accounts::changes_record(transaction) => 2,
             Self::SettleVersion { .. } => SNAP_START_LEVEL,
-            Self::SetRevoked { .. } => NODE_AUTHORIZATION_LEVEL,
+            Self::SetRevoked { .. } | Self::ApproveLabels { .. } => NODE_AUTHORIZATION_LEVEL,
             _ => FIRST_LEVEL,
         }
     }

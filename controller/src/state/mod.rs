@@ -3,6 +3,7 @@
 //! `crate::machine`.
 
 pub mod accounts;
+pub(crate) mod assignment;
 pub mod command;
 pub mod dedup;
 mod dependents;
@@ -176,6 +177,9 @@ impl State {
             Command::UseJoinToken { .. } => self.use_join_token(command),
             Command::SetRevoked { role, id, revoked } => {
                 self.revocations.set(role, *id, *revoked).map(|()| done())
+            }
+            Command::ApproveLabels { worker, labels } => {
+                self.nodes.approve_labels(*worker, labels).map(|()| done())
             }
             Command::RaiseLevel { level } => {
                 self.level = self.level.max(*level);

@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::ids::{Incarnation, NodeId};
+use hearth_core::provider::{ARCHITECTURE_LABEL, Labels};
 use serde::{Deserialize, Serialize};
 
 use super::command::{ClusterRole, Registration};
@@ -30,13 +32,58 @@ pub struct Nodes {
     /// restarts or reconnects.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     drains: BTreeSet<(ClusterRole, NodeId)>,
+    /// The labels that the operator has approved for workers that have not registered with them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    approved: BTreeMap<NodeId, Labels>,
 }
 
 /// The maximum number of nodes in `drains`: far more nodes than a cluster has.
 const DRAINS_MAX: usize = 16_384;
 
+/// The maximum number of workers in `approved`.
+const APPROVED_MAX: usize = 4_096;
+
 impl Nodes {
+    /// Whether a worker may register with these labels. They decide which functions it gets, so
+    /// they are fixed by the operator's approval, or else by the worker's first registration.
+    pub(crate) fn accepts_labels(&self, id: NodeId, labels: &Labels) -> bool {
+        match (self.workers.get(&id), self.approved.contains_key(&id)) {
+            (None, false) => true,
+            (Some(known), _) if known.registration.labels == *labels => true,
+            _ => self.is_approved(id, labels),
+        }
+    }
+
+    fn is_approved(&self, id: NodeId, labels: &Labels) -> bool {
+        let Some(mut approved) = self.approved.get(&id).cloned() else {
+            return false;
+        };
+        // An approval without an architecture leaves the architecture as it is.
+        let known = self.workers.get(&id).map(|w| &w.registration.labels);
+        if let Some(architecture) = known.unwrap_or(labels).get(ARCHITECTURE_LABEL) {
+            let entry = approved.entry(ARCHITECTURE_LABEL.to_owned());
+            entry.or_insert_with(|| architecture.clone());
+        }
+        approved == *labels
+    }
+
+    pub(super) fn approve_labels(&mut self, id: NodeId, labels: &Labels) -> Result<()> {
+        if self.approved.len() >= APPROVED_MAX && !self.approved.contains_key(&id) {
+            return Err(Error::new(
+                ErrorCode::PreconditionFailed,
+                format!(
+                    "{APPROVED_MAX} workers have not used their approved labels: start or revoke them"
+                ),
+            ));
+        }
+        self.approved.insert(id, labels.clone());
+        Ok(())
+    }
+
     pub(super) fn register(&mut self, id: NodeId, registration: Registration) {
+        if self.is_approved(id, &registration.labels) {
+            self.approved.remove(&id);
+        }
         let worker = RegisteredWorker {
             registration,
             reachable: true,
@@ -68,6 +115,7 @@ impl Nodes {
 
     pub(super) fn forget(&mut self, id: NodeId) -> bool {
         self.drains.remove(&(ClusterRole::Worker, id));
+        self.approved.remove(&id);
         self.workers.remove(&id).is_some()
     }
 
@@ -124,5 +172,52 @@ impl State {
         }
         self.revocations.clear_nodes();
         self.leader_term = term;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WORKER: NodeId = NodeId(1);
+
+    fn labels(zone: &str, architecture: Option<&str>) -> Labels {
+        let mut labels = Labels::from([("zone".to_owned(), zone.to_owned())]);
+        labels.extend(architecture.map(|name| (ARCHITECTURE_LABEL.to_owned(), name.to_owned())));
+        labels
+    }
+
+    fn register(nodes: &mut Nodes, labels: Labels) {
+        assert!(nodes.accepts_labels(WORKER, &labels));
+        let registration = Registration {
+            incarnation: Incarnation(1),
+            addr: "worker:1".to_owned(),
+            memory_mib: 1,
+            runtimes: Vec::new(),
+            labels,
+        };
+        nodes.register(WORKER, registration);
+    }
+
+    #[test]
+    fn a_worker_changes_its_labels_only_as_approved() {
+        let (mut nodes, arm) = (Nodes::default(), Some("arm64"));
+        register(&mut nodes, labels("a", arm));
+        assert!(!nodes.accepts_labels(WORKER, &labels("b", arm)));
+        assert!(!nodes.accepts_labels(WORKER, &Labels::new()));
+        nodes.approve_labels(WORKER, &labels("b", None)).unwrap();
+        assert!(!nodes.accepts_labels(WORKER, &labels("b", Some("x86_64"))));
+        // The running process may reconnect before it is restarted with the new labels.
+        register(&mut nodes, labels("a", arm));
+        register(&mut nodes, labels("b", arm));
+        assert!(!nodes.accepts_labels(WORKER, &labels("a", arm)));
+    }
+
+    #[test]
+    fn an_approval_binds_the_first_registration() {
+        let mut nodes = Nodes::default();
+        nodes.approve_labels(WORKER, &labels("a", None)).unwrap();
+        assert!(!nodes.accepts_labels(WORKER, &labels("b", None)));
+        register(&mut nodes, labels("a", Some("arm64")));
     }
 }

@@ -121,7 +121,7 @@ async fn readers_see_the_snapshot_and_then_every_change() {
     let cluster = Cluster::start(3).await;
     cluster.function(1, &create("old")).await;
     let reader = CatalogReader::start(cluster.channel(2), Audience::Gateway);
-    let worker_view = CatalogReader::start(cluster.channel(3), Audience::Worker);
+    let other = CatalogReader::start(cluster.channel(3), Audience::Gateway);
     reader
         .until("the snapshot", |c| {
             c.is_complete && c.functions.contains_key("old")
@@ -131,7 +131,7 @@ async fn readers_see_the_snapshot_and_then_every_change() {
     cluster.function(3, &create("new")).await;
     cluster.execute(1, &delete("old")).await.unwrap();
     cluster.function(1, &reserve("new", Some(5))).await;
-    for reader in [&reader, &worker_view] {
+    for reader in [&reader, &other] {
         reader
             .until("the newest word", |c| {
                 let new = c.functions.get("new");
@@ -145,7 +145,6 @@ async fn readers_see_the_snapshot_and_then_every_change() {
         copy.functions["new"].latest.config.environment.is_some()
     };
     assert!(!environment(&reader), "gateways learn no environments");
-    assert!(environment(&worker_view));
     reader.until("a sign of life", |c| c.idle_updates > 0).await;
 }
 

@@ -149,6 +149,8 @@ pub(crate) enum Command {
     Drain(DrainArgs),
     /// Declare an unreachable worker dead, which frees its quotas and revokes its certificate.
     Forget(ForgetArgs),
+    /// Approve the labels with which a worker starts next. A worker cannot change them by itself.
+    Label(crate::trust::labels::LabelArgs),
     /// Make the controllers reject the certificates of a node or an operator; --undo reverses this.
     Revoke(crate::trust::revoke::RevokeArgs),
     /// List, add or remove controllers of a running cluster.

@@ -131,6 +131,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Networks { command } => networks::run(command).await,
         Command::Drain(args) => nodes::drain(args).await,
         Command::Forget(args) => nodes::forget(args).await,
+        Command::Label(args) => trust::labels::run(args).await,
         Command::Revoke(args) => trust::revoke::run(args).await,
         Command::Try(args) => trial::run(args).await,
         Command::Accounts(args) => accounts::run(args).await,

@@ -81,8 +81,8 @@ enum SessionEnd {
     /// This incarnation of the worker was superseded. The value says whether another process now
     /// has its node id.
     Superseded(bool),
-    /// The controller rejects the worker's certificate or its labels.
-    Rejected(Status),
+    /// The controller rejects the worker's certificate or its labels, for this reason.
+    Rejected(String),
     /// The worker is stopping.
     Left,
 }
@@ -91,7 +91,8 @@ impl SessionEnd {
     /// Returns the outcome of a stream of orders that was closed, with or without an error.
     fn of_stream(error: Option<Status>, registered: bool) -> Self {
         let denial = error.filter(|status| status.code() == Code::PermissionDenied);
-        denial.map_or(Self::Lost(registered), Self::Rejected)
+        let reason = denial.map(|status| status.message().to_owned());
+        reason.map_or(Self::Lost(registered), Self::Rejected)
     }
 }
 
@@ -130,12 +131,8 @@ pub(crate) async fn run(
                     }
                 }
                 SessionEnd::Lost(true) => (failed, was_registered) = (0, true),
-                SessionEnd::Rejected(status) => {
-                    warn!(
-                        controller = addr,
-                        reason = status.message(),
-                        "the worker is rejected"
-                    );
+                SessionEnd::Rejected(reason) => {
+                    warn!(controller = addr, reason, "the worker is rejected");
                     // Its permits may belong to other workers by now.
                     if was_registered {
                         return search.superseded(false);
@@ -273,7 +270,9 @@ impl LeaderSearch {
                 let sent = SentLists { runtimes, charges };
                 self.follow(addr, orders, reports, sent, token).await
             }
-            Err(status) if status.code() == Code::PermissionDenied => SessionEnd::Rejected(status),
+            Err(status) if status.code() == Code::PermissionDenied => {
+                SessionEnd::Rejected(status.message().to_owned())
+            }
             Err(status) => {
                 debug!(
                     controller = addr,

@@ -4,6 +4,7 @@
 
 pub(crate) mod ca;
 mod join;
+pub(crate) mod labels;
 pub(crate) mod operator;
 mod renewal;
 pub(crate) mod revoke;

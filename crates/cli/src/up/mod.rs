@@ -3,6 +3,7 @@
 //! crash.
 
 mod configs;
+mod labels;
 mod logs;
 mod plan;
 mod ready;
@@ -107,6 +108,7 @@ pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
     };
     let outcome = tokio::select! {
         outcome = running => outcome,
+        () = labels::run(&args, &cluster), if known => Ok(()),
         () = logs::rotate_periodically(args.data_dir.join(logs::DIR)) => Ok(()),
     };
     storage.shutdown().await;

@@ -38,14 +38,14 @@ const TABLE: &[AccessRule] = &[
     ("Control", "Execute", &[CONTROLLER, GATEWAY, OPERATOR]),
     ("Control", "NeedCapacity", &[CONTROLLER, GATEWAY]),
     // Only workers get functions' environments and the credentials of their roles, because they run
-    // the functions.
+    // the functions. The controller restricts each worker to the functions that may run on it.
     ("Catalog", "Follow", &[WORKER]),
     ("Catalog", "LogGroups", &[WORKER]),
     ("Catalog", "RuntimeArchives", &[WORKER]),
     ("Catalog", "Interfaces", &[WORKER]),
     ("Catalog", "EventSources", &[CONTROLLER, GATEWAY]),
-    ("Catalog", "*", &[WORKER, GATEWAY]),
-    ("WorkerRegistry", "*", &[WORKER]),
+    ("Catalog", "Watch", &[GATEWAY]),
+    ("WorkerRegistry", "Session", &[WORKER]),
     ("MessageLog", "Lease", &[CONTROLLER, GATEWAY]),
     ("MessageLog", "Find", &[GATEWAY, OPERATOR]),
     ("MessageLog", "List", &[GATEWAY, OPERATOR]),
@@ -147,7 +147,7 @@ mod tests {
             ("BlobPeer/GetBlob", &[Controller, Worker]),
             ("Control/Execute", &[Controller, Gateway, Operator]),
             ("Control/NeedCapacity", &[Controller, Gateway]),
-            ("Catalog/Watch", &[Worker, Gateway]),
+            ("Catalog/Watch", &[Gateway]),
             ("Catalog/Follow", &[Worker]),
             ("Catalog/EventSources", &[Controller, Gateway]),
             ("WorkerRegistry/Session", &[Worker]),
@@ -208,6 +208,14 @@ mod tests {
             rejected.expect_err("a worker"),
             "hearth://c/worker/1 may not call /hearth.internal.v1.RaftPeer/Vote"
         );
+    }
+
+    /// A method that is added to a service must not be open to workers by default.
+    #[test]
+    fn workers_are_listed_only_for_single_methods() {
+        for (service, method, callers) in TABLE {
+            assert!(*method != "*" || !callers.contains(&WORKER), "{service}");
+        }
     }
 
     /// A new gRPC service is denied to all callers until it has a row in the access table, so this
