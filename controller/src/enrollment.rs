@@ -79,23 +79,48 @@ pub fn skips_a_version(from: &str, to: &str) -> bool {
         && [to_major, to_minor] != [major.saturating_add(1), 0]
 }
 
-/// Returns the roles of a joining machine, for a cluster with `controllers` other controllers.
+/// Returns the roles that a new machine token allows.
+///
+/// # Errors
+/// The reason why a `requested` role is not one of a machine.
+pub(crate) fn token_roles(requested: &[String]) -> Result<Vec<String>, String> {
+    let mut roles = parse_roles(requested)?;
+    if roles.is_empty() {
+        roles = vec![NodeRole::Controller, NodeRole::Worker, NodeRole::Gateway];
+    }
+    let unique = ROLES.into_iter().filter(|role| roles.contains(role));
+    Ok(unique.map(|role| role.to_string()).collect())
+}
+
+fn parse_roles(names: &[String]) -> Result<Vec<NodeRole>, String> {
+    let parse = |name: &String| ROLES.into_iter().find(|role| role.as_str() == name);
+    let roles: Option<Vec<NodeRole>> = names.iter().map(parse).collect();
+    roles.ok_or_else(|| "a requested role is unknown".to_owned())
+}
+
+/// Returns the roles of a joining machine whose token has the `allowed` roles, for a cluster with
+/// `controllers` other controllers.
 ///
 /// # Errors
 /// The reason why the machine cannot have the `requested` roles.
 pub(crate) fn choose_roles(
+    allowed: &[String],
     requested: &[String],
     controllers: usize,
 ) -> Result<Vec<NodeRole>, String> {
     let has_room = controllers < VOTERS_MAX;
-    let mut roles = Vec::new();
-    for name in requested {
-        let role = ROLES.into_iter().find(|role| role.as_str() == name);
-        roles.push(role.ok_or_else(|| "a requested role is unknown".to_owned())?);
+    let (allowed, mut roles) = (parse_roles(allowed)?, parse_roles(requested)?);
+    if let Some(role) = roles.iter().find(|role| !allowed.contains(role)) {
+        return Err(format!(
+            "the token does not allow the role {role}: create one with `hearth token create --machine-roles`"
+        ));
     }
     if roles.is_empty() {
-        roles.extend(has_room.then_some(NodeRole::Controller));
-        roles.extend([NodeRole::Worker, NodeRole::Gateway]);
+        roles = allowed;
+        roles.retain(|role| has_room || *role != NodeRole::Controller);
+    }
+    if roles.is_empty() {
+        return Err("the cluster needs none of the token's roles: create another token".to_owned());
     }
     if roles.contains(&NodeRole::Controller) && !has_room {
         return Err(format!(
@@ -162,12 +187,27 @@ mod tests {
 
     #[test]
     fn a_sixth_machine_gets_no_controller() {
-        assert_eq!(choose_roles(&[], 4), Ok(vec![Controller, Worker, Gateway]));
-        assert_eq!(choose_roles(&[], 5), Ok(vec![Worker, Gateway]));
-        assert!(choose_roles(&["controller".to_owned()], 5).is_err());
-        assert!(choose_roles(&["operator".to_owned()], 1).is_err());
+        let default = token_roles(&[]).unwrap();
+        let choose = |requested: &[String], others| choose_roles(&default, requested, others);
+        assert_eq!(choose(&[], 4), Ok(vec![Controller, Worker, Gateway]));
+        assert_eq!(choose(&[], 5), Ok(vec![Worker, Gateway]));
+        assert!(choose(&["controller".to_owned()], 5).is_err());
+        assert!(choose(&["operator".to_owned()], 1).is_err());
         let twice = ["worker", "controller", "worker"].map(str::to_owned);
-        assert_eq!(choose_roles(&twice, 1), Ok(vec![Controller, Worker]));
+        assert_eq!(choose(&twice, 1), Ok(vec![Controller, Worker]));
+    }
+
+    #[test]
+    fn a_machine_gets_no_role_beyond_its_token() {
+        let allowed = token_roles(&["worker".to_owned()]).unwrap();
+        assert_eq!(choose_roles(&allowed, &[], 1), Ok(vec![Worker]));
+        for role in [Controller, Gateway, Storage] {
+            let requested = ["worker".to_owned(), role.to_string()];
+            let error = choose_roles(&allowed, &requested, 1).unwrap_err();
+            assert!(error.contains("does not allow"), "{error}");
+        }
+        assert!(choose_roles(&[], &[], 1).is_err());
+        assert!(token_roles(&["operator".to_owned()]).is_err());
     }
 
     #[test]

@@ -310,7 +310,9 @@ def test_a_rejected_join_leaves_no_member_and_a_second_try_works(three):
     new.rejects(re.sub(r":7400", ":7401", command), "no controller responds")
     new.rejects(f"faketime -f +3m {command}", "clock differs from the cluster's")
     new.rejects(f"faketime -f -2d {command}", "clock")
-    new.rejects(f"{command} --role storage", "one storage node")
+    new.rejects(f"{command} --role storage", "does not allow the role storage")
+    new.rejects(f"{join_command(first, '--machine-roles worker')},controller", "does not allow the role controller")
+    new.rejects(join_command(first, "--machine-roles storage"), "one storage node")
     new.rejects(f"setpriv --reuid=65534 {command}", "run it as root")
 
     new.run("mount -t tmpfs -o size=1M tmpfs /var/lib/hearth")
@@ -344,7 +346,7 @@ def test_a_rejected_join_leaves_no_member_and_a_second_try_works(three):
 def test_a_machine_with_only_a_worker_has_no_secret(three):
     first, new = three[1], three[5]
     before = members(first)
-    number = int(re.search(r"is number (\d+)", new.run(f"{join_command(first)} --role worker").stdout)[1])
+    number = int(re.search(r"is number (\d+)", new.run(join_command(first, "--machine-roles worker")).stdout)[1])
     assert members(first) == [*before, 10 * number + 2]
     assert sorted(path.name for path in new.file("/etc/hearth").iterdir()) == [
         "cluster.toml",

@@ -71,7 +71,9 @@ impl TrustService {
         enrollment::check_machine(&request.release, env!("CARGO_PKG_VERSION"), skew_ms)
             .map_err(Status::failed_precondition)?;
         let controllers = self.controller_addresses();
-        let roles = enrollment::choose_roles(&request.roles, controllers.len())
+        let consensus = &self.operations.consensus;
+        let allowed = consensus.read(|m| m.state().join_tokens.machine_roles(&hash));
+        let roles = enrollment::choose_roles(&allowed, &request.roles, controllers.len())
             .map_err(Status::failed_precondition)?;
         let files = self.read_files(&roles).await?;
         let bundle = self.bundle()?;

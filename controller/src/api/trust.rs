@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status};
 
 use super::operations::Operations;
 use super::readers::Readers;
-use crate::enrollment::MACHINE_ROLE;
+use crate::enrollment::{MACHINE_ROLE, token_roles};
 use crate::membership::check_name;
 use crate::state::command::Command;
 use crate::state::tokens::JoinAttempt;
@@ -260,11 +260,16 @@ impl Trust for TrustService {
         request: Request<pb::CreateTokenRequest>,
     ) -> Result<Response<pb::CreateTokenReply>, Status> {
         let requested = request.into_inner();
-        let (role, node) = if requested.role == MACHINE_ROLE {
+        let (role, node, machine_roles) = if requested.role == MACHINE_ROLE {
             self.require_machine_dir()?;
-            (MACHINE_ROLE, self.next_machine_number().await?)
+            let roles = token_roles(&requested.machine_roles).map_err(Status::invalid_argument)?;
+            (MACHINE_ROLE, self.next_machine_number().await?, roles)
         } else {
-            (node_role(&requested.role)?.as_str(), requested.node_id)
+            (
+                node_role(&requested.role)?.as_str(),
+                requested.node_id,
+                Vec::new(),
+            )
         };
         let ttl = Duration::from_millis(requested.ttl_ms);
         if ttl.is_zero() || ttl > TTL_MAX {
@@ -288,6 +293,7 @@ impl Trust for TrustService {
             hash: fingerprint(secret.as_bytes()),
             role: role.to_owned(),
             node: (node != 0).then_some(node),
+            machine_roles,
             expires_at: UnixMs(expires_at_ms),
             at: UnixMs(now_ms),
         };

@@ -189,6 +189,9 @@ pub enum Command {
         role: String,
         /// The only node that may use the token, if the token names one.
         node: Option<u64>,
+        /// The roles that a machine may have with the token. It is empty for a node's token.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        machine_roles: Vec<String>,
         /// The time at which the token expires.
         expires_at: UnixMs,
         /// The time of the proposal.
@@ -306,6 +309,9 @@ impl Command {
             Self::Transact { transaction } if super::accounts::changes_record(transaction) => 2,
             Self::SettleVersion { .. } => SNAP_START_LEVEL,
             Self::SetRevoked { .. } | Self::ApproveLabels { .. } => NODE_AUTHORIZATION_LEVEL,
+            Self::CreateJoinToken { machine_roles, .. } if !machine_roles.is_empty() => {
+                NODE_AUTHORIZATION_LEVEL
+            }
             _ => FIRST_LEVEL,
         }
     }

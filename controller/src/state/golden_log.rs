@@ -44,6 +44,7 @@ pub(crate) fn all_commands() -> Vec<Command> {
         hash: hash.into(),
         role: "worker".into(),
         node: Some(1),
+        machine_roles: Vec::new(),
         expires_at: UnixMs(1_000),
         at: UnixMs(9),
     };

@@ -26,6 +26,9 @@ struct JoinToken {
     role: String,
     /// The only node that may use the token, if the token names one.
     node: Option<u64>,
+    /// The roles that a machine may have with the token.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    machine_roles: Vec<String>,
     /// The time at which the token expires.
     expires_at: UnixMs,
     /// The node that used the token, and its request.
@@ -96,6 +99,12 @@ impl JoinTokens {
         copy.admit(joining, is_known)
     }
 
+    /// Returns the roles that a machine may have with a token. An unknown token allows none.
+    pub(crate) fn machine_roles(&self, hash: &str) -> Vec<String> {
+        let token = self.tokens.get(hash);
+        token.map_or_else(Vec::new, |token| token.machine_roles.clone())
+    }
+
     /// Returns the highest number of a machine that has joined or has a token, or 0.
     pub(crate) fn highest_machine(&self) -> u64 {
         let tokens = self.tokens.values().filter(|t| t.role == MACHINE_ROLE);
@@ -136,6 +145,7 @@ impl JoinTokens {
         let token = JoinToken {
             role: role.to_owned(),
             node,
+            machine_roles: Vec::new(),
             expires_at,
             used: None,
         };
@@ -209,6 +219,7 @@ impl State {
             hash,
             role,
             node,
+            machine_roles,
             expires_at,
             at,
         } = command
@@ -217,6 +228,9 @@ impl State {
         };
         self.join_tokens
             .create(hash, role, *node, *expires_at, *at)?;
+        if let Some(token) = self.join_tokens.tokens.get_mut(hash) {
+            token.machine_roles.clone_from(machine_roles);
+        }
         Ok(done())
     }
 

@@ -407,6 +407,15 @@ pub(crate) enum TokenCommand {
         /// Id of that node. An id that was used before needs this. [default: any new id]
         #[arg(long, requires = "role")]
         id: Option<u64>,
+        /// The only roles that the machine can have. With `worker` alone, the token gives no secret
+        /// of the cluster. [default: controller,worker,gateway]
+        #[arg(
+            long,
+            value_name = "ROLE",
+            value_delimiter = ',',
+            conflicts_with = "role"
+        )]
+        machine_roles: Vec<NodeRole>,
         /// Lifetime of the token.
         #[arg(long, default_value = "1h")]
         ttl: HumanDuration,

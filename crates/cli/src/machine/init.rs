@@ -291,8 +291,14 @@ async fn print_summary(machine: &Machine, store: &OperatorStore) -> anyhow::Resu
         );
     }
     for _ in 0..missing {
-        let token =
-            token::create(&MembersArgs::of_this_machine(), MACHINE_ROLE, 0, TOKEN_LIFE).await?;
+        let token = token::create(
+            &MembersArgs::of_this_machine(),
+            MACHINE_ROLE,
+            0,
+            &[],
+            TOKEN_LIFE,
+        )
+        .await?;
         println!("  {}", token.join_command());
     }
     println!("\n`hearth token create` prints such a line for any further machine.");

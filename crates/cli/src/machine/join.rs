@@ -35,8 +35,8 @@ pub(crate) struct JoinArgs {
     /// The token that `hearth init` or `hearth token create` printed. It works for one machine.
     #[arg(long, env = "HEARTH_JOIN_TOKEN", hide_env_values = true)]
     token: String,
-    /// Roles of this machine: controller, worker, gateway, storage. [default: worker and gateway,
-    /// and controller until the cluster has five]
+    /// Roles of this machine: controller, worker, gateway, storage. The token must allow them.
+    /// [default: those of the token, but no sixth controller]
     #[arg(long = "role", value_name = "ROLE", value_delimiter = ',', value_parser = parse_role)]
     roles: Vec<NodeRole>,
     /// IP address at which the other machines reach this one. [default: that of the route to URL]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::bail;
 use hearth_controller::enrollment::MACHINE_ROLE;
 use hearth_node::grpc::{ChannelOptions, channel, with_deadline};
-use hearth_node::tls::rfc3339;
+use hearth_node::tls::{NodeRole, rfc3339};
 use hearth_proto::internal::v1 as pb;
 use pb::trust_client::TrustClient;
 
@@ -25,20 +25,33 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 pub(crate) struct NewToken {
     reply: pb::CreateTokenReply,
     controller: String,
+    /// The roles that the operator chose for a machine.
+    machine_roles: Vec<String>,
 }
 
 impl NewToken {
     /// Returns the command with which a machine uses the token.
     pub(crate) fn join_command(&self) -> String {
         let (controller, token) = (&self.controller, &self.reply.token);
-        format!("hearth join https://{controller} --token {token}")
+        let command = format!("hearth join https://{controller} --token {token}");
+        if self.machine_roles.is_empty() {
+            return command;
+        }
+        // With the roles, the machine is checked for what it will run.
+        format!("{command} --role {}", self.machine_roles.join(","))
     }
 }
 
 pub(crate) async fn run(command: TokenCommand) -> anyhow::Result<()> {
-    let TokenCommand::Create { role, id, ttl, at } = command;
+    let TokenCommand::Create {
+        role,
+        id,
+        machine_roles,
+        ttl,
+        at,
+    } = command;
     let name = role.map_or(MACHINE_ROLE, |role| role.as_str());
-    let token = create(&at, name, id.unwrap_or(0), ttl.0).await?;
+    let token = create(&at, name, id.unwrap_or(0), &machine_roles, ttl.0).await?;
     match role {
         Some(_) => println!("{}", token.reply.token),
         None => println!("{}", token.join_command()),
@@ -52,6 +65,7 @@ pub(crate) async fn create(
     at: &MembersArgs,
     role: &str,
     node_id: u64,
+    machine_roles: &[NodeRole],
     life: Duration,
 ) -> anyhow::Result<NewToken> {
     let (identity, addrs) = members::known(at)?;
@@ -59,6 +73,7 @@ pub(crate) async fn create(
     let request = pb::CreateTokenRequest {
         role: role.to_owned(),
         node_id,
+        machine_roles: machine_roles.iter().map(NodeRole::to_string).collect(),
         ttl_ms: u64::try_from(life.as_millis()).unwrap_or(u64::MAX),
     };
     let mut last = String::new();
@@ -68,7 +83,11 @@ pub(crate) async fn create(
         match with_deadline(client.create_token(request.clone()), DEADLINE).await {
             Ok(reply) => {
                 let reply = reply.into_inner();
-                return Ok(NewToken { reply, controller });
+                return Ok(NewToken {
+                    reply,
+                    controller,
+                    machine_roles: request.machine_roles,
+                });
             }
             Err(status) => {
                 last = format!("controller {controller} responded: {}", status.message());
