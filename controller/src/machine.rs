@@ -188,7 +188,7 @@ impl ReplicatedState {
 
     fn publish_revocations(&self) {
         self.revocations
-            .send_replace(self.state.revocations.clone());
+            .send_replace(self.state.nodes.revocations.clone());
     }
 
     /// Turns the state into that of a new cluster, which starts at `index`, after `term`; see

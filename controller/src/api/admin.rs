@@ -196,7 +196,7 @@ impl AdminService {
         }
         let role = NodeRole::Controller.as_str();
         self.consensus
-            .read(|m| check_name(&m.state().revocations, role, request.id))?;
+            .read(|m| check_name(&m.state().nodes.revocations, role, request.id))?;
         let members = self.consensus.members();
         if members.voters.len() >= VOTERS_MAX && !members.voters.contains_key(&request.id) {
             return Err(Status::failed_precondition(format!(

@@ -82,6 +82,19 @@ impl TrustService {
         voters.chain(members.learners.into_values()).collect()
     }
 
+    /// Returns the revoked names of the roles that may call workers or the storage.
+    fn revoked_callers(&self) -> Vec<String> {
+        let consensus = &self.operations.consensus;
+        let mut names = Vec::new();
+        for role in [NodeRole::Controller, NodeRole::Gateway, NodeRole::Operator] {
+            for id in consensus.read(|m| m.state().nodes.revocations.ids(role.as_str())) {
+                let name = NodeName::new(&self.cluster_id, role, id);
+                names.extend(name.ok().map(|name| name.to_string()));
+            }
+        }
+        names
+    }
+
     pub(super) fn now_ms(&self) -> u64 {
         self.operations.clock.unix_ms()
     }
@@ -188,7 +201,7 @@ impl Trust for TrustService {
         let checked = self.check_token(&joining).await;
         checked.map_err(rejected)?;
         let consensus = &self.operations.consensus;
-        consensus.read(|m| check_name(&m.state().revocations, role.as_str(), name.id))?;
+        consensus.read(|m| check_name(&m.state().nodes.revocations, role.as_str(), name.id))?;
         // Load the CA bundle and sign before redeeming the token, so that a failure here does not
         // use up the token.
         let bundle = self.bundle()?;
@@ -252,6 +265,7 @@ impl Trust for TrustService {
             release: env!("CARGO_PKG_VERSION").to_owned(),
             now_ms: self.now_ms(),
             has_leader: self.operations.consensus.leadership().leader.is_some(),
+            revoked: self.revoked_callers(),
         }))
     }
 

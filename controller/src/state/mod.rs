@@ -42,7 +42,6 @@ use hearth_core::permits::GrantChange;
 use hearth_core::store::Documents;
 use nodes::Nodes;
 use reply::{Effect, Reply};
-use revocations::Revocations;
 use serde::{Deserialize, Serialize};
 use tokens::JoinTokens;
 
@@ -65,9 +64,6 @@ pub struct State {
     /// The tokens with which nodes join.
     #[serde(default, skip_serializing_if = "JoinTokens::is_empty")]
     pub join_tokens: JoinTokens,
-    /// The nodes and operators whose certificates are no longer accepted.
-    #[serde(default, skip_serializing_if = "Revocations::is_empty")]
-    pub revocations: Revocations,
     /// The resources of the services, stored as generic documents.
     #[serde(default, skip_serializing_if = "Documents::is_empty")]
     pub documents: Documents,
@@ -175,9 +171,11 @@ impl State {
             Command::SetDrain { role, node, drain } => Ok(self.set_drain(*role, *node, *drain)),
             Command::CreateJoinToken { .. } => self.create_join_token(command),
             Command::UseJoinToken { .. } => self.use_join_token(command),
-            Command::SetRevoked { role, id, revoked } => {
-                self.revocations.set(role, *id, *revoked).map(|()| done())
-            }
+            Command::SetRevoked { role, id, revoked } => self
+                .nodes
+                .revocations
+                .set(role, *id, *revoked)
+                .map(|()| done()),
             Command::ApproveLabels { worker, labels } => {
                 self.nodes.approve_labels(*worker, labels).map(|()| done())
             }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::command::{ClusterRole, Registration};
 use super::reply::{Effect, Reply};
+use super::revocations::Revocations;
 use super::{ApplyOutcome, State, done};
 
 /// A registered worker.
@@ -24,7 +25,7 @@ pub struct RegisteredWorker {
     pub draining: bool,
 }
 
-/// The workers, and the nodes that are to drain.
+/// The workers, the nodes that are to drain, and the revoked certificates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Nodes {
     workers: BTreeMap<NodeId, RegisteredWorker>,
@@ -35,6 +36,9 @@ pub struct Nodes {
     /// The labels that the operator has approved for workers that have not registered with them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     approved: BTreeMap<NodeId, Labels>,
+    /// The nodes and operators whose certificates are no longer accepted.
+    #[serde(default, skip_serializing_if = "Revocations::is_empty")]
+    pub revocations: Revocations,
 }
 
 /// The maximum number of nodes in `drains`: far more nodes than a cluster has.
@@ -170,7 +174,7 @@ impl State {
         for worker in workers.collect::<BTreeSet<NodeId>>() {
             drop(self.forget_worker(index, worker));
         }
-        self.revocations.clear_nodes();
+        self.nodes.revocations.clear_nodes();
         self.leader_term = term;
     }
 }

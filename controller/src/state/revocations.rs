@@ -24,6 +24,11 @@ impl Revocations {
         self.0.get(role).is_some_and(|ids| ids.contains(&id))
     }
 
+    /// Returns the revoked ids of a role.
+    pub fn ids(&self, role: &str) -> Vec<u64> {
+        self.0.get(role).into_iter().flatten().copied().collect()
+    }
+
     pub(super) fn set(&mut self, role: &str, id: u64, is_revoked: bool) -> Result<()> {
         let ids = self.0.entry(role.to_owned()).or_default();
         if !is_revoked {

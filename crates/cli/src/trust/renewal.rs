@@ -46,6 +46,16 @@ pub(crate) fn add_remembered_controllers(controllers: &mut Vec<String>, tls_dir:
     }
 }
 
+/// Writes a file, unless it has these lines already. A missing file has no lines.
+fn write_lines(path: &Path, lines: &[String]) -> anyhow::Result<()> {
+    let text = lines.join("\n");
+    if std::fs::read_to_string(path).unwrap_or_default() == text {
+        return Ok(());
+    }
+    hearth_node::data_dir::write_atomic(path, text.as_bytes(), 0o600)
+        .with_context(|| format!("writing {}", path.display()))
+}
+
 /// The state of the task that renews one node's certificate.
 #[derive(Debug)]
 pub(crate) struct CertificateRenewer {
@@ -199,12 +209,7 @@ impl CertificateRenewer {
     }
 
     fn remember(&self, controllers: &[String]) -> anyhow::Result<()> {
-        let (path, text) = (self.dir.join(CONTROLLERS_FILE), controllers.join("\n"));
-        if std::fs::read_to_string(&path).is_ok_and(|stored| stored == text) {
-            return Ok(());
-        }
-        hearth_node::data_dir::write_atomic(&path, text.as_bytes(), 0o600)
-            .with_context(|| format!("writing {}", path.display()))
+        write_lines(&self.dir.join(CONTROLLERS_FILE), controllers)
     }
 
     /// Queries the controllers in turn until one that signs certificates responds, because only
@@ -241,6 +246,10 @@ impl CertificateRenewer {
         let reply = request.map_err(|status| anyhow::anyhow!("{}", status.message().to_owned()))?;
         let reply = reply.into_inner();
         *controllers = reply.controllers;
+        // A controller without a leader may lack revocations.
+        if reply.has_leader {
+            write_lines(&TlsFiles::in_dir(&self.dir).revoked(), &reply.revoked)?;
+        }
         let trusted = CaBundle::parse(Path::new("the cluster's bundle of CAs"), &reply.bundle)?;
         let Some((validity, issuer)) = self.tls.certificate() else {
             return Ok(None);

@@ -33,6 +33,7 @@ mod rejection;
 mod validity;
 mod verify;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -112,6 +113,8 @@ struct TlsInner {
     files: Option<TlsFiles>,
     check_every: Duration,
     now: ArcSwap<LoadedCredentials>,
+    /// The callers whose connections are rejected. A controller checks each call instead.
+    revoked: ArcSwap<BTreeSet<NodeName>>,
     complaints: PeerErrorLog,
 }
 
@@ -171,9 +174,11 @@ impl Tls {
             files: Some(files),
             check_every: options.check_every.0,
             now: ArcSwap::from_pointee(loaded),
+            revoked: ArcSwap::default(),
             complaints: PeerErrorLog::default(),
         };
         inner.warn_of_expiry();
+        inner.load_revoked();
         Ok(Self {
             inner: Some(Arc::new(inner)),
         })
@@ -189,6 +194,7 @@ impl Tls {
             clock: Arc::clone(clock),
             files: None,
             check_every: Duration::MAX,
+            revoked: ArcSwap::default(),
             now: ArcSwap::from_pointee(LoadedCredentials::new(
                 credentials,
                 clock,
@@ -234,7 +240,7 @@ impl Tls {
     }
 
     /// Reads the files again if they were replaced. This function blocks, mostly only for three
-    /// `stat` calls.
+    /// `stat` calls and the list of revoked names.
     pub fn reload(&self) {
         if let Some(inner) = &self.inner {
             inner.reload();
@@ -266,7 +272,21 @@ impl Tls {
 }
 
 impl TlsInner {
+    /// Reads the revoked names. If the file cannot be read, the previous ones stay revoked.
+    fn load_revoked(&self) {
+        if let Some(files) = &self.files
+            && self.name.role != NodeRole::Controller
+            && let Ok(text) = std::fs::read_to_string(files.revoked())
+        {
+            let names = text
+                .lines()
+                .filter_map(|line| line.parse::<NodeName>().ok());
+            self.revoked.store(Arc::new(names.collect()));
+        }
+    }
+
     fn reload(&self) {
+        self.load_revoked();
         let Some(files) = &self.files else {
             return;
         };
@@ -495,6 +515,22 @@ mod tests {
                 .message()
                 .contains("hearth://c/worker/1 may not call")
         );
+    }
+
+    #[tokio::test]
+    async fn a_revoked_name_gets_no_connection() {
+        let world = TlsFixture::new();
+        let (tls, files) = world.tls_with_files(NodeRole::Worker);
+        let (addr, _served) = serve(&tls).await;
+        let is_served = async |role: NodeRole| {
+            let net = world.tls(role).net(&TcpNet::shared(), NodeRole::Worker);
+            call(&net, addr).await.message().contains("may not call")
+        };
+        assert!(is_served(NodeRole::Gateway).await);
+        std::fs::write(files.revoked(), "hearth://c/gateway/1").unwrap();
+        tls.reload();
+        assert!(!is_served(NodeRole::Gateway).await);
+        assert!(is_served(NodeRole::Operator).await);
     }
 
     #[tokio::test]

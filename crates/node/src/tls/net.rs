@@ -304,6 +304,13 @@ async fn handshake(tls: &TlsInner, stream: NetStream, guests: Arc<Semaphore>) ->
         Ok(mut stream) => {
             stream.get_mut().1.set_buffer_limit(WRITE_BYTES);
             let caller = caller(&stream)?;
+            if let Caller::Node(name) = &caller
+                && tls.revoked.load().contains(name.as_ref())
+            {
+                let reason = format!("the certificate of {name} is revoked");
+                tls.complain(&addr.ip().to_string(), &reason, "a caller was rejected");
+                return None;
+            }
             Some(NetStream::new(stream, addr).with_caller(caller))
         }
         Err((error, stream)) => {

@@ -92,6 +92,11 @@ impl TlsFiles {
             key: dir.join("node.pem"),
         }
     }
+
+    /// Returns the file beside the certificate that lists revoked names, one URI a line.
+    pub fn revoked(&self) -> PathBuf {
+        self.cert.with_file_name("revoked")
+    }
 }
 
 impl TlsOptions {
