@@ -87,6 +87,8 @@ pub struct AccountOptions {
     pub scale_out: u32,
     /// Maximum total size of an account's code. Default 75GiB.
     pub code_storage: HumanSize,
+    /// The weakest sandbox in which any function runs: `native` or `gvisor`. Default `native`.
+    pub sandbox: hearth_core::isolation::MinimumSandbox,
 }
 
 /// Where code blobs are stored.
@@ -317,6 +319,7 @@ impl Default for AccountOptions {
             requests_per_unit: limits::REQUESTS_PER_UNIT_DEFAULT,
             scale_out: limits::SCALE_OUT_DEFAULT,
             code_storage: HumanSize(limits::CODE_STORAGE_DEFAULT_BYTES),
+            sandbox: Default::default(),
         }
     }
 }

@@ -471,6 +471,7 @@ impl ControllerComponents {
             limits: AccountLimits {
                 concurrency: self.options.accounts.concurrency,
                 code_storage_bytes: self.options.accounts.code_storage.0,
+                sandbox: self.options.accounts.sandbox,
             },
             metrics: Arc::clone(&self.metrics),
         }

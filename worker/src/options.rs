@@ -100,7 +100,7 @@ pub struct Options {
     /// The labels by which capacity providers select workers. Default none. The worker adds the
     /// label `architecture` itself.
     pub labels: BTreeMap<String, String>,
-    /// The sandbox driver for functions without the tag `hearth:sandbox`. Default `native`.
+    /// The weakest sandbox driver in which this worker runs functions. Default `native`.
     pub sandbox: String,
     /// Additional sandbox drivers that use OCI runtimes, keyed by the name that functions give in
     /// the tag `hearth:sandbox`. Default none.
@@ -221,11 +221,11 @@ lease = "30s"
 drain_timeout = "30s"
 # The sudden loss of this worker costs at most the logs, metrics and usage of this span (docs/operate/records.md).
 loss_window = "10s"
-# The sandbox backend for functions whose tag hearth:sandbox names none: native, or a name from the
-# table oci.
+# The weakest sandbox in which this worker runs functions: native, gvisor, or a name from the table oci.
 sandbox = "native"
 
 # Labels by which capacity providers select workers (see docs/services/capacity-providers.md): gpu = "yes", instance-type = "big".
+# With reserved-for = "ID,ID", the worker runs only functions of these accounts (docs/operate/sandboxes.md).
 [labels]
 
 # OCI runtimes that make sandboxes too, by the name that a function's tag hearth:sandbox has (see docs/operate/sandboxes.md).
@@ -354,6 +354,11 @@ impl Options {
         let rules = [
             (!self.cluster_id.is_empty(), "cluster_id", "must be set"),
             (!self.region.is_empty(), "region", "must not be empty"),
+            (
+                hearth_core::isolation::is_valid_reservation(&self.labels),
+                "labels.reserved-for",
+                "must have account ids, separated by commas",
+            ),
             (self.memory_mib != Some(0), "memory_mib", "must not be 0"),
             (
                 (1.0..=100.0).contains(&self.memory_overcommit),

@@ -165,6 +165,7 @@ pub(crate) fn function(name: &str, version: FunctionVersion) -> Function {
         aliases: Default::default(),
         provisioned: Default::default(),
         attached: Default::default(),
+        isolation: Default::default(),
         changed: 0,
     }
 }

@@ -27,7 +27,7 @@ use hearth_oci_registry::Registry;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, WorkerPolicy};
 use crate::cloudwatch::MetricsRecorder;
 use crate::cloudwatch::serve::MetricService;
 use crate::code::fetch::RemotePackageSource;
@@ -370,7 +370,7 @@ fn engine(
             runtimes: Arc::new(RuntimePacks::new(options.runtimes_dir.clone(), clock())),
             installer,
             development: Development::new(options.node_id),
-            catalog: Catalog::new(clock()),
+            catalog: Catalog::new(clock(), WorkerPolicy::new(options)),
             snapshots: SnapshotStore::new(options, policy.total_mib, node_env.clone()),
             tokens: TokenFiles::new(in_memory_dir(options).join("identity")),
             compiling: CompileQueue::default(),

@@ -229,6 +229,7 @@ mod tests {
             region: "us-east-1".into(),
             concurrency_limit: 1_000,
             code_storage_bytes: 1_000,
+            sandbox: Default::default(),
         };
         let create = Command::CreateFunction {
             account: account(),

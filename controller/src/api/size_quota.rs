@@ -298,6 +298,7 @@ mod tests {
                 created: hearth_core::ids::UnixMs(0),
                 concurrency: None,
                 request_rate: None,
+                isolation: Default::default(),
                 root_key: None,
                 deletion_error: None,
             };

@@ -111,9 +111,10 @@ fn holders_outside(
     place: Option<&WorkerPlacement>,
     observed: &ObservedWorkers,
 ) -> BTreeSet<NodeId> {
+    let is_constrained = place.is_some_and(WorkerPlacement::is_constrained);
     let is_outside = |worker: &NodeId| {
         let known = observed.worker(*worker);
-        known.is_none_or(|worker| !worker.matches_placement(place))
+        known.map_or(is_constrained, |worker| !worker.matches_placement(place))
     };
     let shares = place.iter().flat_map(|_| table.shares(pool));
     shares
@@ -206,8 +207,8 @@ impl LeaderTerm {
             };
             let version = serving_version(function, key.2);
             let memory_mib = requested_mib.unwrap_or(version.config.memory_mib);
-            let place = version.placement();
-            let place = place.as_deref();
+            let place = function.placement(version);
+            let place = Some(&place);
             let table = state.grants.table();
             let pool = function.pool();
             let need = CapacityNeed {

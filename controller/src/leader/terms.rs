@@ -135,6 +135,7 @@ async fn configure(deps: &LeaderDependencies) {
         region: deps.region.clone(),
         concurrency_limit: deps.limits.concurrency,
         code_storage_bytes: deps.limits.code_storage_bytes,
+        sandbox: deps.limits.sandbox,
     };
     if let Err(error) = deps.consensus.commit(&command).await {
         tracing::warn!(%error, "the settings were not committed; the next leader tries again");

@@ -110,7 +110,9 @@ impl PendingVersion {
     fn unsuitable_reason(&self, hosts: &[CandidateHost]) -> StateReason {
         let runtime = self.runtime.as_deref().unwrap_or_default();
         let in_place = || hosts.iter().filter(|h| h.is_in(self.place.as_ref()));
-        if let Some(place) = self.place.as_ref().filter(|_| in_place().next().is_none()) {
+        if let Some(place) = self.place.as_ref().filter(|_| in_place().next().is_none())
+            && (place.is_constrained() || !hosts.is_empty())
+        {
             return StateReason {
                 code: "InsufficientCapacity".to_owned(),
                 message: place.no_workers_message(),

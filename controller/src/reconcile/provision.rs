@@ -43,7 +43,7 @@ fn needs(state: &State, pool: &PoolKey) -> Option<VersionRequirements> {
     Some(VersionRequirements {
         runtime: version.config.effective_runtime().map(str::to_owned),
         memory_mib: version.config.memory_mib,
-        place: version.placement().map(std::borrow::Cow::into_owned),
+        place: Some(function.placement(version)),
     })
 }
 
@@ -199,7 +199,9 @@ fn unplaced_reason(
     let place = needs.place.as_ref();
     let mut available = observed.available(since);
     let is_anyone_in = available.any(|(_, worker)| worker.matches_placement(place));
-    if let Some(place) = place.filter(|_| !is_anyone_in) {
+    if let Some(place) = place.filter(|_| !is_anyone_in)
+        && (place.is_constrained() || observed.available(since).next().is_some())
+    {
         return place.no_workers_message();
     }
     if hosts.is_empty() {

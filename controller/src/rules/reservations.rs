@@ -46,7 +46,7 @@ impl Demand {
             sandboxes,
             memory_mib: sizes.fold(latest.config.memory_mib, u32::max),
             runtime: latest.config.effective_runtime().map(str::to_owned),
-            place: latest.placement().map(std::borrow::Cow::into_owned),
+            place: Some(function.placement(latest)),
             measured_mib: None,
         })
     }

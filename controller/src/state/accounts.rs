@@ -5,11 +5,13 @@ use hearth_core::account::AccountRecord;
 use hearth_core::control::AccountSummary;
 use hearth_core::error::{Error, ErrorCode};
 use hearth_core::ids::AccountId;
+use hearth_core::isolation::{Isolation, MinimumSandbox};
 use hearth_core::limits;
 use hearth_core::store::{DocumentType as _, Transaction};
 use serde::{Deserialize, Serialize};
 
 use super::State;
+use super::reply::Effect;
 
 /// The limits of an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +20,9 @@ pub struct AccountLimits {
     pub concurrency: u32,
     /// Maximum total size of code, in bytes.
     pub code_storage_bytes: u64,
+    /// The weakest sandbox of the cluster. An account's record may require a stronger one.
+    #[serde(default, skip_serializing_if = "MinimumSandbox::is_native")]
+    pub sandbox: MinimumSandbox,
 }
 
 impl Default for AccountLimits {
@@ -25,6 +30,7 @@ impl Default for AccountLimits {
         Self {
             concurrency: limits::ACCOUNT_CONCURRENCY_DEFAULT,
             code_storage_bytes: limits::CODE_STORAGE_DEFAULT_BYTES,
+            sandbox: MinimumSandbox::Native,
         }
     }
 }
@@ -82,6 +88,35 @@ impl State {
         }
     }
 
+    /// Returns the operator's requirements for the functions of an account.
+    pub(super) fn isolation_of(&self, account: &AccountId) -> Isolation {
+        let record = AccountRecord::read(&self.documents, account);
+        let own = record.map(|record| record.isolation).unwrap_or_default();
+        Isolation {
+            sandbox: own.sandbox.max(self.limits.sandbox),
+            ..own
+        }
+    }
+
+    /// Copies an account's isolation into its functions, so that no node has a function without it.
+    pub(super) fn isolate_functions(&mut self, index: u64, account: &AccountId) -> Vec<Effect> {
+        let isolation = self.isolation_of(account);
+        let names: Vec<_> = self
+            .functions
+            .in_account(account)
+            .filter(|function| function.isolation != isolation)
+            .map(|function| function.name.clone())
+            .collect();
+        for name in &names {
+            self.functions.edit(account, name, |function| {
+                function.isolation = isolation;
+                function.changed = index;
+            });
+        }
+        let effect = |name| Effect::Function(account.clone(), name);
+        names.into_iter().map(effect).collect()
+    }
+
     /// Returns the limits and the usage of an account.
     pub fn account(&self, account: &AccountId) -> AccountSummary {
         let limits = self.limits_of(account);
@@ -98,6 +133,30 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::command::Command;
+    use crate::state::tests::{account, configured, create, function, name};
+
+    #[test]
+    fn the_clusters_minimum_reaches_existing_and_new_functions() {
+        let mut state = configured();
+        assert!(
+            function(state.apply(2, &create("old")))
+                .isolation
+                .is_default()
+        );
+        let raise = Command::Configure {
+            region: "us-east-1".into(),
+            concurrency_limit: 1_000,
+            code_storage_bytes: 1_000,
+            sandbox: MinimumSandbox::Gvisor,
+        };
+        let effects = state.apply(3, &raise).1;
+        assert_eq!(effects, [Effect::Function(account(), name("old"))]);
+        let new = function(state.apply(4, &create("new")));
+        let old = state.functions.function(&account(), &name("old")).unwrap();
+        assert_eq!(new.isolation.sandbox, MinimumSandbox::Gvisor);
+        assert_eq!((old.isolation, old.changed), (new.isolation, 3));
+    }
 
     #[test]
     fn a_hundred_executions_stay_unreserved() {
@@ -124,6 +183,7 @@ mod tests {
         let limits = AccountLimits {
             concurrency: 1,
             code_storage_bytes: 10,
+            ..AccountLimits::default()
         };
         assert!(limits.check_code(0, 10).is_ok());
         assert!(limits.check_code(0, 11).is_err());

@@ -27,8 +27,8 @@ pub(crate) fn versions(function: &Function) -> impl Iterator<Item = &FunctionVer
 
 impl Assignment {
     /// Whether a version may run on the worker. All other rules here follow from this one.
-    fn allows(&self, _function: &Function, version: &FunctionVersion) -> bool {
-        WorkerPlacement::allows(version.placement().as_deref(), &self.labels)
+    fn allows(&self, function: &Function, version: &FunctionVersion) -> bool {
+        WorkerPlacement::allows(Some(&function.placement(version)), &self.labels)
     }
 
     /// Whether any version of the function may run on the worker.

@@ -12,6 +12,7 @@ use hearth_core::attached::FunctionSettingsChange;
 use hearth_core::control::VersionChange;
 use hearth_core::function::{CodeRef, ConfigPatch, FunctionConfig, StateReason};
 use hearth_core::ids::{AccountId, Incarnation, NodeId, UnixMs};
+use hearth_core::isolation::MinimumSandbox;
 use hearth_core::name::FunctionName;
 use hearth_core::permits::GrantChange;
 use hearth_core::provider::WorkerPlacement;
@@ -39,6 +40,9 @@ pub enum Command {
         concurrency_limit: u32,
         /// Maximum total size of code per account, in bytes.
         code_storage_bytes: u64,
+        /// The weakest sandbox of all accounts.
+        #[serde(default, skip_serializing_if = "MinimumSandbox::is_native")]
+        sandbox: MinimumSandbox,
     },
     /// Creates a function in the state `Pending`.
     CreateFunction {

@@ -67,11 +67,13 @@ impl State {
     fn write_documents(&mut self, index: u64, transaction: &Transaction) -> Vec<Effect> {
         self.documents.write(index, transaction);
         let account = &transaction.account;
+        let effect = |write: &DocumentWrite| Effect::Document(account.clone(), write.key.clone());
+        let mut effects: Vec<Effect> = transaction.writes.iter().map(effect).collect();
         if super::accounts::changes_record(transaction) {
             self.set_unreserved(index, account);
+            effects.extend(self.isolate_functions(index, account));
         }
-        let effect = |write: &DocumentWrite| Effect::Document(account.clone(), write.key.clone());
-        transaction.writes.iter().map(effect).collect()
+        effects
     }
 }
 

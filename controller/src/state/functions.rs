@@ -439,6 +439,7 @@ pub(super) fn new_function(
         aliases: BTreeMap::new(),
         provisioned: BTreeMap::new(),
         attached: Default::default(),
+        isolation: Default::default(),
         changed: 0,
     }
 }

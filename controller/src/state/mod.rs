@@ -197,6 +197,7 @@ impl State {
             region,
             concurrency_limit,
             code_storage_bytes,
+            sandbox,
         } = command
         else {
             return done();
@@ -207,12 +208,15 @@ impl State {
         self.limits = AccountLimits {
             concurrency: *concurrency_limit,
             code_storage_bytes: *code_storage_bytes,
+            sandbox: *sandbox,
         };
         let accounts: Vec<AccountId> = self.functions.accounts().cloned().collect();
+        let mut effects = Vec::new();
         for account in accounts {
             self.set_unreserved(index, &account);
+            effects.extend(self.isolate_functions(index, &account));
         }
-        done()
+        (Reply::Done, effects)
     }
 
     fn create_function(&mut self, index: u64, command: &Command) -> Result<ApplyOutcome> {
@@ -242,6 +246,7 @@ impl State {
         };
         let mut function = functions::new_function(account, name, config, code, tags);
         function.attached.code_signing.clone_from(code_signing);
+        function.isolation = self.isolation_of(account);
         let function = self.functions.create(function, &change)?;
         self.set_unreserved(index, account);
         self.grants.raise_timeout(&function);

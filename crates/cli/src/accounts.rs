@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use hearth_core::isolation::MinimumSandbox;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -45,11 +46,22 @@ struct Quotas {
     #[arg(long, value_parser = clap::value_parser!(u32).range(0..=QUOTA_MAX))]
     #[serde(skip_serializing_if = "Option::is_none")]
     request_rate: Option<u32>,
+    /// The weakest sandbox in which the account's functions run: native or gvisor. It cannot lower
+    /// accounts.sandbox of the controllers.
+    #[arg(long)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sandbox: Option<MinimumSandbox>,
+    /// Whether the account's functions run only on workers with its id in the label reserved-for.
+    #[arg(long)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reserved_workers: Option<bool>,
 }
 
 impl Quotas {
     fn has_any(&self) -> bool {
         self.concurrency.or(self.request_rate).is_some()
+            || self.sandbox.is_some()
+            || self.reserved_workers.is_some()
     }
 }
 
@@ -67,7 +79,7 @@ enum AccountsCommand {
     },
     /// List all accounts.
     List,
-    /// Change the quotas of an account.
+    /// Change the quotas or the isolation of an account.
     Update {
         /// Name or id of the account.
         account: String,
@@ -108,6 +120,8 @@ struct Account {
     name: String,
     email: String,
     state: String,
+    sandbox: String,
+    reserved_workers: bool,
     concurrency: Option<u32>,
     request_rate: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -261,13 +275,15 @@ fn table(accounts: &[Account]) -> String {
         .map(|one| one.name.len())
         .fold(4, usize::max);
     let mut text = format!(
-        "{:12}  {:width$}  {:9}  CONCURRENCY  REQUEST RATE\n",
+        "{:12}  {:width$}  {:9}  SANDBOX  WORKERS   CONCURRENCY  REQUEST RATE\n",
         "ID", "NAME", "STATE"
     );
     for Account {
         id,
         name,
         state,
+        sandbox,
+        reserved_workers,
         concurrency,
         request_rate,
         deletion_error,
@@ -276,7 +292,11 @@ fn table(accounts: &[Account]) -> String {
     {
         let quota = concurrency.map_or_else(|| "default".to_owned(), |quota| quota.to_string());
         let rate = request_rate.map_or_else(|| "unlimited".to_owned(), |rate| format!("{rate}/s"));
-        let _ = writeln!(text, "{id}  {name:width$}  {state:9}  {quota:11}  {rate}");
+        let workers = if *reserved_workers { "reserved" } else { "any" };
+        let _ = writeln!(
+            text,
+            "{id}  {name:width$}  {state:9}  {sandbox:7}  {workers:8}  {quota:11}  {rate}"
+        );
         if let Some(error) = deletion_error {
             let _ = writeln!(text, "  not deleted yet: {error}");
         }
@@ -306,7 +326,10 @@ pub(crate) async fn run(args: AccountsArgs) -> anyhow::Result<()> {
         }
         AccountsCommand::List => client.list().await?,
         AccountsCommand::Update { account, quotas } => {
-            ensure!(quotas.has_any(), "give --concurrency or --request-rate");
+            ensure!(
+                quotas.has_any(),
+                "give a setting to change: --help lists them"
+            );
             vec![client.update(&account, json!(quotas)).await?]
         }
         AccountsCommand::Suspend { account } => vec![

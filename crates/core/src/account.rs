@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{AccountId, UnixMs};
+use crate::isolation::Isolation;
 use crate::store::{DocumentType, Documents, Key};
 
 /// The id of the organization that all accounts of a cluster belong to.
@@ -56,6 +57,8 @@ pub struct AccountRecord {
     pub concurrency: Option<u32>,
     /// The signed requests per second that each gateway serves. `None`: no limit.
     pub request_rate: Option<u32>,
+    #[serde(default)]
+    pub isolation: Isolation,
     pub root_key: Option<RootKey>,
     /// The reason why the last attempt to delete the account's data failed.
     pub deletion_error: Option<String>,

@@ -1,11 +1,10 @@
 //! Decides which CPU architecture a function needs. The declared architecture alone does not
 //! decide: interpreted code runs anywhere. Only machine code ties a function to an architecture.
 
-use std::borrow::Cow;
-
 use serde::{Deserialize, Serialize};
 
-use crate::function::{CodeRef, FunctionConfig, FunctionVersion};
+use crate::function::{CodeRef, Function, FunctionConfig, FunctionVersion};
+use crate::isolation::PlacedAccount;
 use crate::provider::{Selector, WorkerPlacement};
 
 /// Lambda's name for 64-bit x86.
@@ -68,21 +67,24 @@ pub fn no_workers_message(architecture: &str) -> String {
     )
 }
 
-impl FunctionVersion {
-    /// Returns the workers that may run the version: those of its capacity provider, and of the
-    /// architecture of its machine code. `None`: all workers.
-    pub fn placement(&self) -> Option<Cow<'_, WorkerPlacement>> {
-        let provided = self.config.place.as_deref();
+impl Function {
+    /// Returns the workers that may run a version: those of its capacity provider, of the
+    /// architecture of its machine code, and of its account.
+    pub fn placement(&self, version: &FunctionVersion) -> WorkerPlacement {
+        let provided = version.config.place.as_deref();
         let is_fixed = provided.is_some_and(|place| !place.selector.architectures.is_empty());
-        let Some(code) = required(&self.config, &self.code).filter(|_| !is_fixed) else {
-            return provided.map(Cow::Borrowed);
-        };
+        let code = required(&version.config, &version.code).filter(|_| !is_fixed);
+        let architecture = code.map(|code| code.architecture.clone());
         let mut place = provided.cloned().unwrap_or_else(|| WorkerPlacement {
-            provider: code.architecture.clone(),
+            provider: architecture.clone().unwrap_or_default(),
             selector: Selector::default(),
         });
-        place.selector.architectures = vec![code.architecture.clone()];
-        Some(Cow::Owned(place))
+        place.selector.architectures.extend(architecture);
+        place.selector.account = Some(PlacedAccount {
+            id: self.account.clone(),
+            reserved_workers: self.isolation.reserved_workers,
+        });
+        place
     }
 }
 

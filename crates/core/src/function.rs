@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::architecture::MachineCode;
 use crate::attached::FunctionSettings;
 use crate::ids::{AccountId, Digest, PoolKey, UnixMs, Version, VersionKey};
+use crate::isolation::Isolation;
 use crate::limits;
 use crate::name::{FunctionName, Qualifier};
 use crate::provider::WorkerPlacement;
@@ -380,6 +381,9 @@ pub struct Function {
     /// function, its versions and aliases.
     #[serde(default, skip_serializing_if = "FunctionSettings::is_empty")]
     pub attached: FunctionSettings,
+    /// The operator's requirements, copied from the account and the cluster.
+    #[serde(default, skip_serializing_if = "Isolation::is_default")]
+    pub isolation: Isolation,
     /// Log index of the newest change of versions, aliases, concurrency, tags or other settings.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub changed: u64,

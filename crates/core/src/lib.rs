@@ -16,6 +16,7 @@ pub mod hosts;
 pub mod iam;
 pub mod ids;
 pub mod image;
+pub mod isolation;
 pub mod layer;
 pub mod limits;
 pub mod logs;

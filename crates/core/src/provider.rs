@@ -11,6 +11,7 @@ use crate::Arn;
 use crate::error::{Error, ErrorCode, Result};
 use crate::fields::ModelFields;
 use crate::ids::{AccountId, UnixMs};
+use crate::isolation::{self, PlacedAccount, RESERVED_LABEL};
 use crate::policy::is_like;
 use crate::store::DocumentType;
 
@@ -166,7 +167,8 @@ fn check(members: &ModelFields) -> Result<()> {
     Ok(())
 }
 
-/// The selector of workers by their labels. An empty selector selects all workers.
+/// The selector of workers by their labels. An empty selector selects all workers that are not
+/// reserved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Selector {
     /// Labels that a worker must have, all of them.
@@ -181,6 +183,9 @@ pub struct Selector {
     /// Excluded values of the worker's [`INSTANCE_TYPE_LABEL`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub excluded_types: Vec<String>,
+    /// The account of the function. [`crate::function::Function::placement`] sets it.
+    #[serde(skip)]
+    pub account: Option<PlacedAccount>,
 }
 
 impl Selector {
@@ -194,6 +199,7 @@ impl Selector {
             architectures: requirements.architectures,
             allowed_types: requirements.allowed_instance_types,
             excluded_types: requirements.excluded_instance_types,
+            account: None,
         }
     }
 
@@ -221,6 +227,7 @@ impl Selector {
                 || architecture.is_some_and(|a| self.architectures.contains(a)))
             && (self.allowed_types.is_empty() || is_of(&self.allowed_types))
             && !is_of(&self.excluded_types)
+            && isolation::accepts(labels, self.account.as_ref())
     }
 
     /// Returns the selector as human-readable text: `architecture=x86_64, gpu=yes`.
@@ -245,7 +252,7 @@ impl Selector {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkerPlacement {
     /// ARN of the version's capacity provider. For a version without one, the architecture of its
-    /// machine code.
+    /// machine code. Empty if it has neither.
     pub provider: String,
     /// The selector of that provider.
     pub selector: Selector,
@@ -258,9 +265,27 @@ impl WorkerPlacement {
         place.is_none_or(|place| place.selector.selects(labels))
     }
 
-    /// Returns the error text for a provider without workers.
+    /// Whether the version needs particular workers. Otherwise it only avoids reserved ones.
+    pub fn is_constrained(&self) -> bool {
+        !self.provider.is_empty() || self.confined_account().is_some()
+    }
+
+    fn confined_account(&self) -> Option<&PlacedAccount> {
+        let account = self.selector.account.as_ref();
+        account.filter(|account| account.reserved_workers)
+    }
+
+    /// Returns the error text for a placement without workers.
     pub fn no_workers_message(&self) -> String {
         let provider = &self.provider;
+        if let Some(PlacedAccount { id, .. }) = self.confined_account() {
+            return format!(
+                "The account runs only on its reserved workers, and none of them suits the function: start one with the label {RESERVED_LABEL}={id}."
+            );
+        }
+        if provider.is_empty() {
+            return "The workers are reserved for other accounts: ask the operator for one.".into();
+        }
         if self.selector.architectures.contains(provider) {
             return crate::architecture::no_workers_message(provider);
         }

@@ -382,6 +382,7 @@ mod tests {
             aliases: BTreeMap::new(),
             provisioned: BTreeMap::new(),
             attached: Default::default(),
+            isolation: Default::default(),
             changed: 0,
         }
     }

@@ -44,6 +44,7 @@ pub(crate) fn function(name: &str, generation: u64) -> Function {
         aliases: BTreeMap::new(),
         provisioned: BTreeMap::new(),
         attached: Default::default(),
+        isolation: Default::default(),
         changed: 0,
     }
 }

@@ -28,6 +28,7 @@ async fn find(cx: &Context, id: &AccountId) -> Result<Option<AccountRecord>, Err
             created: UnixMs(0),
             concurrency: None,
             request_rate: None,
+            isolation: Default::default(),
             root_key: None,
             deletion_error: None,
         }));

@@ -191,6 +191,7 @@ async fn write_account(
         created,
         concurrency: None,
         request_rate: None,
+        isolation: Default::default(),
         root_key: None,
         deletion_error: None,
     };

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::{Input, Model, Output};
 use hearth_core::account::{AccountRecord, AccountState, RootKey};
+use hearth_core::isolation::MinimumSandbox;
 use hearth_iam::{Vaults, access_key_purpose};
 use hearth_kit::{Context, Error, Service};
 use hearth_node::credentials::{new_key_id, new_secret};
@@ -46,6 +47,8 @@ struct AccountSummary {
     concurrency: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     request_rate: Option<u32>,
+    sandbox: MinimumSandbox,
+    reserved_workers: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     deletion_error: Option<String>,
 }
@@ -55,6 +58,8 @@ struct AccountSummary {
 struct UpdateAccountRequest {
     account_id: String,
     suspended: Option<bool>,
+    sandbox: Option<MinimumSandbox>,
+    reserved_workers: Option<bool>,
     /// The concurrency quota. 0 restores the cluster's default.
     concurrency: Option<u32>,
     /// The requests per second at each gateway. 0 removes the limit.
@@ -120,6 +125,8 @@ async fn list_accounts(
             name: record.name,
             email: record.email,
             state: record.state,
+            sandbox: record.isolation.sandbox,
+            reserved_workers: record.isolation.reserved_workers,
             concurrency: record.concurrency,
             request_rate: record.request_rate,
             deletion_error: record.deletion_error,
@@ -138,6 +145,12 @@ async fn update_account(cx: &Context, input: UpdateAccountRequest) -> Result<(),
             Some(false) => AccountState::Active,
             None => record.state,
         };
+        if let Some(sandbox) = input.sandbox {
+            record.isolation.sandbox = sandbox;
+        }
+        if let Some(reserved) = input.reserved_workers {
+            record.isolation.reserved_workers = reserved;
+        }
         if let Some(rate) = input.request_rate {
             record.request_rate = (rate > 0).then_some(rate);
         }

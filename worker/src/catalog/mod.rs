@@ -3,7 +3,7 @@
 //!
 //! The worker follows them at a controller ([`follow`]), and keeps the last known state while no
 //! controller responds. Other functions and their environments are not on this worker. The rules
-//! about versions are in `hearth_core::function`. Nothing here decides whether a version may run.
+//! about versions are in `hearth_core::function`. [`sandbox_settings`] has those about isolation.
 
 mod follow;
 mod roles;
@@ -23,7 +23,7 @@ use hearth_node::clock::SharedClock;
 use hearth_proto::convert::decode_function;
 use hearth_proto::internal::v1 as pb;
 pub(crate) use roles::RoleCredentials;
-use sandbox_settings::SandboxSettings;
+pub(crate) use sandbox_settings::{SandboxSettings, WorkerPolicy};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Notify;
 use tracing::warn;
@@ -46,13 +46,19 @@ pub(crate) struct RunnableVersion {
     pub(crate) version: Arc<FunctionVersion>,
     /// The permit pools that its invocations use.
     pub(crate) pools: Pools,
-    /// The sandbox settings requested in its function's tags.
-    pub(crate) requested: SandboxSettings,
+    /// The settings of its sandboxes, or the reason why this worker must not run it.
+    pub(crate) sandbox: Result<SandboxSettings, String>,
     /// Whether each tenant has its own sandboxes.
     isolates_tenants: bool,
 }
 
 impl RunnableVersion {
+    /// Whether the version may run here in the native sandbox. Only then do compilers and the
+    /// builders of start caches get its code, because they run in that sandbox.
+    pub(crate) fn is_native(&self) -> bool {
+        self.sandbox.as_ref().is_ok_and(|own| own.driver.is_none())
+    }
+
     /// Whether a sandbox with this key may run the version. The key must name a tenant if and only
     /// if the function isolates tenants. Every valid request from a gateway meets this condition.
     pub(crate) fn may_serve(&self, key: &VersionKey) -> bool {
@@ -77,6 +83,7 @@ pub(crate) struct Catalog {
 
 #[derive(Debug, Default)]
 struct State {
+    policy: WorkerPolicy,
     runnable: HashMap<VersionKey, Arc<RunnableVersion>>,
     functions: HashMap<FunctionKey, CatalogEntry>,
     /// The functions to subscribe to that have not been sent to the controller yet. `to_leave` has
@@ -111,9 +118,13 @@ pub(crate) fn function_of(key: &VersionKey) -> (AccountId, FunctionName) {
 }
 
 impl Catalog {
-    pub(crate) fn new(clock: SharedClock) -> Self {
+    pub(crate) fn new(clock: SharedClock, policy: WorkerPolicy) -> Self {
+        let state = State {
+            policy,
+            ..State::default()
+        };
         Self {
-            state: Arc::default(),
+            state: Arc::new(RwLock::new(state)),
             clock,
             learned: Arc::default(),
             wanted: Arc::default(),
@@ -332,11 +343,11 @@ impl State {
         let versions = std::iter::once(&function.latest)
             .chain(&function.serving)
             .chain(published);
-        let requested = SandboxSettings::of(&function.tags);
         let mut now: Vec<VersionKey> = Vec::new();
         for version in versions {
             let key = function.version_key(version);
-            self.put_version(&key, version, function.pools(key.version), &requested);
+            let sandbox = self.policy.settings(function, version);
+            self.put_version(&key, version, function.pools(key.version), sandbox);
             now.push(key);
         }
         let roles: HashSet<&str> = now
@@ -357,14 +368,14 @@ impl State {
                 self.runnable.remove(key);
             }
         }
-        // Update the concurrency pools of the previous generation's versions too, because the
+        // Update the pools and the isolation of the previous generation's versions too, because the
         // change may affect them.
         for key in &known.before {
             if let Some(old) = self.runnable.get_mut(key) {
                 *old = Arc::new(RunnableVersion {
                     version: Arc::clone(&old.version),
                     pools: function.pools(key.version),
-                    requested: requested.clone(),
+                    sandbox: self.policy.settings(function, &old.version),
                     isolates_tenants: old.isolates_tenants,
                 });
             }
@@ -381,7 +392,7 @@ impl State {
         key: &VersionKey,
         version: &FunctionVersion,
         pools: Pools,
-        requested: &SandboxSettings,
+        sandbox: Result<SandboxSettings, String>,
     ) {
         let mut version = Cow::Borrowed(version);
         if version.config.sealed_environment.is_some()
@@ -395,7 +406,7 @@ impl State {
                 .clone_from(&known.version.config.environment);
         }
         let is_same = |known: &Arc<RunnableVersion>| {
-            known.pools == pools && known.requested == *requested && *known.version == *version
+            known.pools == pools && known.sandbox == sandbox && *known.version == *version
         };
         if self.runnable.get(key).is_some_and(is_same) {
             return;
@@ -404,7 +415,7 @@ impl State {
             isolates_tenants: version.config.isolates_tenants(),
             version: Arc::new(version.into_owned()),
             pools,
-            requested: requested.clone(),
+            sandbox,
         };
         self.runnable.insert(key.clone(), Arc::new(runnable));
     }
@@ -445,7 +456,7 @@ mod tests {
 
     fn catalog() -> (Catalog, Arc<ManualClock>) {
         let clock = Arc::new(ManualClock::new(1));
-        (Catalog::new(clock.clone()), clock)
+        (Catalog::new(clock.clone(), WorkerPolicy::default()), clock)
     }
 
     /// Returns a catalog that follows `f`.

@@ -14,7 +14,6 @@ use hearth_core::architecture::{ARM64, NATIVE};
 use hearth_core::function::{ENVIRONMENT_IS_ENCRYPTED, FunctionConfig, PackageType};
 use hearth_core::ids::MonotonicMs;
 use hearth_core::limits::SANDBOX_PIDS;
-use hearth_core::provider::WorkerPlacement;
 use hearth_core::vpc::VpcConfig;
 use hearth_node::telemetry::set_parent;
 use hearth_proto::internal::v1 as pb;
@@ -130,11 +129,14 @@ pub(super) async fn create(
     let config = &sandbox.pool.version.config;
     let clock = &engine.node_env.clock;
     let began = clock.monotonic_us();
-    engine.sources.compiling.enqueue(config, &package);
     let extensions = package.extensions().await;
     let credentials = credentials(engine, sandbox);
     let provided = credentials.as_ref();
     let (mut spec, base) = specify(engine, sandbox, &package, &extensions, provided).await?;
+    // The compiler reads the function's code in the native sandbox.
+    if spec.driver.is_none() {
+        engine.sources.compiling.enqueue(config, &package);
+    }
     if let Some(lease) = lease
         .as_ref()
         .filter(|_| spec.network != SandboxNetwork::Isolated)
@@ -377,31 +379,25 @@ async fn specify(
     credentials: Option<&Arc<RoleCredentials>>,
 ) -> Result<(SandboxSpec, Option<SandboxBase>), LaunchError> {
     let key = &sandbox.pool.key;
-    // If the catalog has dropped the version in the meantime, the sandbox starts without checking
-    // the version's requirements on the worker.
-    let found = engine.sources.catalog.find(key);
-    // Prefer the catalog's copy of the version. The pool's copy may still have encrypted
-    // environment variables, if the controllers lacked the key when it was created.
-    let known = found.as_ref().map(|found| &found.version);
-    let version = known.unwrap_or(&sandbox.pool.version);
+    let reject = |reason, detail| LaunchError::Platform(StartRejection { reason, detail });
+    // Only the catalog knows the version's isolation, so nothing starts without it.
+    let Some(runnable) = engine.sources.catalog.find(key) else {
+        return Err(reject(Reason::UnknownVersion, String::new()));
+    };
+    // The pool's copy of the version may still have encrypted environment variables, if the
+    // controllers lacked the key when it was created.
+    let version = &runnable.version;
     let config = &version.config;
-    let place = known.and_then(|version| version.placement());
-    let place = place.as_deref();
-    // Check that this worker belongs to the version's capacity provider. Gateways check this too,
-    // but a gateway may not know of a recent change yet.
-    let misplaced = place.filter(|place| !place.selector.selects(&engine.settings.labels));
-    let requested = found.as_ref().map(|found| found.requested.clone());
-    let requested = requested.unwrap_or_default();
+    let settings = runnable.sandbox.clone();
+    let settings = settings.map_err(|detail| reject(Reason::NotRunnable, detail))?;
+    let settings = sandbox.launched.settings.get_or_init(|| settings);
     // The function must not start while its environment variables cannot be decrypted, because it
     // would behave differently without them.
-    let is_encrypted = config.sealed_environment.is_some();
-    let encrypted = is_encrypted.then(|| ENVIRONMENT_IS_ENCRYPTED.to_owned());
-    let lacking = misplaced.map(WorkerPlacement::no_workers_message);
-    if let Some(detail) = lacking.or(requested.mistake).or(encrypted) {
-        return Err(LaunchError::Platform(StartRejection {
-            reason: Reason::NotRunnable,
-            detail,
-        }));
+    if config.sealed_environment.is_some() {
+        return Err(reject(
+            Reason::NotRunnable,
+            ENVIRONMENT_IS_ENCRYPTED.to_owned(),
+        ));
     }
     let endpoints = engine.sources.endpoint.sdk_endpoints();
     let facts = EnvironmentInputs {
@@ -446,13 +442,13 @@ async fn specify(
         pids_max: SANDBOX_PIDS,
         tmp_mib: config.ephemeral_storage_mib,
         hostname: HOST_NAME.into(),
-        network: if requested.is_isolated {
+        network: if settings.is_isolated {
             SandboxNetwork::Isolated
         } else {
             SandboxNetwork::Default
         },
         endpoint_address: endpoints.address,
-        driver: requested.driver,
+        driver: settings.driver.clone(),
         extensions,
     };
     Ok((spec, program.base))

@@ -192,6 +192,11 @@ impl Engine {
         let pool = pool.ok_or_else(|| reject(Reason::NoSandbox, 0))?;
         match pool.take(is_provisioned) {
             AcquiredSandbox::Nothing => Err(reject(Reason::NoSandbox, 0)),
+            // The next sweep stops all such sandboxes. None of them may run an invocation until then.
+            AcquiredSandbox::Warm(sandbox) if sandbox.has_other_isolation(&runnable) => {
+                sandbox.stop();
+                Err(reject(Reason::NoSandbox, pool.free_count()))
+            }
             taken => {
                 permit.on_admitted();
                 Ok(Admission {
@@ -269,6 +274,9 @@ impl Engine {
         let Some(runnable) = runnable.filter(|runnable| runnable.may_serve(key)) else {
             return Err(reject(No::UnknownVersion, String::new()));
         };
+        if let Err(detail) = &runnable.sandbox {
+            return Err(reject(No::NotRunnable, detail.clone()));
+        }
         let config = &runnable.version.config;
         // A runtime that can be built is missing after a restore, for example. The sandbox waits for it.
         let can_build = || {
@@ -350,8 +358,11 @@ impl Engine {
         self.metrics.capacity.set(self.capacity());
         self.sources.catalog.trim(|| self.running_functions());
         for pool in self.all_pools() {
-            let is_wanted = self.sources.catalog.contains(&pool.key)
-                || planted::is_planted(PlantedBug::OldVersionServed);
+            let runnable = self.sources.catalog.find(&pool.key);
+            if let Some(runnable) = &runnable {
+                pool.retire_other_isolation(runnable);
+            }
+            let is_wanted = runnable.is_some() || planted::is_planted(PlantedBug::OldVersionServed);
             let is_kept = is_wanted && !self.is_draining();
             if is_kept && self.sources.development.debugger(&pool.key).is_some() {
                 // An idle sandbox stays, because a debugger may be attached to it.

@@ -93,7 +93,10 @@ pub(crate) struct LaunchResources {
     pub(super) start_cache: OnceLock<Arc<crate::code::CodeDir>>,
     /// The memory that the sandbox shares with other copies of its snapshot.
     pub(super) shared_memory: OnceLock<Arc<crate::snapshots::budget::MemoryReservation>>,
-    /// Whether `hearth dev` or `hearth debug` changed the function after the sandbox was created.
+    /// The isolation with which the sandbox was created.
+    pub(super) settings: OnceLock<crate::catalog::SandboxSettings>,
+    /// Whether the function's isolation, or its code under `hearth dev` or `hearth debug`, changed
+    /// after the sandbox was created.
     pub(crate) is_outdated: AtomicBool,
     /// Whether the sandbox runs under a debugger.
     pub(crate) is_debugged: AtomicBool,

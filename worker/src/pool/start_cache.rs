@@ -237,7 +237,11 @@ impl Engine {
         key: &VersionKey,
     ) -> io::Result<BuildOutcome> {
         let sources = &self.sources;
-        let Some(runnable) = sources.catalog.find(key).filter(|_| !self.is_draining()) else {
+        let Some(runnable) = sources
+            .catalog
+            .find(key)
+            .filter(|found| found.is_native() && !self.is_draining())
+        else {
             return Ok(BuildOutcome::Skipped);
         };
         let version = &runnable.version;
@@ -268,14 +272,7 @@ impl Engine {
         if config.runs_code {
             spec.cwd.clone_from(&manifest.code_target);
             spec.env = builder_environment(manifest, key, &version.config, &self.settings.region);
-            // The code runs only where the function may run, and with the function's isolation.
-            spec.driver.clone_from(&runnable.requested.driver);
-            let labels = &self.settings.labels;
-            if version
-                .placement()
-                .is_some_and(|place| !place.selector.selects(labels))
-                || runnable.requested.mistake.is_some()
-                || version.config.sealed_environment.is_some()
+            if version.config.sealed_environment.is_some()
                 || wrapper(runtime, &spec.env).is_some()
                 || self.shared.memory.free_mib() < u64::from(config.memory_mib)
             {

@@ -486,6 +486,16 @@ impl VersionPool {
         }
     }
 
+    /// Retires the sandboxes that have another isolation than their version has now.
+    pub(super) fn retire_other_isolation(&self, runnable: &crate::catalog::RunnableVersion) {
+        let inner = self.inner();
+        for sandbox in inner.sandboxes.values() {
+            if sandbox.has_other_isolation(runnable) {
+                sandbox.launched.is_outdated.store(true, Ordering::Relaxed);
+            }
+        }
+    }
+
     /// Stops a sandbox, if it is still idle.
     pub(crate) fn evict(&self, id: SandboxId) {
         let sandbox = {

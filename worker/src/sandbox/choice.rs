@@ -15,15 +15,14 @@ use super::native::NativeDriver;
 use super::oci::OciDriver;
 use super::private::PrivateNetworks;
 
-/// The name of the native driver.
-pub const NATIVE: &str = "native";
+pub use hearth_core::isolation::NATIVE;
 
 /// The sandbox drivers of this worker, by name.
 #[derive(Debug)]
 pub struct DriverSet {
     native: Arc<NativeDriver>,
     others: BTreeMap<String, OciDriver>,
-    /// The name of the driver for functions that name none.
+    /// The name of the weakest driver that the worker allows.
     default: String,
 }
 
@@ -63,7 +62,7 @@ impl DriverSet {
 impl Driver for DriverSet {
     async fn start(&self, spec: SandboxSpec) -> Result<StartedSandbox, DriverError> {
         let name = spec.driver.as_deref().unwrap_or(&self.default);
-        if name == NATIVE {
+        if name == NATIVE && self.default == NATIVE {
             return self.native.start(spec).await;
         }
         match self.others.get(name) {

@@ -136,7 +136,9 @@ impl PrepareTasks {
                 Package::ensure(&self.engine.sources.code, &key.account, &runnable.version).await
             }
         };
-        if let Ok(package) = &ensured {
+        if let Ok(package) = &ensured
+            && runnable.is_native()
+        {
             self.engine.sources.compiling.enqueue(config, package);
             if let Ok(pack) = self.engine.sources.runtimes.pack(runtime) {
                 self.engine.start_cache(&pack, key, &runnable.version);

@@ -39,6 +39,7 @@ fn new_limits_reach_every_pool_and_the_region_stays() {
         region: "eu-west-1".into(),
         concurrency_limit: 350,
         code_storage_bytes: 1_000,
+        sandbox: Default::default(),
     };
     assert_eq!(state.apply(5, &command).0, Reply::Done);
     assert_eq!(state.region, "us-east-1");

@@ -51,6 +51,7 @@ pub(super) fn configured() -> State {
         region: "us-east-1".into(),
         concurrency_limit: 1_000,
         code_storage_bytes: 1_000,
+        sandbox: Default::default(),
     };
     assert_eq!(state.apply(1, &command).0, Reply::Done);
     state
@@ -170,6 +171,7 @@ pub(crate) fn history() -> Vec<Command> {
         region: "us-east-1".into(),
         concurrency_limit: 1_000,
         code_storage_bytes: 1_000,
+        sandbox: Default::default(),
     };
     vec![
         configure,

@@ -197,6 +197,7 @@ fn code_that_is_published_as_it_is_set_counts_twice() {
         region: "us-east-1".into(),
         concurrency_limit: 1_000,
         code_storage_bytes,
+        sandbox: Default::default(),
     };
     let publish = Command::ThenPublish {
         first: Box::new(update_code("f", None)),

@@ -339,6 +339,7 @@ mod tests {
             aliases: BTreeMap::from([("live".into(), alias)]),
             provisioned: BTreeMap::new(),
             attached: FunctionSettings::default(),
+            isolation: Default::default(),
             changed: 0,
         }
     }

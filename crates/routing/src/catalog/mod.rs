@@ -98,9 +98,7 @@ impl VersionEntry {
         };
         Self {
             terms: VersionSettings {
-                place: version
-                    .placement()
-                    .map(|place| Arc::new(place.into_owned())),
+                place: Some(Arc::new(function.placement(version))),
                 sandboxes_max: scaling.and_then(|scaling| scaling.max),
                 ..quotas.terms(function, key.version, version.config.memory_mib)
             },

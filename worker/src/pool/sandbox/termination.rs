@@ -31,6 +31,12 @@ impl Sandbox {
         let _ = self.launched.pack.set(Arc::clone(pack));
     }
 
+    /// Whether the sandbox was created with another isolation than its version has now.
+    pub(crate) fn has_other_isolation(&self, runnable: &crate::catalog::RunnableVersion) -> bool {
+        let own = self.launched.settings.get();
+        own.is_some_and(|own| runnable.sandbox.as_ref() != Ok(own))
+    }
+
     /// Whether the sandbox must start no more invocations.
     pub(crate) fn is_retired(&self, now: MonotonicMs) -> bool {
         let pack = self.launched.pack.get();

@@ -447,7 +447,7 @@ impl VersionQueue {
     /// Returns those of the workers on which the version may run.
     pub(crate) fn allowed(&self, workers: Arc<Vec<Arc<Worker>>>) -> Arc<Vec<Arc<Worker>>> {
         let terms = self.state().terms.clone();
-        if terms.place.is_none() {
+        if workers.iter().all(|worker| terms.allow(worker)) {
             return workers;
         }
         let allowed = workers.iter().filter(|worker| terms.allow(worker));

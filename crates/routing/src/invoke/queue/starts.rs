@@ -21,7 +21,11 @@ impl State {
     /// workers is connected, and records since when that is so. `workers` are those on which the
     /// version may run.
     pub(super) fn lacking(&mut self, workers: &[Arc<Worker>], now: MonotonicMs) -> Option<String> {
-        let place = self.terms.place.as_ref();
+        let place = self
+            .terms
+            .place
+            .as_ref()
+            .filter(|place| place.is_constrained());
         let place = place.filter(|_| !workers.iter().any(|w| w.tables.is_connected()));
         let lacking = place.map(|place| place.no_workers_message());
         match lacking {
