@@ -144,6 +144,7 @@ BAD = [
     ({"worker": {"options": {"tls": {"mode": "off"}}}}, "tls"),
     ({"controller": {"options": {"raft": None}}}, "null"),
     ({"accountId": 123456789012}, "accountId"),
+    ({"sandbox": "runc"}, "sandbox"),
     ({"workerLease": "soon"}, "workerLease"),
     ({"workerLease": "2000ms"}, "longer than 2s"),
     ({"workerLease": "9s", "controller": {"options": {"workers": {"silent_after": "1m"}}}}, "longer than 1m"),

@@ -50,12 +50,12 @@ build_release() { run cargo build --locked --release "${RELEASE_PACKAGES[@]}" --
 # Prints cargo's flag for PROFILE.
 profile_flag() { [ "$PROFILE" != release ] || echo --release; }
 
-# Installs the tools, builds Hearth, and installs CRIU and the two runtimes that nearly all tests use.
+# Installs the tools, builds Hearth, and installs CRIU, gVisor and the two runtimes that nearly all tests use.
 prepare() {
   authorize_sudo
   run scripts/setup
   if [ "$PROFILE" = release ]; then build_release; else build_debug; fi
-  run scripts/as-root "target/$PROFILE/hearth" runtime install python3.11 provided.al2023 criu --runtimes-dir $RUNTIMES
+  run scripts/as-root "target/$PROFILE/hearth" runtime install python3.11 provided.al2023 criu gvisor --runtimes-dir $RUNTIMES
 }
 
 # Installs these runtimes and the Debian packages that they need, and compiles their test functions.

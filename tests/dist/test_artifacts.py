@@ -23,7 +23,8 @@ CHART = DIST / f"hearth-{VERSION}.tgz"
 SBOM = DIST / f"hearth-{VERSION}-linux-{ARCH}.cdx.json"
 BUNDLE = DIST / f"hearth-{VERSION}-linux-{ARCH}-offline.tar"
 
-PACKAGE_RUNTIMES = {"python3.11", "provided.al2023", "criu"} | ({"nodejs22.x"} if ARCH == "amd64" else set())
+TOOLS = {"criu", "gvisor"}
+PACKAGE_RUNTIMES = {"python3.11", "provided.al2023"} | TOOLS | ({"nodejs22.x"} if ARCH == "amd64" else set())
 IMAGE_RUNTIMES = PACKAGE_RUNTIMES | {"python3.13"}
 
 BOOTSTRAP = """#!/bin/bash
@@ -151,7 +152,7 @@ def test_the_package_installs_offline_runs_functions_and_leaves_data_when_purged
     packs = "/var/lib/hearth/runtimes"
     for name in PACKAGE_RUNTIMES:
         run(inside, "hearth", "runtime", "import", f"/usr/share/hearth/runtimes/{name}.tar.gz", "--runtimes-dir", packs)
-    assert_functions_run(root, folder, packs, PACKAGE_RUNTIMES - {"criu"})
+    assert_functions_run(root, folder, packs, PACKAGE_RUNTIMES - TOOLS)
 
     (root / "etc/hearth").mkdir()
     (root / "etc/hearth/worker.toml").touch()
@@ -179,7 +180,7 @@ def test_the_image_runs_functions_of_all_its_runtimes(root, folder):
     assert set(os.listdir(packs)) == IMAGE_RUNTIMES
     staff = (packs / "python3.11/root/var/local").stat()
     assert (staff.st_gid, staff.st_mode & 0o7777) == (50, 0o2775)
-    assert_functions_run(root, folder, "/usr/share/hearth/packs", IMAGE_RUNTIMES - {"criu"})
+    assert_functions_run(root, folder, "/usr/share/hearth/packs", IMAGE_RUNTIMES - TOOLS)
 
 
 def test_the_image_is_also_in_the_format_of_docker_load():

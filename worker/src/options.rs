@@ -232,10 +232,11 @@ sandbox = "native"
 [oci]
 # [oci.runc]
 # program = "/usr/sbin/runc"
+# Replaces the gVisor of the pack:
 # [oci.gvisor]
-# program = "/usr/bin/runsc"
-# args = ["--platform=ptrace", "--network=host"]
-# user_namespace = false
+# program = "/usr/local/bin/runsc"
+# args = ["--platform=systrap", "--network=host", "--overlay2=none"]
+# user_namespace = true
 # exit_status = "run"
 
 # The resources that are prepared in advance for cold starts

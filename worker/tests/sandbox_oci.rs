@@ -42,7 +42,7 @@ mod tests {
                 args: vec!["oci-shim".into()],
             };
             let native = Arc::clone(&self.native);
-            OciDriver::open(runtime, shim, self.state_dir.clone(), native).expect("open")
+            OciDriver::open(runtime, shim, self.state_dir.clone(), native)
         }
 
         fn sh(&self, script: &str) -> SandboxSpec {

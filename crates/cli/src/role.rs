@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use hearth_core::isolation::GVISOR;
 use hearth_node::config::{self, DocumentedOptions};
 use hearth_node::net::SharedNet;
 use hearth_node::telemetry::{self, TelemetryGuard, TelemetryOptions};
@@ -18,7 +19,7 @@ use hearth_node::tls::NodeRole;
 use hearth_node::{NodeEnv, blocking};
 use hearth_worker::sandbox::choice::DriverSet;
 use hearth_worker::sandbox::native::{NativeConfig, NativeDriver, SpawnerCommand};
-use hearth_worker::sandbox::oci::OciDriver;
+use hearth_worker::sandbox::oci::{OciConfig, OciDriver};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
@@ -387,8 +388,8 @@ fn reachable_addr(listen: &str, controllers: &[String]) -> anyhow::Result<Option
     Ok(Some(SocketAddr::new(own, listen.port()).to_string()))
 }
 
-/// Returns the worker's sandbox drivers: the native driver and the OCI runtimes that the options
-/// configure.
+/// Returns the worker's sandbox drivers: the native driver, gVisor, and the OCI runtimes that the
+/// options configure.
 fn drivers(
     options: &hearth_worker::Options,
     native: Arc<NativeDriver>,
@@ -399,12 +400,22 @@ fn drivers(
         program: executable.to_owned(),
         args: vec![OsString::from("__oci-shim")],
     };
-    let mut others = BTreeMap::new();
+    let packs = std::path::absolute(&options.runtimes_dir).context("option runtimes_dir")?;
+    let mut runtimes = BTreeMap::from([(GVISOR.to_owned(), OciConfig::gvisor(&packs))]);
     for (name, runtime) in &options.oci {
-        let place = state_dir.join(name);
-        let driver = OciDriver::open(runtime.clone(), shim.clone(), place, Arc::clone(&native))
-            .with_context(|| format!("option oci.{name}"))?;
-        others.insert(name.clone(), driver);
+        if !runtime.program.is_file() {
+            let program = runtime.program.display();
+            bail!(
+                "option oci.{name}: there is no OCI runtime at {program}: install it, or remove the option"
+            );
+        }
+        runtimes.insert(name.clone(), runtime.clone());
+    }
+    let mut others = BTreeMap::new();
+    for (name, runtime) in runtimes {
+        let place = state_dir.join(&name);
+        let driver = OciDriver::open(runtime, shim.clone(), place, Arc::clone(&native));
+        others.insert(name, driver);
     }
     DriverSet::new(native, others, options.sandbox.clone()).context("option sandbox")
 }

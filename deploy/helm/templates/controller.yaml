@@ -29,6 +29,7 @@
       "admin_listen" (printf "%s:7480" .Values.listenHost)
       "region" .Values.region
       "peers" $peers
+      "accounts" (dict "sandbox" .Values.sandbox)
       "workers" (dict "lease" .Values.workerLease)
       "tls" (include "hearth.tls" $role | fromJson)
       "telemetry" (include "hearth.telemetry" . | fromJson) }}

@@ -13,6 +13,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use hearth_core::architecture::{ARM64, NATIVE};
 use hearth_core::function::{ENVIRONMENT_IS_ENCRYPTED, FunctionConfig, PackageType};
 use hearth_core::ids::MonotonicMs;
+use hearth_core::isolation::GVISOR;
 use hearth_core::limits::SANDBOX_PIDS;
 use hearth_core::vpc::VpcConfig;
 use hearth_node::telemetry::set_parent;
@@ -185,23 +186,22 @@ pub(super) async fn create(
     Ok((started, (package, credentials, lease)))
 }
 
-/// Waits until the function's runtime is installed, if this worker builds it on first use.
+/// Waits until the function's runtime is installed, and gVisor if the function needs it. Only a
+/// worker that builds them on first use waits.
 async fn wait_for_runtime(engine: &Engine, sandbox: &Sandbox) -> Result<(), LaunchError> {
-    let runtime = sandbox
-        .pool
-        .version
-        .config
-        .effective_runtime()
-        .unwrap_or_default();
-    engine
-        .sources
-        .installer
-        .ensure(runtime)
-        .await
-        .map_err(|detail| {
+    let runtime = sandbox.pool.version.config.effective_runtime();
+    let runnable = engine.sources.catalog.find(&sandbox.pool.key);
+    let settings = runnable.as_ref().and_then(|own| own.sandbox.as_ref().ok());
+    let needs_gvisor = settings.is_some_and(|own| own.driver.as_deref() == Some(GVISOR));
+    for pack in [runtime, needs_gvisor.then_some(GVISOR)] {
+        let installer = &engine.sources.installer;
+        let ensured = installer.ensure(pack.unwrap_or_default()).await;
+        ensured.map_err(|detail| {
             let reason = Reason::NotRunnable;
             LaunchError::Platform(StartRejection { reason, detail })
-        })
+        })?;
+    }
+    Ok(())
 }
 
 /// Returns the warnings with which the log of each sandbox starts, if the function does not run as

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use hearth_core::architecture::NATIVE;
 use hearth_core::function::CodeRef;
+use hearth_core::isolation::GVISOR;
 use hearth_core::runtime::RuntimeArchive;
 use hearth_node::development::Notices;
 use hearth_node::grpc::with_deadline;
@@ -47,6 +48,8 @@ pub(crate) struct AutomaticInstaller {
     data_dir: PathBuf,
     /// The runtimes that are built on first use.
     on_demand: Vec<String>,
+    /// Whether the operator provides gVisor, so that its pack is not needed.
+    has_own_gvisor: bool,
     notices: Notices,
     node_env: NodeEnv,
     source: Arc<dyn PackageSource>,
@@ -70,6 +73,7 @@ impl AutomaticInstaller {
             } else {
                 Vec::new()
             },
+            has_own_gvisor: options.oci.contains_key(GVISOR),
             notices: Notices::new(options.development_dir.as_deref()),
             node_env,
             source,
@@ -99,8 +103,8 @@ impl AutomaticInstaller {
 
     /// Whether this worker builds the runtime on first use.
     pub(crate) fn can_build(&self, name: &str) -> bool {
-        let is_tool = name == recipe::CRIU && !self.on_demand.is_empty();
-        is_tool || self.on_demand.iter().any(|known| known == name)
+        let is_tool = name == recipe::CRIU || (name == GVISOR && !self.has_own_gvisor);
+        (is_tool && !self.on_demand.is_empty()) || self.on_demand.iter().any(|known| known == name)
     }
 
     /// Builds a runtime on first use. Does nothing if it is installed, or if this worker does not

@@ -51,7 +51,10 @@ const RECIPES: [&str; 29] = [
 pub const CRIU: &str = "criu";
 
 /// The recipes of packs that are not runtimes.
-const TOOLS: [&str; 1] = [include_str!("../../recipes/criu.toml")];
+const TOOLS: [&str; 2] = [
+    include_str!("../../recipes/criu.toml"),
+    include_str!("../../recipes/gvisor.toml"),
+];
 
 /// The recipe fragments that several recipes extend. They are not runtimes by themselves.
 const PARTS: [&str; 5] = [

@@ -133,6 +133,9 @@ pub(crate) struct UpArgs {
     /// The controllers' options for the backups of this cluster's storage.
     #[arg(skip)]
     pub(crate) backup: Box<hearth_controller::BackupOptions>,
+    /// The weakest sandbox in which any function runs: native, or gvisor, which has its own kernel.
+    #[arg(long, default_value = "native", help_heading = "Functions")]
+    pub(crate) sandbox: hearth_core::isolation::MinimumSandbox,
     /// Label of a worker, by which capacity providers select workers. Ids start at 101. May be
     /// repeated.
     #[arg(long, value_name = "ID:NAME=VALUE", value_parser = worker_label, help_heading = "Functions")]

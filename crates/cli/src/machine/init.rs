@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use hearth_controller::enrollment::{self, MACHINE_ROLE, ROLES, SECRETS_FILE, SETTINGS_FILE};
+use hearth_core::isolation::MinimumSandbox;
 use hearth_node::NodeEnv;
 use hearth_node::config::Secret;
 use hearth_node::tls::{CaBundle, CertificateAuthority, NodeName, NodeRole, TlsOptions};
@@ -57,6 +58,10 @@ pub(crate) struct InitArgs {
     /// [default: this machine, if it has the role]
     #[arg(long, value_name = "HOST")]
     storage_host: Option<String>,
+    /// The weakest sandbox in which any function runs: native, or gvisor, which has its own kernel.
+    /// [default: native]
+    #[arg(long)]
+    sandbox: Option<MinimumSandbox>,
     /// TOML file with further options for all machines, in the tables [controller], [worker],
     /// [gateway] and [storage]. `hearth ROLE --sample` lists the options.
     #[arg(long, value_name = "FILE")]
@@ -145,21 +150,26 @@ impl InitArgs {
         Ok(())
     }
 
-    /// Splits the file of `--options` into one file for each role.
+    /// Splits the file of `--options`, together with `--sandbox`, into one file for each role.
     fn option_files(&self) -> anyhow::Result<BTreeMap<String, Secret>> {
-        let Some(path) = &self.options else {
-            return Ok(BTreeMap::new());
-        };
-        let tables: Option<toml::Table> = read_toml(path)?;
-        let tables = tables.with_context(|| format!("{} does not exist", path.display()))?;
+        let mut tables = toml::Value::Table(toml::Table::new());
+        if let Some(path) = &self.options {
+            let read: Option<toml::Table> = read_toml(path)?;
+            let read = read.with_context(|| format!("{} does not exist", path.display()))?;
+            tables = read.into();
+        }
+        if let Some(name) = self.sandbox.map(MinimumSandbox::name) {
+            let text = format!("controller.accounts.sandbox = '{name}'\nworker.sandbox = '{name}'");
+            crate::up::merge(&mut tables, toml::from_str::<toml::Table>(&text)?.into());
+        }
+        let tables: toml::Table = tables.try_into()?;
         let split = |(name, table): (String, toml::Value)| match (parse_role(&name), table) {
             (Ok(role), toml::Value::Table(table)) => Ok((
                 enrollment::options_file(role),
                 Secret(toml::to_string(&table)?),
             )),
             _ => bail!(
-                "`{name}` in {} is not one of the tables controller, worker, gateway and storage",
-                path.display()
+                "`{name}` in the file of --options is not one of the tables controller, worker, gateway and storage"
             ),
         };
         tables.into_iter().map(split).collect()

@@ -100,6 +100,10 @@ pub(crate) fn controller(
     };
     let options = hearth_controller::Options {
         iam,
+        accounts: hearth_controller::AccountOptions {
+            sandbox: args.sandbox,
+            ..hearth_controller::AccountOptions::default()
+        },
         backup: (*args.backup).clone(),
         node_id: node.id,
         cluster_id: cluster.cluster_id.clone(),
@@ -146,6 +150,7 @@ pub(crate) fn worker(
         data_dir: args.data_dir.join(format!("worker-{}", node.id)),
         controllers: controllers(cluster),
         runtimes_dir: args.runtimes_dir.clone(),
+        sandbox: args.sandbox.name().to_owned(),
         install_runtimes: !args.no_runtime_install,
         development_dir: Some(args.data_dir.join(crate::development::DIR)),
         memory_mib: Some(memory / workers),

@@ -1,7 +1,8 @@
 //! The options for an OCI runtime.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use hearth_core::isolation::GVISOR;
 use serde::{Deserialize, Serialize};
 
 /// An OCI runtime, as an operator configures it.
@@ -13,8 +14,8 @@ pub struct OciConfig {
     /// The runtime's global options, before the subcommand.
     #[serde(default)]
     pub args: Vec<String>,
-    /// Whether each sandbox gets a user namespace with its own ids. False for a runtime that brings
-    /// its own kernel, such as gVisor. Default true.
+    /// Whether each sandbox gets a user namespace with its own ids. Without one, the runtime's
+    /// processes are the host's root. Default true.
     #[serde(default = "yes")]
     pub user_namespace: bool,
     /// How the shim learns the exit status of the sandbox's program. Default
@@ -28,6 +29,19 @@ pub struct OciConfig {
 const KERNEL_THREADS: u32 = 128;
 
 impl OciConfig {
+    /// Returns the configuration of gVisor from its pack. The "host" network of a sandbox is its
+    /// own network namespace. The root is read-only, so it needs no overlay.
+    #[must_use]
+    pub fn gvisor(runtimes_dir: &Path) -> Self {
+        let args = ["--platform=systrap", "--network=host", "--overlay2=none"];
+        Self {
+            program: runtimes_dir.join(GVISOR).join("root/usr/bin/runsc"),
+            args: args.map(str::to_owned).into(),
+            user_namespace: true,
+            exit_status: ExitSource::Run,
+        }
+    }
+
     /// Returns the number of processes and threads that a sandbox needs on the host, so that its
     /// program can have `pids` of its own.
     ///

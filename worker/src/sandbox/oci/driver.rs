@@ -53,31 +53,23 @@ impl OciDriver {
     /// Returns a driver that creates sandboxes with `runtime`, from the parts of `native`.
     /// `state_dir` is exclusive to this driver. Leftovers from an earlier worker process are
     /// removed. That process's sandboxes were terminated when `native` was opened. Blocks briefly.
-    ///
-    /// # Errors
-    /// [`DriverError::Unsupported`] if the runtime's program does not exist.
+    #[must_use]
     pub fn open(
         runtime: OciConfig,
         shim: SpawnerCommand,
         state_dir: PathBuf,
         native: Arc<NativeDriver>,
-    ) -> Result<Self, DriverError> {
-        if !runtime.program.is_file() {
-            return Err(DriverError::Unsupported(format!(
-                "there is no OCI runtime at {}: install it, or take it out of the options",
-                runtime.program.display()
-            )));
-        }
+    ) -> Self {
         if let Err(error) = directory::create_empty(&state_dir) {
             let directory = state_dir.display();
             tracing::warn!(%error, %directory, "the bundles of earlier sandboxes cannot be removed; they contain environment variables of functions");
         }
-        Ok(Self {
+        Self {
             runtime,
             shim,
             state_dir,
             native,
-        })
+        }
     }
 
     /// Does the same as [`crate::sandbox::driver::Driver::start`].
@@ -85,6 +77,13 @@ impl OciDriver {
     /// # Errors
     /// The same errors.
     pub async fn start(&self, spec: SandboxSpec) -> Result<StartedSandbox, DriverError> {
+        // gVisor's pack may be installed while the worker runs.
+        if !self.runtime.program.is_file() {
+            return Err(DriverError::Unsupported(format!(
+                "its sandbox needs {}, which the worker lacks. For gVisor, run `hearth runtime install gvisor --cluster`",
+                self.runtime.program.display()
+            )));
+        }
         if !spec.extensions.programs.is_empty() {
             return Err(DriverError::Unsupported(
                 "OCI runtimes start no extensions: take the tag hearth:sandbox from the function, or the layer"
