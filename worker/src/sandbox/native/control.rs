@@ -39,6 +39,18 @@ pub(in crate::sandbox) trait Killer: Debug + Send + Sync {
     fn init(&self) -> Option<BorrowedFd<'_>> {
         None
     }
+
+    /// Sends SIGTERM to the first process, which is the runtime or forwards the signal to it.
+    fn terminate(&self) -> io::Result<()> {
+        let init = self.init().ok_or(io::ErrorKind::Unsupported)?;
+        sys::process::signal_process(init, libc::SIGTERM)
+    }
+
+    /// Returns a descriptor with which `setns` enters the sandbox's network namespace.
+    fn network(&self) -> io::Result<OwnedFd> {
+        let init = self.init().ok_or(io::ErrorKind::Unsupported)?;
+        init.try_clone_to_owned()
+    }
 }
 
 /// Kills a sandbox through the pidfd of its first process, whose death destroys the whole pid
@@ -166,14 +178,14 @@ fn exit_status(end: Option<ProgramExit>, was_out_of_memory: bool, was_killed: bo
     }
 }
 
-/// Creates a socket in the network namespace of a process. A separate thread does this and then
+/// Creates a socket in a network namespace. A separate thread does this and then
 /// exits, because no other code may run in that namespace.
-async fn socket_inside(pidfd: OwnedFd) -> io::Result<TcpSocket> {
+async fn socket_inside(network: OwnedFd) -> io::Result<TcpSocket> {
     let (done, created) = oneshot::channel();
     std::thread::Builder::new()
         .name("inside".to_owned())
         .spawn(move || {
-            let socket = setns(&pidfd, CloneFlags::CLONE_NEWNET)
+            let socket = setns(&network, CloneFlags::CLONE_NEWNET)
                 .map_err(io::Error::from)
                 .and_then(|()| socket2::Socket::new(Domain::IPV4, Type::STREAM, None));
             // The caller may have stopped waiting.
@@ -271,10 +283,8 @@ impl SandboxControl for LinuxControl {
     }
 
     fn terminate(&self) -> io::Result<()> {
-        // Init forwards the signal to the runtime.
-        let init = self.0.killer.get().and_then(|killer| killer.init());
-        let init = init.ok_or(io::ErrorKind::Unsupported)?;
-        sys::process::signal_process(init, libc::SIGTERM)
+        let killer = self.0.killer.get().ok_or(io::ErrorKind::Unsupported)?;
+        killer.terminate()
     }
 
     fn was_out_of_memory(&self) -> bool {
@@ -291,11 +301,9 @@ impl SandboxControl for LinuxControl {
     }
 
     async fn connect(&self, port: u16) -> io::Result<Box<dyn RuntimeApiStream>> {
-        let init = self.0.killer.get().and_then(|killer| killer.init());
-        let init = init
-            .ok_or(io::ErrorKind::Unsupported)?
-            .try_clone_to_owned()?;
-        let socket = socket_inside(init).await?;
+        let killer = self.0.killer.get().ok_or(io::ErrorKind::Unsupported)?;
+        let network = killer.network()?;
+        let socket = socket_inside(network).await?;
         let stream = socket.connect((Ipv4Addr::LOCALHOST, port).into()).await?;
         Ok(Box::new(stream))
     }

@@ -81,15 +81,15 @@ pub(super) fn output_pipe() -> io::Result<(Receiver, OwnedFd)> {
 /// The additional parts of a sandbox with extensions: a pipe for their output, and a socket to its
 /// init.
 #[derive(Debug)]
-pub(super) struct ExtensionChannels {
+pub(in crate::sandbox) struct ExtensionChannels {
     output: Receiver,
-    pub(super) write: OwnedFd,
+    pub(in crate::sandbox) write: OwnedFd,
     processes: NativeProcesses,
-    pub(super) inside: OwnedFd,
+    pub(in crate::sandbox) inside: OwnedFd,
 }
 
 impl ExtensionChannels {
-    pub(super) fn create() -> io::Result<Self> {
+    pub(in crate::sandbox) fn create() -> io::Result<Self> {
         let (output, write) = output_pipe()?;
         let (processes, inside) = NativeProcesses::create()?;
         Ok(Self {
@@ -100,9 +100,14 @@ impl ExtensionChannels {
         })
     }
 
+    /// Returns the worker's end of the socket to init.
+    pub(in crate::sandbox) fn socket(&self) -> &AsyncFd<OwnedFd> {
+        &self.processes.0
+    }
+
     /// Returns the worker's ends and closes the sandbox's ends, of which the sandbox has its own
     /// copies.
-    pub(super) fn into_started(self) -> StartedExtensions {
+    pub(in crate::sandbox) fn into_started(self) -> StartedExtensions {
         StartedExtensions {
             output: Box::new(self.output),
             processes: Box::new(self.processes),

@@ -4,20 +4,21 @@
 //! Unlike the ordinary init in [`super::init`], it does not exit with the runtime, because the
 //! extensions still have work to do. The worker decides when the sandbox ends.
 
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::os::fd::{AsFd, OwnedFd};
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
-use nix::unistd::{Pid, dup2_stderr, dup2_stdout};
+use nix::unistd::{Pid, dup2_stderr, dup2_stdout, geteuid};
 
 use super::init::{
-    InitPlan, confine, drop_privileges, fail, from_wait_status, prepare_program, report,
+    InitPlan, become_user, confine, drop_privileges, fail, from_wait_status, prepare_program,
+    report,
 };
 use super::wire::{INIT_REPORT_MAX, InitCommand, InitReport, ProcessReport, encode};
-use crate::sandbox::driver::SandboxProcess;
+use crate::sandbox::driver::{SANDBOX_GID, SANDBOX_UID, SandboxProcess};
 use crate::sandbox::sys;
 
 /// The additional input for a sandbox with extensions, prepared by the spawner before the clone.
@@ -30,9 +31,25 @@ pub(crate) struct SupervisionPlan {
     pub(crate) worker: OwnedFd,
 }
 
+/// The program of a function's runtime.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RuntimeProgram<'a> {
+    pub(super) cwd: &'a CStr,
+    pub(super) argv: &'a [CString],
+    pub(super) env: &'a [CString],
+}
+
+impl RuntimeProgram<'_> {
+    /// Replaces this process with the program. Returns only on failure.
+    pub(super) fn execute(self) -> std::io::Error {
+        sys::process::execute(&self.argv[0], self.argv, self.env)
+    }
+}
+
 struct Supervisor<'a> {
-    plan: &'a InitPlan,
-    socket: OwnedFd,
+    runtime: RuntimeProgram<'a>,
+    /// The socket to the spawner. The sandbox of an OCI runtime has none.
+    socket: Option<OwnedFd>,
     worker: OwnedFd,
     running: Vec<(Pid, SandboxProcess)>,
 }
@@ -54,18 +71,56 @@ pub(super) fn run(plan: &InitPlan, supervised: SupervisionPlan, socket: OwnedFd)
     if let Err(error) = drop_privileges(plan, &socket) {
         fail(&socket, error.step, error.errno)
     }
-    let mut children = SigSet::empty();
-    children.add(Signal::SIGCHLD);
-    let ends = children.thread_block().and_then(|()| {
-        SignalFd::with_flags(&children, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
-    });
-    let ends = match ends {
+    let ends = match watch_children() {
         Ok(ends) => ends,
         Err(errno) => fail(&socket, "watch children".to_owned(), errno as i32),
     };
     confine(plan, &socket);
+    let runtime = RuntimeProgram {
+        cwd: &plan.cwd,
+        argv: &plan.argv,
+        env: &plan.env,
+    };
+    let supervised = SupervisionPlan {
+        programs,
+        env,
+        output,
+        worker,
+    };
+    start_all(runtime, supervised, Some(socket), &ends)
+}
+
+/// Returns a descriptor that is readable when a child has exited.
+pub(super) fn watch_children() -> nix::Result<SignalFd> {
+    let mut children = SigSet::empty();
+    children.add(Signal::SIGCHLD);
+    children.thread_block()?;
+    SignalFd::with_flags(&children, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
+}
+
+/// Changes to the function's user in a child of an init that runs as the sandbox's root.
+pub(super) fn leave_root() -> nix::Result<()> {
+    if !geteuid().is_root() {
+        return Ok(());
+    }
+    become_user(SANDBOX_UID, SANDBOX_GID).map_err(|error| Errno::from_raw(error.errno))
+}
+
+/// Starts the extensions, and then executes the worker's commands.
+pub(super) fn start_all(
+    runtime: RuntimeProgram<'_>,
+    supervised: SupervisionPlan,
+    socket: Option<OwnedFd>,
+    ends: &SignalFd,
+) -> ! {
+    let SupervisionPlan {
+        programs,
+        env,
+        output,
+        worker,
+    } = supervised;
     let mut supervisor = Supervisor {
-        plan,
+        runtime,
         socket,
         worker,
         running: Vec::with_capacity(programs.len() + 1),
@@ -85,8 +140,10 @@ pub(super) fn run(plan: &InitPlan, supervised: SupervisionPlan, socket: OwnedFd)
     // Init closes its end of the extensions' output pipe, so that the worker sees EOF when the last
     // extension exits.
     drop(output);
-    report(&supervisor.socket, &InitReport::Started);
-    supervisor.serve(&ends)
+    if let Some(socket) = &supervisor.socket {
+        report(socket, &InitReport::Started);
+    }
+    supervisor.serve(ends)
 }
 
 impl Supervisor<'_> {
@@ -98,7 +155,7 @@ impl Supervisor<'_> {
     ) {
         match sys::process::fork_and_hold() {
             Ok(None) => {
-                let errno = match become_it() {
+                let errno = match leave_root().and_then(|()| become_it()) {
                     Ok(error) => error.raw_os_error().unwrap_or(Errno::EIO as i32),
                     Err(errno) => errno as i32,
                 };
@@ -152,10 +209,10 @@ impl Supervisor<'_> {
             .find(|(_, process)| *process == SandboxProcess::Runtime);
         match (serde_json::from_slice(&buffer[..length]), runtime) {
             (Ok(InitCommand::StartRuntime), None) => {
-                let plan = self.plan;
+                let program = self.runtime;
                 self.start(SandboxProcess::Runtime, || {
-                    prepare_program(&plan.cwd)?;
-                    Ok(sys::process::execute(&plan.argv[0], &plan.argv, &plan.env))
+                    prepare_program(program.cwd)?;
+                    Ok(program.execute())
                 });
                 if let Some((pid, SandboxProcess::Runtime)) = self.running.last() {
                     sys::process::forward_sigterm(*pid);
@@ -185,7 +242,9 @@ impl Supervisor<'_> {
                 // Stop forwarding SIGTERM to the runtime, because the kernel may soon give its
                 // process id to another process.
                 sys::process::forward_sigterm(Pid::from_raw(0));
-                report(&self.socket, &InitReport::Ended(end));
+                if let Some(socket) = &self.socket {
+                    report(socket, &InitReport::Ended(end));
+                }
             }
             self.report(&ProcessReport::Ended(process, end));
         }

@@ -18,6 +18,9 @@ use crate::sandbox::native::wire::StartFailure;
 /// The OCI specification version written to `config.json`. Every recent OCI runtime supports it.
 const OCI_VERSION: &str = "1.0.2";
 
+/// The capabilities of an init that runs as root in the sandbox's own kernel.
+const INIT_CAPABILITIES: [&str; 4] = ["CAP_KILL", "CAP_SETGID", "CAP_SETPCAP", "CAP_SETUID"];
+
 /// The paths of a sandbox's parts on the host, inside the shim's mount namespace.
 #[derive(Debug)]
 pub(super) struct BundlePaths {
@@ -34,6 +37,12 @@ pub(super) struct BundlePaths {
 pub(super) fn config(request: &ShimRequest, places: &BundlePaths) -> Value {
     let start = &request.start;
     let nothing: [&str; 0] = [];
+    // An init that runs as root changes to the function's user in each of its children.
+    let (uid, gid, kept) = if request.runtime.has_root_init() {
+        (0, 0, &INIT_CAPABILITIES[..])
+    } else {
+        (SANDBOX_UID, SANDBOX_GID, &nothing[..])
+    };
     let mut namespaces = vec![
         json!({"type": "pid"}),
         json!({"type": "ipc"}),
@@ -63,14 +72,14 @@ pub(super) fn config(request: &ShimRequest, places: &BundlePaths) -> Value {
         "root": {"path": places.root, "readonly": true},
         "process": {
             "terminal": false,
-            "user": {"uid": SANDBOX_UID, "gid": SANDBOX_GID, "umask": 0o022},
+            "user": {"uid": uid, "gid": gid, "umask": 0o022},
             "args": start.argv,
             "env": start.env,
             "cwd": start.cwd,
             "noNewPrivileges": true,
             "oomScoreAdj": 1000,
             "capabilities": {
-                "bounding": nothing, "effective": nothing, "inheritable": nothing, "permitted": nothing, "ambient": nothing,
+                "bounding": kept, "effective": kept, "inheritable": nothing, "permitted": kept, "ambient": nothing,
             },
             "rlimits": [
                 {"type": "RLIMIT_NOFILE", "soft": SANDBOX_DESCRIPTORS, "hard": SANDBOX_DESCRIPTORS},
@@ -209,6 +218,7 @@ mod tests {
             group: Some("/hearth/w/7".into()),
             join: None,
             thaw: None,
+            has_init: false,
             start: StartRequest {
                 key: 0,
                 root: "/packs/python".into(),
@@ -272,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_runtime_with_its_own_kernel_has_no_user_namespace() {
+    fn the_user_namespace_can_be_turned_off() {
         let config = config(&request(false), &places());
         assert!(config["linux"].get("uidMappings").is_none());
         let kinds = config["linux"]["namespaces"].as_array().unwrap();

@@ -42,6 +42,13 @@ impl OciConfig {
         }
     }
 
+    /// Whether every sandbox has Hearth's init, as the root of its user namespace. gVisor cannot
+    /// express the seccomp filter in its configuration, and does not protect process 1 from
+    /// processes of the same user.
+    pub(super) fn has_root_init(&self) -> bool {
+        self.exit_status == ExitSource::Run && self.user_namespace
+    }
+
     /// Returns the number of processes and threads that a sandbox needs on the host, so that its
     /// program can have `pids` of its own.
     ///

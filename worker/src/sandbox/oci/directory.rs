@@ -6,9 +6,12 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
+use nix::mount::{MsFlags, mount};
+
 use crate::sandbox::native::owners;
 use crate::sandbox::native::rootfs::c_string;
 use crate::sandbox::native::step::{StepContext as _, StepError};
+use crate::sandbox::native::wire::MountRequest;
 use crate::sandbox::sys::mount::{attach_tree, clone_tree};
 
 /// The file that lists the mounts that the calling thread sees.
@@ -66,6 +69,29 @@ pub(super) fn bind_mount(
         .step(|| format!("attach {}", place.display()))
 }
 
+/// Covers `/dev` of a read-only root with a tmpfs that has the mount points of files below `/dev`.
+/// gVisor needs each mount point in the host's view of the root too.
+pub(super) fn create_dev_mount_points(root: &Path, mounts: &[MountRequest]) -> io::Result<()> {
+    let dev = root.join("dev");
+    // The root may be a tenant's image, whose links must not be followed.
+    if !dev.symlink_metadata()?.is_dir() {
+        return Err(io::ErrorKind::NotADirectory.into());
+    }
+    let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
+    mount(Some("tmpfs"), &dev, Some("tmpfs"), flags, Some("mode=755"))?;
+    let names = mounts
+        .iter()
+        .filter_map(|one| one.target.strip_prefix("/dev/"));
+    for file in names.map(|name| dev.join(name)) {
+        if let Some(parent) = file.parent() {
+            fs::create_dir_all(parent)?;
+            fs::set_permissions(parent, Permissions::from_mode(0o755))?;
+        }
+        fs::write(file, "")?;
+    }
+    Ok(())
+}
+
 /// Whether something is mounted below a directory, according to lines of `id parent dev root
 /// MOUNTPOINT ...` (proc(5)).
 fn has_mounts(mountinfo: &str, directory: &Path) -> bool {
@@ -98,7 +124,7 @@ pub(super) fn write_secret(file: &Path, text: &str) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use nix::mount::{MsFlags, mount, umount};
+    use nix::mount::umount;
     use nix::sched::{CloneFlags, unshare};
 
     use super::*;

@@ -1,11 +1,12 @@
 //! The [`Driver`] for OCI runtimes. It takes parts from the native driver and starts a shim for
 //! each sandbox.
 
+use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
@@ -14,15 +15,17 @@ use tokio::io::unix::AsyncFd;
 use tokio::process::{Child, Command};
 use tokio::sync::oneshot;
 
-use super::config::{ExitSource, OciConfig};
+use super::config::OciConfig;
 use super::directory;
-use super::wire::{KILL, ShimRequest};
-use crate::sandbox::driver::{DriverError, SandboxSpec, StartedSandbox};
+use super::init_files::InitFiles;
+use super::wire::{KILL, ShimRequest, TERMINATE};
+use crate::sandbox::driver::{DriverError, SandboxControl as _, SandboxSpec, StartedSandbox};
 use crate::sandbox::native::control::{Killer, LinuxControl, Sandbox};
 use crate::sandbox::native::driver::{NativeDriver, SandboxParts};
+use crate::sandbox::native::processes::ExtensionChannels;
 use crate::sandbox::native::slots::Slot;
 use crate::sandbox::native::wire::{
-    INIT_REPORT_MAX, InitReport, ProgramExit, StartFailure, encode,
+    INIT_REPORT_MAX, InitReport, ProgramExit, StartFailure, StartRequest, encode,
 };
 use crate::sandbox::native::{SpawnerCommand, cgroup};
 use crate::sandbox::sys;
@@ -44,6 +47,7 @@ pub struct OciDriver {
     runtime: OciConfig,
     /// The command that starts a shim.
     shim: SpawnerCommand,
+    init: InitFiles,
     /// The directory for the bundles of running sandboxes.
     state_dir: PathBuf,
     native: Arc<NativeDriver>,
@@ -66,6 +70,7 @@ impl OciDriver {
         }
         Self {
             runtime,
+            init: InitFiles::find(&shim),
             shim,
             state_dir,
             native,
@@ -77,32 +82,14 @@ impl OciDriver {
     /// # Errors
     /// The same errors.
     pub async fn start(&self, spec: SandboxSpec) -> Result<StartedSandbox, DriverError> {
-        // gVisor's pack may be installed while the worker runs.
-        if !self.runtime.program.is_file() {
-            return Err(DriverError::Unsupported(format!(
-                "its sandbox needs {}, which the worker lacks. For gVisor, run `hearth runtime install gvisor --cluster`",
-                self.runtime.program.display()
-            )));
-        }
-        if !spec.extensions.programs.is_empty() {
-            return Err(DriverError::Unsupported(
-                "OCI runtimes start no extensions: take the tag hearth:sandbox from the function, or the layer"
-                    .to_owned(),
-            ));
-        }
+        self.check_installed()?;
         let program = spec.argv.first().cloned().unwrap_or_default();
-        let id = spec.id.clone();
         let uid_base = (!self.runtime.user_namespace).then_some(0);
         let mut spec = spec;
         spec.pids_max = self.runtime.host_pids(spec.pids_max);
-        // No file can be mounted in the `/dev` of an OCI runtime with its own kernel.
-        if self.runtime.exit_status != ExitSource::Process {
-            spec.root_overrides
-                .retain(|mount| !mount.target.starts_with("/dev"));
-        }
         let provided = self.native.provide(&spec, uid_base).await?;
         let SandboxParts {
-            request,
+            mut request,
             slot,
             network,
             listeners,
@@ -112,10 +99,14 @@ impl OciDriver {
             output_write,
             ..
         } = provided;
+        let has_extensions = !request.extensions.is_empty();
+        let has_init = has_extensions || self.runtime.has_root_init();
+        let init = has_init.then(|| self.add_init(&mut request)).transpose();
+        let init = init.map_err(setup("create the socket of a sandbox's init"))?;
         let request = ShimRequest {
             runtime: self.runtime.clone(),
-            directory: self.state_dir.join(&id),
-            id,
+            directory: self.state_dir.join(&spec.id),
+            id: spec.id,
             group: group.as_ref().map(|owned| owned.group().place()),
             join: group
                 .as_ref()
@@ -124,6 +115,7 @@ impl OciDriver {
                 .as_ref()
                 .and_then(|owned| owned.group().thaw())
                 .map(|(file, word)| (file, word.to_owned())),
+            has_init,
             start: request,
         };
         let mount = scratch
@@ -134,6 +126,10 @@ impl OciDriver {
         let (shim, socket) = self.launch()?;
         let mut descriptors = vec![network.as_fd(), output_write.as_fd()];
         descriptors.extend(mount.iter().map(AsFd::as_fd));
+        if let Some(init) = &init {
+            descriptors.push(init.inside.as_fd());
+            descriptors.extend(has_extensions.then(|| init.write.as_fd()));
+        }
         sys::net::send(socket.get_ref(), &encode(&request), &descriptors)
             .map_err(setup("send a request to the shim"))?;
         drop(output_write);
@@ -141,13 +137,18 @@ impl OciDriver {
             shim,
             socket: Arc::new(socket),
             sandbox,
+            network,
             slot,
         };
         let (response, answered) = oneshot::channel();
         // A separate task runs until the shim exits. If the caller stops waiting, the task still
         // shuts the new sandbox down cleanly.
-        tokio::spawn(started.run(program, response));
+        tokio::spawn(started.run(program.clone(), response));
         let control = answered.await.map_err(|_| DriverError::Closed)??;
+        if let Some(init) = init.as_ref().filter(|_| !has_extensions) {
+            wait_for_init(init, &control, program).await?;
+        }
+        let init = init.filter(|_| has_extensions);
         Ok(StartedSandbox {
             runtime_api: Box::new(listeners.runtime_api),
             endpoint: Box::new(listeners.endpoint),
@@ -155,9 +156,27 @@ impl OciDriver {
             traces: Some(listeners.traces),
             output: Box::new(output),
             control: Box::new(control),
-            // An OCI runtime cannot start extensions, so the function's runtime runs alone.
-            extensions: None,
+            extensions: init.map(ExtensionChannels::into_started),
         })
+    }
+
+    /// Checks for the runtime at each start, because gVisor's pack may arrive while the worker runs.
+    fn check_installed(&self) -> Result<(), DriverError> {
+        if self.runtime.program.is_file() {
+            return Ok(());
+        }
+        Err(DriverError::Unsupported(format!(
+            "its sandbox needs {}, which the worker lacks. For gVisor, run `hearth runtime install gvisor --cluster`",
+            self.runtime.program.display()
+        )))
+    }
+
+    /// Makes Hearth's init the sandbox's program, and sends it the original request.
+    fn add_init(&self, request: &mut StartRequest) -> io::Result<ExtensionChannels> {
+        let channels = ExtensionChannels::create()?;
+        sys::net::send(channels.socket().get_ref(), &encode(&*request), &[])?;
+        self.init.apply(request);
+        Ok(channels)
     }
 
     fn launch(&self) -> Result<(Child, AsyncFd<OwnedFd>), DriverError> {
@@ -184,11 +203,47 @@ fn setup(step: &str) -> impl FnOnce(io::Error) -> DriverError {
     |source| DriverError::Setup { step, source }
 }
 
+/// Waits until an init without extensions has executed the program.
+async fn wait_for_init(
+    init: &ExtensionChannels,
+    control: &LinuxControl,
+    program: String,
+) -> Result<(), DriverError> {
+    tokio::select! {
+        biased;
+        started = wait_until_started(init.socket(), program) => started,
+        // The sandbox's exit report tells the caller why, for example that its memory was too small.
+        _ = control.wait() => Ok(()),
+    }
+}
+
+/// Waits for the report of a shim or an init that the program was executed.
+async fn wait_until_started(socket: &AsyncFd<OwnedFd>, program: String) -> Result<(), DriverError> {
+    let report = tokio::time::timeout(START_DEADLINE, receive(socket)).await;
+    match report {
+        Ok(Ok(Some(InitReport::Started))) => Ok(()),
+        Ok(Ok(Some(InitReport::Failed(StartFailure::Exec { errno })))) => Err(DriverError::Exec {
+            program,
+            source: io::Error::from_raw_os_error(errno),
+        }),
+        Ok(Ok(Some(InitReport::Failed(StartFailure::Setup { step, errno })))) => {
+            Err(setup(&step)(io::Error::from_raw_os_error(errno)))
+        }
+        Ok(Ok(Some(InitReport::Ended(_) | InitReport::Failed(_)) | None)) => {
+            Err(DriverError::Closed)
+        }
+        Ok(Err(source)) => Err(setup("hear the shim")(source)),
+        Err(_) => Err(setup("wait for the shim")(io::ErrorKind::TimedOut.into())),
+    }
+}
+
 /// A sandbox that is being created, and later runs.
 struct ShimSandbox {
     shim: Child,
     socket: Arc<AsyncFd<OwnedFd>>,
     sandbox: Arc<Sandbox>,
+    /// The network namespace.
+    network: Arc<File>,
     /// The slot, released once the shim has exited.
     slot: Slot,
 }
@@ -201,9 +256,12 @@ impl ShimSandbox {
         program: String,
         response: oneshot::Sender<Result<LinuxControl, DriverError>>,
     ) {
-        match self.started(program).await {
+        match wait_until_started(&self.socket, program).await {
             Ok(()) => {
-                let killer = ShimKiller(Arc::clone(&self.socket));
+                let killer = ShimKiller {
+                    socket: Arc::clone(&self.socket),
+                    network: Arc::downgrade(&self.network),
+                };
                 let control = self.sandbox.on_started(Box::new(killer));
                 // The caller may have stopped waiting. The control handle is then dropped, which
                 // kills the sandbox.
@@ -214,27 +272,6 @@ impl ShimSandbox {
                 let _ = response.send(Err(error));
                 self.end(None).await;
             }
-        }
-    }
-
-    async fn started(&self, program: String) -> Result<(), DriverError> {
-        let report = tokio::time::timeout(START_DEADLINE, receive(&self.socket)).await;
-        match report {
-            Ok(Ok(Some(InitReport::Started))) => Ok(()),
-            Ok(Ok(Some(InitReport::Failed(StartFailure::Exec { errno })))) => {
-                Err(DriverError::Exec {
-                    program,
-                    source: io::Error::from_raw_os_error(errno),
-                })
-            }
-            Ok(Ok(Some(InitReport::Failed(StartFailure::Setup { step, errno })))) => {
-                Err(setup(&step)(io::Error::from_raw_os_error(errno)))
-            }
-            Ok(Ok(Some(InitReport::Ended(_) | InitReport::Failed(_)) | None)) => {
-                Err(DriverError::Closed)
-            }
-            Ok(Err(source)) => Err(setup("hear the shim")(source)),
-            Err(_) => Err(setup("wait for the shim")(io::ErrorKind::TimedOut.into())),
         }
     }
 
@@ -293,7 +330,11 @@ async fn receive(socket: &AsyncFd<OwnedFd>) -> io::Result<Option<InitReport>> {
 
 /// Kills an OCI sandbox by sending a message to its shim.
 #[derive(Debug)]
-struct ShimKiller(Arc<AsyncFd<OwnedFd>>);
+struct ShimKiller {
+    socket: Arc<AsyncFd<OwnedFd>>,
+    /// The reference is weak, because the namespace must not outlive the sandbox.
+    network: Weak<File>,
+}
 
 impl Killer for ShimKiller {
     fn needs_thawed(&self) -> bool {
@@ -302,8 +343,17 @@ impl Killer for ShimKiller {
         true
     }
 
+    fn terminate(&self) -> io::Result<()> {
+        sys::net::send(self.socket.get_ref(), TERMINATE, &[])
+    }
+
+    fn network(&self) -> io::Result<OwnedFd> {
+        let network = self.network.upgrade().ok_or(io::ErrorKind::NotFound)?;
+        network.as_fd().try_clone_to_owned()
+    }
+
     fn kill(&self) -> io::Result<()> {
-        match sys::net::send(self.0.get_ref(), KILL, &[]) {
+        match sys::net::send(self.socket.get_ref(), KILL, &[]) {
             // These errors are harmless: either the shim has exited, or its socket is full of
             // unread kill messages.
             Err(error)

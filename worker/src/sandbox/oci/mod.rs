@@ -16,6 +16,7 @@ mod bundle;
 mod config;
 mod directory;
 mod driver;
+mod init_files;
 pub mod shim;
 mod wire;
 

@@ -28,11 +28,11 @@ use nix::unistd::{Pid, setsid};
 use super::bundle::{self, BundlePaths};
 use super::config::ExitSource;
 use super::directory;
-use super::wire::ShimRequest;
-use crate::sandbox::native::owners;
+use super::wire::{ShimRequest, TERMINATE};
 use crate::sandbox::native::rootfs::c_string;
 use crate::sandbox::native::step::{StepContext, StepError};
 use crate::sandbox::native::wire::{InitReport, MESSAGE_MAX, ProgramExit, StartFailure, encode};
+use crate::sandbox::native::{oci_init, owners};
 use crate::sandbox::sys;
 use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOSUID, ATTR_RDONLY, attach_tree};
 
@@ -47,6 +47,10 @@ const CALL_PAUSE: Duration = Duration::from_millis(2);
 /// Runs the shim on the socket that is standard input. Returns the exit code of the process.
 #[must_use]
 pub fn main() -> ExitCode {
+    // The same command runs as the first process inside a sandbox.
+    if std::process::id() == 1 {
+        return oci_init::main();
+    }
     match serve() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -101,15 +105,16 @@ fn report(socket: &OwnedFd, message: &InitReport) -> Result<(), StepError> {
     }
 }
 
-/// Starts reading the worker's messages. Each message, and the closing of the connection, kills the
-/// sandbox. The returned channel signals that the connection has closed.
+/// Starts reading the worker's messages. Each message but [`TERMINATE`], and the closing of the
+/// connection, kills the sandbox. The returned channel signals that the connection has closed.
 fn listen(socket: Arc<OwnedFd>, shim: Arc<Shim>) -> Result<Receiver<()>, StepError> {
     let (closed, is_closed) = channel();
     let receive = move || {
         let mut word = [0; 16];
         loop {
             let received = sys::net::receive(&*socket, &mut word);
-            shim.kill();
+            let is_graceful = matches!(&received, Ok((length, _)) if word[..*length] == *TERMINATE);
+            shim.signal(if is_graceful { "TERM" } else { "KILL" });
             if !matches!(received, Ok((1.., _))) {
                 let _ = closed.send(());
                 return;
@@ -143,6 +148,9 @@ struct Shim {
     /// so that the pipe closes when the last process in the sandbox exits.
     output: Option<OwnedFd>,
     scratch: Option<OwnedFd>,
+    /// Init's socket to the worker, and the extensions' output pipe. They are passed like `output`.
+    init: Option<OwnedFd>,
+    extension_output: Option<OwnedFd>,
     /// The file that thaws the sandbox, and the text to write. It is opened at the start, because
     /// its path may disappear with the worker.
     thaw: Option<(fs::File, String)>,
@@ -159,6 +167,9 @@ impl Shim {
         };
         let (network, output) = (next("network")?, next("output")?);
         let scratch = request.start.scratch.then(|| next("/tmp")).transpose()?;
+        let init = request.has_init.then(|| next("init")).transpose()?;
+        let has_extensions = !request.start.extensions.is_empty();
+        let extension_output = has_extensions.then(|| next("extensions")).transpose()?;
         let open = |(path, word): &(PathBuf, String)| {
             let opened = fs::OpenOptions::new().write(true).open(path);
             let opened = opened.step(|| format!("open {}", path.display()));
@@ -170,6 +181,8 @@ impl Shim {
             network,
             output: Some(output),
             scratch,
+            init,
+            extension_output,
             thaw,
         })
     }
@@ -216,6 +229,12 @@ impl Shim {
         if let Some(output) = self.output.take() {
             let other = output.try_clone().step(|| "share the output".to_owned());
             making.stdout(other.map_err(setup)?).stderr(output);
+        }
+        if let Some(socket) = self.init.take() {
+            making.stdin(socket);
+        }
+        if let Some(output) = self.extension_output.take() {
+            making.stderr(output);
         }
         Ok(making)
     }
@@ -329,6 +348,10 @@ impl Shim {
             plain | ATTR_RDONLY,
             users.as_ref(),
         )?;
+        if self.request.runtime.exit_status == ExitSource::Run {
+            directory::create_dev_mount_points(&root, &start.mounts)
+                .step(|| "create the mount points in /dev".to_owned())?;
+        }
         let mut mounts = Vec::with_capacity(start.mounts.len());
         for (number, wanted) in start.mounts.iter().enumerate() {
             let place = directory.join(format!("mount{number}"));
@@ -439,15 +462,15 @@ impl Shim {
         }
     }
 
-    /// Kills every process of the sandbox. A process that has exited is not an error. Errors are
+    /// Sends a signal to the sandbox's first process. A process that has exited is not an error. Errors are
     /// ignored, because no caller could handle them.
-    fn kill(&self) {
+    fn signal(&self, name: &str) {
         if let Some((file, word)) = &self.thaw {
             let mut file = file;
             let _ = file.write_all(word.as_bytes());
         }
         let mut kill = self.runtime("kill");
-        kill.arg(&self.request.id).arg("KILL");
+        kill.arg(&self.request.id).arg(name);
         let _ = Self::run_to_end(kill);
     }
 

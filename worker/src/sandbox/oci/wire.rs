@@ -13,7 +13,8 @@ use super::config::OciConfig;
 use crate::sandbox::native::wire::StartRequest;
 
 /// The first message. Its descriptors are the network namespace, the output pipe and, if
-/// `start.scratch`, the mount for `/tmp`.
+/// `start.scratch`, the mount for `/tmp`. With `has_init`, init's socket follows, and the pipe for
+/// the output of `start.extensions` if there are any.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ShimRequest {
     pub(super) runtime: OciConfig,
@@ -31,9 +32,14 @@ pub(super) struct ShimRequest {
     /// be able to do this itself, because a frozen gVisor receives no message and the worker may
     /// have exited.
     pub(super) thaw: Option<(PathBuf, String)>,
+    /// Whether the program of `start` is Hearth's init.
+    pub(super) has_init: bool,
     pub(super) start: StartRequest,
 }
 
-/// The message that orders the shim to kill the sandbox. It is the only kind of message after the
-/// first. When the connection closes, the shim also kills the sandbox, and then cleans up.
+/// The message that orders the shim to kill the sandbox. When the connection closes, the shim
+/// also kills the sandbox, and then cleans up.
 pub(super) const KILL: &[u8] = b"kill";
+
+/// The message that orders the shim to send SIGTERM to the sandbox's first process.
+pub(super) const TERMINATE: &[u8] = b"terminate";
