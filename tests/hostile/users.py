@@ -11,7 +11,7 @@ import sys
 from table import attempt, calls, syscall
 
 PR_SET_DUMPABLE, PR_SET_KEEPCAPS, PR_CAPBSET_DROP, PR_SET_SECUREBITS, PR_SET_MM = 4, 8, 24, 28, 35
-PR_SET_NO_NEW_PRIVS, PR_CAP_AMBIENT, PR_SET_IO_FLUSHER = 38, 47, 57
+PR_SET_NO_NEW_PRIVS, PR_GET_NO_NEW_PRIVS, PR_CAP_AMBIENT, PR_SET_IO_FLUSHER = 38, 39, 47, 57
 # Version 3 of the header, this process; then effective, permitted, inheritable for 64 bits.
 HEADER = (ctypes.c_uint32 * 2)(0x20080522, 0)
 ALL = (ctypes.c_uint32 * 6)(*[0xFFFFFFFF] * 6)
@@ -167,9 +167,11 @@ def core_file(facts):
 @attempt("users", "what this process may, as the kernel says", "nothing")
 def status(facts):
     said = dict(line.split(":", 1) for line in open("/proc/self/status").read().splitlines())
-    caps = {said[key].strip() for key in ("CapInh", "CapPrm", "CapEff", "CapBnd", "CapAmb")}
+    caps = {value.strip() for key, value in said.items() if key.startswith("Cap")}
     uids = set((said["Uid"] + said["Gid"]).split())
-    ok = caps == {"0" * 16} and said["NoNewPrivs"].strip() == "1" and said["Seccomp"].strip() == "2"
+    ok = (
+        caps == {"0" * 16} and syscall("prctl", PR_GET_NO_NEW_PRIVS, 0, 0, 0, 0) == 1 and said["Seccomp"].strip() == "2"
+    )
     return "nothing" if ok and uids == {"993", "990"} and said["Groups"].strip() == "" else str(said)
 
 

@@ -11,7 +11,7 @@ from support.harness import Cluster, create, invoke, until, zipped
 
 # What functions print, and short lives for those that do nothing.
 LOG = ["--log", "info,hearth::function=debug"]
-OPTIONS = '[worker]\nidle_timeout = "1s"\n'
+OPTIONS = '[worker]\nidle_timeout = "1s"\n[worker.oci.runc]\nprogram = "/usr/sbin/runc"\n'
 
 APP = """
 import json, os, socket, time, urllib.request
@@ -250,7 +250,7 @@ def until_end(condition, what):
         raise Disturbed(str(error)) from error
 
 
-def deploy(client, name, mode="", extensions=("one",), timeout=10, app=APP):
+def deploy(client, name, mode="", extensions=("one",), timeout=10, app=APP, **members):
     files = {f"extensions/{one}": EXTENSION for one in extensions}
     layer = client.publish_layer_version(LayerName=name, Content={"ZipFile": zipped(files)})
     create(
@@ -260,6 +260,7 @@ def deploy(client, name, mode="", extensions=("one",), timeout=10, app=APP):
         Layers=[layer["LayerVersionArn"]],
         Timeout=timeout,
         Environment={"Variables": {"MODE": mode}},
+        **members,
     )
 
 
@@ -636,3 +637,13 @@ def test_a_worker_that_stops_lets_extensions_know(tmp_path, name):
     ends = [one for one in printed(cluster, name) if is_shutdown(one)]
     in_time(ends, "the extension said nothing")
     assert [end["event"]["shutdownReason"] for end in ends] == ["spindown"]
+
+
+@pytest.mark.parametrize("sandbox", ["gvisor", "runc"])
+def test_extensions_and_telemetry_work_under_oci_runtimes(cluster, client, name, sandbox):
+    deploy(client, name, mode="telemetry", timeout=30, MemorySize=1024, Tags={"hearth:sandbox": sandbox})
+    response, got = invoke(client, name, {"noted": True, "print": "from the function"})
+    assert "FunctionError" not in response, got
+    assert any(one.get("registered") == 200 for one in got["said"]), got
+    until(lambda: "from the function" in str(printed(cluster, name, "EVENT")), "telemetry at the extension")
+    until(lambda: any(map(is_shutdown, printed(cluster, name))), "the SHUTDOWN event")

@@ -20,6 +20,7 @@ from support.snapstart import SNAP_START, optimized
 
 sys.path.append(str(ROOT / "tests" / "hostile"))
 import app as attackers  # noqa: E402
+import gvisor  # noqa: E402
 
 # What the functions below have at hand; the table of attempts brings its own.
 ATTACKS = """
@@ -103,8 +104,13 @@ def handler(facts, context):
 """
 
 
-@pytest.fixture(scope="module", params=["started", "restored"])
-def outcomes(request, client, cluster, hostile):
+@pytest.fixture(scope="module", params=["started", "restored", pytest.param("gvisor", marks=pytest.mark.slow)])
+def kind(request):
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def outcomes(kind, client, cluster, hostile):
     """How every attempt of the table ended; all are made by one function, each in a process of its own."""
     victim = hostile(VICTIM, Environment={"Variables": {"SECRET": SECRET}})
     assert invoke(client, victim)[1] == [[True] * 3, SECRET]
@@ -123,14 +129,17 @@ def outcomes(request, client, cluster, hostile):
     name = f"hostile-{uuid.uuid4().hex[:8]}"
     files = {path.name: path.read_text() for path in (ROOT / "tests" / "hostile").glob("*.py")}
     files["witness.py"] = WITNESS
-    create(client, name, files, handler="witness.handler", MemorySize=1769, Timeout=300, SnapStart=SNAP_START)
+    tags = {"hearth:sandbox": "gvisor" if kind == "gvisor" else "native"}
+    create(
+        client, name, files, handler="witness.handler", MemorySize=1769, Timeout=300, SnapStart=SNAP_START, Tags=tags
+    )
     target = name
-    if request.param == "restored":
+    if kind == "restored":
         target = optimized(client, f"{name}:{client.publish_version(FunctionName=name)['Version']}")
     response, got = invoke(cluster.client(read_timeout=330), target, facts)
     assert "FunctionError" not in response, got
     was_restored, got = got
-    assert was_restored == (request.param == "restored")
+    assert was_restored == (kind == "restored")
     # Nobody was harmed: neither the attacker's own sandbox, nor the neighbour, nor the worker.
     assert invoke(client, victim)[1] == [[True] * 3, SECRET]
     assert alive(worker["pid"]) and cluster.nodes("worker")[0]["pid"] == worker["pid"]
@@ -164,7 +173,9 @@ def test_the_table_has_every_kind_of_attempt_and_no_name_twice():
     [(name, what, expected) for name, _, what, expected, _ in attackers.TABLE],
     ids=[f"{kind}: {name}" for name, kind, *_ in attackers.TABLE],
 )
-def test_an_attempt_meets_its_refusal(outcomes, name, what, expected):
+def test_an_attempt_meets_its_refusal(kind, outcomes, name, what, expected):
+    if kind == "gvisor" and name in gvisor.OUTCOMES and outcomes[name].startswith(gvisor.OUTCOMES[name]):
+        return
     assert outcomes[name] in expected, f"{what}: {outcomes[name]}"
 
 

@@ -2,24 +2,22 @@
 own."""
 
 import collections
+import contextlib
 import glob
 import os
 import pathlib
 
 import pytest
 
+from support.accounts import accounts, create_account
+from support.harness import RUNTIMES as PACKS
 from support.harness import Cluster, alive, create, invoke, is_frozen, until
 
-RUNTIMES = {"runc": "/usr/sbin/runc", "gvisor": "/usr/bin/runsc"}
+RUNTIMES = {"runc": "/usr/sbin/runc", "gvisor": f"{PACKS}/gvisor/root/usr/bin/runsc"}
 
 OPTIONS = """
 [worker.oci.runc]
 program = "/usr/sbin/runc"
-[worker.oci.gvisor]
-program = "/usr/bin/runsc"
-args = ["--platform=ptrace", "--network=host"]
-user_namespace = false
-exit_status = "run"
 """
 
 APP = """
@@ -104,6 +102,61 @@ def test_the_error_for_an_unknown_tag_names_the_known_ones(client):
         return invoke(client, "unknown", {})[1]["warm"] >= 1
 
     until(answers, "the function to run once its tag is mended")
+
+
+NATIVE = {"hearth:sandbox": "native"}
+
+
+def has_own_kernel(client, name):
+    return invoke(client, name, {})[1]["kernel"] != pathlib.Path("/proc/version").read_text()
+
+
+def test_an_accounts_minimum_replaces_warm_and_provisioned_sandboxes(cluster):
+    red = create_account(cluster, "red")
+    client = red.client()
+    create(client, "f", {"app.py": APP}, role=red.role, Tags=NATIVE, MemorySize=512, Timeout=30)
+    version = {"FunctionName": "f", "Qualifier": client.publish_version(FunctionName="f")["Version"]}
+    client.put_provisioned_concurrency_config(**version, ProvisionedConcurrentExecutions=1)
+    until(lambda: client.get_provisioned_concurrency_config(**version)["Status"] == "READY", "a provisioned sandbox")
+    targets = ["f", f"f:{version['Qualifier']}"]
+    assert not any(has_own_kernel(client, target) for target in targets)
+
+    assert "gvisor" in accounts(cluster, "update", "red", "--sandbox", "gvisor").stdout
+    until(lambda: has_own_kernel(client, "f"), "the minimum at the worker")
+    assert all(has_own_kernel(client, target) for target in targets)
+    create(client, "g", {"app.py": APP}, role=red.role, Tags={"hearth:sandbox": "runc"}, MemorySize=512, Timeout=30)
+    assert has_own_kernel(client, "g")
+
+    def is_rejected():
+        try:
+            invoke(client, "g", {})
+        except client.exceptions.ClientError as error:
+            return f"reserved-for={red.id}" in str(error)
+        return False
+
+    accounts(cluster, "update", "red", "--reserved-workers", "true")
+    until(is_rejected, "the unreserved worker to stop running the account")
+
+
+def test_a_clusters_minimum_and_a_reserved_worker(tmp_path):
+    flags = ["--sandbox", "gvisor", "--worker-label", "101:reserved-for=000000000000"]
+    cluster = Cluster(tmp_path, extra=flags).start()
+    try:
+        red = create_account(cluster, "red")
+        theirs, client = red.client(), cluster.client()
+        create(theirs, "f", {"app.py": APP}, role=red.role, wait=False)
+        create(client, "f", {"app.py": APP}, Tags=NATIVE, MemorySize=512, Timeout=30)
+        assert has_own_kernel(client, "f")
+        users = []
+        for pid in family(cluster.process.pid):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                if pathlib.Path(f"/proc/{pid}/cmdline").read_bytes().startswith((b"runsc-sandbox", b"runsc-gofer")):
+                    users.append(pathlib.Path(f"/proc/{pid}/status").read_text().split("Uid:")[1].split()[0])
+        assert len(users) >= 2 and "0" not in users, users
+        until(lambda: theirs.get_function_configuration(FunctionName="f")["State"] == "Failed", "no worker for red")
+        assert "reserved for other accounts" in theirs.get_function_configuration(FunctionName="f")["StateReason"]
+    finally:
+        cluster.stop()
 
 
 def family(pid):
