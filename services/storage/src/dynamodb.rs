@@ -1,32 +1,39 @@
 //! DynamoDB: tables in a SQLite database. The crate dynoxide executes the operations; this module
 //! puts this cluster's region and account into ARNs. `streams` adds what table streams need,
 //! `noop_writes` suppresses stream records for no-op writes, and `tables` adds missing response
-//! members.
+//! members. `space` and `copies` limit the disk space and the memory of a write.
 
+mod copies;
 mod expiry;
 mod names;
 mod noop_writes;
+mod space;
 mod streams;
 mod tables;
 
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dynoxide::streams::{LOCAL_ACCOUNT, LOCAL_REGION};
 use dynoxide::{Database, DynoxideError};
 use hearth_node::clock::SharedClock;
 use hearth_node::{NodeEnv, blocking};
 use http::StatusCode;
+use rusqlite::Connection;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing::{error, warn};
 
+use self::space::Effect;
 use crate::json::{Backend, JsonFrontend, JsonResponse, RequestFailure};
 use crate::limits::{self, LimitError};
+use crate::space::{BLOCK_BYTES, Space, usage};
 use crate::{Options, StartError};
 
 /// The name of the database in the directory.
 pub(crate) const DATABASE: &str = "tables.sqlite";
+/// The maximum number of tables of an account, as on AWS. SQLite keeps all schemas in memory.
+const TABLES_MAX: u64 = 2_500;
 /// The response to operations that dynoxide lacks.
 const UNKNOWN_OPERATION: &str =
     r#"{"__type":"com.amazon.coral.service#UnknownOperationException"}"#;
@@ -35,8 +42,10 @@ const UNKNOWN_OPERATION: &str =
 pub(crate) struct Tables {
     database: Database,
     file: PathBuf,
-    /// Held by the one request that may create a table or an index.
-    naming: Mutex<()>,
+    /// A second connection to the database. It is held by the one request that may write, so that
+    /// what the request has checked stays true.
+    writer: Mutex<Connection>,
+    space: Space,
     clock: SharedClock,
     /// The region and account in the ARNs that clients see. The next field has those that dynoxide
     /// uses internally.
@@ -64,6 +73,7 @@ impl ArnScope {
 /// Opens the tables of a directory.
 pub(crate) async fn open(
     options: Options,
+    space: &Space,
     node_env: &NodeEnv,
 ) -> Result<JsonFrontend<Tables>, StartError> {
     let Options {
@@ -75,24 +85,28 @@ pub(crate) async fn open(
         ..
     } = options;
     let file = dir.join(DATABASE);
-    let path = file.clone();
+    let (path, shared) = (file.clone(), space.clone());
     let opened = blocking::run(move || {
         let failed = |text: String| StartError::Database(text);
         std::fs::create_dir_all(&dir)?;
+        let mut writer = usage::open(&path).map_err(|error| failed(error.to_string()))?;
         let opened = Database::new(&path.to_string_lossy());
         let database = opened.map_err(|error| failed(error.to_string()))?;
-        let prepared =
-            streams::create_indexes(&path).and_then(|()| noop_writes::create_triggers(&path));
+        let prepared = streams::create_indexes(&path)
+            .and_then(|()| noop_writes::create_triggers(&path))
+            .and_then(|()| space::count_tables(&mut writer));
         prepared.map_err(|error| failed(error.to_string()))?;
-        Ok::<_, StartError>(database)
+        shared.settle(Tables::NAME, &writer);
+        Ok::<_, StartError>((database, writer))
     });
-    let database = opened
+    let (database, writer) = opened
         .await
         .map_err(|error| StartError::Database(error.to_string()))??;
     let tables = Tables {
         database,
         file,
-        naming: Mutex::default(),
+        writer: Mutex::new(writer),
+        space: space.clone(),
         clock: node_env.clock.clone(),
         ours: ArnScope::new(&region, &account),
         theirs: ArnScope::new(LOCAL_REGION, LOCAL_ACCOUNT),
@@ -113,12 +127,90 @@ fn error_response(error: &DynoxideError) -> JsonResponse {
     )
 }
 
+impl Tables {
+    fn writer(&self) -> MutexGuard<'_, Connection> {
+        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Checks and executes an operation. Returns `None` if there is no such operation.
+    fn execute(
+        &self,
+        owner: &str,
+        operation: &str,
+        text: &str,
+    ) -> Option<dynoxide::Result<String>> {
+        let effect = Effect::of_request(operation, text);
+        let mut writer = (!effect.is_read).then(|| self.writer());
+        if !effect.is_read && !effect.adds_data {
+            self.space.make_room();
+        }
+        let mut reservation = self.space.reserve(owner);
+        let mut check = || {
+            if matches!(operation, "CreateTable" | "UpdateTable") {
+                names::check(&self.file, text)?;
+            }
+            copies::check(&self.database, &effect.parts)?;
+            let Some(writer) = writer.as_deref().filter(|_| effect.adds_data) else {
+                return Ok(None);
+            };
+            if operation == "CreateTable" && usage::resources(writer, owner)? >= TABLES_MAX {
+                let text = format!("An account can have {TABLES_MAX} tables. Delete one first.");
+                return Err(DynoxideError::LimitExceededException(text));
+            }
+            let mut bytes = BLOCK_BYTES + text.len() as u64;
+            for table in &effect.indexed {
+                bytes += usage::bytes(writer, table)?;
+            }
+            // SDKs retry `LimitExceededException`, which would not help.
+            let unwritten = reservation.grow(bytes).map(Some);
+            unwritten.map_err(|error| DynoxideError::ValidationException(error.to_string()))
+        };
+        let _unwritten = match check() {
+            Ok(unwritten) => unwritten,
+            Err(error) => return Some(Err(error)),
+        };
+        drop(effect);
+        let done = call(&self.database, operation, text)?;
+        if let Some(writer) = writer.as_deref_mut() {
+            if done.is_ok()
+                && Self::NOT_ATOMIC.contains(&operation)
+                && let Err(error) = self.follow_schema(writer, operation, text)
+            {
+                warn!(%error, operation, "the triggers of a table cannot be updated yet");
+            }
+            self.space.settle(Self::NAME, writer);
+        }
+        Some(done)
+    }
+
+    /// Updates the triggers and the counts after a table or an index was created or deleted.
+    fn follow_schema(
+        &self,
+        writer: &mut Connection,
+        operation: &str,
+        text: &str,
+    ) -> rusqlite::Result<()> {
+        if operation == "DeleteTable" {
+            let request: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
+            let table = request["TableName"].as_str().unwrap_or_default();
+            while space::delete_stream_records(writer, table)? {
+                self.space.settle(Self::NAME, writer);
+            }
+        }
+        space::count_tables(writer)?;
+        if operation == "CreateTable" {
+            noop_writes::create_triggers(&self.file)?;
+        }
+        Ok(())
+    }
+}
+
 impl Backend for Tables {
     const NAME: &'static str = "dynamodb";
     const CONTENT_TYPE: &'static str = "application/x-amz-json-1.0";
     const NOT_ATOMIC: &'static [&'static str] = &["CreateTable", "DeleteTable", "UpdateTable"];
 
-    fn respond(&self, operation: &str, body: &[u8]) -> JsonResponse {
+    fn respond(&self, owner: &str, operation: &str, body: &[u8]) -> JsonResponse {
         if let Err(error) = limits::check_request(body) {
             return error_response(&match error {
                 LimitError::Document(text) => DynoxideError::SerializationException(text),
@@ -127,26 +219,12 @@ impl Backend for Tables {
             });
         }
         let text = rewrite_arns(&String::from_utf8_lossy(body), &self.ours, &self.theirs);
-        let naming = matches!(operation, "CreateTable" | "UpdateTable")
-            .then(|| self.naming.lock().unwrap_or_else(PoisonError::into_inner));
-        if naming.is_some()
-            && let Err(error) = names::check(&self.file, &text)
-        {
-            return error_response(&error);
-        }
-        match call(&self.database, operation, &text) {
+        match self.execute(owner, operation, &text) {
             None => (StatusCode::BAD_REQUEST, UNKNOWN_OPERATION.to_owned()),
-            Some(Ok(text)) => {
-                if operation == "CreateTable"
-                    && let Err(error) = noop_writes::create_triggers(&self.file)
-                {
-                    warn!(%error, "the stream of a table will have writes that change nothing");
-                }
-                (
-                    StatusCode::OK,
-                    rewrite_arns(&text, &self.theirs, &self.ours),
-                )
-            }
+            Some(Ok(text)) => (
+                StatusCode::OK,
+                rewrite_arns(&text, &self.theirs, &self.ours),
+            ),
             Some(Err(error)) => {
                 if error.status_code() >= 500 {
                     error!(%error, operation, "a request to DynamoDB failed");
@@ -160,6 +238,10 @@ impl Backend for Tables {
                 (status, text.replace(&self.theirs.part, &self.ours.part))
             }
         }
+    }
+
+    fn space(&self) -> &Space {
+        &self.space
     }
 
     fn problem(problem: RequestFailure, text: String) -> JsonResponse {
@@ -179,6 +261,10 @@ impl Backend for Tables {
         if let Err(error) = streams::trim(&self.file, self.clock.unix_ms()) {
             warn!(%error, "old records of DynamoDB's streams cannot be deleted");
         }
+        if let Err(error) = space::count_tables(&mut self.writer()) {
+            warn!(%error, "the space of DynamoDB's tables cannot be counted");
+        }
+        while self.space.settle(Self::NAME, &self.writer()) {}
     }
 }
 
@@ -324,6 +410,8 @@ operations! {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -346,6 +434,49 @@ mod tests {
             let text = |name: &str| format!(r#"{{"TableName":"{name}"}}"#);
             assert_eq!(rewrite_arns(&text(name), &ours, &theirs), text(table));
         }
+    }
+
+    #[test]
+    fn an_account_at_its_quota_can_delete_and_write_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join(DATABASE);
+        let writer = Mutex::new(usage::open(&file).unwrap());
+        let tables = Tables {
+            database: Database::new(&file.to_string_lossy()).unwrap(),
+            file,
+            writer,
+            space: Space::with_free_bytes(u64::MAX),
+            clock: NodeEnv::system().clock,
+            ours: ArnScope::new("r", "1"),
+            theirs: ArnScope::new(LOCAL_REGION, LOCAL_ACCOUNT),
+        };
+        tables.space.set_quota("111111111111", Some(250_000));
+        let succeeds = |operation: &str, mut input: serde_json::Value| {
+            input["TableName"] = "acct-111111111111.t".into();
+            let body = input.to_string();
+            let (status, _) = tables.respond("111111111111", operation, body.as_bytes());
+            status.is_success()
+        };
+        let put = |id: &str| {
+            let item = json!({ "id": { "S": id }, "v": { "S": "x".repeat(50_000) } });
+            succeeds("PutItem", json!({ "Item": item }))
+        };
+        let key = json!([{ "AttributeName": "id", "KeyType": "HASH" }]);
+        let table = json!({
+            "BillingMode": "PAY_PER_REQUEST", "KeySchema": key,
+            "AttributeDefinitions": [{ "AttributeName": "id", "AttributeType": "S" }],
+            "GlobalSecondaryIndexes": [{ "IndexName": "all", "KeySchema": key, "Projection": { "ProjectionType": "ALL" } }],
+        });
+        assert!(succeeds("CreateTable", table));
+        assert!(put("a") && put("a") && put("a") && put("b"));
+        assert!(!put("c"), "the index counts too");
+        assert!(succeeds(
+            "DeleteItem",
+            json!({ "Key": { "id": { "S": "a" } } })
+        ));
+        assert!(put("c"));
+        assert!(succeeds("DeleteTable", json!({})));
+        assert!(tables.space.usage().is_empty());
     }
 
     #[test]

@@ -28,6 +28,8 @@ use time::OffsetDateTime;
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::space::{MANAGEMENT, Space};
+
 /// The largest request. Source:
 /// <https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/ServiceQuotas.html>
 const BODY_MAX_BYTES: usize = 17 << 20;
@@ -69,8 +71,10 @@ pub(crate) trait Backend: Send + Sync + 'static {
     /// The operations that commit several transactions, with an inconsistent database in between.
     const NOT_ATOMIC: &'static [&'static str] = &[];
 
-    /// Executes an operation.
-    fn respond(&self, operation: &str, body: &[u8]) -> JsonResponse;
+    /// Executes an operation on the resources of the account `owner`.
+    fn respond(&self, owner: &str, operation: &str, body: &[u8]) -> JsonResponse;
+
+    fn space(&self) -> &Space;
 
     /// Formats a failure as this service's error response.
     fn problem(problem: RequestFailure, text: String) -> JsonResponse;
@@ -144,7 +148,12 @@ impl<B: Backend> JsonFrontend<B> {
         {
             let inner = Arc::clone(&self.0);
             // A failure of the blocking task is ignored, because the next round finishes its work.
-            let _ = blocking::run(move || inner.backend.tidy()).await;
+            let _ = blocking::run(move || {
+                inner.backend.space().make_room();
+                inner.backend.tidy();
+                inner.backend.space().refill();
+            })
+            .await;
             self.0.written.send_modify(|count| *count += 1);
         }
     }
@@ -152,6 +161,8 @@ impl<B: Backend> JsonFrontend<B> {
 
 /// A request whose signature has been verified. The body is JSON.
 struct VerifiedRequest {
+    /// The account whose tables or streams the request names.
+    owner: String,
     operation: String,
     body: Bytes,
     /// The longest time that this request waits for a stream record.
@@ -196,7 +207,7 @@ impl<B: Backend> Service<Request<Incoming>> for JsonFrontend<B> {
 }
 
 impl<B: Backend> Inner<B> {
-    /// Reads a request, or returns the response that rejects it.
+    /// Reads a request, or returns its response if it is rejected or asks for the accounts' usage.
     async fn read(
         &self,
         parts: &Parts,
@@ -209,6 +220,11 @@ impl<B: Backend> Inner<B> {
         let body = body.to_bytes();
         self.check(parts, &body)
             .map_err(|rejected| B::problem(RequestFailure::Denied, rejected.to_string()))?;
+        let space = self.backend.space();
+        if let Some(usage) = space.report(&parts.headers) {
+            return Err((StatusCode::OK, usage));
+        }
+        let owner = space.owner(&parts.headers);
         let text = |name: &str| parts.headers.get(name)?.to_str().ok();
         let operation = text("x-amz-target").and_then(|target| target.split_once('.'));
         let operation = operation.map_or("", |(_, operation)| operation);
@@ -216,6 +232,7 @@ impl<B: Backend> Inner<B> {
         let wait = Duration::from_millis(wait.and_then(|wait| wait.parse().ok()).unwrap_or(0));
         let body = form.read(body).await;
         Ok(VerifiedRequest {
+            owner: owner.unwrap_or_else(|| MANAGEMENT.to_owned()),
             operation: operation.to_owned(),
             body: body.ok_or_else(|| unreadable("The body is no CBOR.".to_owned()))?,
             wait: wait.min(WAIT_MAX),
@@ -229,7 +246,7 @@ impl<B: Backend> Inner<B> {
         let until = tokio::time::sleep(request.wait);
         tokio::pin!(until);
         loop {
-            let once = Arc::clone(self).once(&request.operation, request.body.clone());
+            let once = Arc::clone(self).once(request);
             let (status, text) = once.await;
             if request.wait.is_zero() || until.is_elapsed() || !is_empty(&text) {
                 return (status, text);
@@ -242,7 +259,9 @@ impl<B: Backend> Inner<B> {
     }
 
     /// Executes an operation once, without waiting for records.
-    async fn once(self: Arc<Self>, operation: &str, body: Bytes) -> JsonResponse {
+    async fn once(self: Arc<Self>, request: &VerifiedRequest) -> JsonResponse {
+        let (owner, body) = (request.owner.clone(), request.body.clone());
+        let operation = request.operation.as_str();
         let mut not_atomic = None;
         if B::NOT_ATOMIC.contains(&operation) {
             not_atomic = Some(Arc::clone(&self.not_atomic).read_owned().await);
@@ -255,7 +274,7 @@ impl<B: Backend> Inner<B> {
         let is_read = is_read.iter().any(|name| operation.starts_with(name));
         let done = blocking::run(move || {
             let _not_atomic = not_atomic;
-            this.backend.respond(&operation, &body)
+            this.backend.respond(&owner, &operation, &body)
         })
         .await;
         if !is_read {

@@ -24,6 +24,8 @@ use shards::Shard;
 use tracing::{error, warn};
 
 use crate::json::{Backend, JsonFrontend, JsonResponse, RequestFailure};
+use crate::space::usage::{self, CountedTable};
+use crate::space::{BLOCK_BYTES, Space};
 use crate::{Options, StartError};
 
 /// The name of the database in the directory.
@@ -41,14 +43,36 @@ CREATE TABLE IF NOT EXISTS records (
 CREATE INDEX IF NOT EXISTS records_by_shard ON records (stream, shard, id);
 CREATE INDEX IF NOT EXISTS records_by_age ON records (stream, arrived);
 ";
+/// How streams and their records count for their accounts.
+const COUNTED: [CountedTable<'static>; 2] = [
+    CountedTable {
+        table: "streams",
+        resource: "$.id",
+        name: "$.name",
+        bytes: "4096 + length(CAST($.document AS BLOB))",
+        replaced_by: &[],
+    },
+    CountedTable {
+        table: "records",
+        resource: "$.stream",
+        name: "''",
+        bytes: "64 + length(CAST($.key AS BLOB)) + length($.data)",
+        replaced_by: &[],
+    },
+];
+/// The verbs of the operations that need no space: reads and deletions.
+const WITHOUT_SPACE: &str = "Decrease Delete Deregister Describe Get List Remove Subscribe Untag";
 /// The maximum number of records that one transaction deletes. It is limited because writers are
 /// blocked during the transaction.
 const DELETED_MAX: usize = 1_000;
+/// The maximum number of streams of an account. Each purge of old records reads all streams.
+const STREAMS_MAX: u64 = 1_000;
 const HOUR_MS: i64 = 3_600_000;
 
 /// The embedded Kinesis backend, which stores all its streams in one directory.
 pub(crate) struct Streams {
     database: Mutex<Connection>,
+    space: Space,
     clock: SharedClock,
     region: String,
     account: String,
@@ -252,6 +276,7 @@ const OPERATIONS: [(&str, Handler); 32] = [
 /// Opens the streams of a directory.
 pub(crate) async fn open(
     options: Options,
+    space: &Space,
     node_env: &NodeEnv,
 ) -> Result<JsonFrontend<Streams>, StartError> {
     let Options {
@@ -262,10 +287,10 @@ pub(crate) async fn open(
         secret_access_key,
         ..
     } = options;
-    let clock = node_env.clock.clone();
+    let (clock, space) = (node_env.clock.clone(), space.clone());
     let opened = blocking::run(move || {
         std::fs::create_dir_all(&dir)?;
-        let opened = Streams::open(&dir.join(DATABASE), clock, region, account);
+        let opened = Streams::open(&dir.join(DATABASE), space, clock, region, account);
         opened.map_err(|error| StartError::Database(error.to_string()))
     });
     let streams = opened
@@ -282,17 +307,20 @@ pub(crate) async fn open(
 impl Streams {
     fn open(
         file: &Path,
+        space: Space,
         clock: SharedClock,
         region: String,
         account: String,
     ) -> rusqlite::Result<Self> {
-        let database = Connection::open(file)?;
-        // A commit is synced to the disk before it returns.
-        database.pragma_update(None, "journal_mode", "WAL")?;
-        database.pragma_update(None, "synchronous", "FULL")?;
-        database.execute_batch(SCHEMA)?;
+        let mut database = usage::open(file)?;
+        let tx = database.transaction()?;
+        tx.execute_batch(SCHEMA)?;
+        COUNTED.iter().try_for_each(|table| table.count(&tx))?;
+        tx.commit()?;
+        space.settle(Self::NAME, &database);
         Ok(Self {
             database: Mutex::new(database),
+            space,
             clock,
             region,
             account,
@@ -308,6 +336,7 @@ impl Streams {
         // A poisoned lock is safe to reuse, because the transaction of the thread that panicked was
         // rolled back.
         let mut database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
+        let changes = database.total_changes();
         let tx = database.transaction_with_behavior(TransactionBehavior::Immediate)?;
         let done = work(&Request {
             tx: &tx,
@@ -317,6 +346,35 @@ impl Streams {
             input,
         })?;
         tx.commit()?;
+        if database.total_changes() != changes {
+            self.space.settle(Self::NAME, &database);
+        }
+        Ok(done)
+    }
+
+    /// Executes an operation, if its account has the space that it needs.
+    fn execute(
+        &self,
+        owner: &str,
+        operation: &str,
+        bytes: u64,
+        run: impl FnOnce() -> OperationResult,
+    ) -> OperationResult {
+        let is = |verbs: &str| verbs.split(' ').any(|verb| operation.starts_with(verb));
+        if !is(WITHOUT_SPACE) {
+            let mut reservation = self.space.reserve(owner);
+            // SDKs retry `LimitExceededException`, which would not help.
+            let _unwritten = reservation.grow(BLOCK_BYTES + bytes).map_err(|error| {
+                KinesisError::Rejected("ValidationException", error.to_string())
+            })?;
+            return run();
+        }
+        if !is("Decrease Delete") {
+            return run();
+        }
+        self.space.make_room();
+        let done = run()?;
+        self.tidy();
         Ok(done)
     }
 }
@@ -333,7 +391,7 @@ impl Backend for Streams {
     const CONTENT_TYPE: &'static str = "application/x-amz-json-1.1";
     const BLOB: Option<&'static str> = Some("Data");
 
-    fn respond(&self, operation: &str, body: &[u8]) -> JsonResponse {
+    fn respond(&self, owner: &str, operation: &str, body: &[u8]) -> JsonResponse {
         let known = OPERATIONS.iter().find(|(name, _)| *name == operation);
         let Some((_, handler)) = known else {
             return error_response(StatusCode::BAD_REQUEST, "UnknownOperationException", "");
@@ -345,7 +403,15 @@ impl Backend for Streams {
             Ok(input) => input,
             Err(error) => return Self::problem(RequestFailure::Unreadable, error.to_string()),
         };
-        match self.run(input, handler) {
+        let bytes = body.len() as u64;
+        let work = |request: &Request<'_>| {
+            if operation == "CreateStream" && usage::resources(request.tx, owner)? >= STREAMS_MAX {
+                let text = format!("An account can have {STREAMS_MAX} streams. Delete one first.");
+                return Err(KinesisError::Rejected("LimitExceededException", text));
+            }
+            handler(request)
+        };
+        match self.execute(owner, operation, bytes, || self.run(input, work)) {
             Ok(Value::Null) => (StatusCode::OK, String::new()),
             Ok(response) => (StatusCode::OK, response.to_string()),
             Err(KinesisError::Rejected(kind, text)) => {
@@ -356,6 +422,10 @@ impl Backend for Streams {
                 Self::problem(RequestFailure::Internal, error)
             }
         }
+    }
+
+    fn space(&self) -> &Space {
+        &self.space
     }
 
     fn problem(problem: RequestFailure, text: String) -> JsonResponse {
@@ -371,6 +441,7 @@ impl Backend for Streams {
     /// period.
     fn tidy(&self) {
         loop {
+            self.space.make_room();
             let mut deleted = 0;
             let done = self.run(Map::new(), |request| {
                 deleted = streams::expire(request, DELETED_MAX)?;
@@ -381,9 +452,11 @@ impl Backend for Streams {
                 return;
             }
             if deleted < DELETED_MAX {
-                return;
+                break;
             }
         }
+        let database = || self.database.lock().unwrap_or_else(PoisonError::into_inner);
+        while self.space.settle(Self::NAME, &database()) {}
     }
 }
 
@@ -406,16 +479,22 @@ mod tests {
         fn new() -> Self {
             let clock = Arc::new(ManualClock::new(1_700_000_000_123));
             let (region, account) = ("r".to_owned(), "1".to_owned());
-            let streams =
-                Streams::open(Path::new(":memory:"), clock.clone(), region, account).unwrap();
+            let streams = Streams::open(
+                Path::new(":memory:"),
+                Space::with_free_bytes(u64::MAX),
+                clock.clone(),
+                region,
+                account,
+            )
+            .unwrap();
             Self { streams, clock }
         }
 
         /// Returns the response, or the kind of the error.
         fn call(&self, operation: &str, input: Value) -> Result<Value, String> {
-            let (status, text) = self
-                .streams
-                .respond(operation, input.to_string().as_bytes());
+            let (status, text) =
+                self.streams
+                    .respond("111111111111", operation, input.to_string().as_bytes());
             let response: Value = match text.as_str() {
                 "" => Value::Null,
                 text => serde_json::from_str(text).unwrap(),
@@ -633,7 +712,25 @@ UnknownOperationException PutResourcePolicy {}
     }
 
     #[test]
-    fn a_deleted_stream_disappears_at_once_and_its_records_later() {
+    fn an_account_at_its_quota_can_delete_a_stream_and_write_again() {
+        let server = Server::new();
+        let space = &server.streams.space;
+        space.set_quota("111111111111", Some(100_000));
+        let named = json!({"StreamName": "acct-111111111111.s"});
+        let mut record = json!({"Data": "A".repeat(60_000), "PartitionKey": "k"});
+        record["StreamName"] = named["StreamName"].clone();
+        for _ in 0..2 {
+            server.call("CreateStream", named.clone()).unwrap();
+            server.call("PutRecord", record.clone()).unwrap();
+            let rejected = server.call("PutRecord", record.clone());
+            assert_eq!(rejected.unwrap_err(), "ValidationException");
+            server.call("DeleteStream", named.clone()).unwrap();
+            assert!(space.usage().is_empty());
+        }
+    }
+
+    #[test]
+    fn a_deleted_stream_disappears_with_its_records() {
         let server = Server::new();
         let named = json!({"StreamName": "s", "EnforceConsumerDeletion": true});
         server.call("CreateStream", named.clone()).unwrap();

@@ -6,6 +6,7 @@
 //! - `dynamodb` stores tables and their streams.
 //! - `kinesis` stores data streams.
 //! - `limits` bounds a request before a parser gets it.
+//! - `space` divides the disk among the accounts.
 //! - `json` is what DynamoDB and Kinesis share, and `server` accepts connections for all.
 
 pub mod backup;
@@ -16,6 +17,7 @@ pub mod limits;
 pub mod node;
 mod s3;
 mod server;
+mod space;
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -27,6 +29,8 @@ use hearth_node::listen::ListenError;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+
+pub use self::space::Space;
 
 /// The options that all servers share.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -82,6 +86,7 @@ pub struct Server {
 pub async fn start(
     service: Service,
     options: Options,
+    space: &Space,
     node_env: &NodeEnv,
 ) -> Result<Server, StartError> {
     let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, options.port));
@@ -91,8 +96,9 @@ pub async fn start(
     let mut frontends = backup::Frontends::default();
     match service {
         Service::S3 => {
-            let service = s3::open(options, node_env).await?;
+            let service = s3::open(options, space, node_env).await?;
             frontends.s3 = Some(service.clone());
+            tasks.spawn(service.clone().tidy(token.clone()));
             tasks.spawn(server::run(
                 listener,
                 move |_| service.clone(),
@@ -100,7 +106,7 @@ pub async fn start(
             ));
         }
         Service::DynamoDb => {
-            let service = dynamodb::open(options, node_env).await?;
+            let service = dynamodb::open(options, space, node_env).await?;
             frontends.dynamodb = Some(service.clone());
             tasks.spawn(service.clone().tidy(token.clone()));
             tasks.spawn(server::run(
@@ -110,7 +116,7 @@ pub async fn start(
             ));
         }
         Service::Kinesis => {
-            let service = kinesis::open(options, node_env).await?;
+            let service = kinesis::open(options, space, node_env).await?;
             tasks.spawn(service.clone().tidy(token.clone()));
             tasks.spawn(server::run(
                 listener,

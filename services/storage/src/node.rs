@@ -27,7 +27,7 @@ use tracing::warn;
 pub use self::options::NodeOptions;
 use self::router::Router;
 use crate::backup::{BackupSender, DATA, Frontends, RESTORING, SCOPE, SNAPSHOT, StorageLayout};
-use crate::{Options, StartError, dynamodb, kinesis, s3, server};
+use crate::{Options, Space, StartError, dynamodb, kinesis, s3, server};
 
 /// The time that tasks get to finish on shutdown.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(10);
@@ -95,6 +95,7 @@ pub async fn start(
 ) -> Result<StorageNode, NodeError> {
     options.validate().map_err(NodeError::Options)?;
     let data_dir = open_data_dir(options)?;
+    let space = Space::open(&options.data_dir);
     let tls = Tls::open(
         &options.tls,
         Some(&options.data_dir),
@@ -126,11 +127,11 @@ pub async fn start(
         sealing_keys: sealing_keys.clone(),
     };
     let failed = |name| move |error| NodeError::Server(name, error);
-    let s3 = s3::open(of("s3"), node_env).await;
+    let s3 = s3::open(of("s3"), &space, node_env).await;
     let s3 = s3.map_err(failed("S3"))?;
-    let dynamodb = dynamodb::open(of("dynamodb"), node_env).await;
+    let dynamodb = dynamodb::open(of("dynamodb"), &space, node_env).await;
     let dynamodb = dynamodb.map_err(failed("DynamoDB"))?;
-    let kinesis = kinesis::open(of("kinesis"), node_env).await;
+    let kinesis = kinesis::open(of("kinesis"), &space, node_env).await;
     let kinesis = kinesis.map_err(failed("Kinesis"))?;
     let listener = tls
         .net(tcp, NodeRole::Storage)
@@ -138,6 +139,7 @@ pub async fn start(
         .await?;
     let addr = listener.local_addr();
     shutdown.spawn("tls", tls.watch(shutdown.token()));
+    shutdown.spawn("s3", s3.clone().tidy(shutdown.token()));
     shutdown.spawn("dynamodb", dynamodb.clone().tidy(shutdown.token()));
     shutdown.spawn("kinesis", kinesis.clone().tidy(shutdown.token()));
     let help = "Requests to this storage node, by API and class of the status";

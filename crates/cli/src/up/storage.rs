@@ -16,7 +16,7 @@ use hearth_node::config::Secret;
 use hearth_node::telemetry::{self, TelemetryOptions};
 use hearth_node::{NodeEnv, blocking};
 use hearth_storage::backup::BackupServerOptions;
-use hearth_storage::{Options, Server, Service};
+use hearth_storage::{Options, Server, Service, Space};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, Command};
@@ -276,9 +276,10 @@ async fn start_servers(
     backup: BackupServerOptions,
 ) -> anyhow::Result<Vec<Server>> {
     let (node_env, mut servers) = (NodeEnv::system(), Vec::new());
+    let space = Space::open(&backup.data_dir);
     for (service, options) in desired {
         let name = format!("{service:?}").to_lowercase();
-        let server = hearth_storage::start(service, options, &node_env).await;
+        let server = hearth_storage::start(service, options, &space, &node_env).await;
         servers.push(server.with_context(|| format!("starting the server of {name}"))?);
     }
     let server = hearth_storage::backup::serve(backup, &servers, &node_env).await;

@@ -18,11 +18,11 @@ const UNCHANGED: &str = r#"
     WHEN NEW.event_name = 'MODIFY' AND NEW.table_name IN (SELECT table_name FROM "hearth unchanged")
     BEGIN SELECT RAISE(IGNORE); END;"#;
 
-/// Selects the tables that have no trigger yet. They must also exist in `sqlite_master`, because a
+/// Selects the tables that lack that trigger. They must also exist in `sqlite_master`, because a
 /// server that was killed while creating or deleting a table may leave only its row in `_tables`.
 const UNWATCHED: &str = "SELECT name FROM sqlite_master WHERE type = 'table'
     AND name IN (SELECT table_name FROM _tables)
-    AND name NOT IN (SELECT tbl_name FROM sqlite_master WHERE type = 'trigger')";
+    AND 'hearth unchanged ' || name NOT IN (SELECT name FROM sqlite_master WHERE type = 'trigger')";
 
 /// Returns the SQL for the trigger that detects no-op writes to a table. It compares items member
 /// by member, because JSON members have no fixed order. The lengths of the JSON texts are compared

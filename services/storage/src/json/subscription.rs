@@ -81,6 +81,7 @@ fn next_request(request: &VerifiedRequest, event: &str) -> Option<VerifiedReques
     let position = json!({ "Type": "AFTER_SEQUENCE_NUMBER", "SequenceNumber": number });
     input.insert("StartingPosition".to_owned(), position);
     Some(VerifiedRequest {
+        owner: request.owner.clone(),
         operation: OPERATION.to_owned(),
         body: Value::Object(input).to_string().into(),
         wait: WAIT_MAX,

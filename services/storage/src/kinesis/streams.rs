@@ -87,7 +87,7 @@ pub(super) fn create(request: &Request<'_>) -> OperationResult {
     Ok(Value::Null)
 }
 
-/// Deletes a stream. Its records may be very many, so [`expire`] deletes them later.
+/// Deletes a stream. Its records may be very many, so [`expire`] deletes them in further transactions.
 pub(super) fn delete(request: &Request<'_>) -> OperationResult {
     let (id, stream) = request.stream()?;
     let with_consumers = request.input.get("EnforceConsumerDeletion");

@@ -153,7 +153,7 @@ pub fn check_statement(text: &str) -> Result<(), LimitError> {
 }
 
 /// Returns the length of the string or comment at the start of a PartiQL text.
-fn opaque_length(text: &str) -> Option<usize> {
+pub(crate) fn opaque_length(text: &str) -> Option<usize> {
     let pairs = [
         ("'", "'"),
         ("\"", "\""),

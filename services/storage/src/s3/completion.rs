@@ -280,6 +280,7 @@ pub(super) async fn complete(
         store.run(move |_, tx, _| plan(tx, &bucket, &key, &id, &listed, size, kind.as_ref()));
     let planned = planned.await?;
     let (mut entry, parts, names) = (planned.entry, planned.parts, planned.files);
+    let reservation = store.reserve(&input.bucket).await?;
     // Join the parts on a blocking thread and outside the transaction, so that other requests can
     // continue.
     let (files, encrypted, algorithm) = (store.files.clone(), planned.secret, planned.algorithm);
@@ -287,7 +288,7 @@ pub(super) async fn complete(
         let secret: Option<FileSecret> =
             encrypted.and_then(|encrypted| files.decrypt_secret(&encrypted));
         let of_whole = algorithm.as_deref().unwrap_or(DEFAULT_ALGORITHM);
-        let joined = files.join(&names, of_whole, secret.as_ref())?;
+        let joined = files.join(reservation, &names, of_whole, secret.as_ref())?;
         Ok::<_, S3Error>((joined.0, joined.1.filter(|_| algorithm.is_some())))
     });
     let (draft, whole) = joined.await.map_err(S3Error::internal_error)??;

@@ -11,6 +11,7 @@ use super::buckets;
 use super::error::{StoreError, malformed_xml};
 use super::store::{FileChanges, Store};
 use super::versions::{self, ObjectEntry, WriteCondition};
+use crate::space::{BLOCK_BYTES, usage};
 
 /// The maximum number of keys per request.
 const KEYS_MAX: usize = 1_000;
@@ -49,6 +50,19 @@ fn delete_one(
         return Ok(DeletionOutcome {
             version: None,
             is_marker: false,
+        });
+    }
+    // A marker that hides no object only takes space, so an account without space gets none.
+    let newest = versions::find(tx, bucket, key, None)?;
+    if newest.as_ref().is_none_or(|newest| newest.file.is_none())
+        && store
+            .space
+            .check(&usage::owner(tx, bucket)?, BLOCK_BYTES)
+            .is_err()
+    {
+        return Ok(DeletionOutcome {
+            is_marker: newest.is_some(),
+            version: newest.map(|marker| marker.version),
         });
     }
     let version = versions::add(

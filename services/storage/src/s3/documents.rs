@@ -7,6 +7,7 @@ use s3s::{S3Result, s3_error};
 use time::{OffsetDateTime, Time};
 
 use super::error::{self, malformed_xml};
+use super::lifecycle::RETAINED_MAX;
 use super::{locks, tags};
 
 fn read<'d, T: Deserialize<'d>>(document: &'d [u8]) -> S3Result<T> {
@@ -140,8 +141,60 @@ pub(super) fn lifecycle_rules(document: &[u8]) -> S3Result<LifecycleRules> {
 pub(super) fn lifecycle(document: Bytes) -> S3Result<Bytes> {
     lifecycle_rules(&document)?
         .iter()
-        .try_for_each(check_rule)?;
+        .try_for_each(|rule| check_rule(rule).and_then(|()| check_actions(rule)))?;
     Ok(document)
+}
+
+/// Rejects the actions that would delete data too early, or could never apply.
+fn check_actions(rule: &LifecycleRule) -> S3Result<()> {
+    let (old, expiration) = (
+        rule.noncurrent_version_expiration.as_ref(),
+        rule.expiration.as_ref(),
+    );
+    let abort = rule.abort_incomplete_multipart_upload.as_ref();
+    let statuses = [ExpirationStatus::ENABLED, ExpirationStatus::DISABLED];
+    if !statuses.contains(&rule.status.as_str())
+        || expiration.is_some_and(|one| one.days.is_some() && one.date.is_some())
+        || abort.is_some_and(|abort| abort.days_after_initiation.is_none())
+    {
+        return Err(malformed_xml());
+    }
+    let days = [
+        expiration.and_then(|one| one.days),
+        old.and_then(|old| old.noncurrent_days),
+        abort.and_then(|abort| abort.days_after_initiation),
+    ];
+    if days.into_iter().flatten().any(|days| days < 1) {
+        let text = "The number of days of an action must be a positive integer";
+        return Err(s3_error!(InvalidArgument, "{text}"));
+    }
+    let retained = old.and_then(|old| old.newer_noncurrent_versions);
+    if retained.is_some_and(|count| !(0..=RETAINED_MAX).contains(&count)) {
+        let text = format!("'NewerNoncurrentVersions' must be at most {RETAINED_MAX}");
+        return Err(s3_error!(InvalidArgument, "{text}"));
+    }
+    let needs_object = rule.filter.as_ref().is_some_and(|one| {
+        let of_all = one.and.as_ref().is_some_and(|all| {
+            all.tags.as_ref().is_some_and(|tags| !tags.is_empty())
+                || all
+                    .object_size_greater_than
+                    .or(all.object_size_less_than)
+                    .is_some()
+        });
+        of_all
+            || one.tag.is_some()
+            || one
+                .object_size_greater_than
+                .or(one.object_size_less_than)
+                .is_some()
+    });
+    let for_markers = expiration.and_then(|one| one.expired_object_delete_marker) == Some(true);
+    if needs_object && (abort.is_some() || for_markers) {
+        let text = "AbortIncompleteMultipartUpload and ExpiredObjectDeleteMarker cannot be \
+            specified with tags or object sizes.";
+        return Err(s3_error!(InvalidRequest, "{text}"));
+    }
+    Ok(())
 }
 
 fn check_rule(rule: &LifecycleRule) -> S3Result<()> {

@@ -10,6 +10,8 @@ use rusqlite::ErrorCode;
 use s3s::{S3Error, S3ErrorCode};
 use tracing::error;
 
+use crate::space::SpaceError;
+
 /// The internal header that carries an error's extra XML elements to the `responses` module, which
 /// adds them to the error document.
 pub(super) const ELEMENTS: &str = "x-hearth-error-elements";
@@ -53,6 +55,8 @@ pub(super) enum StoreError {
     File(#[from] io::Error),
     #[error("an entry of the index")]
     Entry(#[from] serde_json::Error),
+    #[error(transparent)]
+    Space(#[from] SpaceError),
 }
 
 impl From<S3Error> for StoreError {
@@ -69,9 +73,20 @@ impl StoreError {
                 error.kind(),
                 io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
             ),
-            Self::Rejected(_) | Self::Entry(_) => false,
+            Self::Rejected(_) | Self::Entry(_) | Self::Space(_) => false,
         }
     }
+}
+
+/// Returns the error for a write without space. SDKs retry neither status.
+fn no_space(error: &SpaceError) -> S3Error {
+    let (code, status) = match error {
+        SpaceError::Disk(_) => ("InsufficientStorage", StatusCode::INSUFFICIENT_STORAGE),
+        SpaceError::Quota(_) | SpaceError::Share => ("QuotaExceeded", StatusCode::FORBIDDEN),
+    };
+    let mut error = S3Error::with_message(S3ErrorCode::Custom(code.into()), error.to_string());
+    error.set_status_code(status);
+    error
 }
 
 impl From<StoreError> for S3Error {
@@ -79,12 +94,10 @@ impl From<StoreError> for S3Error {
         let is_full = error.is_full_disk();
         match error {
             StoreError::Rejected(error) => error,
+            StoreError::Space(error) => no_space(&error),
             _ if is_full => {
-                let code = S3ErrorCode::Custom("InsufficientStorage".into());
                 let text = "The disk of the server is full. Nothing was written.";
-                let mut error = Self::with_message(code, text);
-                error.set_status_code(StatusCode::INSUFFICIENT_STORAGE);
-                error
+                no_space(&SpaceError::Disk(text.to_owned()))
             }
             other => {
                 error!(error = ?other, "a request to S3 failed");

@@ -11,16 +11,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use futures::StreamExt as _;
+use futures::stream::Fuse;
 use hearth_node::blocking;
 use hearth_node::random::SharedRandom;
 use s3s::checksum::ChecksumHasher;
 use s3s::dto::{Checksum, ChecksumType, StreamingBlob};
+use s3s::stream::ByteStream as _;
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::encryption::{self, FileContent, FileEncryptor, FileSecret, PIECE_BYTES};
 use super::error::StoreError;
+use crate::space::{BLOCK_BYTES, Reservation};
 
 /// The largest object and the largest part. Source:
 /// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>
@@ -63,6 +66,8 @@ pub(super) struct DraftFile {
     path: PathBuf,
     pub(super) name: String,
     is_kept: bool,
+    /// The file's space, until the index counts it.
+    reservation: Reservation,
 }
 
 impl DraftFile {
@@ -122,6 +127,7 @@ impl FileWriter {
         if self.size > FILE_MAX_BYTES {
             return Err(s3_error!(EntityTooLarge).into());
         }
+        let _unwritten = self.draft.reservation.grow(content.len() as u64)?;
         self.md5.consume(content);
         self.sums.update(content);
         self.sealer.add(content)?;
@@ -141,7 +147,7 @@ impl FileWriter {
 }
 
 /// Reads the next chunk of a body. A chunk shorter than `WRITE_BYTES` is the last.
-async fn read_chunk(body: &mut StreamingBlob) -> S3Result<Vec<u8>> {
+async fn read_chunk(body: &mut Fuse<StreamingBlob>) -> S3Result<Vec<u8>> {
     let mut content = Vec::new();
     while content.len() < WRITE_BYTES
         && let Some(piece) = body.next().await
@@ -180,7 +186,8 @@ impl FileStore {
     }
 
     /// Returns a new empty file.
-    fn draft(&self) -> io::Result<(DraftFile, File)> {
+    fn draft(&self, mut reservation: Reservation) -> Result<(DraftFile, File), StoreError> {
+        let _unwritten = reservation.grow(BLOCK_BYTES)?;
         let name = encryption::new_name(&self.random);
         let path = self.dir.join(&name);
         let file = File::create_new(&path)?;
@@ -190,6 +197,7 @@ impl FileStore {
                 path,
                 name,
                 is_kept,
+                reservation,
             },
             file,
         ))
@@ -237,8 +245,13 @@ impl FileStore {
     }
 
     /// Starts a new file.
-    fn begin(&self, secret: Option<&FileSecret>, sums: ChecksumHasher) -> io::Result<FileWriter> {
-        let (draft, file) = self.draft()?;
+    fn begin(
+        &self,
+        reservation: Reservation,
+        secret: Option<&FileSecret>,
+        sums: ChecksumHasher,
+    ) -> Result<FileWriter, StoreError> {
+        let (draft, file) = self.draft(reservation)?;
         Ok(FileWriter {
             sealer: FileEncryptor::new(&draft.name, secret.unwrap_or(&self.secret))?,
             draft,
@@ -253,20 +266,54 @@ impl FileStore {
     /// the work, so that other requests continue.
     pub(super) async fn write(
         &self,
-        mut body: StreamingBlob,
+        reservation: Reservation,
+        body: StreamingBlob,
         declared: DeclaredDigests,
         secret: Option<&FileSecret>,
     ) -> S3Result<WrittenFile> {
+        let length = body.remaining_length().exact().unwrap_or(0) as u64;
+        // The body is read again after an error, perhaps after its end.
+        let mut body = body.fuse();
+        let written = self.write_chunks(reservation, length, &mut body, declared, secret);
+        let error = match written.await {
+            Ok(written) => return Ok(written),
+            Err(error) => error,
+        };
+        // Read the rest of the body. A client that is still sending would see a closed connection
+        // instead of the error, and would retry.
+        let mut left = FILE_MAX_BYTES;
+        while !matches!(error, StoreError::Rejected(_))
+            && left > 0
+            && let Some(Ok(piece)) = body.next().await
+        {
+            left = left.saturating_sub(piece.len() as u64);
+        }
+        Err(error.into())
+    }
+
+    async fn write_chunks(
+        &self,
+        reservation: Reservation,
+        length: u64,
+        body: &mut Fuse<StreamingBlob>,
+        declared: DeclaredDigests,
+        secret: Option<&FileSecret>,
+    ) -> Result<WrittenFile, StoreError> {
         declared.check_form()?;
         let (files, secret, sums) = (self.clone(), secret.cloned(), declared.hasher()?);
-        let started = blocking::run(move || files.begin(secret.as_ref(), sums));
-        let (started, content) = tokio::join!(started, read_chunk(&mut body));
+        // A declared length is only checked. Reserving it would let a client hold space without
+        // sending anything.
+        let started = blocking::run(move || {
+            reservation.check(length)?;
+            files.begin(reservation, secret.as_ref(), sums)
+        });
+        let (started, content) = tokio::join!(started, read_chunk(body));
         let started = started.map_err(S3Error::internal_error)?;
-        let (mut writing, mut content) = (started.map_err(StoreError::from)?, content?);
+        let (mut writing, mut content) = (started?, content?);
         while content.len() >= WRITE_BYTES {
             // Read the next chunk of the body while this chunk is being written.
             let added = blocking::run(move || writing.add(&content));
-            let (added, next) = tokio::join!(added, read_chunk(&mut body));
+            let (added, next) = tokio::join!(added, read_chunk(body));
             (writing, content) = (added.map_err(S3Error::internal_error)??, next?);
         }
         let files = self.clone();
@@ -286,20 +333,22 @@ impl FileStore {
     /// and the new file all use the same secret.
     pub(super) fn join(
         &self,
+        reservation: Reservation,
         names: &[String],
         algorithm: &str,
         secret: Option<&FileSecret>,
     ) -> S3Result<(DraftFile, Option<ChecksumValue>)> {
         let declared = DeclaredDigests::with_algorithm(algorithm);
         let mut hasher = declared.hasher()?;
-        let mut joined = || {
-            let (draft, mut joined) = self.draft()?;
+        let joined = || {
+            let (mut draft, mut joined) = self.draft(reservation.replacing())?;
             let mut sealer = FileEncryptor::new(&draft.name, secret.unwrap_or(&self.secret))?;
             for name in names {
                 let (part, mut start) = (self.read(name, secret)?, 0);
                 while start < part.size {
                     let end = part.size.min(start + PIECE_BYTES);
                     let piece = part.read(start, end)?;
+                    let _unwritten = draft.reservation.grow(end - start)?;
                     start = end;
                     hasher.update(&piece);
                     sealer.add(&piece)?;
@@ -311,9 +360,9 @@ impl FileStore {
             joined.write_all(sealer.ready())?;
             joined.sync_all()?;
             self.sync()?;
-            Ok::<_, io::Error>(draft)
+            Ok::<_, StoreError>(draft)
         };
-        let draft = joined().map_err(StoreError::from)?;
+        let draft = joined()?;
         Ok((draft, declared.check(&[], &hasher.finalize())?))
     }
 }

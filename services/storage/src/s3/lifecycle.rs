@@ -1,5 +1,4 @@
-//! The expiration of objects under their bucket's lifecycle rules, as reported in responses. This
-//! server does not delete the objects. Source:
+//! The lifecycle rules of a bucket: when objects, versions and uploads expire. Source:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/lifecycle-expire-general-considerations.html>
 
 use rusqlite::Transaction;
@@ -7,10 +6,12 @@ use s3s::dto::*;
 use time::OffsetDateTime;
 
 use super::error::StoreError;
-use super::versions::ObjectEntry;
+use super::versions::{ObjectEntry, Version};
 use super::{archive, documents, lists, settings};
 
 const DAY_S: i64 = 86_400;
+/// The largest number of noncurrent versions that a rule can retain.
+pub(super) const RETAINED_MAX: i32 = 100;
 
 /// Whether a rule applies to an object.
 fn applies_to(rule: &LifecycleRule, key: &str, entry: &ObjectEntry) -> bool {
@@ -54,8 +55,66 @@ fn expiry_time(rule: &LifecycleRule, modified_ms: i64) -> Option<i64> {
     if let Some(date) = expiration.date.clone() {
         return Some(OffsetDateTime::from(date).unix_timestamp());
     }
-    let last = modified_ms / 1_000 + i64::from(expiration.days?) * DAY_S;
-    Some((last / DAY_S + 1) * DAY_S)
+    Some(midnight_after(modified_ms, expiration.days?))
+}
+
+/// Returns the first midnight that is more than `days` after a time, in seconds since 1970.
+fn midnight_after(since_ms: i64, days: i32) -> i64 {
+    let last = since_ms / 1_000 + i64::from(days) * DAY_S;
+    (last / DAY_S + 1) * DAY_S
+}
+
+/// The place of a version among those of its key.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Position {
+    Current {
+        has_older: bool,
+    },
+    Noncurrent {
+        /// The time at which the next version was written.
+        since_ms: i64,
+        /// The number of newer noncurrent versions, up to [`RETAINED_MAX`].
+        newer: i32,
+    },
+}
+
+/// Whether a rule has expired a version or a delete marker at `now_ms`.
+pub(super) fn is_expired(
+    rules: &[LifecycleRule],
+    version: &Version,
+    position: Position,
+    now_ms: i64,
+) -> bool {
+    let now = now_ms / 1_000;
+    let is_old =
+        |rule: &LifecycleRule| expiry_time(rule, version.modified).is_some_and(|at| at <= now);
+    let expires = |rule: &LifecycleRule| match position {
+        Position::Current { .. } if version.file.is_some() => is_old(rule),
+        Position::Current { has_older } => {
+            let expiration = rule.expiration.as_ref();
+            let is_named = expiration.and_then(|one| one.expired_object_delete_marker);
+            !has_older && (is_named == Some(true) || is_old(rule))
+        }
+        Position::Noncurrent { since_ms, newer } => rule
+            .noncurrent_version_expiration
+            .as_ref()
+            .is_some_and(|old| {
+                newer >= old.newer_noncurrent_versions.unwrap_or(0)
+                    && midnight_after(since_ms, old.noncurrent_days.unwrap_or(0)) <= now
+            }),
+    };
+    let applies = |rule: &&LifecycleRule| applies_to(rule, &version.key, &version.entry);
+    rules.iter().filter(applies).any(expires)
+}
+
+/// Whether a rule aborts an incomplete multipart upload at `now_ms`.
+pub(super) fn is_abandoned(rules: &[LifecycleRule], key: &str, begun_ms: i64, now_ms: i64) -> bool {
+    rules.iter().any(|rule| {
+        let abort = rule.abort_incomplete_multipart_upload.as_ref();
+        let days = abort.and_then(|abort| abort.days_after_initiation);
+        days.is_some_and(|days| midnight_after(begun_ms, days) <= now_ms / 1_000)
+            && applies_to(rule, key, &ObjectEntry::default())
+    })
 }
 
 /// Returns the earliest expiration of an object: the time and the id of the rule.
@@ -75,7 +134,7 @@ fn earliest_expiration(
     ends.min()
 }
 
-fn rules(tx: &Transaction<'_>, bucket: &str) -> Result<LifecycleRules, StoreError> {
+pub(super) fn rules(tx: &Transaction<'_>, bucket: &str) -> Result<LifecycleRules, StoreError> {
     let document = settings::read(tx, bucket, settings::LIFECYCLE)?;
     let rules = document.map(|document| documents::lifecycle_rules(&document));
     Ok(rules.transpose()?.unwrap_or_default())

@@ -3,6 +3,7 @@
 //! - `store` is the index, and `files` has the contents of objects, which `encryption` protects.
 //! - `requests` and `responses` have what the crate lacks on the wire, `cors` the request path.
 //! - `settings` stores the documents of buckets, and `documents` validates them.
+//! - `lifecycle` has the rules by which objects expire, and `expiry` deletes them.
 //! - `versions` and `walk` read the index; the other modules are handlers.
 
 mod acls;
@@ -16,6 +17,7 @@ mod deletions;
 mod documents;
 mod encryption;
 mod error;
+mod expiry;
 mod files;
 mod lifecycle;
 mod lists;
@@ -47,16 +49,20 @@ pub(crate) use self::cors::S3Frontend;
 pub(crate) use self::files::DeferredDeletions;
 use self::store::Store;
 pub(crate) use self::store::{ALL_FILES, INDEX, OBJECTS};
-use crate::{Options, StartError};
+use crate::{Options, Space, StartError};
 
 /// Opens the buckets of a directory, and returns the service that handles requests for them.
-pub(crate) async fn open(options: Options, node_env: &NodeEnv) -> Result<S3Frontend, StartError> {
-    let node_env = node_env.clone();
+pub(crate) async fn open(
+    options: Options,
+    space: &Space,
+    node_env: &NodeEnv,
+) -> Result<S3Frontend, StartError> {
+    let (node_env, space) = (node_env.clone(), space.clone());
     let (region, account) = (options.region, options.account.clone());
     let keys = options.sealing_keys;
     let opened = blocking::run(move || {
         let vault = Vault::new(keys.iter().map(|key| key.0.as_str()), "");
-        Store::open(&options.dir, &node_env, &vault, region, account)
+        Store::open(&options.dir, space, &node_env, &vault, region, account)
     });
     let opened = opened.await;
     let opened = opened.map_err(|error| StartError::Database(error.to_string()))?;
@@ -66,7 +72,10 @@ pub(crate) async fn open(options: Options, node_env: &NodeEnv) -> Result<S3Front
     let mut builder = S3ServiceBuilder::new(S3Operations(Arc::clone(&store)));
     let key = (options.access_key_id, options.secret_access_key.0);
     builder.set_auth(SimpleAuth::from_single(key.0, key.1));
-    builder.set_route(requests::NormalizingRoute(operations.build()));
+    builder.set_route(requests::NormalizingRoute(
+        operations.build(),
+        Arc::clone(&store),
+    ));
     let s3 = builder.build();
     Ok(S3Frontend { s3, store })
 }
@@ -179,16 +188,18 @@ mod tests {
     use super::store::Store;
     use super::walk::{self, ListQuery};
     use super::{buckets, completion, deletions, objects, reading, tags, uploads};
+    use crate::space::{MANAGEMENT, Space};
 
-    const BUCKET: &str = "bucket";
+    pub(super) const BUCKET: &str = "bucket";
 
     fn open(dir: &Path) -> Arc<Store> {
         let (region, account) = ("us-east-1".to_owned(), "000000000000".to_owned());
         let vault = Vault::new(["key"], "");
-        Arc::new(Store::open(dir, &NodeEnv::system(), &vault, region, account).unwrap())
+        let space = Space::with_free_bytes(u64::MAX);
+        Arc::new(Store::open(dir, space, &NodeEnv::system(), &vault, region, account).unwrap())
     }
 
-    async fn with_bucket(dir: &Path) -> Arc<Store> {
+    pub(super) async fn with_bucket(dir: &Path) -> Arc<Store> {
         let store = open(dir);
         let bucket = CreateBucketInput {
             bucket: BUCKET.to_owned(),
@@ -198,7 +209,7 @@ mod tests {
         store
     }
 
-    async fn put(
+    pub(super) async fn put(
         store: &Arc<Store>,
         key: &str,
         body: &'static str,
@@ -235,7 +246,7 @@ mod tests {
         String::from_utf8(content).unwrap()
     }
 
-    fn files(dir: &Path) -> usize {
+    pub(super) fn files(dir: &Path) -> usize {
         std::fs::read_dir(dir.join("objects")).unwrap().count()
     }
 
@@ -342,6 +353,36 @@ mod tests {
         let content = "0123456789".repeat(100_000);
         put(&store, "k", content.clone().leak()).await.unwrap();
         assert!(read(&store, "k").await == content);
+    }
+
+    #[tokio::test]
+    async fn a_body_of_unknown_length_stops_at_the_quota_also_after_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = with_bucket(dir.path()).await;
+        put(&store, "k", "x".repeat(600_000).leak()).await.unwrap();
+        drop(store);
+        let store = open(dir.path());
+        store.space.set_quota(MANAGEMENT, Some(1_000_000));
+        let input = || {
+            let pieces =
+                (0..6).map(|_| Ok::<_, std::io::Error>(bytes::Bytes::from(vec![0; 100_000])));
+            PutObjectInput {
+                bucket: BUCKET.to_owned(),
+                key: "other".to_owned(),
+                body: Some(StreamingBlob::wrap(futures::stream::iter(pieces))),
+                ..PutObjectInput::default()
+            }
+        };
+        let rejected = objects::put(&store, input()).await.unwrap_err();
+        assert_eq!(rejected.code().as_str(), "QuotaExceeded");
+        assert_eq!(files(dir.path()), 1);
+        let object = DeleteObjectInput {
+            bucket: BUCKET.to_owned(),
+            key: "k".to_owned(),
+            ..DeleteObjectInput::default()
+        };
+        deletions::delete(&store, object).await.unwrap();
+        objects::put(&store, input()).await.unwrap();
     }
 
     #[tokio::test]

@@ -10,7 +10,7 @@ use super::files::{DeclaredDigests, DraftFile, WrittenFile};
 use super::reading::{self, ByteSelection, OpenedObject, ReadCondition};
 use super::store::Store;
 use super::versions::{self, Attributes, ObjectEntry, WriteCondition, timestamp};
-use super::{archive, buckets, lifecycle};
+use super::{archive, lifecycle};
 
 /// Returns the attributes of a new object from a request.
 macro_rules! attributes {
@@ -134,14 +134,13 @@ pub(super) async fn put(
             "This server cannot append to objects."
         ));
     }
-    let bucket = input.bucket.clone();
-    store
-        .run(move |_, tx, _| buckets::check(tx, &bucket))
-        .await?;
+    let reservation = store.reserve(&input.bucket).await?;
     let (secret, customer) = customer_keys::new_secret(key.as_ref(), &store.node_env.random)?;
     let shown = EncryptionInfo::new(customer.as_ref(), &attributes);
     let body = input.body.take().unwrap_or_else(empty);
-    let written = store.files.write(body, declared!(input), secret.as_ref());
+    let written = store
+        .files
+        .write(reservation, body, declared!(input), secret.as_ref());
     let written = written.await?;
     let e_tag = Some(ETag::Strong(hex::encode(written.md5)));
     let sum = written.sum.as_ref().map(Checksum::from).unwrap_or_default();
@@ -297,9 +296,10 @@ pub(super) async fn copy(
     };
     let (secret, customer) = customer_keys::new_secret(key.as_ref(), &store.node_env.random)?;
     let shown = EncryptionInfo::new(customer.as_ref(), &attributes);
+    let reservation = store.reserve(&input.bucket).await?;
     let written = store
         .files
-        .write(found.content(), declared, secret.as_ref());
+        .write(reservation, found.content(), declared, secret.as_ref());
     let written = written.await?;
     let e_tag = Some(ETag::Strong(hex::encode(written.md5)));
     let sum = written.sum.as_ref().map(Checksum::from).unwrap_or_default();

@@ -1,7 +1,11 @@
 //! Rewrites requests that AWS accepts but the s3s crate would reject. The crate verifies a
 //! request's signature first. The request is then rewritten here and passed to the operations.
 
+use std::sync::Arc;
+
+use hearth_node::blocking;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, RANGE};
+use http::request::Parts;
 use http::{Extensions, HeaderMap, HeaderValue, Method, Uri};
 use s3s::dto::{CopySource, Range};
 use s3s::route::S3Route;
@@ -10,18 +14,69 @@ use s3s::{Body, HttpRequest, S3Error, S3ErrorCode, S3Request, S3Response, S3Resu
 
 use super::error::{self, malformed_xml};
 use super::metadata;
+use super::store::Store;
 use crate::limits;
+use crate::space::{BLOCK_BYTES, usage};
 
 const COPY_SOURCE: &str = "x-amz-copy-source";
 /// The maximum size of a tagging document.
 const TAGS_MAX_BYTES: usize = 64 << 10;
+/// The settings that a client may have to change before it can delete data.
+const FOR_DELETIONS: [&str; 5] = [
+    "legal-hold",
+    "lifecycle",
+    "policy",
+    "retention",
+    "versioning",
+];
+/// The largest such setting that is accepted without space.
+const FOR_DELETIONS_MAX_BYTES: u64 = 20 << 10;
 /// The default XML bodies for requests in which the client omits the body.
 const NO_PARTS: &str = "<CompleteMultipartUpload></CompleteMultipartUpload>";
 const NO_TAGS: &str = "<Tagging><TagSet></TagSet></Tagging>";
 
 /// An s3s route that intercepts every request, normalizes it, and forwards it to the inner service
 /// that has the operations.
-pub(super) struct NormalizingRoute(pub(super) S3Service);
+pub(super) struct NormalizingRoute(pub(super) S3Service, pub(super) Arc<Store>);
+
+impl NormalizingRoute {
+    /// Records the account of the bucket that a request writes to, and checks that it has space for
+    /// a document of `bytes`. The content of an object is checked while it is written.
+    async fn admit(&self, head: &Parts, bytes: Option<u64>) -> S3Result<()> {
+        let named = self.1.space.owner(&head.headers);
+        // The slashes of a path with dot segments are encoded.
+        let bucket = head.uri.path().split(['/', '%']).nth(1);
+        let bucket = bucket.unwrap_or_default().to_owned();
+        let admitted = self.1.run(move |store, tx, _| {
+            let stored = usage::owner(tx, &bucket)?;
+            let owner = named.as_ref().unwrap_or(&stored);
+            if let Some(bytes) = bytes {
+                store.space.check(owner, BLOCK_BYTES + bytes)?;
+            }
+            if *owner != stored {
+                usage::set_owner(tx, &bucket, owner)?;
+            }
+            Ok(())
+        });
+        admitted.await
+    }
+}
+
+/// Whether a `PUT` or `POST` needs space for a document of `bytes`.
+fn needs_space(method: &Method, uri: &Uri, bytes: u64) -> bool {
+    let has = |name: &str| has_parameter(uri, name);
+    if *method == Method::POST {
+        return has("uploads") || !(has("delete") || has("uploadId"));
+    }
+    let is_for_deletions = bytes <= FOR_DELETIONS_MAX_BYTES && FOR_DELETIONS.into_iter().any(has);
+    has("tagging") || (has_document(method, uri) && !is_for_deletions)
+}
+
+fn has_parameter(uri: &Uri, name: &str) -> bool {
+    let pairs = uri.query().unwrap_or_default().split('&');
+    let mut names = pairs.filter_map(|pair| pair.split('=').next());
+    names.any(|known| known == name)
+}
 
 #[async_trait::async_trait]
 impl S3Route for NormalizingRoute {
@@ -37,23 +92,43 @@ impl S3Route for NormalizingRoute {
     }
 
     async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
+        if let Some(usage) = self.1.space.report(&request.headers) {
+            return Ok(S3Response::new(Body::from(usage)));
+        }
         let (mut head, ()) = http::Request::new(()).into_parts();
         (head.method, head.uri) = (request.method, request.uri);
         (head.headers, head.extensions) = (request.headers, request.extensions);
         let mut body = request.input;
         head.headers.remove(AUTHORIZATION);
         normalize_headers(&mut head.headers)?;
+        let mut bytes = 0;
         if has_document(&head.method, &head.uri) {
             let document = body.store_all_limited(limits::XML_MAX_BYTES).await;
             let document = document.map_err(|_| malformed_xml())?;
             limits::check_xml(&document).map_err(|_| malformed_xml())?;
+            bytes = document.len() as u64;
         }
         let document = default_document(&head.method, &head.uri, &head.headers, &mut body).await?;
         if let Some(document) = document {
             head.headers.insert(CONTENT_LENGTH, document.len().into());
             body = Body::from(document.to_owned());
         }
+        let is_write = [Method::PUT, Method::POST].contains(&head.method);
+        let has_content = head.method == Method::PUT && bytes == 0;
+        let needs_space = is_write && needs_space(&head.method, &head.uri, bytes);
+        if head.method == Method::DELETE || (is_write && !needs_space && !has_content) {
+            let space = self.1.space.clone();
+            let freed = blocking::run(move || space.make_room()).await;
+            freed.map_err(S3Error::internal_error)?;
+        }
+        if is_write {
+            self.admit(&head, needs_space.then_some(bytes)).await?;
+        }
+        let sets_rules = is_write && has_parameter(&head.uri, "lifecycle");
         let reply = Box::pin(self.0.call(HttpRequest::from_parts(head, body))).await;
+        if sets_rules {
+            self.1.rules_changed.notify_one();
+        }
         let reply =
             reply.map_err(|error| S3Error::with_source(S3ErrorCode::InternalError, error.into()));
         let (mut head, body) = reply?.into_parts();
@@ -104,11 +179,7 @@ async fn default_document(
     headers: &HeaderMap,
     body: &mut Body,
 ) -> S3Result<Option<&'static str>> {
-    let query = uri.query().unwrap_or_default();
-    let has = |name: &str| {
-        let mut names = query.split('&').filter_map(|pair| pair.split('=').next());
-        names.any(|known| known == name)
-    };
+    let has = |name: &str| has_parameter(uri, name);
     if *method == Method::POST && has("uploadId") {
         let is_empty = headers.get(CONTENT_LENGTH).is_none_or(|bytes| bytes == "0");
         return Ok(is_empty.then_some(NO_PARTS));
@@ -126,6 +197,22 @@ async fn default_document(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn deletions_and_the_settings_that_allow_them_need_no_space() {
+        for (method, uri, expected) in [
+            (Method::PUT, "/b", true),
+            (Method::PUT, "/b?cors", true),
+            (Method::PUT, "/b/k?tagging", true),
+            (Method::POST, "/b/k?uploads&delete", true),
+            (Method::POST, "/b?delete", false),
+            (Method::PUT, "/b?lifecycle", false),
+            (Method::PUT, "/b/k?legal-hold", false),
+        ] {
+            let found = needs_space(&method, &Uri::from_static(uri), 100);
+            assert_eq!(found, expected, "{method} {uri}");
+        }
+    }
 
     #[test]
     fn a_range_that_is_not_valid_is_no_range() {

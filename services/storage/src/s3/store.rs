@@ -9,12 +9,14 @@ use hearth_node::credentials::Vault;
 use hearth_node::{NodeEnv, blocking};
 use rusqlite::{Connection, Transaction, TransactionBehavior};
 use s3s::{S3Error, S3Result};
-use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 
 use super::encryption::FileSecret;
 use super::error::StoreError;
 use super::files::{DraftFile, FileStore};
 use super::settings;
+use crate::space::usage::{self, CountedTable};
+use crate::space::{Reservation, Space};
 
 /// The name of the index in the directory.
 pub(crate) const INDEX: &str = "index.sqlite";
@@ -49,6 +51,42 @@ CREATE TABLE IF NOT EXISTS parts (
 ) STRICT;
 ";
 
+/// The name of S3 among the services that share the disk.
+const SERVICE: &str = "s3";
+/// How rows and their files count for the account of their bucket. A file takes a block more than
+/// its size, and a row about 256 bytes more than its text.
+const COUNTED: [CountedTable<'static>; 4] = [
+    CountedTable {
+        table: "settings",
+        resource: "$.bucket",
+        name: "''",
+        bytes: "256 + length(CAST($.document AS BLOB))",
+        replaced_by: &["bucket", "name"],
+    },
+    CountedTable {
+        table: "versions",
+        resource: "$.bucket",
+        name: "''",
+        bytes: "256 + 2 * length(CAST($.key AS BLOB)) + length(CAST($.entry AS BLOB))
+            + iif($.file IS NULL, 0, 4096 + coalesce($.entry ->> 'size', 0))",
+        replaced_by: &[],
+    },
+    CountedTable {
+        table: "uploads",
+        resource: "$.bucket",
+        name: "''",
+        bytes: "256 + 2 * length(CAST($.key AS BLOB)) + length(CAST($.attributes AS BLOB))",
+        replaced_by: &[],
+    },
+    CountedTable {
+        table: "parts",
+        resource: "(SELECT bucket FROM uploads WHERE id = $.upload)",
+        name: "''",
+        bytes: "256 + 4096 + $.size",
+        replaced_by: &[],
+    },
+];
+
 /// The current schema version. Each new version needs a migration that changes the tables.
 const SCHEMA_VERSION: i64 = 3;
 /// The migration from the first schema.
@@ -68,6 +106,9 @@ pub(super) struct Store {
     /// not occupy a thread.
     index: Arc<Mutex<Connection>>,
     pub(super) files: FileStore,
+    pub(super) space: Space,
+    /// Notified when the lifecycle rules of a bucket have changed.
+    pub(super) rules_changed: Notify,
     pub(super) node_env: NodeEnv,
     pub(super) region: String,
     /// The account that owns all buckets.
@@ -105,16 +146,14 @@ fn secret(
 impl Store {
     pub(super) fn open(
         dir: &Path,
+        space: Space,
         node_env: &NodeEnv,
         vault: &Vault,
         region: String,
         account: String,
     ) -> Result<Self, StoreError> {
         std::fs::create_dir_all(dir)?;
-        let mut index = Connection::open(dir.join(INDEX))?;
-        // A commit is synced to the disk before it returns.
-        index.pragma_update(None, "journal_mode", "WAL")?;
-        index.pragma_update(None, "synchronous", "FULL")?;
+        let mut index = usage::open(&dir.join(INDEX))?;
         let found: i64 = index.pragma_query_value(None, "user_version", |row| row.get(0))?;
         if found > SCHEMA_VERSION {
             let text = format!("the buckets were written by a newer release (schema {found})");
@@ -128,9 +167,11 @@ impl Store {
             tx.execute_batch(THIRD_SCHEMA)?;
         }
         tx.execute_batch(SCHEMA)?;
+        COUNTED.iter().try_for_each(|table| table.count(&tx))?;
         let secret = secret(&tx, vault, node_env)?;
         tx.pragma_update(None, "user_version", SCHEMA_VERSION)?;
         tx.commit()?;
+        space.settle(SERVICE, &index);
         let known: HashSet<String> = {
             let mut all = index.prepare(ALL_FILES)?;
             let names = all.query_map([], |row| row.get(0))?;
@@ -145,6 +186,8 @@ impl Store {
         Ok(Self {
             index: Arc::new(Mutex::new(index)),
             files,
+            space,
+            rules_changed: Notify::new(),
             node_env: node_env.clone(),
             region,
             account,
@@ -159,6 +202,16 @@ impl Store {
     /// Returns a new id for a version or an upload.
     pub(super) fn new_id(&self) -> String {
         self.node_env.random.uuid().replace('-', "")
+    }
+
+    /// Returns an empty reservation for a new file in a bucket, which must exist.
+    pub(super) async fn reserve(self: &Arc<Self>, bucket: &str) -> S3Result<Reservation> {
+        let bucket = bucket.to_owned();
+        let reserved = self.run(move |store, tx, _| {
+            super::buckets::check(tx, &bucket)?;
+            Ok(store.space.reserve(&usage::owner(tx, &bucket)?))
+        });
+        reserved.await
     }
 
     /// Does the work in a transaction on a blocking thread. It continues even if the client
@@ -181,9 +234,13 @@ impl Store {
         work: impl FnOnce(&Self, &Transaction<'_>, &mut FileChanges) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let mut changes = FileChanges::default();
+        let rows_changed = index.total_changes();
         let tx = index.transaction_with_behavior(TransactionBehavior::Immediate)?;
         let done = work(self, &tx, &mut changes)?;
         tx.commit()?;
+        if index.total_changes() != rows_changed {
+            self.space.settle(SERVICE, &index);
+        }
         // Release the index lock first, because deleting large files is slow and would block other
         // requests.
         drop(index);

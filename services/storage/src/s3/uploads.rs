@@ -259,7 +259,11 @@ pub(super) async fn put_part(
     check_algorithm(&found, &declared)?;
     declared.algorithm = declared.algorithm.take().or(found.algorithm);
     let is_requested = declared.requested_algorithm().is_some();
-    let written = store.files.write(body, declared, secret.as_ref()).await?;
+    let reservation = store.reserve(&upload.bucket).await?;
+    let written = store
+        .files
+        .write(reservation, body, declared, secret.as_ref())
+        .await?;
     let e_tag = Some(ETag::Strong(hex::encode(written.md5)));
     let sum = written.sum.as_ref().filter(|_| is_requested);
     let sum = sum.map(Checksum::from).unwrap_or_default();
@@ -340,9 +344,10 @@ pub(super) async fn copy_part(
         algorithm: into.algorithm,
         ..DeclaredDigests::default()
     };
+    let reservation = store.reserve(&upload.bucket).await?;
     let written = store
         .files
-        .write(found.content(), declared, secret.as_ref());
+        .write(reservation, found.content(), declared, secret.as_ref());
     let written = written.await?;
     let e_tag = Some(ETag::Strong(hex::encode(written.md5)));
     let sum = written.sum.as_ref().filter(|_| is_requested);

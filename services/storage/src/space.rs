@@ -1,0 +1,301 @@
+//! The disk space that the three servers share. A write that adds data must fit the machine's
+//! budget, the account's quota and the account's fair share. Reads and deletions need no space.
+//! - `usage` counts the bytes of each account in a database, and returns free pages to the disk.
+//! - `ballast` keeps deletions working on a file system that something else has filled.
+
+mod ballast;
+pub(crate) mod usage;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use hearth_node::disk::DiskBudget;
+use http::HeaderMap;
+use rusqlite::Connection;
+use tracing::warn;
+
+use self::ballast::Ballast;
+
+/// The request header with the account that owns the resources: `ACCOUNT` or `ACCOUNT:QUOTA`. The
+/// value `*` asks for the usage of all accounts instead. Gateways replace a client's value.
+const OWNER: &str = "x-hearth-owner";
+/// The name of the management account as an owner.
+pub(crate) const MANAGEMENT: &str = "management";
+/// A member account may use this many times as much as remains free: 80% if it is alone.
+const MEMBER_SHARE: u64 = 4;
+/// The same for the management account, which is often the only one: 94%.
+const MANAGEMENT_SHARE: u64 = 16;
+/// The size of a block of the file system, which is the least that a write needs.
+pub(crate) const BLOCK_BYTES: u64 = 4_096;
+
+/// The reason why a write is rejected. The messages do not reveal the usage of other accounts.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SpaceError {
+    #[error("{0}")]
+    Disk(String),
+    #[error(
+        "Storage limit exceeded: the account has a quota of {0} bytes for its buckets, tables and \
+         streams. Delete data, or ask the operator to raise it with `hearth accounts update --storage`."
+    )]
+    Quota(u64),
+    #[error(
+        "Storage limit exceeded: the account has used its share of the storage's disk. Delete \
+         objects, items or streams, or ask the operator for a larger disk."
+    )]
+    Share,
+}
+
+/// The disk space of the servers in one process. Clones share it.
+#[derive(Clone)]
+pub struct Space(Arc<Inner>);
+
+/// Fails with a message if the disk has no room for this many more bytes.
+type DiskCheck = Box<dyn Fn(u64) -> Result<(), String> + Send + Sync>;
+
+struct Inner {
+    check_disk: DiskCheck,
+    ballast: Option<Ballast>,
+    ledger: Mutex<Ledger>,
+}
+
+/// The bytes of the accounts. Each map has at most one entry for each account.
+#[derive(Debug, Default)]
+struct Ledger {
+    /// The committed bytes, by service and account.
+    stored: BTreeMap<&'static str, BTreeMap<String, u64>>,
+    /// The bytes of the writes that are in progress.
+    reserved: BTreeMap<String, u64>,
+    /// The reserved bytes that the file system does not know yet.
+    unwritten: u64,
+    /// The quotas, as the last request for each account had them.
+    quotas: BTreeMap<String, u64>,
+}
+
+impl Ledger {
+    /// Checks that an account may add bytes.
+    fn check(
+        &self,
+        owner: &str,
+        bytes: u64,
+        has_quota: bool,
+        check_disk: &DiskCheck,
+    ) -> Result<(), SpaceError> {
+        let all = self.stored.values().chain([&self.reserved]);
+        let used: u64 = all.filter_map(|accounts| accounts.get(owner)).sum();
+        let used = used.saturating_add(bytes);
+        if let Some(&quota) = self.quotas.get(owner)
+            && has_quota
+            && used > quota
+        {
+            return Err(SpaceError::Quota(quota));
+        }
+        let share = if owner == MANAGEMENT {
+            MANAGEMENT_SHARE
+        } else {
+            MEMBER_SHARE
+        };
+        let needed = self.unwritten.saturating_add(bytes);
+        if check_disk(needed.saturating_add(used / share)).is_ok() {
+            return Ok(());
+        }
+        check_disk(needed).map_err(SpaceError::Disk)?;
+        Err(SpaceError::Share)
+    }
+}
+
+impl fmt::Debug for Space {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Space").finish_non_exhaustive()
+    }
+}
+
+impl Space {
+    /// Returns the space in an existing directory. Call it before the servers start, because
+    /// opening a database needs some room too. This function blocks.
+    pub fn open(dir: &Path) -> Self {
+        let budget = DiskBudget::new(dir);
+        let check = move |bytes| budget.check_write(bytes).map_err(|error| error.to_string());
+        let space = Self::new(Box::new(check), Some(Ballast::new(dir)));
+        space.make_room();
+        space.refill();
+        space
+    }
+
+    fn new(check_disk: DiskCheck, ballast: Option<Ballast>) -> Self {
+        Self(Arc::new(Inner {
+            check_disk,
+            ballast,
+            ledger: Mutex::default(),
+        }))
+    }
+
+    /// Returns a space on a disk that always has this many free bytes.
+    #[cfg(test)]
+    pub(crate) fn with_free_bytes(free: u64) -> Self {
+        let check = move |bytes: u64| (bytes <= free).then_some(()).ok_or_else(String::new);
+        Self::new(Box::new(check), None)
+    }
+
+    fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.0.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the owner that an authenticated request names, and records its quota.
+    pub(crate) fn owner(&self, headers: &HeaderMap) -> Option<String> {
+        let text = headers.get(OWNER)?.to_str().ok()?;
+        let (owner, quota) = text.split_once(':').unwrap_or((text, ""));
+        self.set_quota(owner, quota.parse().ok());
+        Some(owner.to_owned())
+    }
+
+    pub(crate) fn set_quota(&self, owner: &str, quota: Option<u64>) {
+        let mut ledger = self.ledger();
+        match quota {
+            Some(quota) => ledger.quotas.insert(owner.to_owned(), quota),
+            None => ledger.quotas.remove(owner),
+        };
+    }
+
+    /// Returns the bytes of all accounts as a JSON object, if an authenticated request asks for them.
+    pub(crate) fn report(&self, headers: &HeaderMap) -> Option<String> {
+        headers.get(OWNER).filter(|value| *value == "*")?;
+        serde_json::to_string(&self.usage()).ok()
+    }
+
+    /// Returns the committed bytes of each account.
+    pub(crate) fn usage(&self) -> BTreeMap<String, u64> {
+        let (ledger, mut all) = (self.ledger(), BTreeMap::<String, u64>::new());
+        for (owner, bytes) in ledger.stored.values().flatten() {
+            *all.entry(owner.clone()).or_default() += bytes;
+        }
+        all
+    }
+
+    /// Checks that an account may add bytes now, without reserving them.
+    pub(crate) fn check(&self, owner: &str, bytes: u64) -> Result<(), SpaceError> {
+        self.ledger().check(owner, bytes, true, &self.0.check_disk)
+    }
+
+    /// Returns an empty reservation for a write of an account.
+    pub(crate) fn reserve(&self, owner: &str) -> Reservation {
+        Reservation {
+            space: self.clone(),
+            owner: owner.to_owned(),
+            bytes: 0,
+            has_quota: true,
+        }
+    }
+
+    /// Frees enough of the ballast for one deletion, if the file system is full.
+    pub(crate) fn make_room(&self) {
+        if let Some(ballast) = &self.0.ballast {
+            ballast.release();
+        }
+    }
+
+    /// Restores the ballast, if the budget has room for it.
+    pub(crate) fn refill(&self) {
+        if let Some(ballast) = &self.0.ballast
+            && (self.0.check_disk)(ballast::BYTES).is_ok()
+        {
+            ballast.refill();
+        }
+    }
+
+    /// Reads the usage in a service's database after a change, and returns some of its free pages to
+    /// the file system. Returns whether more pages can be returned.
+    pub(crate) fn settle(&self, service: &'static str, database: &Connection) -> bool {
+        let settled = usage::by_owner(database).and_then(|accounts| {
+            self.ledger().stored.insert(service, accounts);
+            usage::reclaim(database, (self.0.check_disk)(0).is_err())
+        });
+        settled.unwrap_or_else(|error| {
+            warn!(service, %error, "the space of a database cannot be counted or returned");
+            false
+        })
+    }
+}
+
+/// The bytes of a write in progress. They count for the account until the reservation is dropped,
+/// so drop it after [`Space::settle`] has counted them.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    space: Space,
+    owner: String,
+    bytes: u64,
+    has_quota: bool,
+}
+
+/// Counts bytes as unwritten until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Unwritten(Space, u64);
+
+impl Reservation {
+    /// Exempts a write from the quota, because it replaces as many bytes as it adds.
+    pub(crate) fn replacing(mut self) -> Self {
+        self.has_quota = false;
+        self
+    }
+
+    /// Checks that this many more bytes would fit now.
+    pub(crate) fn check(&self, bytes: u64) -> Result<(), SpaceError> {
+        let (ledger, check_disk) = (self.space.ledger(), &self.space.0.check_disk);
+        ledger.check(&self.owner, bytes, self.has_quota, check_disk)
+    }
+
+    /// Reserves more bytes. Drop the result when they are written.
+    pub(crate) fn grow(&mut self, bytes: u64) -> Result<Unwritten, SpaceError> {
+        let mut ledger = self.space.ledger();
+        ledger.check(&self.owner, bytes, self.has_quota, &self.space.0.check_disk)?;
+        *ledger.reserved.entry(self.owner.clone()).or_default() += bytes;
+        ledger.unwritten += bytes;
+        self.bytes += bytes;
+        Ok(Unwritten(self.space.clone(), bytes))
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        if let Some(reserved) = self.space.ledger().reserved.get_mut(&self.owner) {
+            *reserved -= self.bytes;
+        }
+    }
+}
+
+impl Drop for Unwritten {
+    fn drop(&mut self) {
+        self.0.ledger().unwritten -= self.1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn concurrent_writes_of_one_account_leave_room_for_another() {
+        let space = Space::with_free_bytes(1_000);
+        let mut red = [space.reserve("red"), space.reserve("red")];
+        let _first = red[0].grow(400).unwrap();
+        let _second = red[1].grow(400).unwrap();
+        assert_eq!(red[0].grow(1).unwrap_err(), SpaceError::Share);
+        assert_eq!(space.check("blue", 160), Ok(()));
+        assert!(matches!(space.check("blue", 201), Err(SpaceError::Disk(_))));
+    }
+
+    #[test]
+    fn a_quota_counts_writes_in_progress() {
+        let space = Space::with_free_bytes(u64::MAX);
+        let mut headers = HeaderMap::new();
+        headers.insert(OWNER, "red:100".parse().unwrap());
+        assert_eq!(space.owner(&headers).as_deref(), Some("red"));
+        let mut first = space.reserve("red");
+        first.grow(60).unwrap();
+        assert_eq!(space.check("red", 41), Err(SpaceError::Quota(100)));
+        assert_eq!(space.reserve("red").replacing().check(41), Ok(()));
+        drop(first);
+        assert_eq!(space.check("red", 100), Ok(()));
+    }
+}
