@@ -1,6 +1,7 @@
 //! This gateway's implementation of `hearth_kit::Platform`, the interface through which services
 //! access the cluster.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -407,6 +408,10 @@ impl Platform for App {
     ) -> std::result::Result<http::Response<Bytes>, CallError> {
         cx.check_identity()?;
         calls::send(self, cx, service, request).await
+    }
+
+    async fn storage_usage(&self) -> Option<BTreeMap<String, u64>> {
+        proxy::quotas::usage(self).await
     }
 
     async fn fetch(

@@ -299,6 +299,7 @@ mod tests {
                 concurrency: None,
                 request_rate: None,
                 isolation: Default::default(),
+                storage_bytes: None,
                 root_key: None,
                 deletion_error: None,
             };

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use hearth_core::isolation::MinimumSandbox;
+use hearth_node::config::{HumanSize, UnitError};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -55,11 +56,24 @@ struct Quotas {
     #[arg(long)]
     #[serde(skip_serializing_if = "Option::is_none")]
     reserved_workers: Option<bool>,
+    /// Maximum size of the buckets, tables and streams, such as 50GiB. 0 is the default: a fair share
+    /// of the disk.
+    #[arg(long = "storage", value_name = "SIZE", value_parser = parse_size)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    storage_bytes: Option<u64>,
+}
+
+fn parse_size(text: &str) -> Result<u64, UnitError> {
+    match text {
+        "0" => Ok(0),
+        _ => text.parse::<HumanSize>().map(|size| size.0),
+    }
 }
 
 impl Quotas {
     fn has_any(&self) -> bool {
         self.concurrency.or(self.request_rate).is_some()
+            || self.storage_bytes.is_some()
             || self.sandbox.is_some()
             || self.reserved_workers.is_some()
     }
@@ -124,8 +138,20 @@ struct Account {
     reserved_workers: bool,
     concurrency: Option<u32>,
     request_rate: Option<u32>,
+    storage_bytes: Option<u64>,
+    storage_used_bytes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     deletion_error: Option<String>,
+}
+
+/// Returns the storage that an account uses, rounded up, and its quota.
+fn storage_column(used: Option<u64>, quota: Option<u64>) -> String {
+    let used = used.map(|bytes| format!("{}MiB", bytes.div_ceil(1 << 20)));
+    let quota = quota.map_or_else(
+        || "fair share".to_owned(),
+        |bytes| HumanSize(bytes).to_string(),
+    );
+    format!("{} of {quota}", used.as_deref().unwrap_or("?"))
 }
 
 struct AccountsClient(AwsClient);
@@ -275,7 +301,7 @@ fn table(accounts: &[Account]) -> String {
         .map(|one| one.name.len())
         .fold(4, usize::max);
     let mut text = format!(
-        "{:12}  {:width$}  {:9}  SANDBOX  WORKERS   CONCURRENCY  REQUEST RATE\n",
+        "{:12}  {:width$}  {:9}  SANDBOX  WORKERS   CONCURRENCY  REQUEST RATE  STORAGE\n",
         "ID", "NAME", "STATE"
     );
     for Account {
@@ -286,16 +312,19 @@ fn table(accounts: &[Account]) -> String {
         reserved_workers,
         concurrency,
         request_rate,
+        storage_bytes,
+        storage_used_bytes,
         deletion_error,
         ..
     } in accounts
     {
         let quota = concurrency.map_or_else(|| "default".to_owned(), |quota| quota.to_string());
         let rate = request_rate.map_or_else(|| "unlimited".to_owned(), |rate| format!("{rate}/s"));
+        let storage = storage_column(*storage_used_bytes, *storage_bytes);
         let workers = if *reserved_workers { "reserved" } else { "any" };
         let _ = writeln!(
             text,
-            "{id}  {name:width$}  {state:9}  {sandbox:7}  {workers:8}  {quota:11}  {rate}"
+            "{id}  {name:width$}  {state:9}  {sandbox:7}  {workers:8}  {quota:11}  {rate:12}  {storage}"
         );
         if let Some(error) = deletion_error {
             let _ = writeln!(text, "  not deleted yet: {error}");

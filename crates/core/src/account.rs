@@ -59,6 +59,8 @@ pub struct AccountRecord {
     pub request_rate: Option<u32>,
     #[serde(default)]
     pub isolation: Isolation,
+    /// The maximum bytes in the embedded buckets, tables and streams. `None`: only the fair share.
+    pub storage_bytes: Option<u64>,
     pub root_key: Option<RootKey>,
     /// The reason why the last attempt to delete the account's data failed.
     pub deletion_error: Option<String>,

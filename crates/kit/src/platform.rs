@@ -1,5 +1,6 @@
 //! The platform of a service: the cluster that it runs in.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::time::Duration;
 
@@ -134,6 +135,12 @@ pub trait Platform: Debug + Send + Sync {
     /// Sleeps for at most `period`, until the other periodic tasks of the node wake up.
     async fn tick(&self, period: Duration) {
         self.wait(period).await;
+    }
+
+    /// Returns the bytes in the embedded S3, DynamoDB and Kinesis, by account id. `None` if the
+    /// cluster has none of them, or if they do not respond.
+    async fn storage_usage(&self) -> Option<BTreeMap<String, u64>> {
+        None
     }
 
     /// Returns the time of the wall clock in milliseconds since 1970.

@@ -202,7 +202,11 @@ impl BucketChange<'_> {
             .as_ref()
             .map_or_else(ApiError::status, Response::status);
         let is_free = if self.is_creation {
-            status.is_client_error() || status == StatusCode::NOT_IMPLEMENTED
+            status.is_client_error()
+                || matches!(
+                    status,
+                    StatusCode::NOT_IMPLEMENTED | StatusCode::INSUFFICIENT_STORAGE
+                )
         } else {
             status.is_success() || status == StatusCode::NOT_FOUND
         };

@@ -126,7 +126,9 @@ pub(crate) async fn send(
         return Ok(response);
     }
     let (operation, encoding) = (call.operation.clone(), call.encoding);
-    let request = offload_if_large(size, move || call.request(&headers)).await?;
+    let mut request = offload_if_large(size, move || call.request(&headers)).await?;
+    let account = super::quotas::ResourceOwner(namespace.cx.account().clone());
+    request.extensions_mut().insert(account);
     let _change = lookup::is_change(&operation).then(|| lookup::CacheInvalidationGuard(app));
     let response = super::forward(app, service, request).await?;
     if let Some(policy) = policy.filter(|_| response.status().is_success()) {

@@ -14,6 +14,7 @@
 //! - `public_access` enforces the bucket settings that block public policies.
 //! - `form` has the policies of upload forms, and `website` the rules of static websites.
 //! - `external` keeps and enforces the bucket settings of an S3 server that is not the embedded one.
+//! - `quotas` tells the embedded servers whose bytes they store.
 //! - `keys` enforces KMS keys, and `work` limits the cost of policy evaluation.
 
 pub(crate) mod bucket_owners;
@@ -30,6 +31,7 @@ pub(crate) mod lookup;
 mod namespace;
 mod partiql;
 pub(crate) mod public_access;
+pub(crate) mod quotas;
 mod resource;
 mod resource_policy;
 pub(crate) mod s3;
@@ -465,8 +467,9 @@ fn check(
 pub(crate) async fn forward(
     app: &App,
     service: Service,
-    request: Request<Body>,
+    mut request: Request<Body>,
 ) -> Result<Response<Body>, ApiError> {
+    quotas::name_owner(app, service, &mut request).await?;
     if service == Service::S3 && !keys::is_embedded(app, service) {
         return Box::pin(external::send(app, request)).await;
     }

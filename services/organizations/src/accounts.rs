@@ -29,6 +29,7 @@ async fn find(cx: &Context, id: &AccountId) -> Result<Option<AccountRecord>, Err
             concurrency: None,
             request_rate: None,
             isolation: Default::default(),
+            storage_bytes: None,
             root_key: None,
             deletion_error: None,
         }));

@@ -192,6 +192,7 @@ async fn write_account(
         concurrency: None,
         request_rate: None,
         isolation: Default::default(),
+        storage_bytes: None,
         root_key: None,
         deletion_error: None,
     };

@@ -50,6 +50,10 @@ struct AccountSummary {
     sandbox: MinimumSandbox,
     reserved_workers: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
+    storage_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    storage_used_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     deletion_error: Option<String>,
 }
 
@@ -64,6 +68,8 @@ struct UpdateAccountRequest {
     concurrency: Option<u32>,
     /// The requests per second at each gateway. 0 removes the limit.
     request_rate: Option<u32>,
+    /// The quota for buckets, tables and streams. 0 removes it.
+    storage_bytes: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -117,6 +123,7 @@ async fn list_accounts(
     cx: &Context,
     _: ListAccountsRequest,
 ) -> Result<ListAccountsResponse, Error> {
+    let usage = cx.platform.storage_usage().await;
     let accounts = accounts::all(cx)
         .await?
         .into_iter()
@@ -129,6 +136,10 @@ async fn list_accounts(
             reserved_workers: record.isolation.reserved_workers,
             concurrency: record.concurrency,
             request_rate: record.request_rate,
+            storage_bytes: record.storage_bytes,
+            storage_used_bytes: usage
+                .as_ref()
+                .map(|usage| usage.get(id.as_str()).copied().unwrap_or(0)),
             deletion_error: record.deletion_error,
         });
     Ok(ListAccountsResponse {
@@ -137,6 +148,12 @@ async fn list_accounts(
 }
 
 async fn update_account(cx: &Context, input: UpdateAccountRequest) -> Result<(), Error> {
+    let has_quota = input.storage_bytes.is_some_and(|bytes| bytes > 0);
+    if has_quota && cx.platform.storage_usage().await.is_none() {
+        return Err(invalid(
+            "Only the embedded storage enforces a storage quota, and it is absent or does not respond. For an external server, use that server's quotas.",
+        ));
+    }
     update(cx, &input.account_id, |found| {
         let record = &mut found.value;
         check_not_deleted(record)?;
@@ -153,6 +170,9 @@ async fn update_account(cx: &Context, input: UpdateAccountRequest) -> Result<(),
         }
         if let Some(rate) = input.request_rate {
             record.request_rate = (rate > 0).then_some(rate);
+        }
+        if let Some(bytes) = input.storage_bytes {
+            record.storage_bytes = (bytes > 0).then_some(bytes);
         }
         if let Some(concurrency) = input.concurrency {
             record.concurrency = (concurrency > 0).then_some(concurrency);

@@ -1,0 +1,77 @@
+//! The accounts' byte quotas. The embedded servers enforce them, since only they know what a write
+//! adds. The gateway names the owner and its quota in each request.
+
+use std::collections::BTreeMap;
+
+use hearth_aws_client::{Body, Service};
+use hearth_aws_protocol::ApiError;
+use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
+use hearth_core::ids::AccountId;
+use http::{HeaderValue, Method, Request};
+use http_body_util::{BodyExt as _, Limited};
+
+use super::bucket_owners;
+use super::keys::is_embedded;
+use crate::app::App;
+
+/// The request header with `ACCOUNT` or `ACCOUNT:QUOTA`. With the value `*`, a server returns the
+/// usage of all accounts, so a client's own value must never reach it.
+const OWNER: &str = "x-hearth-owner";
+/// The servers' name for the management account.
+const MANAGEMENT: &str = "management";
+const USAGE_MAX_BYTES: usize = 1 << 20;
+
+/// The extension of a request with the account whose tables or streams it names.
+#[derive(Clone, Debug)]
+pub(super) struct ResourceOwner(pub(super) AccountId);
+
+/// Names the owner of a request's resources for an embedded server.
+pub(super) async fn name_owner(
+    app: &App,
+    service: Service,
+    request: &mut Request<Body>,
+) -> Result<(), ApiError> {
+    request.headers_mut().remove(OWNER);
+    let is_write = matches!(*request.method(), Method::PUT | Method::POST);
+    if !is_write || !is_embedded(app, service) {
+        return Ok(());
+    }
+    let owner = if service == Service::S3 {
+        let bucket = request.uri().path().split('/').nth(1);
+        let bucket = bucket.unwrap_or_default().to_owned();
+        Box::pin(bucket_owners::find(app, &bucket)).await?
+    } else if let Some(ResourceOwner(owner)) = request.extensions_mut().remove::<ResourceOwner>() {
+        owner
+    } else {
+        return Ok(());
+    };
+    let record = app.services.mirror.account(&owner);
+    let text = match record.and_then(|record| record.storage_bytes) {
+        _ if owner == *app.auth.root() => MANAGEMENT.to_owned(),
+        Some(quota) => format!("{owner}:{quota}"),
+        None => owner.to_string(),
+    };
+    let value = HeaderValue::try_from(text);
+    let value = value.map_err(|error| ApiError::validation(error.to_string()))?;
+    request.headers_mut().insert(OWNER, value);
+    Ok(())
+}
+
+/// Returns the bytes of each account in the embedded servers. They share one process, so any of
+/// them knows all. `None` if there is no such server, or if it does not respond.
+pub(crate) async fn usage(app: &App) -> Option<BTreeMap<String, u64>> {
+    let mut services = [Service::S3, Service::DynamoDb, Service::Kinesis].into_iter();
+    let service = services.find(|service| is_embedded(app, *service))?;
+    let request = Request::get("/")
+        .header(CONTENT_SHA256, hex::encode(digest(b"")))
+        .header(OWNER, "*")
+        .body(Body::from(""))
+        .ok()?;
+    let response = super::pass(app, service, request).await.ok()?;
+    let body = Limited::new(response.into_body(), USAGE_MAX_BYTES);
+    let body = body.collect().await.ok()?.to_bytes();
+    let mut usage: BTreeMap<String, u64> = serde_json::from_slice(&body).ok()?;
+    let own = usage.remove(MANAGEMENT).unwrap_or_default();
+    usage.insert(app.auth.root().to_string(), own);
+    Some(usage)
+}
