@@ -5,16 +5,58 @@ use std::sync::Arc;
 
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
+use hearth_core::ids::{self, AccountId};
+use hearth_core::{Error, ErrorCode};
 use hearth_proto::internal::v1 as pb;
+use hearth_proto::status::to_status;
 use pb::blobs_server::Blobs;
 use pb::put_blob_request::Part;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::blobs::shares::{NewBlob, RunningUpload, ShareError, UploadShares};
 use crate::blobs::{BlobError, BlobStore, BlobStream, Digest};
+use crate::machine::ReplicatedState;
+use crate::raft::Consensus;
 
-#[derive(Clone, Debug)]
+const SHARE_EXCEEDED: &str = "Code storage limit exceeded: the account has used its share of the \
+    cluster's disk. Delete functions, versions or layers, or ask the operator for a larger disk. \
+    Replaced and deleted code counts until it is collected, by default an hour after its upload.";
+
+#[derive(Debug)]
 pub(crate) struct BlobsService {
     pub(crate) store: Arc<dyn BlobStore>,
+    pub(crate) consensus: Consensus<ReplicatedState>,
+    /// `None` if the blobs are not on the controllers' disks.
+    pub(crate) shares: Option<UploadShares>,
+}
+
+impl BlobsService {
+    /// Counts an upload for the account that it names, if any.
+    fn admit(
+        &self,
+        start: &pb::BlobStart,
+        digest: Digest,
+    ) -> Result<Option<RunningUpload<'_>>, Status> {
+        let Some(shares) = self.shares.as_ref().filter(|_| !start.account.is_empty()) else {
+            return Ok(None);
+        };
+        let account = start.account.parse::<AccountId>();
+        let account = account.map_err(|_| Status::invalid_argument("malformed account"))?;
+        let referenced = self.consensus.read(|m| m.state().code_blobs(&account));
+        let blob = NewBlob {
+            account: &account,
+            digest: Some(ids::Digest(*digest.as_bytes())),
+            bytes: start.size_bytes,
+        };
+        match shares.admit(blob, referenced) {
+            Ok(upload) => Ok(Some(upload)),
+            Err(ShareError::DiskFull) => Err(status(&BlobError::Full(digest))),
+            Err(ShareError::Exceeded) => Err(to_status(&Error::new(
+                ErrorCode::CodeStorageExceeded,
+                SHARE_EXCEEDED,
+            ))),
+        }
+    }
 }
 
 fn digest(sha256: &[u8]) -> Result<Digest, Status> {
@@ -38,6 +80,7 @@ impl Blobs for BlobsService {
             return Err(Status::invalid_argument("a blob begins with its digest"));
         };
         let digest = digest(&start.sha256)?;
+        let _upload = self.admit(&start, digest)?;
         let stored = self.store.put_stream(digest, chunks(digest, parts)).await;
         stored.map_err(|error| status(&error))?;
         Ok(Response::new(pb::PutBlobReply {}))

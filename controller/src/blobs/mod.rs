@@ -5,6 +5,7 @@
 //! - [`ReplicatedBlobs`]: files on a majority of the controllers. The API uses these by default.
 //! - [`ObjectBlobs`]: any S3-compatible store.
 //! - [`gc`]: the blobs that nothing refers to any more.
+//! - `shares`: the accounts' shares of the disk.
 //!
 //! The references to blobs are not known here.
 
@@ -14,6 +15,7 @@ mod read;
 mod replicated;
 mod s3;
 mod service;
+pub(crate) mod shares;
 
 use std::fmt;
 use std::pin::Pin;

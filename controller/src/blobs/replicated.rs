@@ -110,6 +110,7 @@ impl ReplicatedBlobs {
         let start = pb::BlobStart {
             cluster_id: self.cluster_id.clone(),
             sha256: Self::sha256(digest),
+            ..pb::BlobStart::default()
         };
         let content = self.local.get_stream(digest).await;
         let content = content.map_err(|error| error.to_string())?;

@@ -16,6 +16,7 @@ use tonic::{Request, Response, Status};
 use super::totals::QueryResult;
 use super::{SegmentChange, SegmentStore, locked, logs, unavailable};
 use crate::api::authorizer::{WorkerAccess, authorize, calling_worker};
+use crate::blobs::shares::{NewBlob, UploadShares};
 
 /// The maximum number of entries in a part of a response. A metric has up to 40 kB.
 const PART: usize = 100;
@@ -35,6 +36,8 @@ pub(crate) struct SegmentService {
     store: Arc<SegmentStore>,
     queries: Arc<Semaphore>,
     uploads: Mutex<UploadCounts>,
+    /// `None` if the blobs are not on the controllers' disks.
+    shares: Option<UploadShares>,
 }
 
 /// The bytes that accounts have uploaded in the current minute.
@@ -78,11 +81,15 @@ fn total_parts<T: Serialize>(totals: &QueryResult<Vec<T>>) -> Response<Parts<pb:
 }
 
 impl SegmentService {
-    pub(crate) fn server(store: Arc<SegmentStore>) -> SegmentStoreServer<Self> {
+    pub(crate) fn server(
+        store: Arc<SegmentStore>,
+        shares: Option<UploadShares>,
+    ) -> SegmentStoreServer<Self> {
         let service = Self {
             store,
             queries: Arc::new(Semaphore::new(QUERIES)),
             uploads: Mutex::default(),
+            shares,
         };
         SegmentStoreServer::new(service).max_decoding_message_size(MAX_BYTES)
     }
@@ -140,6 +147,16 @@ impl segment_store_server::SegmentStore for SegmentService {
                 "the account has uploaded a sixtieth of [segments] account_size in this minute",
             ));
         }
+        let blob = NewBlob {
+            account: &account,
+            digest: None,
+            bytes: request.content.len() as u64,
+        };
+        let shares = self.shares.as_ref().filter(|_| kind != SegmentKind::Usage);
+        let upload = shares.map(|shares| shares.admit(blob, BTreeMap::new()));
+        let _upload = upload.transpose().map_err(|_| {
+            Status::resource_exhausted("the account has used its share of the controller's disk")
+        })?;
         let info = self.store.put(kind, request.content).await?;
         self.count_upload(&account, kind, info.stored_bytes);
         let change = SegmentChange {

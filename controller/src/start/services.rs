@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use hearth_node::disk::DiskBudget;
 use hearth_node::grpc::ClusterIdCheckLayer;
 use hearth_proto::internal::v1 as pb;
 use pb::segment_store_server::SegmentStoreServer;
@@ -26,6 +27,7 @@ use crate::api::sources::SourceReaders;
 use crate::api::trust::TrustService;
 use crate::backup::StorageClient;
 use crate::blobs::BlobPeerService;
+use crate::blobs::shares::UploadShares;
 use crate::mirror::ReplicaChecker;
 use crate::options::{BlobStoreKind, Options};
 use crate::promotion::LearnerPromoter;
@@ -36,6 +38,9 @@ use crate::{encryption, leader};
 /// Largest message that the certificate service accepts. It is small because callers without a
 /// certificate can reach that service, and a real certificate request has only a few hundred bytes.
 const TRUST_MAX_BYTES: usize = 64 * 1024;
+/// Segments on a controller's disk may use its size divided by this number. The limit does not depend
+/// on the free space, so that an account that fills the disk cannot evict the logs of others.
+const SEGMENTS_DISK_DIVISOR: u64 = 4;
 
 impl ControllerComponents {
     pub(super) fn router(
@@ -87,6 +92,8 @@ impl ControllerComponents {
         let admin = self.admin(leader, readers, controllers);
         let blobs = BlobsService {
             store: Arc::clone(&stores.store),
+            consensus: self.consensus.clone(),
+            shares: self.upload_shares(),
         };
         let backups = self.backups(stores);
         let max = self.options.server.max_message_size.as_usize();
@@ -141,16 +148,34 @@ impl ControllerComponents {
         }
     }
 
+    /// Returns the budget of the disk that has the blobs. `None` if they are in an object store.
+    fn blob_disk(&self) -> Option<DiskBudget> {
+        let is_local = self.options.blobs.store == BlobStoreKind::Local;
+        is_local.then(|| DiskBudget::new(&self.options.data_dir.join("blobs")))
+    }
+
+    fn upload_shares(&self) -> Option<UploadShares> {
+        let blobs = &self.options.blobs;
+        let lifetime = blobs.grace.0.saturating_add(blobs.collect_every.0);
+        let clock = self.node_env.clock.clone();
+        Some(UploadShares::new(self.blob_disk()?, clock, lifetime))
+    }
+
     fn segments(&self, stores: &BlobStores) -> SegmentStoreServer<SegmentService> {
+        let mut options = self.options.segments;
+        if let Some(disk) = self.blob_disk() {
+            let disk_limit = disk.space().total_bytes / SEGMENTS_DISK_DIVISOR;
+            options.max_size.0 = options.max_size.0.min(disk_limit);
+        }
         let store = Arc::new(SegmentStore::new(
             self.consensus.clone(),
             Arc::clone(&stores.store),
             self.node_env.clock.clone(),
-            self.options.segments,
+            options,
         ));
         let compacting = compactor::run(Arc::clone(&store), self.shutdown.token());
         self.shutdown.spawn("compactor", compacting);
-        SegmentService::server(store)
+        SegmentService::server(store, self.upload_shares())
     }
 
     fn issuer(&self) -> Arc<CredentialIssuer> {

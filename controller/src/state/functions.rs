@@ -340,13 +340,19 @@ impl Functions {
 
     /// Returns the archives that functions refer to, layers included.
     pub(super) fn codes(&self) -> impl Iterator<Item = &CodeRef> {
-        self.iter()
-            .flat_map(|f| {
-                let latest = std::iter::once(&f.latest).chain(&f.serving);
-                latest.chain(published::snapshots(f))
-            })
-            .flat_map(|v| std::iter::once(&v.code).chain(&v.config.layer_contents))
+        self.iter().flat_map(codes_of)
     }
+
+    /// Returns the same for the functions of one account.
+    pub(super) fn codes_in_account(&self, account: &AccountId) -> Vec<&CodeRef> {
+        self.in_account(account).flat_map(codes_of).collect()
+    }
+}
+
+fn codes_of(function: &Function) -> impl Iterator<Item = &CodeRef> {
+    let latest = std::iter::once(&function.latest).chain(&function.serving);
+    let versions = latest.chain(published::snapshots(function));
+    versions.flat_map(|v| std::iter::once(&v.code).chain(&v.config.layer_contents))
 }
 
 impl RevisionStamp<'_> {

@@ -509,6 +509,17 @@ impl State {
         documents.fold(self.functions.code_bytes(account), u64::saturating_add)
     }
 
+    /// Returns the blobs that an account refers to, with the sizes that count as code storage.
+    pub(crate) fn code_blobs(&self, account: &AccountId) -> BTreeMap<Digest, u64> {
+        let codes = self.functions.codes_in_account(account).into_iter();
+        let archives = codes.filter(|code| code.image.is_none());
+        let documents = self.documents.blobs_of(account);
+        archives
+            .map(|code| (code.digest, code.size_bytes))
+            .chain(documents.map(|blob| (blob.digest, blob.size_bytes)))
+            .collect()
+    }
+
     /// Returns the digests of all blobs that functions or documents reference.
     pub fn digests(&self) -> BTreeSet<Digest> {
         self.declared_blobs().into_keys().collect()

@@ -43,6 +43,7 @@ impl OperatorStore {
         let start = pb::BlobStart {
             cluster_id: self.cluster_id.clone(),
             sha256: digest.0.to_vec().into(),
+            ..pb::BlobStart::default()
         };
         let chunks = content
             .chunks(CHUNK_BYTES)

@@ -8,10 +8,11 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, stream};
 use hearth_core::error::{Error, ErrorCode, Result};
-use hearth_core::ids::Digest;
+use hearth_core::ids::{AccountId, Digest};
 use hearth_core::limits::UNZIPPED_MAX_BYTES;
 use hearth_node::grpc::ClusterChannel as Channel;
 use hearth_proto::internal::v1 as pb;
+use hearth_proto::status::ERROR_CODE_KEY;
 use pb::blobs_client::BlobsClient;
 use pb::put_blob_request::Part;
 use sha2::Digest as _;
@@ -43,25 +44,39 @@ impl BlobClient {
 
     /// Stores a package. The package is durable when this function returns: by default, a majority
     /// of the controllers have it. The digest of the content is its name. So a package can be
-    /// stored twice without harm, and the next controller can be tried after a failure.
-    pub async fn put(&self, digest: &Digest, content: Bytes) -> Result<()> {
+    /// stored twice without harm, and the next controller can be tried after a failure. It counts
+    /// for the account's share of the controllers' disks.
+    pub async fn put(&self, account: &AccountId, digest: &Digest, content: Bytes) -> Result<()> {
         let mut last = None;
         for controller in self.controllers.in_order() {
-            let putting = self.put_on(controller.channel(), *digest, content.clone());
+            let putting = self.put_on(controller.channel(), account, *digest, content.clone());
             let put = putting.await;
             self.controllers.record_attempt(&controller, &put);
             match put {
                 Ok(()) => return Ok(()),
+                // Another controller does not know the account's recent uploads, and would accept it.
+                Err(status) if is_share_exceeded(&status) => {
+                    let message = status.message().to_owned();
+                    return Err(Error::new(ErrorCode::CodeStorageExceeded, message));
+                }
                 Err(status) => last = Some(status),
             }
         }
         Err(failure(last.as_ref()))
     }
 
-    async fn put_on(&self, channel: Channel, digest: Digest, content: Bytes) -> Result<(), Status> {
+    async fn put_on(
+        &self,
+        channel: Channel,
+        account: &AccountId,
+        digest: Digest,
+        content: Bytes,
+    ) -> Result<(), Status> {
         let start = pb::BlobStart {
             cluster_id: self.cluster_id.clone(),
             sha256: Bytes::copy_from_slice(&digest.0),
+            account: account.to_string(),
+            size_bytes: content.len() as u64,
         };
         let chunks = stream::unfold(content, |mut rest| async move {
             if rest.is_empty() {
@@ -125,6 +140,11 @@ impl BlobClient {
         }
         Ok((content.freeze(), taken))
     }
+}
+
+fn is_share_exceeded(status: &Status) -> bool {
+    let code = status.metadata().get(ERROR_CODE_KEY);
+    code.and_then(|code| code.to_str().ok()) == Some("CodeStorageExceeded")
 }
 
 fn failure(status: Option<&Status>) -> Error {

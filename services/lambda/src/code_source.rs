@@ -128,7 +128,7 @@ pub(super) async fn keep(cx: &Context, zip: Bytes, is_stored: bool) -> Result<Co
         lambda(cx)
             .code
             .blobs
-            .put(&checked.digest, zip)
+            .put(cx.account(), &checked.digest, zip)
             .await
             .map_err(api_error)?;
     }

@@ -82,6 +82,7 @@ impl ControllerClients {
         let start = pb::BlobStart {
             cluster_id: CLUSTER_ID.to_owned(),
             sha256: Bytes::copy_from_slice(&digest),
+            ..pb::BlobStart::default()
         };
         let parts = [
             pb::put_blob_request::Part::Start(start),

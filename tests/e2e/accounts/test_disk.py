@@ -10,11 +10,13 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from support.accounts import create_account
-from support.harness import Cluster, create, hearth, invoke, until
+from support.harness import Cluster, create, hearth, invoke, until, zipped
 from support.metrics import metric
 from support.principals import error_of
 
 MIB = 1 << 20
+# The time for which unreferenced code stays on the disk.
+GRACE_S = 15
 WRITE = """
 import os, uuid
 
@@ -32,7 +34,9 @@ def cluster(tmp_path_factory):
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=600m", "hearth-test", disk], check=True)
     with contextlib.ExitStack() as stack:
         stack.callback(subprocess.run, ["umount", "-l", disk], check=False)
-        cluster = Cluster(disk / "cluster").start()
+        options = tmp_path_factory.mktemp("options") / "options.toml"
+        options.write_text(f'[controller.blobs]\ngrace = "{GRACE_S}s"\ncollect_every = "1s"\n')
+        cluster = Cluster(disk / "cluster", extra=["--options", str(options)]).start()
         stack.callback(cluster.stop)
         cluster.disk = disk
         yield cluster
@@ -109,3 +113,30 @@ def test_a_full_disk_is_reported_and_allows_deletions(cluster, red):
     finally:
         os.unlink(cluster.disk / "filler")
     assert not warnings()
+
+
+@contextlib.contextmanager
+def only_available(cluster, mib):
+    """Fills the disk from outside, so that little data exhausts it."""
+    available = metric(cluster.nodes("controller")[0], "hearth_disk_available_bytes")
+    with open(cluster.disk / "filler", "wb") as filler:
+        os.posix_fallocate(filler.fileno(), 0, int(available) - mib * MIB)
+    try:
+        yield
+    finally:
+        os.unlink(cluster.disk / "filler")
+
+
+def test_code_leaves_room_for_other_accounts_even_if_it_is_deleted(cluster, red, blue):
+    def publish(account):
+        content = {"ZipFile": zipped({"data": os.urandom(4 * MIB)})}
+        version = account.functions.publish_layer_version(LayerName="data", Content=content)["Version"]
+        account.functions.delete_layer_version(LayerName="data", VersionNumber=version)
+
+    with only_available(cluster, 120):
+        errors = (error_of(publish, account=red) for _ in range(40))
+        code, message = next(error for error in errors if error[0])
+        assert code == "CodeStorageExceededException" and "share" in message, message
+        publish(blue)
+        blue.s3.put_object(Bucket="blue", Key="small", Body=b"x" * MIB)
+        until(lambda: not error_of(publish, account=red)[0], "red's code is collected", timeout=3 * GRACE_S)

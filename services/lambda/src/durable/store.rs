@@ -307,7 +307,10 @@ async fn put_page(
         let content = content.ok_or_else(|| ApiError::new(codes::SERVICE, UNREADABLE))?;
         let digest = Digest(sha2::Sha256::digest(&content).into());
         let size_bytes = u64::try_from(content.len()).unwrap_or(u64::MAX);
-        let stored = lambda(cx).code.blobs.put(&digest, Bytes::from(content));
+        let stored = lambda(cx)
+            .code
+            .blobs
+            .put(cx.account(), &digest, Bytes::from(content));
         stored.await.map_err(api_error)?;
         let blob = Blob { digest, size_bytes };
         Page::Encrypted { blob, key }
