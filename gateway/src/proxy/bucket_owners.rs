@@ -20,6 +20,9 @@ use crate::platform;
 
 /// The maximum number of buckets of a member account. Each has a record in every gateway's memory.
 const BUCKETS_MAX: usize = 1_000;
+/// The same for the management account. Source:
+/// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/BucketRestrictions.html>
+const MANAGEMENT_BUCKETS_MAX: usize = 10_000;
 /// The page size in which the server's buckets are read.
 const LISTED_AT_ONCE: usize = 500;
 const PAGES_MAX: usize = 1_000;
@@ -173,13 +176,19 @@ async fn claim(app: &App, cx: &Context, bucket: &str) -> Result<bool, ApiError> 
         let text = "The requested bucket name is not available. The bucket namespace is shared by all users of the system. Please select a different name and try again.";
         ApiError::new(ErrorCode::new("BucketAlreadyExists", 409), text)
     };
-    if cx.account() != app.auth.root() && BucketOwner::read(cx, bucket).await?.is_none() {
+    let is_management = cx.account() == app.auth.root();
+    if BucketOwner::read(cx, bucket).await?.is_none() {
         // A bucket without a record belongs to the management account.
-        if exists(app, bucket).await? {
+        if !is_management && exists(app, bucket).await? {
             return Err(taken());
         }
+        let limit = if is_management {
+            MANAGEMENT_BUCKETS_MAX
+        } else {
+            BUCKETS_MAX
+        };
         let all = BucketOwner::all(cx);
-        if all.values().filter(|owner| *owner == cx.account()).count() >= BUCKETS_MAX {
+        if all.values().filter(|owner| *owner == cx.account()).count() >= limit {
             let text = "You have attempted to create more buckets than allowed";
             return Err(ApiError::new(ErrorCode::new("TooManyBuckets", 400), text));
         }

@@ -14,9 +14,6 @@ use super::store::Store;
 use super::versions::timestamp;
 use super::{locks, settings};
 
-/// The maximum number of buckets per account. Source:
-/// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/BucketRestrictions.html>
-const BUCKETS_MAX: i64 = 10_000;
 /// The name of a bucket's region among its settings.
 const REGION: &str = "region";
 /// The region whose name is omitted from responses.
@@ -96,21 +93,17 @@ pub(super) async fn create(
         .chain(lock);
     let created = store.run(move |store, tx, _| {
         let mut insert = tx.prepare_cached(
-            "INSERT INTO buckets (name, created, versioning) SELECT ?1, ?2, ?4
-             WHERE (SELECT COUNT(*) FROM buckets) < ?3 ON CONFLICT DO NOTHING",
+            "INSERT INTO buckets (name, created, versioning) VALUES (?1, ?2, ?3)
+             ON CONFLICT DO NOTHING",
         )?;
         let state = is_locked.then_some("Enabled");
-        if insert.execute(params![input.bucket, store.now(), BUCKETS_MAX, state])? == 1 {
+        if insert.execute(params![input.bucket, store.now(), state])? == 1 {
             for (name, document) in documents {
                 settings::write(tx, &input.bucket, name, document.as_bytes())?;
             }
             let region = region.as_deref().unwrap_or(&store.region);
             settings::write(tx, &input.bucket, REGION, region.as_bytes())?;
             return Ok(());
-        }
-        if versioning(tx, &input.bucket).is_err() {
-            let text = "You have attempted to create more buckets than allowed";
-            return Err(s3_error!(TooManyBuckets, "{text}").into());
         }
         // In us-east-1, AWS reports success when an owner creates an existing bucket again.
         if store.region == CLASSIC_REGION {
