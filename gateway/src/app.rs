@@ -93,7 +93,8 @@ pub(crate) struct AdmissionControl {
     pub(crate) code_memory: Arc<Budget>,
     /// The part of `body_memory` that all unauthenticated clients share.
     pub(crate) unauthenticated: Arc<Budget>,
-    /// The accounts' shares of `requests`, `body_memory` and `unauthenticated`.
+    /// The accounts' shares of `code_memory`, `requests`, `body_memory` and `unauthenticated`.
+    pub(crate) code_memory_shares: Arc<AccountShares>,
     pub(crate) request_shares: Arc<AccountShares>,
     pub(crate) body_memory_shares: Arc<AccountShares>,
     pub(crate) unauthenticated_shares: Arc<AccountShares>,
@@ -104,6 +105,7 @@ pub(crate) struct AdmissionControl {
 impl AdmissionControl {
     pub(crate) fn new(options: &Options, drain: DrainHandle, metrics: Metrics) -> Self {
         let body_memory = Budget::new(options.max_body_memory.as_usize());
+        let code_memory = Budget::new(options.max_body_memory.as_usize());
         let requests = Budget::new(options.max_requests as usize);
         let unauthenticated = body_memory.part();
         Self {
@@ -113,7 +115,8 @@ impl AdmissionControl {
             body_memory_shares: AccountShares::new(&body_memory),
             unauthenticated_shares: AccountShares::new(&unauthenticated),
             requests,
-            code_memory: Budget::new(options.max_body_memory.as_usize()),
+            code_memory_shares: AccountShares::new(&code_memory),
+            code_memory,
             unauthenticated,
             body_memory,
             request_rates: RequestRates::default(),

@@ -416,6 +416,7 @@ impl Platform for App {
 
     async fn fetch(
         &self,
+        account: &AccountId,
         request: http::Request<Bytes>,
     ) -> std::result::Result<http::Response<Bytes>, CallError> {
         let (parts, body) = request.into_parts();
@@ -436,7 +437,7 @@ impl Platform for App {
         let names = &PublicEndpoint::from_app(self).names;
         OutboundClient::ready(self)
             .await?
-            .fetch(request, names)
+            .fetch(account, request, names)
             .await
     }
 

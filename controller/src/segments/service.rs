@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use hearth_core::ids::AccountId;
 use hearth_logstore::segment::{MAX_BYTES, SegmentKind};
+use hearth_node::slots::{Slot, Slots};
 use hearth_proto::internal::v1 as pb;
 use pb::segment_store_server::{self, SegmentStoreServer};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status};
 
 use super::totals::QueryResult;
@@ -34,7 +34,7 @@ type Parts<T> = BoxStream<'static, Result<T, Status>>;
 #[derive(Debug)]
 pub(crate) struct SegmentService {
     store: Arc<SegmentStore>,
-    queries: Arc<Semaphore>,
+    queries: Slots,
     uploads: Mutex<UploadCounts>,
     /// `None` if the blobs are not on the controllers' disks.
     shares: Option<UploadShares>,
@@ -87,7 +87,7 @@ impl SegmentService {
     ) -> SegmentStoreServer<Self> {
         let service = Self {
             store,
-            queries: Arc::new(Semaphore::new(QUERIES)),
+            queries: Slots::new(QUERIES),
             uploads: Mutex::default(),
             shares,
         };
@@ -95,11 +95,11 @@ impl SegmentService {
     }
 
     /// Waits for a turn, and until this controller knows all segments that were committed before.
-    async fn begin_query(&self) -> Result<OwnedSemaphorePermit, Status> {
-        let permit = Arc::clone(&self.queries).acquire_owned().await;
+    async fn begin_query(&self, account: &AccountId) -> Result<Slot, Status> {
+        let permit = self.queries.acquire(account.as_str()).await;
         let consensus = &self.store.consensus;
         consensus.read_index().await.map_err(unavailable)?;
-        permit.map_err(unavailable)
+        Ok(permit)
     }
 
     /// Adds to an account's uploads of this minute. Returns whether it is still below its limit.
@@ -176,7 +176,7 @@ impl segment_store_server::SegmentStore for SegmentService {
         let request = request.into_inner();
         let account = account(&request.account)?;
         let name = Some(request.name.as_str()).filter(|name| !name.is_empty());
-        let _permit = self.begin_query().await?;
+        let _permit = self.begin_query(&account).await?;
         let groups = self.store.groups(&account, name).await?;
         Ok(parts(&groups, |groups| pb::LogGroupsPart {
             groups: groups.to_vec(),
@@ -190,7 +190,7 @@ impl segment_store_server::SegmentStore for SegmentService {
     ) -> Result<Response<Self::ListStreamsStream>, Status> {
         let request = request.into_inner();
         let account = account(&request.account)?;
-        let _permit = self.begin_query().await?;
+        let _permit = self.begin_query(&account).await?;
         let streams = self.store.streams(&account, &request).await?;
         Ok(parts(&streams, |streams| pb::LogStreamsPart {
             streams: streams.to_vec(),
@@ -203,7 +203,7 @@ impl segment_store_server::SegmentStore for SegmentService {
     ) -> Result<Response<Self::ReadStream>, Status> {
         let request = request.into_inner();
         let account = account(&request.account)?;
-        let permit = self.begin_query().await?;
+        let permit = self.begin_query(&account).await?;
         let parts = logs::read(Arc::clone(&self.store), &account, request)?;
         let parts = parts.inspect(move |_| {
             let _held = &permit;
@@ -217,7 +217,7 @@ impl segment_store_server::SegmentStore for SegmentService {
     ) -> Result<Response<Self::ReadMetricsStream>, Status> {
         let request = request.into_inner();
         let (account, query) = (account(&request.account)?, parse(&request.query)?);
-        let _permit = self.begin_query().await?;
+        let _permit = self.begin_query(&account).await?;
         let live = request.live_sources;
         let rows = self.store.metric_rows(&account, query, live).await?;
         Ok(total_parts(&rows))
@@ -229,7 +229,7 @@ impl segment_store_server::SegmentStore for SegmentService {
     ) -> Result<Response<Self::ListMetricsStream>, Status> {
         let request = request.into_inner();
         let (account, listing) = (account(&request.account)?, parse(&request.query)?);
-        let _permit = self.begin_query().await?;
+        let _permit = self.begin_query(&account).await?;
         let live = request.live_sources;
         let metrics = self.store.metrics(&account, &listing, live).await?;
         Ok(parts(&metrics, json_part))
@@ -241,7 +241,7 @@ impl segment_store_server::SegmentStore for SegmentService {
     ) -> Result<Response<Self::UsageStream>, Status> {
         let request = request.into_inner();
         let query = parse(&request.query)?;
-        let _permit = self.begin_query().await?;
+        let _permit = self.begin_query(&AccountId::platform()).await?;
         let used = self.store.usage(&query, request.live_sources).await?;
         Ok(total_parts(&used))
     }

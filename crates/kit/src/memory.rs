@@ -331,6 +331,7 @@ impl Platform for InMemoryPlatform {
     /// Web requests go to the test's fake external server, under the service name `web`.
     async fn fetch(
         &self,
+        _account: &AccountId,
         request: Request<Bytes>,
     ) -> std::result::Result<Response<Bytes>, CallError> {
         self.call_external("web", request)

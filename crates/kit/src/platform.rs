@@ -108,6 +108,7 @@ pub trait Platform: Debug + Send + Sync {
     /// operator decides which hosts may be reached. Redirects are not followed.
     async fn fetch(
         &self,
+        account: &AccountId,
         request: Request<Bytes>,
     ) -> std::result::Result<Response<Bytes>, CallError>;
 

@@ -25,6 +25,7 @@ pub mod node_env;
 pub mod own_ports;
 pub mod random;
 pub mod shutdown;
+pub mod slots;
 mod stderr;
 pub mod subcommand;
 pub mod telemetry;

@@ -151,7 +151,9 @@ fn route(request: ClientRequest) -> PendingRequest {
         Destination::Console(_) | Destination::SignIn(_) | Destination::Rejection(_) => {
             unauthenticated()
         }
-        Destination::CodeDownload => Arc::clone(&admission.code_memory),
+        Destination::CodeDownload => admission
+            .code_memory_shares
+            .for_request(&admission.code_memory),
         _ => admission.body_memory_shares.for_request(exchange.memory()),
     };
     let slot = admission.unassigned_requests().empty_share();
@@ -266,7 +268,7 @@ async fn dispatch(request: Box<RoutedRequest>) -> Result<HandledResponse, Infall
             }
             Destination::CodeDownload => {
                 audit.service = "code";
-                HandledResponse::complete(Box::pin(code::download(app, &parts, id)).await)
+                HandledResponse::complete(Box::pin(code::download(app, &parts, &memory, id)).await)
             }
             Destination::S3Events => {
                 (audit.service, audit.operation) = ("s3", Some("Report"));

@@ -7,6 +7,7 @@ use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
 use hearth_core::ids::AccountId;
+use hearth_s3events::BucketOwner;
 use http::{HeaderValue, Method, Request};
 use http_body_util::{BodyExt as _, Limited};
 
@@ -33,13 +34,19 @@ pub(super) async fn name_owner(
 ) -> Result<(), ApiError> {
     request.headers_mut().remove(OWNER);
     let is_write = matches!(*request.method(), Method::PUT | Method::POST);
-    if !is_write || !is_embedded(app, service) {
+    if !is_embedded(app, service) {
         return Ok(());
     }
     let owner = if service == Service::S3 {
         let bucket = request.uri().path().split('/').nth(1);
         let bucket = bucket.unwrap_or_default().to_owned();
-        Box::pin(bucket_owners::find(app, &bucket)).await?
+        if is_write {
+            Box::pin(bucket_owners::find(app, &bucket)).await?
+        } else {
+            // Other requests only wait in the owner's turn, so they need no controller.
+            let known = BucketOwner::in_mirror(&app.services.mirror, &bucket);
+            known.unwrap_or_else(|| app.auth.root().clone())
+        }
     } else if let Some(ResourceOwner(owner)) = request.extensions_mut().remove::<ResourceOwner>() {
         owner
     } else {

@@ -13,12 +13,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hearth_aws_protocol::proxy::request::{FORWARDED_FOR, FORWARDED_PROTO};
+use hearth_core::ids::AccountId;
 use hearth_core::names::{API_PATH, ClusterNames, FUNCTION_URL_PATH};
 use hearth_iam::TrustedThumbprints;
 use hearth_kit::CallError;
 use hearth_node::client_tls::GATEWAY_SERVER_NAME;
+use hearth_node::slots::Slots;
 use hearth_node::{admin, own_ports};
-use hearth_routing::Budget;
 use http::header::{HOST, SERVER};
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Limited};
@@ -66,8 +67,8 @@ pub(crate) struct OutboundClient {
     relay_ca: OnceLock<String>,
     /// The address by which other gateways reach this one, and the ports that this one listens on.
     listener: OnceLock<(String, Vec<SocketAddr>)>,
-    /// The budget that limits concurrent requests from this gateway to itself.
-    own_requests: OnceLock<Arc<Budget>>,
+    /// The slots for concurrent requests from this gateway to itself.
+    own_requests: OnceLock<Slots>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -207,6 +208,7 @@ impl OutboundClient {
     /// Sends a request and reads the response. A response with an error status is returned as it is.
     pub(crate) async fn fetch(
         &self,
+        account: &AccountId,
         request: Request<Bytes>,
         names: &ClusterNames,
     ) -> Result<Response<Bytes>, CallError> {
@@ -219,7 +221,7 @@ impl OutboundClient {
         let is_own_name = APPLICATION_LABELS.iter().any(|label| host.contains(label))
             && names.leads_to_cluster(host);
         if is_own_name || self.is_own_application(request.url(), port).await {
-            return self.send_to_self(request).await;
+            return self.send_to_self(account, request).await;
         }
         // Check a literal IP address here, because it bypasses the filtering resolver. The URL
         // parser has already normalized forms such as `http://2130706433` to `127.0.0.1`.
@@ -268,15 +270,19 @@ impl OutboundClient {
     }
 
     /// Sends a request to this gateway's client port, whichever port of the cluster its URL has.
-    async fn send_to_self(&self, request: reqwest::Request) -> Result<Response<Bytes>, CallError> {
+    async fn send_to_self(
+        &self,
+        account: &AccountId,
+        request: reqwest::Request,
+    ) -> Result<Response<Bytes>, CallError> {
         let listener = self
             .listener
             .get()
             .and_then(|(_, ports)| ports.first().copied());
         let permit = self
             .own_requests
-            .get_or_init(|| Budget::new(OWN_REQUESTS_MAX))
-            .take(1);
+            .get_or_init(|| Slots::new(OWN_REQUESTS_MAX))
+            .try_acquire(account.as_str());
         let (mut listener, _permit) = listener.zip(permit).ok_or_else(|| {
             CallError::new(
                 "BadGateway",
@@ -427,6 +433,7 @@ mod tests {
         let reaches = async |web: &OutboundClient, host: &str, path: &str| {
             let request = Request::get(format!("http://{host}:{}{path}", address.port()));
             web.fetch(
+                &AccountId::platform(),
                 request.body(Bytes::new()).unwrap(),
                 &ClusterNames::default(),
             )

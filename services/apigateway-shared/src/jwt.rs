@@ -176,7 +176,7 @@ async fn read(cx: &Context, uri: &str) -> Option<Value> {
     let request = Request::get(uri).header("accept", "application/json");
     let response = cx
         .platform
-        .fetch(request.body(Bytes::new()).ok()?)
+        .fetch(cx.account(), request.body(Bytes::new()).ok()?)
         .await
         .ok()?;
     let is_read = response.status().is_success();

@@ -1,13 +1,11 @@
 //! Passwords: the pool's policy, the slow hash, and the lockout after wrong passwords.
 
-use std::sync::Arc;
-
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use hearth_aws_protocol::types::Blob;
 use hearth_kit::{Context, Error, StoredDocument};
 use hearth_node::blocking;
+use hearth_node::slots::Slots;
 use scrypt::Params;
-use tokio::sync::Semaphore;
 
 use crate::documents::{
     FailedAttempts, StoredPassword, User, UserSecrets, internal_error, read_setting,
@@ -35,11 +33,11 @@ const SYMBOLS: &str = "^$*.[]{}()?\"!@#%&/\\,><':;|_~`=+- ";
 
 /// The permits that limit concurrent password hashing on a gateway.
 #[derive(Debug)]
-pub(crate) struct HashPermits(Arc<Semaphore>);
+pub(crate) struct HashPermits(Slots);
 
 impl Default for HashPermits {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(AT_A_TIME)))
+        Self(Slots::new(AT_A_TIME))
     }
 }
 
@@ -48,8 +46,10 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
     cx: &Context,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Error> {
-    let place = Arc::clone(&cx.part::<HashPermits>().0)
-        .acquire_owned()
+    let place = cx
+        .part::<HashPermits>()
+        .0
+        .acquire(cx.account().as_str())
         .await;
     // The blocking task owns the permit, so that the concurrency limit holds even if the client
     // disconnects before the task completes.

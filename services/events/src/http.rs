@@ -173,7 +173,7 @@ pub async fn send(
     let body = with_fields(input, pairs(extra.body_parameters));
     let response = cx
         .platform
-        .fetch(draft.finish(&destination.method, body)?)
+        .fetch(cx.account(), draft.finish(&destination.method, body)?)
         .await?;
     if matches!(response.status().as_u16(), 401 | 407) {
         tokens::forget(cx, &credentials);
@@ -236,7 +236,10 @@ pub(crate) async fn token(
     let body = fields.collect::<Vec<_>>().join("&");
     let method = credentials.http_method.as_deref().unwrap_or("POST");
     let method = method.to_ascii_uppercase();
-    let response = cx.platform.fetch(draft.finish(&method, body)?).await?;
+    let response = cx
+        .platform
+        .fetch(cx.account(), draft.finish(&method, body)?)
+        .await?;
     check(&response)?;
     let reply: Value = hearth_core::json::from_slice(response.body()).unwrap_or_default();
     let missing = || CallError::new("Unauthorized", "The server sent no access token.", 400);

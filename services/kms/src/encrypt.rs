@@ -168,7 +168,7 @@ async fn data_key_pair(
     let kind = kind.filter(|kind| matches!(kind, MaterialKind::Rsa(_) | MaterialKind::Curve(_)));
     let kind = kind.ok_or_else(|| unsupported(format!("KeyPairSpec {spec} is not supported")))?;
     check_dry_run(dry_run)?;
-    let pair = material::pair(kind).await?;
+    let pair = material::pair(cx, kind).await?;
     let context = context.unwrap_or_default();
     let ciphertext = key.encrypt(cx, SYMMETRIC, &context, &pair.private)?;
     Ok(DataKeyPair {

@@ -67,7 +67,7 @@ pub(crate) async fn get_parameters_for_import(
         let text = "Hearth does not have this wrapping algorithm or wrapping key spec.";
         return Err(unsupported(text));
     };
-    let pair = material::pair(kind).await?;
+    let pair = material::pair(cx, kind).await?;
     // "Each public key and import token set is valid for 24 hours."
     let valid_to_ms = after_days(now_ms, 1);
     let token = ImportTokenContent {

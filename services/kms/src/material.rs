@@ -1,14 +1,14 @@
 //! Generates key material, and runs slow private key operations on blocking threads.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 use aws_lc_rs::error::Unspecified;
 use aws_lc_rs::hmac;
 use hearth_kit::{Context, Error};
 use hearth_node::blocking;
+use hearth_node::slots::Slots;
 
 use crate::documents::internal_error;
-use crate::model::codes;
 use crate::pairs::{self, DerKeyPair};
 use crate::specs::MaterialKind;
 
@@ -18,9 +18,7 @@ pub(crate) const SYMMETRIC_LEN: usize = 32;
 /// seconds.
 const RSA_AT_ONCE: usize = 4;
 
-/// Counts the RSA key pairs that are being generated. Each generation holds a clone of this `Arc`,
-/// so the reference count is the counter.
-static RSA: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
+static RSA: LazyLock<Slots> = LazyLock::new(|| Slots::new(RSA_AT_ONCE));
 
 /// Returns random bytes.
 pub(crate) fn random(cx: &Context, length: usize) -> Vec<u8> {
@@ -37,16 +35,12 @@ pub(crate) async fn on_thread<T: Send + 'static>(
 }
 
 /// Generates a key pair.
-pub(crate) async fn pair(kind: MaterialKind) -> Result<DerKeyPair, Error> {
-    let place = matches!(kind, MaterialKind::Rsa(_)).then(|| Arc::clone(&RSA));
-    // The reference count includes this request's clone and the static `RSA` itself, hence the `+
-    // 1`.
-    let is_full = |place: &Arc<()>| Arc::strong_count(place) > RSA_AT_ONCE + 1;
-    if place.as_ref().is_some_and(is_full) {
-        let text = "You have exceeded the rate at which you may call KMS. Reduce the frequency of \
-                    your calls.";
-        return Err(Error::new(codes::THROTTLING, text));
-    }
+pub(crate) async fn pair(cx: &Context, kind: MaterialKind) -> Result<DerKeyPair, Error> {
+    let place = if matches!(kind, MaterialKind::Rsa(_)) {
+        Some(RSA.acquire(cx.account().as_str()).await)
+    } else {
+        None
+    };
     let work = move || {
         let _place = place;
         pairs::generate(kind)
@@ -64,7 +58,7 @@ pub(crate) async fn generate_material(
         MaterialKind::Symmetric => Ok((random(cx, SYMMETRIC_LEN), None)),
         MaterialKind::Hmac(length) => Ok((random(cx, length), None)),
         MaterialKind::Rsa(_) | MaterialKind::Curve(_) | MaterialKind::MlDsa(_) => {
-            let pair = pair(kind).await?;
+            let pair = pair(cx, kind).await?;
             Ok((pair.private, Some(pair.public)))
         }
     }

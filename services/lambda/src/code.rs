@@ -12,9 +12,9 @@ use hearth_core::function::CodeRef;
 use hearth_core::ids::Digest;
 use hearth_core::limits::{UNZIPPED_MAX_BYTES, ZIP_ENTRIES_MAX};
 use hearth_kit::Context;
+use hearth_node::slots::Slot;
 use rustls::pki_types::UnixTime;
 use sha2::Digest as _;
-use tokio::sync::OwnedSemaphorePermit;
 use zip::read::Config;
 use zip::unstable::read::ZipIterable;
 
@@ -27,11 +27,7 @@ pub(crate) const FILE_NAME_MAX: usize = 120;
 
 /// Checks an archive and returns its digest. `permit` is held until the work completes, even if the
 /// request is dropped first.
-pub(super) async fn check(
-    cx: &Context,
-    zip: Bytes,
-    permit: OwnedSemaphorePermit,
-) -> Result<CodeRef, ApiError> {
+pub(super) async fn check(cx: &Context, zip: Bytes, permit: Slot) -> Result<CodeRef, ApiError> {
     let profiles = Arc::clone(&lambda(cx).code.profiles);
     let at = UnixTime::since_unix_epoch(Duration::from_millis(cx.platform.unix_ms()));
     // Run this on a blocking thread, because reading and hashing megabytes would delay the other

@@ -1,7 +1,7 @@
 //! The sources of an archive: the request itself, or a bucket of the configured S3. `code` checks
 //! the archive.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -104,8 +104,9 @@ impl ArchiveSource {
         check(cx, object).await?;
         // Limit the number of concurrent downloads, because one archive takes as much memory as
         // many ordinary requests.
-        let permit = tokio::time::timeout(PERMIT_TIMEOUT, lambda(cx).code.reads.acquire()).await;
-        let _permit = permit.ok().and_then(Result::ok).ok_or_else(too_busy)?;
+        let permit = lambda(cx).code.reads.acquire(cx.account().as_str());
+        let permit = tokio::time::timeout(PERMIT_TIMEOUT, permit).await;
+        let _permit = permit.map_err(|_| too_busy())?;
         let max_bytes = usize::try_from(UNZIPPED_MAX_BYTES).unwrap_or(usize::MAX);
         let read = lambda(cx)
             .events
@@ -119,9 +120,9 @@ impl ArchiveSource {
 
 /// Checks an archive, and stores it if `is_stored` is set.
 pub(super) async fn keep(cx: &Context, zip: Bytes, is_stored: bool) -> Result<CodeRef, ApiError> {
-    let permit = Arc::clone(&lambda(cx).code.checks).acquire_owned();
+    let permit = lambda(cx).code.checks.acquire(cx.account().as_str());
     let permit = tokio::time::timeout(PERMIT_TIMEOUT, permit).await;
-    let permit = permit.ok().and_then(Result::ok).ok_or_else(too_busy)?;
+    let permit = permit.map_err(|_| too_busy())?;
     let checked = code::check(cx, zip.clone(), permit).await?;
     if is_stored {
         count(cx, checked.size_bytes)?;

@@ -440,6 +440,7 @@ fn content_of(cx: &Context, version: &LayerVersion) -> LayerVersionContentOutput
     LayerVersionContentOutput {
         location: Some(lambda(cx).code.links.sign_url(
             &cx.urls().service("lambda"),
+            cx.account(),
             &code.digest,
             cx.platform.unix_ms(),
         )),

@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use hearth_core::ids::Digest;
+use hearth_core::ids::{AccountId, Digest};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
@@ -24,6 +24,14 @@ impl fmt::Debug for CodeUrlSigner {
     }
 }
 
+/// The content of a valid URL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CodeLink {
+    /// The account that asked for the URL.
+    pub account: AccountId,
+    pub digest: Digest,
+}
+
 /// The reason why a URL is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CodeUrlError {
@@ -41,25 +49,31 @@ impl CodeUrlSigner {
         Self { key }
     }
 
-    fn mac(&self, digest: &str, expires_ms: u64) -> Hmac<Sha256> {
+    fn mac(&self, account: &AccountId, digest: &str, expires_ms: u64) -> Hmac<Sha256> {
         let mut mac = self.key.clone();
-        mac.update(format!("\n{digest}\n{expires_ms}").as_bytes());
+        mac.update(format!("\n{account}\n{digest}\n{expires_ms}").as_bytes());
         mac
     }
 
     /// Returns a signed URL at the origin by which the client reached the cluster:
-    /// `http://127.0.0.1:9000`.
-    pub fn sign_url(&self, origin: &str, digest: &Digest, now_ms: u64) -> String {
+    /// `http://127.0.0.1:9000`. Downloads count for the share of `account`.
+    pub fn sign_url(
+        &self,
+        origin: &str,
+        account: &AccountId,
+        digest: &Digest,
+        now_ms: u64,
+    ) -> String {
         let (digest, expires) = (digest.to_string(), now_ms.saturating_add(LIFETIME_MS));
-        let signature = hex::encode(self.mac(&digest, expires).finalize().into_bytes());
+        let signature = hex::encode(self.mac(account, &digest, expires).finalize().into_bytes());
         format!(
-            "{}{PREFIX}{digest}?expires={expires}&signature={signature}",
+            "{}{PREFIX}{digest}?account={account}&expires={expires}&signature={signature}",
             origin
         )
     }
 
-    /// Returns the package that a URL names, if this cluster signed the URL and it has not expired.
-    pub fn check(&self, uri: &http::Uri, now_ms: u64) -> Result<Digest, CodeUrlError> {
+    /// Returns what a URL names, if this cluster signed the URL and it has not expired.
+    pub fn check(&self, uri: &http::Uri, now_ms: u64) -> Result<CodeLink, CodeUrlError> {
         let name = uri
             .path()
             .strip_prefix(PREFIX)
@@ -76,18 +90,21 @@ impl CodeUrlSigner {
         let expires: u64 = parameter("expires")
             .and_then(|text| text.parse().ok())
             .ok_or(CodeUrlError::Malformed)?;
+        let account: AccountId = parameter("account")
+            .and_then(|text| text.parse().ok())
+            .ok_or(CodeUrlError::Malformed)?;
         let signature = parameter("signature")
             .and_then(|text| hex::decode(text).ok())
             .ok_or(CodeUrlError::Malformed)?;
         // The signature is compared in constant time, so that timing reveals nothing about the
         // valid signature.
-        self.mac(name, expires)
+        self.mac(&account, name, expires)
             .verify_slice(&signature)
             .map_err(|_| CodeUrlError::Malformed)?;
         if now_ms >= expires {
             Err(CodeUrlError::Expired)
         } else {
-            Ok(digest)
+            Ok(CodeLink { account, digest })
         }
     }
 }
@@ -100,10 +117,13 @@ mod tests {
     fn an_address_is_good_for_ten_minutes_and_for_nothing_else() {
         let links = CodeUrlSigner::new("secret", "cluster");
         let digest = Digest([9; 32]);
-        let link = links.sign_url("http://h:1", &digest, 1_000);
+        let account = "111111111111".parse().unwrap();
+        let link = links.sign_url("http://h:1", &account, &digest, 1_000);
         assert!(link.starts_with("http://h:1/_hearth/code/0909"));
         let uri: http::Uri = link.parse().unwrap();
-        assert_eq!(links.check(&uri, 1_000), Ok(digest));
+        assert_eq!(links.check(&uri, 1_000), Ok(CodeLink { account, digest }));
+        let forged: http::Uri = link.replace("account=1", "account=2").parse().unwrap();
+        assert_eq!(links.check(&forged, 1_000), Err(CodeUrlError::Malformed));
         assert_eq!(
             links.check(&uri, 1_000 + LIFETIME_MS),
             Err(CodeUrlError::Expired)

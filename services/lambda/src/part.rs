@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use hearth_core::ids::MonotonicMs;
 use hearth_kit::Context;
 use hearth_node::NodeEnv;
+use hearth_node::slots::Slots;
 use hearth_oci_registry::{Registry, RegistryOptions};
 use hearth_routing::{BlobClient, ControllerClient, FunctionContext};
-use tokio::sync::Semaphore;
 
 use crate::events::EventRunner;
 use crate::links::CodeUrlSigner;
@@ -69,9 +69,9 @@ pub struct CodeTransfers {
     /// The amount of code that accounts stored recently.
     pub(crate) uploads: Mutex<UploadLimiter>,
     /// The permits for archives that are read from S3 at the same time.
-    pub(crate) reads: Semaphore,
+    pub(crate) reads: Slots,
     /// The permits for archives that are examined at the same time.
-    pub(crate) checks: Arc<Semaphore>,
+    pub(crate) checks: Slots,
 }
 
 /// The sources of code that an operator has configured.
@@ -99,8 +99,8 @@ impl CodeTransfers {
             registry: Registry::new(options.registries.clone()),
             profiles: Arc::new(Profiles::load(options.signing_profiles)?),
             uploads: Mutex::default(),
-            reads: Semaphore::new(CODE_READS),
-            checks: Arc::new(Semaphore::new(CODE_CHECKS)),
+            reads: Slots::new(CODE_READS),
+            checks: Slots::new(CODE_CHECKS),
         })
     }
 }

@@ -14,11 +14,11 @@ use hearth_core::ids::{AccountId, NodeId, UnixMs};
 use hearth_core::logs::{GroupName, StreamName};
 use hearth_logstore::selection::StreamSelection;
 use hearth_node::grpc::ClusterChannel;
+use hearth_node::slots::{Slot, Slots};
 use hearth_proto::internal::v1 as pb;
 use hearth_routing::{ControllerClient, Dialer, DrainHandle, Invoker, MESSAGE_MAX_BYTES};
 use pb::function_logs_client::FunctionLogsClient;
 use pb::segment_store_client::SegmentStoreClient;
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::{Code, Response, Status, Streaming};
 use tracing::warn;
 
@@ -64,7 +64,7 @@ pub struct LogReaders {
     /// The gRPC channels for log requests, by worker. Invocations use separate channels, because a
     /// large page of logs would delay them.
     channels: Mutex<HashMap<NodeId, (String, ClusterChannel)>>,
-    reads: Semaphore,
+    reads: Slots,
     /// Tells whether this node is draining. A draining node closes all Live Tail sessions.
     pub(super) drain: DrainHandle,
     /// The number of open Live Tail sessions of each account.
@@ -137,7 +137,7 @@ impl LogReaders {
             controllers,
             dialer,
             channels: Mutex::default(),
-            reads: Semaphore::new(READS),
+            reads: Slots::new(READS),
             drain,
             sessions: Arc::default(),
         }
@@ -179,7 +179,7 @@ impl LogReaders {
             name: name.to_string(),
             deleted: Vec::new(),
         };
-        let _permit = self.permit().await?;
+        let _permit = self.permit(account).await?;
         Ok(self.worker_groups(&request).await.found)
     }
 
@@ -260,7 +260,7 @@ impl LogReaders {
             let request = request.clone();
             async move { client.list_groups(request).await }.boxed()
         };
-        let _permit = self.permit().await?;
+        let _permit = self.permit(account).await?;
         let stored = self.list_stored(stored, with_clock);
         let (mut listed, stored) = join(self.worker_groups(&request), stored).await;
         // Most events are both on a worker and in a segment, so only the difference counts.
@@ -310,7 +310,7 @@ impl LogReaders {
             async move { client.list_streams(request).await }.boxed()
         };
         let entries = |part: pb::LogStreamsPart| part.streams;
-        let _permit = self.permit().await?;
+        let _permit = self.permit(account).await?;
         let stored = self.list_stored(stored, entries);
         let (mut listed, stored) = join(self.list(query, entries), stored).await;
         listed.extend(stored);
@@ -376,17 +376,14 @@ impl LogReaders {
         requested: &EventSelection<'_>,
         any_of: &[String],
     ) -> Result<EventBatch, ApiError> {
-        let _permit = self.permit().await?;
+        let _permit = self.permit(requested.account).await?;
         merge::read(self, requested, any_of).await
     }
 
-    async fn permit(&self) -> Result<SemaphorePermit<'_>, ApiError> {
-        let permit = tokio::time::timeout(PERMIT_TIMEOUT, self.reads.acquire()).await;
-        // The semaphore is never closed, so the only possible failure is the timeout.
-        permit
-            .ok()
-            .and_then(Result::ok)
-            .ok_or_else(|| ApiError::new(codes::THROTTLING, "Rate exceeded"))
+    async fn permit(&self, account: &AccountId) -> Result<Slot, ApiError> {
+        let permit = self.reads.acquire(account.as_str());
+        let permit = tokio::time::timeout(PERMIT_TIMEOUT, permit).await;
+        permit.map_err(|_| ApiError::new(codes::THROTTLING, "Rate exceeded"))
     }
 
     /// Makes all workers delete the events before a time.

@@ -16,6 +16,7 @@ use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::sigv4::{Scope, SecretKey, Verifier, digest};
 use hearth_node::clock::SharedClock;
 use hearth_node::config::Secret;
+use hearth_node::slots::Slots;
 use hearth_node::{NodeEnv, blocking};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
@@ -25,7 +26,7 @@ use hyper::body::Incoming;
 use hyper::service::Service;
 use subscription::EventStreamBody;
 use time::OffsetDateTime;
-use tokio::sync::{OwnedRwLockWriteGuard, RwLock, Semaphore, watch};
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::space::{MANAGEMENT, Space};
@@ -90,7 +91,7 @@ struct Inner<B> {
     backend: B,
     /// Limits the number of requests that occupy a blocking thread. More threads would not help,
     /// because the database serves one request at a time.
-    turns: Semaphore,
+    turns: Slots,
     /// Held for reading by the operations in [`Backend::NOT_ATOMIC`], and for writing by a backup.
     not_atomic: Arc<RwLock<()>>,
     /// Counts the operations that may have written data. A long-polling `GetRecords` waits for this
@@ -123,7 +124,7 @@ impl<B: Backend> JsonFrontend<B> {
         };
         Self(Arc::new(Inner {
             backend,
-            turns: Semaphore::new(TURNS),
+            turns: Slots::new(TURNS),
             not_atomic: Arc::default(),
             written: watch::Sender::new(0),
             clock: Arc::clone(&node_env.clock),
@@ -267,13 +268,12 @@ impl<B: Backend> Inner<B> {
             not_atomic = Some(Arc::clone(&self.not_atomic).read_owned().await);
         }
         let operation = operation.to_owned();
-        // Acquiring cannot fail, because the semaphore is never closed.
-        let _turn = self.turns.acquire().await;
+        let turn = self.turns.acquire(&owner).await;
         let this = Arc::clone(&self);
         let is_read = ["Get", "Describe", "List", "Query", "Scan", "Subscribe"];
         let is_read = is_read.iter().any(|name| operation.starts_with(name));
         let done = blocking::run(move || {
-            let _not_atomic = not_atomic;
+            let _held = (not_atomic, turn);
             this.backend.respond(&owner, &operation, &body)
         })
         .await;

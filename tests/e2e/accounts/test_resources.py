@@ -4,6 +4,7 @@ import contextlib
 import socket
 import time
 import urllib.parse
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from botocore.auth import SigV4Auth
@@ -156,3 +157,18 @@ def test_an_exhausted_resource_is_still_available_to_another_account(cluster, re
         work(blue)
         assert time.monotonic() - start < 30, "blue waited for a timeout of red's connections"
     until(lambda: work(red), "red recovers", timeout=20)
+
+
+def test_rsa_keys_are_generated_in_turns(red, blue):
+    def generate(kms, key):
+        kms.generate_data_key_pair(KeyId=key, KeyPairSpec="RSA_2048")
+
+    of_red, of_blue = (
+        (kms, kms.create_key()["KeyMetadata"]["KeyId"]) for kms in (red.client("kms"), blue.client("kms"))
+    )
+    with ThreadPoolExecutor(12) as pool:
+        flood = [pool.submit(generate, *of_red) for _ in range(24)]
+        flood[0].result()
+        generate(*of_blue)
+    for call in flood:
+        call.result()

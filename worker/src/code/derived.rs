@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use hearth_core::ids::Digest;
+use hearth_core::ids::{AccountId, Digest};
 
 use super::{BUILDING, CodeDir, CodeError, CodeStore, StagingArea, disk, run_in_slot};
 
@@ -33,7 +33,8 @@ impl CodeStore {
             write_files(&building.tree, &files).map_err(disk(&building.tree))?;
             building.finish(&this, digest)
         };
-        run_in_slot(&self.unpacking_archives, digest, write).await?;
+        let account = AccountId::platform();
+        run_in_slot(&self.unpacking_archives, &account, digest, write).await?;
         self.shrink(0);
         Ok(())
     }

@@ -26,13 +26,13 @@ pub(crate) use error::causes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use hearth_core::function::CodeRef;
-use hearth_core::ids::Digest;
+use hearth_core::ids::{AccountId, Digest};
 use hearth_core::image::{Descriptor, Reference};
 use hearth_node::disk::DiskBudget;
+use hearth_node::slots::Slots;
 use hearth_oci_registry::Image;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use size::TreeSize;
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tracing::{Instrument, debug_span, warn};
 use unpack::UnpackLimits;
 
@@ -90,13 +90,13 @@ pub(crate) struct CodeStore {
     metrics: WorkerMetrics,
     next: AtomicU64,
     /// Slots for archives in progress, from the first byte to the finished tree.
-    archives: Semaphore,
+    archives: Slots,
     /// Slots for unpacking and merging archives, which needs CPU and disk.
-    unpacking_archives: Semaphore,
+    unpacking_archives: Slots,
     /// Slots for unpacking image layers.
-    unpacking: Semaphore,
+    unpacking: Slots,
     /// Slots for assembling images.
-    assembling: Semaphore,
+    assembling: Slots,
     state: Mutex<State>,
 }
 
@@ -177,11 +177,11 @@ impl CodeStore {
             source,
             metrics,
             next: AtomicU64::new(next),
-            archives: Semaphore::new(ARCHIVES_AT_A_TIME),
+            archives: Slots::new(ARCHIVES_AT_A_TIME),
             // There are at least two slots, so that a large package does not delay all others.
-            unpacking_archives: Semaphore::new(cpus.max(2)),
-            unpacking: Semaphore::new(image::UNPACKED_AT_A_TIME),
-            assembling: Semaphore::new(image::ASSEMBLED_AT_A_TIME),
+            unpacking_archives: Slots::new(cpus.max(2)),
+            unpacking: Slots::new(image::UNPACKED_AT_A_TIME),
+            assembling: Slots::new(image::ASSEMBLED_AT_A_TIME),
             state: Mutex::new(state),
         };
         remove_all(&store.with_removal_paths(useless));
@@ -193,29 +193,31 @@ impl CodeStore {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the unpacked code. Fetches it now if necessary.
+    /// Returns the unpacked code. Fetches it now if necessary, in the account's turn.
     pub(crate) async fn ensure(
         self: &Arc<Self>,
+        account: &AccountId,
         code: &CodeRef,
     ) -> Result<Arc<CodeDir>, Arc<CodeError>> {
-        let (this, wanted) = (Arc::clone(self), code.clone());
-        let fetch = async move { this.fetch_and_unpack(&wanted).await };
+        let (this, account, wanted) = (Arc::clone(self), account.clone(), code.clone());
+        let fetch = async move { this.fetch_and_unpack(&account, &wanted).await };
         self.ensure_with(code.digest, code.digest, fetch).await
     }
 
     /// Returns the layers as one tree, or `None` when there are none.
     pub(crate) async fn ensure_layers(
         self: &Arc<Self>,
+        account: &AccountId,
         layers: &[CodeRef],
     ) -> Result<Option<Arc<CodeDir>>, Arc<CodeError>> {
-        let unpacked = layers.iter().map(|layer| self.ensure(layer));
+        let unpacked = layers.iter().map(|layer| self.ensure(account, layer));
         let mut unpacked = futures::future::try_join_all(unpacked).await?;
         if unpacked.len() < 2 {
             return Ok(unpacked.pop());
         }
         let digest = merge::merged_digest(layers);
-        let this = Arc::clone(self);
-        let merge = async move { this.merge(digest, unpacked).await };
+        let (this, account) = (Arc::clone(self), account.clone());
+        let merge = async move { this.merge(&account, digest, unpacked).await };
         self.ensure_with(digest, digest, merge).await.map(Some)
     }
 
@@ -307,20 +309,25 @@ impl CodeStore {
         self.dir.join(BUILDING).join(format!("{number}.new"))
     }
 
-    async fn fetch_and_unpack(self: &Arc<Self>, code: &CodeRef) -> Result<Arc<CodeDir>, CodeError> {
+    async fn fetch_and_unpack(
+        self: &Arc<Self>,
+        account: &AccountId,
+        code: &CodeRef,
+    ) -> Result<Arc<CodeDir>, CodeError> {
         let digest = code.digest;
-        let _place = place(&self.archives, digest).await?;
+        let _slot = self.archives.acquire(account.as_str()).await;
         self.shrink(code.size_bytes);
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let building = StagingArea::new(self.dir.join(BUILDING), number);
         self.source.fetch(code, &building.archive).await?;
         let this = Arc::clone(self);
         let unpack = move || building.unpack(&this, digest);
-        run_in_slot(&self.unpacking_archives, digest, unpack).await
+        run_in_slot(&self.unpacking_archives, account, digest, unpack).await
     }
 
     async fn merge(
         self: &Arc<Self>,
+        account: &AccountId,
         digest: Digest,
         layers: Vec<Arc<CodeDir>>,
     ) -> Result<Arc<CodeDir>, CodeError> {
@@ -328,7 +335,7 @@ impl CodeStore {
         let building = StagingArea::new(self.dir.join(BUILDING), number);
         let this = Arc::clone(self);
         let merge = move || building.merge(&this, digest, &layers);
-        run_in_slot(&self.unpacking_archives, digest, merge).await
+        run_in_slot(&self.unpacking_archives, account, digest, merge).await
     }
 
     /// Records that a tree has grown by `bytes`. That tree cannot be evicted as a result, because
@@ -369,22 +376,15 @@ impl CodeStore {
     }
 }
 
-async fn place(places: &Semaphore, digest: Digest) -> Result<SemaphorePermit<'_>, CodeError> {
-    let place = places.acquire().await;
-    place.map_err(|closed| CodeError::Fetch {
-        digest,
-        reason: closed.to_string(),
-    })
-}
-
-/// Runs CPU- and disk-heavy work in one of the `places` slots. Waiting for a registry or a
+/// Runs CPU- and disk-heavy work in one of the slots. Waiting for a registry or a
 /// controller holds no slot, so a slow one does not delay the unpacking of other packages.
 async fn run_in_slot(
-    places: &Semaphore,
+    slots: &Slots,
+    account: &AccountId,
     digest: Digest,
     work: impl FnOnce() -> Result<Arc<CodeDir>, CodeError> + Send + 'static,
 ) -> Result<Arc<CodeDir>, CodeError> {
-    let _place = place(places, digest).await?;
+    let _slot = slots.acquire(account.as_str()).await;
     match hearth_node::blocking::run(work).await {
         Ok(result) => result,
         Err(error) => Err(CodeError::Fetch {
@@ -565,6 +565,10 @@ mod tests {
         }
     }
 
+    fn blue() -> AccountId {
+        "111111111111".parse().unwrap()
+    }
+
     fn package(byte: u8) -> Vec<u8> {
         zip_of(&[("app.py", &[byte; 1_000])])
     }
@@ -574,13 +578,14 @@ mod tests {
         let fixture = Fixture::new(&[package(1)]);
         let code = code_of(&package(1));
         let store = fixture.open(1 << 20);
-        let (a, b) = tokio::join!(store.ensure(&code), store.ensure(&code));
+        let blue = blue();
+        let (a, b) = tokio::join!(store.ensure(&blue, &code), store.ensure(&blue, &code));
         let (a, b) = (a.unwrap(), b.unwrap());
         assert_eq!(a.path, b.path);
         assert_eq!(fs::read(a.path.join("app.py")).unwrap(), [1; 1_000]);
         assert_eq!(fixture.fetches(), 1);
         drop((a, b, store));
-        fixture.open(1 << 20).ensure(&code).await.unwrap();
+        fixture.open(1 << 20).ensure(&blue, &code).await.unwrap();
         assert_eq!(fixture.fetches(), 1);
     }
 
@@ -591,13 +596,13 @@ mod tests {
         let [one, two, three] = packages.each_ref().map(|p| code_of(p));
         // Each package takes a directory and a file, with one block each.
         let store = fixture.open(20_000);
-        let held = store.ensure(&one).await.unwrap();
-        drop(store.ensure(&two).await.unwrap());
-        drop(store.ensure(&three).await.unwrap());
+        let held = store.ensure(&blue(), &one).await.unwrap();
+        drop(store.ensure(&blue(), &two).await.unwrap());
+        drop(store.ensure(&blue(), &three).await.unwrap());
         assert!(held.path.exists(), "in use");
-        drop(store.ensure(&three).await.unwrap());
+        drop(store.ensure(&blue(), &three).await.unwrap());
         assert_eq!(fixture.fetches(), 3, "the newest stayed");
-        drop(store.ensure(&two).await.unwrap());
+        drop(store.ensure(&blue(), &two).await.unwrap());
         assert_eq!(fixture.fetches(), 4, "the oldest unused one was evicted");
     }
 
@@ -608,11 +613,11 @@ mod tests {
         let fixture = Fixture::new(&[package(1)]);
         let code = code_of(&package(1));
         let store = fixture.open(1 << 20);
-        let old = store.ensure(&code).await.unwrap().path.clone();
+        let old = store.ensure(&blue(), &code).await.unwrap().path.clone();
         store.shrink(u64::MAX);
         assert!(old.exists());
         assert!(store.state().ready.is_empty());
-        let new = store.ensure(&code).await.unwrap();
+        let new = store.ensure(&blue(), &code).await.unwrap();
         assert_eq!(fixture.fetches(), 2);
         assert_eq!(fs::read(new.path.join("app.py")).unwrap(), [1; 1_000]);
     }
@@ -626,9 +631,9 @@ mod tests {
         let store = fixture.open(1 << 20);
         let plain = store.dir.join(code.digest.to_string());
         for _ in 0..2 {
-            assert_eq!(store.ensure(&code).await.unwrap().path, plain);
+            assert_eq!(store.ensure(&blue(), &code).await.unwrap().path, plain);
             let evicted = store.state().remove_oldest_unused().unwrap();
-            let new = store.ensure(&code).await.unwrap().path.clone();
+            let new = store.ensure(&blue(), &code).await.unwrap().path.clone();
             assert_ne!(new, plain, "the disk still has the one before");
             remove_all(&store.with_removal_paths(vec![evicted]));
             assert!(new.exists() && !plain.exists());
@@ -654,7 +659,7 @@ mod tests {
             fs::write(dir.join(&name).join("app.py"), "x = 1").unwrap();
         }
         let store = fixture.open(1 << 20);
-        let found = store.ensure(&code).await.unwrap();
+        let found = store.ensure(&blue(), &code).await.unwrap();
         assert_eq!(fixture.fetches(), 0);
         assert!(found.path.join("app.py").exists());
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 2, "it and {BUILDING}");
@@ -662,22 +667,22 @@ mod tests {
         assert!(store.next.load(Ordering::SeqCst) > 7);
     }
 
-    /// The semaphores are closed, so a step that needs a slot fails immediately. The test then need
-    /// not detect a wait.
     #[tokio::test]
-    async fn only_new_packages_wait_for_a_fetch_or_unpacking_place() {
-        let packages = [package(1), package(2)];
+    async fn only_new_packages_of_the_same_account_wait_for_its_share_of_slots() {
+        let packages = [package(1), package(2), package(3)];
         let fixture = Fixture::new(&packages);
-        let [here, new] = packages.each_ref().map(|p| code_of(p));
-        let store = fixture.open(1 << 20);
-        store.ensure(&here).await.unwrap();
-        store.unpacking_archives.close();
-        assert!(store.ensure(&new).await.is_err());
-        assert_eq!(fixture.fetches(), 2, "a fetch needs no place to unpack");
-        store.archives.close();
-        assert!(store.ensure(&new).await.is_err());
+        let [here, new, of_blue] = packages.each_ref().map(|p| code_of(p));
+        let (store, red) = (fixture.open(1 << 20), "222222222222".parse().unwrap());
+        store.ensure(&red, &here).await.unwrap();
+        let take = || store.archives.try_acquire("222222222222");
+        let held: Vec<_> = std::iter::from_fn(take).collect();
+        let mut waiting = Box::pin(store.ensure(&red, &new));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        store.ensure(&red, &here).await.unwrap();
+        store.ensure(&blue(), &of_blue).await.unwrap();
         assert_eq!(fixture.fetches(), 2);
-        store.ensure(&here).await.unwrap();
+        drop(held);
+        waiting.await.unwrap();
     }
 
     #[tokio::test]
@@ -690,7 +695,7 @@ mod tests {
         let fixture = Fixture::new(&packages);
         let store = fixture.open(200_000);
         for package in &packages {
-            store.ensure(&code_of(package)).await.unwrap();
+            store.ensure(&blue(), &code_of(package)).await.unwrap();
         }
         assert_eq!(store.state().ready.len(), 2);
     }
@@ -705,7 +710,7 @@ mod tests {
         let damaged = fixture.dir.path().join("code").join(name);
         fs::write(&damaged, "").unwrap();
         for _ in 0..2 {
-            let tree = fixture.open(1 << 20).ensure(&code).await.unwrap();
+            let tree = fixture.open(1 << 20).ensure(&blue(), &code).await.unwrap();
             assert_eq!(fs::read(tree.path.join("app.py")).unwrap(), [1; 1_000]);
         }
         assert_eq!(fixture.fetches(), 1, "the new one is found");
@@ -716,9 +721,15 @@ mod tests {
     async fn a_broken_package_leaves_nothing_and_says_whose_fault_it_is() {
         let fixture = Fixture::new(&[b"not a zip".to_vec()]);
         let store = fixture.open(1 << 20);
-        let error = store.ensure(&code_of(b"not a zip")).await.unwrap_err();
+        let error = store
+            .ensure(&blue(), &code_of(b"not a zip"))
+            .await
+            .unwrap_err();
         assert_eq!(error.reason_code(), ("InvalidZipFileException", true));
-        let missing = store.ensure(&code_of(b"missing")).await.unwrap_err();
+        let missing = store
+            .ensure(&blue(), &code_of(b"missing"))
+            .await
+            .unwrap_err();
         assert_eq!(missing.reason_code(), ("InternalError", false));
         let building = fixture.dir.path().join("code").join(BUILDING);
         assert_eq!(fs::read_dir(building).unwrap().count(), 0);

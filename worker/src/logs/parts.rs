@@ -8,11 +8,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearth_core::ids::AccountId;
 use hearth_logstore::{EventReader, ReadStep};
 use hearth_node::blocking;
 use hearth_node::clock::SharedClock;
+use hearth_node::slots::{Slot, Slots};
 use hearth_proto::internal::v1 as pb;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::convert;
@@ -45,12 +47,9 @@ pub(super) fn too_many_readers() -> Status {
 }
 
 /// Waits for a permit to read.
-pub(super) async fn permit(permits: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Status> {
-    let permit = Arc::clone(permits).acquire_owned();
-    match tokio::time::timeout(PERMIT_TIMEOUT, permit).await {
-        Ok(Ok(permit)) => Ok(permit),
-        Ok(Err(_)) | Err(_) => Err(too_many_readers()),
-    }
+pub(super) async fn permit(permits: &Slots, account: &AccountId) -> Result<Slot, Status> {
+    let permit = tokio::time::timeout(PERMIT_TIMEOUT, permits.acquire(account.as_str()));
+    permit.await.map_err(|_| too_many_readers())
 }
 
 /// Sends a part to the client. Returns false if the client has disconnected or stops reading.
@@ -102,13 +101,14 @@ fn next_part(
 /// permit while a part waits for the client.
 pub(super) async fn read(
     mut events: EventReader,
-    permits: Arc<Semaphore>,
+    permits: Slots,
+    account: AccountId,
     clock: SharedClock,
     sender: PartSender<pb::LogEventsPart>,
 ) {
     let mut max_bytes = FIRST_PART_BYTES;
     loop {
-        let permit = match permit(&permits).await {
+        let permit = match permit(&permits, &account).await {
             Ok(permit) => permit,
             Err(status) => {
                 let _ = sender.send(Err(status)).await;
@@ -189,11 +189,17 @@ mod tests {
     #[tokio::test]
     async fn a_reader_has_no_turn_while_its_parts_wait_to_be_taken() {
         let (_dir, events) = store_with_events(&[b'x'; 1_000], 1_000);
-        let permits = Arc::new(Semaphore::new(1));
+        let permits = Slots::new(1);
         let begin = |_| {
             let (sender, parts) = mpsc::channel(1);
             let clock = NodeEnv::system().clock;
-            tokio::spawn(read(events(), Arc::clone(&permits), clock, sender));
+            tokio::spawn(read(
+                events(),
+                permits.clone(),
+                AccountId::platform(),
+                clock,
+                sender,
+            ));
             parts
         };
         let mut readers = [0; 3].map(begin);

@@ -13,9 +13,10 @@ use hearth_core::logs::GroupName;
 use hearth_logstore::{LogStore, StreamSummary, Subscription, TailMessage, TextSearch};
 use hearth_node::blocking;
 use hearth_node::grpc::ServerOptions;
+use hearth_node::slots::{Slot, Slots};
 use hearth_proto::internal::v1 as pb;
 use pb::function_logs_server::{FunctionLogs, FunctionLogsServer};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -50,9 +51,9 @@ pub(crate) struct LogService {
     /// The token that is cancelled when the worker has drained. The streams then close.
     token: CancellationToken,
     /// The permits for blocking work.
-    permits: Arc<Semaphore>,
-    readers: Arc<Semaphore>,
-    tails: Arc<Semaphore>,
+    permits: Slots,
+    readers: Slots,
+    tails: Slots,
 }
 
 impl LogService {
@@ -66,9 +67,9 @@ impl LogService {
             tasks: engine.work.tasks.clone(),
             engine,
             token,
-            permits: Arc::new(Semaphore::new(READS_MAX)),
-            readers: Arc::new(Semaphore::new(READERS)),
-            tails: Arc::new(Semaphore::new(TAILS)),
+            permits: Slots::new(READS_MAX),
+            readers: Slots::new(READERS),
+            tails: Slots::new(TAILS),
         };
         FunctionLogsServer::new(service)
             .max_decoding_message_size(largest)
@@ -101,7 +102,7 @@ impl LogService {
     /// Sends a list in parts.
     fn list<S, T>(
         &self,
-        permit: OwnedSemaphorePermit,
+        permit: Slot,
         read: impl FnOnce() -> Vec<S> + Send + 'static,
         part: impl Fn(Vec<S>) -> T + Send + 'static,
     ) -> Response<PartStream<T>>
@@ -194,7 +195,7 @@ impl FunctionLogs for LogService {
         let Some(store) = self.engine.logs.store().cloned() else {
             return Ok(self.nothing());
         };
-        let permit = permit(&self.permits).await?;
+        let permit = permit(&self.permits, &account).await?;
         for deleted in &request.deleted {
             let group = convert::group("deleted", &deleted.name)?;
             store.delete_before(&account, &group, deleted.deleted_ms);
@@ -226,7 +227,7 @@ impl FunctionLogs for LogService {
         let Some(store) = self.engine.logs.store().cloned() else {
             return Ok(self.nothing());
         };
-        let permit = permit(&self.permits).await?;
+        let permit = permit(&self.permits, &account).await?;
         if request.deleted_ms > 0 {
             store.delete_before(&account, &group, request.deleted_ms);
         }
@@ -255,18 +256,18 @@ impl FunctionLogs for LogService {
                 send_part(&sender, last).await;
             }));
         };
-        let reader = Arc::clone(&self.readers).try_acquire_owned();
-        let reader = reader.map_err(|_| too_many_readers())?;
+        let reader = self.readers.try_acquire(account.as_str());
+        let reader = reader.ok_or_else(too_many_readers)?;
         self.settle(&store, &account, &group).await;
         let (permits, clock) = (
-            Arc::clone(&self.permits),
+            self.permits.clone(),
             Arc::clone(&self.engine.node_env.clock),
         );
         Ok(self.send(|sender| async move {
             let _reader = reader;
             let search = TextSearch::new(&request.any_of);
             let events = store.events(&account, &group, query).matching(search);
-            read(events, permits, clock, sender).await;
+            read(events, permits, account, clock, sender).await;
         }))
     }
 
@@ -278,9 +279,9 @@ impl FunctionLogs for LogService {
         let account = convert::account(&request.account)?;
         let groups = convert::groups(&request.groups)?;
         let streams = convert::streams(request.streams.as_ref())?;
-        let permit = Arc::clone(&self.tails).try_acquire_owned();
+        let permit = self.tails.try_acquire(account.as_str());
         let permit = permit
-            .map_err(|_| Status::resource_exhausted("this worker has too many tails of logs"))?;
+            .ok_or_else(|| Status::resource_exhausted("this worker has too many tails of logs"))?;
         let store = self.engine.logs.store();
         let received = store.and_then(|store| store.subscribe(&account, &groups, streams));
         Ok(self.send(|sender| async move {
@@ -312,13 +313,13 @@ impl FunctionLogs for LogService {
                 send_part(&sender, tail::final_part(after)).await;
             }));
         };
-        let reader = Arc::clone(&self.readers).try_acquire_owned();
-        let reader = reader.map_err(|_| too_many_readers())?;
+        let reader = self.readers.try_acquire(account.as_str());
+        let reader = reader.ok_or_else(too_many_readers)?;
         let found = store.new_events(&account, &groups, after, request.since_ms);
-        let permits = Arc::clone(&self.permits);
+        let permits = self.permits.clone();
         Ok(self.send(|sender| async move {
             let _reader = reader;
-            tail::send(found, permits, sender).await;
+            tail::send(found, permits, account, sender).await;
         }))
     }
 

@@ -1,13 +1,12 @@
 //! Responses to gateways that tail log groups. The next events are read once the client has
 //! consumed the previous ones.
 
-use std::sync::Arc;
-
+use hearth_core::ids::AccountId;
 use hearth_core::logs::GroupName;
 use hearth_logstore::{NewEventsIter, StoredEvent};
 use hearth_node::blocking;
+use hearth_node::slots::Slots;
 use hearth_proto::internal::v1 as pb;
-use tokio::sync::Semaphore;
 use tonic::Status;
 
 use super::convert;
@@ -57,12 +56,13 @@ fn parts(group: &GroupName, events: Vec<StoredEvent>) -> Vec<pb::NewLogEventsPar
 /// Sends new events until there are no more, or until the client stops reading.
 pub(super) async fn send(
     mut new_events: NewEventsIter,
-    permits: Arc<Semaphore>,
+    permits: Slots,
+    account: AccountId,
     sender: PartSender<pb::NewLogEventsPart>,
 ) {
     let until = new_events.until();
     loop {
-        let permit = match permit(&permits).await {
+        let permit = match permit(&permits, &account).await {
             Ok(permit) => permit,
             Err(status) => {
                 let _ = sender.send(Err(status)).await;

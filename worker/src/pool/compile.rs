@@ -418,6 +418,7 @@ fn prepare_byte_code_path(tree: &Path, inner: &Path) -> io::Result<PathBuf> {
 
 #[cfg(test)]
 mod tests {
+    use hearth_core::ids::AccountId;
     use hearth_node::metrics::Metrics;
 
     use super::*;
@@ -432,8 +433,14 @@ mod tests {
         let source = Arc::new(FakePackageSource::of(&archives));
         let metrics = WorkerMetrics::new(&Metrics::new("worker"));
         let store = CodeStore::open(dir.path().join("code"), 1 << 20, source, metrics).unwrap();
-        let code = store.ensure(&code_of(&archives[0])).await.unwrap();
-        let layers = store.ensure(&code_of(&archives[1])).await.unwrap();
+        let code = store
+            .ensure(&AccountId::platform(), &code_of(&archives[0]))
+            .await
+            .unwrap();
+        let layers = store
+            .ensure(&AccountId::platform(), &code_of(&archives[1]))
+            .await
+            .unwrap();
         let (_, version) = version("f", 1);
         let package = |layers: Option<&Arc<CodeDir>>| Package::Archive {
             code: Arc::clone(&code),
@@ -469,7 +476,10 @@ mod tests {
             let source = Arc::new(FakePackageSource::of(std::slice::from_ref(&archive)));
             let metrics = WorkerMetrics::new(&Metrics::new("worker"));
             let store = CodeStore::open(dir.path().join("code"), 1 << 20, source, metrics).unwrap();
-            let code = store.ensure(&code_of(&archive)).await.unwrap();
+            let code = store
+                .ensure(&AccountId::platform(), &code_of(&archive))
+                .await
+                .unwrap();
             let package = Package::Archive { code, layers: None };
             compiling.enqueue(&version.config, &package);
             for _ in 1..URGENT_REQUESTS {
@@ -498,11 +508,17 @@ mod tests {
         let metrics = WorkerMetrics::new(&Metrics::new("worker"));
         // The store has room only for trees that are in use.
         let store = CodeStore::open(dir.path().join("code"), 1, source, metrics).unwrap();
-        let code = store.ensure(&code_of(&archives[0])).await.unwrap();
+        let code = store
+            .ensure(&AccountId::platform(), &code_of(&archives[0]))
+            .await
+            .unwrap();
         let (_, version) = version("f", 1);
         let compiling = CompileQueue::default();
         compiling.enqueue(&version.config, &Package::Archive { code, layers: None });
-        store.ensure(&code_of(&archives[1])).await.unwrap();
+        store
+            .ensure(&AccountId::platform(), &code_of(&archives[1]))
+            .await
+            .unwrap();
         assert!(compiling.next(1).is_none());
     }
 

@@ -106,8 +106,8 @@ impl Package {
                 .map(Self::Image);
         }
         let (code, layers) = futures::try_join!(
-            store.ensure(&version.code),
-            store.ensure_layers(&config.layer_contents),
+            store.ensure(account, &version.code),
+            store.ensure_layers(account, &config.layer_contents),
         )?;
         Ok(Self::Archive { code, layers })
     }

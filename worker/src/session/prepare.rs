@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use hearth_core::function::{FunctionVersion, PackageType};
 use hearth_core::ids::{Version, VersionKey};
+use hearth_node::slots::Slots;
 use hearth_proto::convert::version_key;
 use hearth_proto::internal::v1 as pb;
 use pb::worker_report::Report;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
 use super::report;
@@ -44,8 +45,8 @@ pub(super) struct PrepareTasks {
     engine: Arc<Engine>,
     reports: mpsc::Sender<pb::WorkerReport>,
     running: Arc<Mutex<HashSet<VersionKey>>>,
-    places: Arc<Semaphore>,
-    image_places: Arc<Semaphore>,
+    places: Slots,
+    image_places: Slots,
 }
 
 impl PrepareTasks {
@@ -54,8 +55,8 @@ impl PrepareTasks {
             engine,
             reports,
             running: Arc::default(),
-            places: Arc::new(Semaphore::new(AT_A_TIME)),
-            image_places: Arc::new(Semaphore::new(AT_A_TIME)),
+            places: Slots::new(AT_A_TIME),
+            image_places: Slots::new(AT_A_TIME),
         }
     }
 
@@ -130,9 +131,9 @@ impl PrepareTasks {
             return Some(Err(("InvalidRuntime".into(), error.to_string())));
         }
         let ensured = match config.package_type {
-            PackageType::Image => self.image(key, &runnable.version).await?,
+            PackageType::Image => self.image(key, &runnable.version).await,
             PackageType::Zip => {
-                let _place = self.places.acquire().await.ok()?;
+                let _place = self.places.acquire(key.account.as_str()).await;
                 Package::ensure(&self.engine.sources.code, &key.account, &runnable.version).await
             }
         };
@@ -175,29 +176,28 @@ impl PrepareTasks {
         Some(Ok(("SnapStart".to_owned(), fallback)))
     }
 
-    /// Returns the image of a version, or the reason why it is missing. Returns `None` when the
-    /// worker stops.
+    /// Returns the image of a version, or the reason why it is missing.
     async fn image(
         &self,
         key: &VersionKey,
         version: &FunctionVersion,
-    ) -> Option<Result<Package, Arc<CodeError>>> {
-        let place = self.image_places.acquire().await.ok()?;
+    ) -> Result<Package, Arc<CodeError>> {
+        let place = self.image_places.acquire(key.account.as_str()).await;
         let code = &self.engine.sources.code;
         let mut ensuring = std::pin::pin!(Package::ensure(code, &key.account, version));
         if let Ok(ensured) = tokio::time::timeout(IMAGE_PLACE_LIMIT, &mut ensuring).await {
-            return Some(ensured);
+            return ensured;
         }
         drop(place);
         let ensured = tokio::time::timeout(IMAGE_LIMIT, ensuring).await;
-        Some(ensured.unwrap_or_else(|_| {
+        ensured.unwrap_or_else(|_| {
             let reason =
                 "its registry takes too long. Use a smaller image, or a registry that is nearer";
             Err(Arc::new(CodeError::Fetch {
                 digest: version.code.digest,
                 reason: reason.to_owned(),
             }))
-        }))
+        })
     }
 }
 

@@ -285,7 +285,7 @@ async fn run_integration(
             .map_err(|_| IntegrationFailure)?;
         let response = cx
             .platform
-            .fetch(request)
+            .fetch(cx.account(), request)
             .await
             .map_err(|_| IntegrationFailure)?;
         let mut reply = ProxyResponse::plain(response.body().clone());

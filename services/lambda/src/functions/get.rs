@@ -30,6 +30,7 @@ pub(crate) async fn function(
             let digest = snapshot.code.digest;
             let location = lambda(cx).code.links.sign_url(
                 &cx.urls().service("lambda"),
+                cx.account(),
                 &digest,
                 cx.platform.unix_ms(),
             );

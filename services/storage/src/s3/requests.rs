@@ -14,7 +14,7 @@ use s3s::{Body, HttpRequest, S3Error, S3ErrorCode, S3Request, S3Response, S3Resu
 
 use super::error::{self, malformed_xml};
 use super::metadata;
-use super::store::Store;
+use super::store::{REQUEST_OWNER, Store};
 use crate::limits;
 use crate::space::{BLOCK_BYTES, usage};
 
@@ -95,6 +95,15 @@ impl S3Route for NormalizingRoute {
         if let Some(usage) = self.1.space.report(&request.headers) {
             return Ok(S3Response::new(Body::from(usage)));
         }
+        let owner = self.1.space.owner(&request.headers).unwrap_or_default();
+        REQUEST_OWNER
+            .scope(owner, Box::pin(self.forward(request)))
+            .await
+    }
+}
+
+impl NormalizingRoute {
+    async fn forward(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
         let (mut head, ()) = http::Request::new(()).into_parts();
         (head.method, head.uri) = (request.method, request.uri);
         (head.headers, head.extensions) = (request.headers, request.extensions);

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use hearth_node::credentials::Vault;
+use hearth_node::slots::{Slot, Slots};
 use hearth_node::{NodeEnv, blocking};
 use rusqlite::{Connection, Transaction, TransactionBehavior};
 use s3s::{S3Error, S3Result};
@@ -99,12 +100,19 @@ ALTER TABLE uploads ADD COLUMN is_late INTEGER NOT NULL DEFAULT 0;";
 /// bucket has the empty name, so it cannot collide.
 const SECRET: (&str, &str) = ("", "secret");
 
+tokio::task_local! {
+    /// The account in whose turns the current request uses the index. Background work has none.
+    pub(super) static REQUEST_OWNER: String;
+}
+
 /// The buckets of one directory.
 #[derive(Debug)]
 pub(super) struct Store {
     /// The connection to the SQLite index. The mutex is asynchronous, so that waiting requests do
     /// not occupy a thread.
     index: Arc<Mutex<Connection>>,
+    /// The one slot for using the index, which accounts get in turns.
+    turns: Slots,
     pub(super) files: FileStore,
     pub(super) space: Space,
     /// Notified when the lifecycle rules of a bucket have changed.
@@ -185,6 +193,7 @@ impl Store {
         )?;
         Ok(Self {
             index: Arc::new(Mutex::new(index)),
+            turns: Slots::new(1),
             files,
             space,
             rules_changed: Notify::new(),
@@ -223,13 +232,16 @@ impl Store {
         + 'static,
     ) -> S3Result<T> {
         let store = Arc::clone(self);
+        let owner = REQUEST_OWNER.try_with(String::clone).unwrap_or_default();
+        let turn = self.turns.acquire(&owner).await;
         let index = Arc::clone(&self.index).lock_owned().await;
-        let done = blocking::run(move || store.run_blocking(index, work)).await;
+        let done = blocking::run(move || store.run_blocking(turn, index, work)).await;
         Ok(done.map_err(S3Error::internal_error)??)
     }
 
     fn run_blocking<T>(
         &self,
+        turn: Slot,
         mut index: OwnedMutexGuard<Connection>,
         work: impl FnOnce(&Self, &Transaction<'_>, &mut FileChanges) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
@@ -243,7 +255,7 @@ impl Store {
         }
         // Release the index lock first, because deleting large files is slow and would block other
         // requests.
-        drop(index);
+        drop((index, turn));
         changes.committed.into_iter().for_each(DraftFile::keep);
         for name in &changes.removed {
             self.files.remove(name);

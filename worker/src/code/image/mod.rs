@@ -251,7 +251,8 @@ impl CodeStore {
         let (store, used) = (Arc::clone(&self), Arc::clone(&budget));
         let digest = layer_key(&pull.account, diff_id);
         let unpack = move || building.unpack_layer(&store, digest, &layer, diff_id, &used);
-        self.unpack_serially(&budget, digest, unpack).await
+        self.unpack_serially(&pull.account, &budget, digest, unpack)
+            .await
     }
 
     async fn assemble(
@@ -262,8 +263,8 @@ impl CodeStore {
     ) -> Result<Arc<CodeDir>, CodeError> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let building = StagingArea::new(self.dir.join(BUILDING), number);
-        let this = Arc::clone(self);
-        run_in_slot(&self.assembling, digest, move || {
+        let (this, account) = (Arc::clone(self), file.account.clone());
+        run_in_slot(&self.assembling, &account, digest, move || {
             building.assemble(&this, image_key(&file.account, digest), layers, &file)
         })
         .await
@@ -272,18 +273,19 @@ impl CodeStore {
     /// Unpacks one layer of an image at a time, so that a large image leaves some slots for others.
     async fn unpack_serially(
         &self,
+        account: &AccountId,
         budget: &UnpackBudget,
         digest: Digest,
         work: impl FnOnce() -> Result<Arc<CodeDir>, CodeError> + Send + 'static,
     ) -> Result<Arc<CodeDir>, CodeError> {
         let _lock = budget.lock.lock().await;
-        run_in_slot(&self.unpacking, digest, work).await
+        run_in_slot(&self.unpacking, account, digest, work).await
     }
 
     /// Whether images are being written to the disk.
     pub(crate) fn is_unpacking_images(&self) -> bool {
-        self.unpacking.available_permits() < UNPACKED_AT_A_TIME
-            || self.assembling.available_permits() < ASSEMBLED_AT_A_TIME
+        self.unpacking.available() < UNPACKED_AT_A_TIME
+            || self.assembling.available() < ASSEMBLED_AT_A_TIME
     }
 }
 
@@ -615,7 +617,6 @@ mod tests {
         assert!(small.unwrap().path.join("base").is_file());
     }
 
-    /// The semaphores are closed permanently, so a step that needs a slot fails.
     #[tokio::test]
     async fn images_are_fetched_without_a_place_and_unpacked_with_one() {
         let mut fixture = Fixture::new();
@@ -623,17 +624,23 @@ mod tests {
         let first = fixture.push("first", std::slice::from_ref(&base));
         let same_layer = fixture.push("same-layer", &[base]);
         let own_layer = fixture.push("own-layer", &[tar_of(&[("own", 1)])]);
-        let same_again = fixture.push("same-again", &[tar_of(&[("base", 1)])]);
         let (store, registry) = fixture.open(1 << 20);
         ensure(&store, &first).await.unwrap();
-        assert_eq!(store.unpacking.available_permits(), UNPACKED_AT_A_TIME);
-        store.unpacking.close();
+        assert_eq!(store.unpacking.available(), UNPACKED_AT_A_TIME);
+        let take = || store.unpacking.try_acquire(blue().as_str());
+        let held: Vec<_> = std::iter::from_fn(take).collect();
         let assembled = ensure(&store, &same_layer).await;
         assembled.expect("its layers are there, and those of others do not hold it up");
-        ensure(&store, &own_layer).await.unwrap_err();
-        assert_eq!(registry.fetches.load(Ordering::SeqCst), 2);
-        store.assembling.close();
-        ensure(&store, &same_again).await.unwrap_err();
+        let mut waiting = Box::pin(ensure(&store, &own_layer));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        while registry.fetches.load(Ordering::SeqCst) < 2 {
+            tokio::task::yield_now().await;
+        }
+        let other = "222222222222".parse().unwrap();
+        store.ensure_image(&other, &first, &config()).await.unwrap();
+        assert!(waiting.as_mut().now_or_never().is_none());
+        drop(held);
+        waiting.await.unwrap();
     }
 
     #[tokio::test]
@@ -644,16 +651,17 @@ mod tests {
             digest,
             reason: "it was let go".into(),
         };
+        let account = blue();
         let (let_go, held) = std::sync::mpsc::channel::<()>();
-        let first = store.unpack_serially(&budget, digest, move || {
+        let first = store.unpack_serially(&account, &budget, digest, move || {
             let _ = held.recv();
             Err(failed())
         });
-        let second = store.unpack_serially(&budget, digest, move || Err(failed()));
+        let second = store.unpack_serially(&account, &budget, digest, move || Err(failed()));
         let (mut first, mut second) = (Box::pin(first), Box::pin(second));
         assert!(first.as_mut().now_or_never().is_none());
         assert!(second.as_mut().now_or_never().is_none());
-        let free = store.unpacking.available_permits();
+        let free = store.unpacking.available();
         assert_eq!(free, UNPACKED_AT_A_TIME - 1);
         drop(let_go);
         first.await.unwrap_err();
