@@ -18,7 +18,7 @@ pub const CLOCK_SKEW_MAX_MS: u64 = 30_000;
 
 /// The file with the settings that are the same on all machines.
 pub const SETTINGS_FILE: &str = "cluster.toml";
-/// The file with the root credentials and the session key, as environment variables.
+/// The file with the root credentials and the master key, as environment variables.
 pub const SECRETS_FILE: &str = "secrets";
 const CA_FILES: [&str; 2] = ["ca/ca.pem", "ca/ca.key"];
 

@@ -54,8 +54,7 @@ mod watch;
 pub use encryption::KeyError;
 pub use hearth_node::NodeEnv;
 pub use options::{
-    AccountOptions, BackupOptions, BlobOptions, BlobStoreKind, EnvironmentOptions, IamOptions,
-    KmsOptions, MessageOptions, Options, OptionsError, RaftOptions, S3, SegmentOptions,
-    WorkerOptions,
+    AccountOptions, BackupOptions, BlobOptions, BlobStoreKind, IamOptions, MessageOptions, Options,
+    OptionsError, RaftOptions, S3, SegmentOptions, WorkerOptions,
 };
 pub use start::{Controller, StartError, start, start_on};

@@ -12,7 +12,8 @@ use std::path::PathBuf;
 use hearth_core::iam::{DEFAULT_AUDIENCE, issuer_error};
 use hearth_core::limits;
 use hearth_core::messages::{Limits, SettledRetention};
-use hearth_node::config::{DocumentedOptions, HumanDuration, HumanSize, Secret};
+use hearth_node::config::{DocumentedOptions, HumanDuration, HumanSize};
+use hearth_node::credentials::MasterKey;
 use hearth_node::grpc::{ChannelOptions, ServerOptions};
 use hearth_node::listen;
 use hearth_node::telemetry::TelemetryOptions;
@@ -60,8 +61,10 @@ pub struct Options {
     pub workers: WorkerOptions,
     pub raft: RaftOptions,
     pub iam: IamOptions,
-    /// Encryption at rest.
-    pub environments: EnvironmentOptions,
+    /// The cluster's master key. The executable always sets it, and never from a file of options.
+    /// Without it, nothing is encrypted and functions get no credentials of their roles.
+    #[serde(skip)]
+    pub master_key: Option<MasterKey>,
     /// The message log.
     pub messages: MessageOptions,
     /// Certificate of this node, and the certificates that it trusts.
@@ -155,9 +158,6 @@ pub struct WorkerOptions {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct IamOptions {
-    /// Key for the session tokens of temporary credentials. It must be the same at all gateways and
-    /// controllers. If it is empty, functions get no role credentials.
-    pub session_key: Secret,
     /// Issuer of functions' identity tokens: the URL of a gateway, for external services that trust
     /// these tokens. It must be the same at all gateways and controllers. Default empty: functions
     /// get no identity tokens.
@@ -169,7 +169,6 @@ pub struct IamOptions {
 impl Default for IamOptions {
     fn default() -> Self {
         Self {
-            session_key: Secret::default(),
             issuer: String::new(),
             audiences: vec![DEFAULT_AUDIENCE.to_owned()],
         }
@@ -185,48 +184,6 @@ impl IamOptions {
             return wrong("iam.audiences", "must name somebody");
         }
         Ok(())
-    }
-}
-
-/// Encryption of logs, snapshots, backups and the environment variables of functions.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct EnvironmentOptions {
-    /// The encryption key. It must be the same at all controllers. If it is empty,
-    /// `iam.session_key` is used, if that is set.
-    pub key: Secret,
-    /// Previous encryption keys. They are used only to decrypt data that was encrypted with them.
-    pub old_keys: Vec<Secret>,
-    /// Key management service that decrypts configured keys which begin with `kms:`. The executable
-    /// calls it before the controller starts.
-    pub kms: KmsOptions,
-}
-
-/// A key service: AWS's KMS, or a compatible server.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct KmsOptions {
-    /// `http://host:port` or `https://host`. Default none.
-    pub url: String,
-    /// Region that signatures are for. Default the cluster's.
-    pub region: String,
-    /// Access key id for signing requests. Default none.
-    pub access_key_id: String,
-    /// Secret access key that belongs to `access_key_id`.
-    pub secret_access_key: Secret,
-    /// Timeout of one attempt of a call, of which there are up to three. Default 5s.
-    pub timeout: HumanDuration,
-}
-
-impl Default for KmsOptions {
-    fn default() -> Self {
-        Self {
-            url: String::new(),
-            region: String::new(),
-            access_key_id: String::new(),
-            secret_access_key: Secret::default(),
-            timeout: HumanDuration::from_secs(5),
-        }
     }
 }
 
@@ -302,7 +259,7 @@ impl Default for Options {
             workers: WorkerOptions::default(),
             raft: RaftOptions::default(),
             iam: IamOptions::default(),
-            environments: EnvironmentOptions::default(),
+            master_key: None,
             messages: MessageOptions::default(),
             tls: TlsOptions::default(),
             server: ServerOptions::default(),

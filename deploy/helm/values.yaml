@@ -32,8 +32,7 @@ workerLease: 30s              # without a controller for so long, a worker stops
 
 # Root credentials of the account. Default: a Job creates them once. `helm uninstall` leaves them.
 credentials:
-  # Keys access-key-id, secret-access-key and session-key. Without the last, functions get no credentials of their roles, and their environment
-  # variables are stored in clear, in backups too. How to change it is in the README.
+  # Keys access-key-id, secret-access-key and master-key (32 or more random characters). The README says how to change them.
   existingSecret: ""
 
 # TLS between nodes. Default: a Job creates the CA once. `helm uninstall` leaves it.

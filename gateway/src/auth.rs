@@ -393,7 +393,7 @@ mod tests {
     use hearth_iam::Vaults;
     use hearth_kit::{Directory, Mirror, Update, WatchedKind};
     use hearth_node::NodeEnv;
-    use hearth_node::credentials::{SessionOwner, Vault};
+    use hearth_node::credentials::{MasterKey, SessionOwner, Vault};
 
     use super::*;
 
@@ -433,15 +433,16 @@ mod tests {
     }
 
     #[test]
-    fn access_keys_of_users_open_in_a_cluster_with_another_id() {
+    fn access_keys_of_users_open_in_a_cluster_with_another_id_and_root_secret() {
         let node_env = NodeEnv::system();
+        let master_key = MasterKey::generate(&node_env.random);
         let vaults = |cluster_id: &str| {
             let options = Options {
                 cluster_id: cluster_id.into(),
-                secret_access_key: Secret("hush".into()),
+                secret_access_key: Secret(format!("the root secret of {cluster_id}")),
                 ..Options::default()
             };
-            crate::iam(&options, &node_env, Arc::new(Mirror::new([]))).0
+            crate::iam(&options, &master_key, &node_env, &Arc::new(Mirror::new([]))).0
         };
         let (old, restored) = (vaults("old"), vaults("restored"));
         let encrypted = old
@@ -450,9 +451,6 @@ mod tests {
             .encrypt("p", b"key", &node_env.random)
             .unwrap();
         assert_eq!(restored.vaults.keys.open("p", &encrypted).unwrap(), b"key");
-        let with_id = Vault::new(["hush"], "old");
-        let encrypted = with_id.encrypt("p", b"key", &node_env.random).unwrap();
-        assert_eq!(old.vaults.keys.open("p", &encrypted).unwrap(), b"key");
     }
 
     #[test]

@@ -53,7 +53,7 @@ use hearth_node::NodeEnv;
 use hearth_node::admin::AdminServer;
 use hearth_node::client_tls::ClientTlsError;
 pub use hearth_node::config::Secret;
-use hearth_node::credentials::{self, Vault};
+use hearth_node::credentials::{KeyPurpose, MasterKey, Vault};
 use hearth_node::grpc::ClusterIdentity;
 use hearth_node::health::Health;
 use hearth_node::listen::ListenError;
@@ -190,7 +190,9 @@ pub async fn start(mut options: Options, node_env: NodeEnv) -> Result<Gateway, S
     }
     let tls = init_tls(&options, &node_env)?;
     let mut ports = PublicPorts::open(&options, &node_env).await?;
-    let key = iam_key(&options, &node_env);
+    let master_key = options.master_key.clone();
+    let master_key = master_key.unwrap_or_else(|| MasterKey::generate(&node_env.random));
+    let key = master_key.signing_key(KeyPurpose::ClientCa).0;
     let endpoint = Arc::new(PublicEndpoint::new(&options, &ports, &key, &node_env)?);
     let admin = node_env.net.listen(options.admin_listen).await;
     let admin = admin.map_err(StartError::AdminListen)?;
@@ -204,6 +206,7 @@ pub async fn start(mut options: Options, node_env: NodeEnv) -> Result<Gateway, S
     shutdown.spawn("tls", tls.clone().watch(shutdown.token()));
     let node = Node {
         node_env: &node_env,
+        master_key: &master_key,
         tls: &tls,
         health: &health,
         shutdown: &shutdown,
@@ -274,6 +277,7 @@ fn init_tls(options: &Options, node_env: &NodeEnv) -> Result<Tls, StartError> {
 #[derive(Debug)]
 struct Node<'a> {
     node_env: &'a NodeEnv,
+    master_key: &'a MasterKey,
     tls: &'a Tls,
     health: &'a Health,
     shutdown: &'a Shutdown,
@@ -313,7 +317,7 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
         metrics: node.metrics,
     });
     let routing = routing.map_err(StartError::Controllers)?;
-    let (iam, token_issuer) = iam(options, node_env, Arc::clone(&table.mirror));
+    let (iam, token_issuer) = iam(options, node.master_key, node_env, &table.mirror);
     let mut clients = Services::new(&options.endpoints, &options.region, root.as_str(), node_env)
         .map_err(StartError::Services)?;
     storage::connect(&mut clients, node.on_storage_node, options, node.tls);
@@ -326,7 +330,7 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
     };
     let events = EventRunner::new(&routing, feeding);
     let controllers = Arc::clone(&routing.controllers);
-    let lambda = lambda(options, node_env, &routing, events)?;
+    let lambda = lambda(options, node.master_key, node_env, &routing, events)?;
     let readers = LogReaders::new(
         Arc::clone(&routing.functions.invoker),
         Arc::clone(&routing.controllers),
@@ -391,13 +395,15 @@ fn parts(options: &Options) -> NodeComponents {
 
 fn lambda(
     options: &Options,
+    master_key: &MasterKey,
     node_env: &NodeEnv,
     routing: &Routing,
     events: Arc<EventRunner>,
 ) -> Result<Arc<LambdaComponents>, StartError> {
     let controllers = Arc::clone(&routing.controllers);
     let blobs = BlobClient::new(Arc::clone(&controllers), options.cluster_id.clone());
-    let links = CodeUrlSigner::new(&link_secret(options, node_env), &options.cluster_id);
+    let link_key = master_key.signing_key(KeyPurpose::Links).0;
+    let links = CodeUrlSigner::new(&link_key, &options.cluster_id);
     let sources = CodeOptions {
         registries: &options.registries,
         signing_profiles: &options.signing_profiles,
@@ -419,58 +425,22 @@ fn lambda(
 
 fn iam(
     options: &Options,
+    master_key: &MasterKey,
     node_env: &NodeEnv,
-    mirror: Arc<Mirror>,
+    mirror: &Arc<Mirror>,
 ) -> (Arc<Iam>, Option<TokenIssuer>) {
-    let key = iam_key(options, node_env);
-    let session_key = match options.iam.session_key.0.as_str() {
-        "" => credentials::session_key(&key),
-        own => own.to_owned(),
-    };
-    let old = || options.iam.old_keys.iter().map(|key| key.0.clone());
-    let others = options.iam.other_session_keys.iter();
-    let session_keys: Vec<String> = std::iter::once(session_key)
-        .chain(others.map(|key| key.0.clone()))
-        .chain(old().map(|key| credentials::session_key(&key)))
-        .collect();
-    let keys: Vec<String> = std::iter::once(key).chain(old()).collect();
-    let vault =
-        |keys: &[String], cluster_id: &str| Vault::new(keys.iter().map(String::as_str), cluster_id);
-    let token_issuer = TokenIssuer::new(
-        &options.iam.issuer,
-        &session_keys[0],
-        &options.cluster_id,
-        &options.region,
-    );
+    let (issuer, cluster_id) = (&options.iam.issuer, &options.cluster_id);
+    let session_key = master_key.signing_key(KeyPurpose::Sessions).0;
+    let token_issuer = TokenIssuer::new(issuer, &session_key, cluster_id, &options.region);
     let vaults = Vaults {
-        // Encrypt users' access keys without the cluster id, because they are in backups, and a
-        // restored cluster has a different id. Keys that were encrypted with the id can still be
-        // decrypted.
-        keys: vault(&keys, "").with_decryption_keys(vault(&keys, &options.cluster_id)),
-        sessions: vault(&session_keys, &options.cluster_id),
+        keys: master_key.vault(KeyPurpose::AccessKeys),
+        sessions: Vault::new([session_key.as_str()], cluster_id),
         node_env: node_env.clone(),
     };
     let iam = Iam {
-        directory: Directory::new(mirror),
+        directory: Directory::new(Arc::clone(mirror)),
         vaults: Arc::new(vaults),
-        discovery: Discovery::new(&options.iam.issuer, &session_keys, &options.cluster_id),
+        discovery: Discovery::new(issuer, &session_key, cluster_id),
     };
     (Arc::new(iam), token_issuer)
-}
-
-/// Returns the secret that all gateways share, from which their other keys are derived.
-fn iam_key(options: &Options, node_env: &NodeEnv) -> String {
-    match options.iam.key.0.as_str() {
-        "" => link_secret(options, node_env),
-        key => key.to_owned(),
-    }
-}
-
-/// Returns the secret that signs links and encrypts data. Without root credentials (`auth = "any"`)
-/// the secret is random, so these links and data are valid only at this gateway, until it exits.
-fn link_secret(options: &Options, node_env: &NodeEnv) -> String {
-    match options.secret_access_key.0.as_str() {
-        "" => hex::encode(node_env.random.bytes(32)),
-        secret => secret.to_owned(),
-    }
 }

@@ -13,6 +13,7 @@ use hearth_lambda::events::EventOptions;
 use hearth_lambda::sources::BrokerOptions;
 use hearth_node::client_tls::CertificateFiles;
 use hearth_node::config::{DocumentedOptions, HumanDuration, HumanSize, Secret};
+use hearth_node::credentials::MasterKey;
 use hearth_node::telemetry::TelemetryOptions;
 use hearth_node::tls::TlsOptions;
 use hearth_oci_registry::{RegistryOptions, RegistryOptionsError};
@@ -38,17 +39,6 @@ pub enum Auth {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct IamOptions {
-    /// The key that encrypts the secrets of access keys. It is the same on all gateways. Empty: the
-    /// root credentials' secret.
-    pub key: Secret,
-    /// The key that encrypts session tokens. It is the same on all gateways and controllers. Empty:
-    /// a key derived from `key`.
-    pub session_key: Secret,
-    /// Other keys with which controllers issued, or will issue, sessions and identity tokens. They
-    /// are needed while `session_key` is being rotated.
-    pub other_session_keys: Vec<Secret>,
-    /// Former values of `key`. Secrets that they encrypted can still be decrypted.
-    pub old_keys: Vec<Secret>,
     /// Whether a new function needs an existing role that trusts Lambda.
     pub enforce_roles: bool,
     /// The URL at which other services reach a gateway to verify functions' identity tokens. It is
@@ -110,6 +100,10 @@ pub struct Options {
     pub access_key_id: String,
     /// The secret of the root access key.
     pub secret_access_key: Secret,
+    /// The cluster's master key. The executable always sets it, and never from a file of options.
+    /// Without it, the gateway uses a random key that no other node has.
+    #[serde(skip)]
+    pub master_key: Option<MasterKey>,
     /// The domain suffix of function URLs (`<id>.lambda-url.<region>.<url_domain>`), if it is
     /// not `domain`.
     pub url_domain: String,
@@ -218,6 +212,7 @@ impl Default for Options {
             auth: Auth::Sigv4,
             access_key_id: String::new(),
             secret_access_key: Secret::default(),
+            master_key: None,
             url_domain: String::new(),
             build_public_layers: true,
             development_dir: None,
@@ -380,16 +375,6 @@ enabled = true
 # oidc = { issuer = "https://login.example.com", client_id = "hearth", role_arn = "arn:aws:iam::000000000000:role/developer", scopes = "openid email profile", origins = [] }
 
 [iam]
-# The key that seals the secrets of access keys. It must be the same on all gateways. Default "":
-# the root credentials' secret.
-key = ""
-# The key that seals session tokens. It must be the same on all gateways and controllers. Default
-# "": it is derived from the option key.
-session_key = ""
-# Others that controllers made, or will make, sessions and identity tokens with; needed while session_key is changed. Default none.
-other_session_keys = []
-# Keys before that one: what they sealed still opens. Default none.
-old_keys = []
 # Functions are made only with roles that there are and that trust Lambda. Default false: with any role.
 enforce_roles = false
 # Address at which those who are to trust functions' identity tokens (OpenID Connect) reach a gateway, such as "https://lambda.example.com";

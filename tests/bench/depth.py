@@ -6,10 +6,8 @@ of the same shape (in turns), the controllers' memory, and the time of a restart
 
 import concurrent.futures
 import contextlib
-import hmac
 import http.client
 import json
-import os
 import pathlib
 import re
 import statistics
@@ -126,10 +124,7 @@ def compare_rates(deep, sample):
 def new_controller(cluster, id):
     """Adds a controller while another queue is in use, which must not fail. Yields its pid and the table's row."""
     data, queue, slowest = cluster.data_dir / "data", Queue(cluster, "in-use"), 0
-    secret = cluster.info["secret_access_key"].encode()
-    os.environ["HEARTH_SESSION_KEY"] = hmac.new(secret, b"hearth iam session key\n", "sha256").hexdigest()
     new = Joining(cluster.data_dir, id, json.loads((data / "cluster.json").read_text())["cluster_id"], data)
-    del os.environ["HEARTH_SESSION_KEY"]
     try:
         begun = time.monotonic()
         command = [HEARTH, "controllers", "add", str(id), new.addr, "--data-dir", data]

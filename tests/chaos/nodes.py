@@ -43,6 +43,7 @@ class Node:
 
     def spawn(self):
         env = {**os.environ, "HEARTH_ACCESS_KEY_ID": ACCESS_KEY, "HEARTH_SECRET_ACCESS_KEY": SECRET_KEY}
+        env["HEARTH_MASTER_KEY"] = "chaos-master-key-of-this-run-only"
         if self.clock:
             env |= {"LD_PRELOAD": str(self.clock.library), "CHAOS_CLOCK": str(self.clock.file(self.name))}
         words = [*self.net.enter(self.name), str(HEARTH), self.role, "--config", str(self.config), "--tied"]

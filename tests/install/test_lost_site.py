@@ -41,7 +41,7 @@ def test_three_new_machines_are_restored_from_a_backup_and_the_secrets(tmp_path)
 
         first = machines[1]
         first.file("/root/FILE").write_bytes(backup[:-1])
-        first.file("/root/SECRETS").write_text(secrets.replace(root["HEARTH_SESSION_KEY"], "0" * 64))
+        first.file("/root/SECRETS").write_text(secrets.replace(root["HEARTH_MASTER_KEY"], "0" * 64))
         first.rejects(RESTORE, "damaged")
         first.file("/root/FILE").write_bytes(backup)
         assert "another key" in first.run(f"{RESTORE} --address 10.0.0.1", check=False).stderr

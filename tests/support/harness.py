@@ -157,6 +157,10 @@ class Cluster:
     def info(self):
         return json.loads(self.ready_file.read_text())
 
+    @property
+    def master_key_file(self):
+        return self.data_dir / "data" / "master.key"
+
     def nodes(self, role):
         return [node for node in self.info["nodes"] if node["role"] == role]
 

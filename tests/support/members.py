@@ -1,6 +1,7 @@
 """Starts controllers that join a cluster, and runs `hearth controllers`."""
 
 import json
+import os
 import socket
 import subprocess
 import urllib.error
@@ -32,8 +33,9 @@ class Joining:
             f'[tls]\njoin_token_file = "{self.dir}/token"\njoin_at = ["{first}"]\n'
         )
         self.log = open(self.dir / "log", "wb")
+        env = {**os.environ, "HEARTH_MASTER_KEY": (data / "master.key").read_text()}
         self.process = subprocess.Popen(
-            [str(HEARTH), "controller", "--config", str(config)], stdout=self.log, stderr=self.log
+            [str(HEARTH), "controller", "--config", str(config)], env=env, stdout=self.log, stderr=self.log
         )
         until(lambda: socket.create_connection(self.addr.split(":")).close() is None, f"controller {id} listens")
 

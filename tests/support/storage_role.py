@@ -19,10 +19,10 @@ class StorageNode:
         self.data_dir, self.tls_dir = cluster.data_dir / "storage", cluster.data_dir / "storage-tls"
         self.log = cluster.data_dir / "storage.log"
 
-    def spawn(self, secret=None, **changes):
+    def spawn(self, master_key=None, **changes):
         """Starts the process without waiting for it. `changes` replace options."""
         cluster, token = self.cluster, self.cluster.data_dir / "storage.token"
-        info, plan = cluster.info, json.loads((cluster.data_dir / "data" / "cluster.json").read_text())
+        plan = json.loads((cluster.data_dir / "data" / "cluster.json").read_text())
         if not token.exists():
             token.write_text(hearth(cluster, "token", "create", "--role", "storage").stdout)
         options = {
@@ -38,11 +38,7 @@ class StorageNode:
         }
         config = cluster.data_dir / "storage.toml"
         config.write_text("".join(f"{name} = {json.dumps(value)}\n" for name, value in options.items()))
-        env = {
-            **os.environ,
-            "HEARTH_ACCESS_KEY_ID": info["access_key_id"],
-            "HEARTH_SECRET_ACCESS_KEY": secret or info["secret_access_key"],
-        }
+        env = {**os.environ, "HEARTH_MASTER_KEY": master_key or cluster.master_key_file.read_text()}
         with self.log.open("wb") as log:
             self.process = subprocess.Popen([HEARTH, "storage", "--config", config], env=env, stdout=log, stderr=log)
 

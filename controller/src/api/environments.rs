@@ -165,17 +165,17 @@ fn encrypt_documents(transaction: &mut Transaction, vault: &Vault, random: &Shar
 mod tests {
     use hearth_core::function::ConfigPatch;
     use hearth_core::store::{self, Document, DocumentContent, DocumentWrite, JsonBody};
-    use hearth_node::config::Secret;
     use hearth_node::random::SystemRandom;
 
     use super::*;
 
-    fn environments(session_key: &str, key: &str, old: &[&str]) -> SecretCipher {
-        let mut options = Options::default();
-        options.iam.session_key = Secret(session_key.into());
-        options.environments.key = Secret(key.into());
-        options.environments.old_keys = old.iter().map(|key| Secret((*key).into())).collect();
-        SecretCipher::new(&options)
+    /// Returns a cipher with a master key for each letter. The first is the current one.
+    fn environments(letters: &[&str]) -> SecretCipher {
+        let keys: Vec<String> = letters.iter().map(|letter| letter.repeat(32)).collect();
+        SecretCipher::new(&Options {
+            master_key: keys.join(",").parse().ok(),
+            ..Options::default()
+        })
     }
 
     fn update(name: &str, value: &str) -> ControlRequest {
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn sealed_variables_open_only_for_their_function_and_key() {
-        let own = environments("s", "", &[]);
+        let own = environments(&["s"]);
         let request = own.encrypt_request(update("f", "hush"), &SystemRandom::shared());
         assert!(!serde_json::to_string(&request).unwrap().contains("hush"));
         let encrypted = config(&request);
@@ -223,14 +223,14 @@ mod tests {
         };
         assert_eq!(opens(&own, "f"), Some(config(&update("f", "hush"))));
         assert_eq!(opens(&own, "g"), None);
-        assert_eq!(opens(&environments("t", "", &[]), "f"), None);
-        assert_eq!(opens(&environments("", "", &[]), "f"), None);
-        assert!(opens(&environments("t", "k", &["s"]), "f").is_some());
+        assert_eq!(opens(&environments(&["t"]), "f"), None);
+        assert_eq!(opens(&environments(&[]), "f"), None);
+        assert!(opens(&environments(&["t", "s"]), "f").is_some());
     }
 
     #[test]
     fn encrypted_secrets_open_only_for_their_own_document() {
-        let own = environments("s", "", &[]);
+        let own = environments(&["s"]);
         let account: AccountId = "123456789012".parse().unwrap();
         let content = DocumentContent {
             schema: 1,
@@ -274,8 +274,7 @@ mod tests {
 
     #[test]
     fn without_a_key_nothing_is_sealed() {
-        let none =
-            environments("", "", &[]).encrypt_request(update("f", "x"), &SystemRandom::shared());
+        let none = environments(&[]).encrypt_request(update("f", "x"), &SystemRandom::shared());
         assert_eq!(none, update("f", "x"));
     }
 }

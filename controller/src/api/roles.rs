@@ -13,7 +13,7 @@ use hearth_core::ids::{AccountId, UnixMs};
 use hearth_core::policy::Policy;
 use hearth_core::store::{DocumentType as _, Documents, Key};
 use hearth_node::NodeEnv;
-use hearth_node::credentials::{IdentityKey, Session, SessionOwner, Vault};
+use hearth_node::credentials::{IdentityKey, KeyPurpose, MasterKey, Session, SessionOwner, Vault};
 use hearth_proto::internal::v1 as pb;
 
 use crate::options::IamOptions;
@@ -24,8 +24,7 @@ const LIFE_MS: u64 = 12 * 3_600_000;
 /// Remaining lifetime at which new credentials are issued.
 const RENEWED_BEFORE_MS: u64 = LIFE_MS / 2;
 
-/// Issues role credentials for functions. It issues none unless the operator configured a session
-/// key.
+/// Issues role credentials for functions. It issues none without a master key.
 pub(crate) struct CredentialIssuer {
     vault: Option<Vault>,
     identity: Option<IdentityTokenIssuer>,
@@ -90,15 +89,17 @@ impl CredentialIssuer {
     /// they get no identity tokens.
     pub(crate) fn new(
         options: &IamOptions,
+        master_key: Option<&MasterKey>,
         cluster_id: &str,
         region: &str,
         node_env: NodeEnv,
     ) -> Self {
-        let key = options.session_key.0.as_str();
-        let has_issuer = !key.is_empty() && !options.issuer.is_empty();
+        let key = master_key.map(|master| master.signing_key(KeyPurpose::Sessions).0);
+        let key = key.as_deref();
+        let signing = key.filter(|_| !options.issuer.is_empty());
         Self {
-            vault: (!key.is_empty()).then(|| Vault::new([key], cluster_id)),
-            identity: has_issuer.then(|| IdentityTokenIssuer {
+            vault: key.map(|key| Vault::new([key], cluster_id)),
+            identity: signing.map(|key| IdentityTokenIssuer {
                 key: IdentityKey::new(key, cluster_id),
                 issuer: options.issuer.clone(),
                 audiences: options.audiences.clone(),
@@ -210,7 +211,6 @@ mod tests {
     use hearth_core::ids::{Digest, UnixMs};
     use hearth_core::store::{DocumentContent, DocumentWrite, JsonBody, Transaction};
     use hearth_node::clock::ManualClock;
-    use hearth_node::config::Secret;
     use serde_json::json;
 
     use super::*;
@@ -330,12 +330,13 @@ mod tests {
             clock: clock.clone(),
             ..NodeEnv::system()
         };
+        let master = MasterKey::generate(&node_env.random);
+        let key = master.signing_key(KeyPurpose::Sessions).0;
         let mut options = IamOptions {
-            session_key: Secret("key".into()),
             issuer: "https://h".into(),
             ..IamOptions::default()
         };
-        let issuer = CredentialIssuer::new(&options, "c", "us-east-1", node_env);
+        let issuer = CredentialIssuer::new(&options, Some(&master), "c", "us-east-1", node_env);
         let mut state = configured();
         create(&mut state, 50, LAMBDA_SERVICE);
         let name = "f".parse().unwrap();
@@ -345,7 +346,7 @@ mod tests {
         let [first] = due.as_slice() else {
             panic!("{} given", due.len());
         };
-        let vault = Vault::new(["key"], "c");
+        let vault = Vault::new([key.as_str()], "c");
         let session = Session::open(&first.access_key_id, &first.session_token, &vault).unwrap();
         assert!(
             matches!(&session.whose, SessionOwner::Role { name, session, .. } if name == "r" && session == "f")
@@ -384,15 +385,15 @@ mod tests {
             1
         );
         options.issuer.clear();
-        let no_issuer = CredentialIssuer::new(&options, "c", "us-east-1", NodeEnv::system());
+        let no_issuer =
+            CredentialIssuer::new(&options, Some(&master), "c", "us-east-1", NodeEnv::system());
         let due = no_issuer.due_credentials(
             &function,
             &state.documents,
             &mut IssuedCredentialsByRole::default(),
         );
         assert_eq!((due.len(), due[0].identity_token.as_str()), (1, ""));
-        let off =
-            CredentialIssuer::new(&IamOptions::default(), "c", "us-east-1", NodeEnv::system());
+        let off = CredentialIssuer::new(&options, None, "c", "us-east-1", NodeEnv::system());
         assert!(
             off.due_credentials(
                 &function,

@@ -11,7 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use hearth_node::credentials::Vault;
+use hearth_node::credentials::{KeyPurpose, Vault};
 use hearth_node::random::SharedRandom;
 
 use self::cipher::{Cipher, DATA_KEY_BYTES};
@@ -22,8 +22,8 @@ use crate::raft::storage::{Files, Storage};
 const KEY_FILE: &str = "data.key";
 const PURPOSE: &str = "data key";
 /// The advice in errors about a missing key.
-pub(crate) const KEY_ADVICE: &str = "Provide the earlier key: as credentials.json in the data directory of `hearth up`, as \
-    HEARTH_SESSION_KEY, or in `key` or `old_keys` of [environments]";
+pub(crate) const KEY_ADVICE: &str = "Provide the master key that encrypted it: as master.key in the data directory of \
+    `hearth up`, or as HEARTH_MASTER_KEY";
 
 /// The reasons why the data key is not available.
 #[derive(Debug, thiserror::Error)]
@@ -38,19 +38,7 @@ pub enum KeyError {
 
 /// Returns the cluster's keys, or `None` if the operator configured none.
 pub(crate) fn vault(options: &Options) -> Option<Vault> {
-    let current = match options.environments.key.0.as_str() {
-        "" => &options.iam.session_key,
-        _ => &options.environments.key,
-    };
-    let old = &options.environments.old_keys;
-    // Include the session key as a decryption key, because it was used for encryption until the
-    // operator set `[environments] key`.
-    let keys = std::iter::once(current)
-        .chain(old)
-        .chain([&options.iam.session_key]);
-    let keys = keys.filter(|key| !key.0.is_empty());
-    // The keys do not depend on the cluster's id, so a new cluster can decrypt a restored backup.
-    (!current.0.is_empty()).then(|| Vault::new(keys.map(|key| key.0.as_str()), ""))
+    Some(options.master_key.as_ref()?.vault(KeyPurpose::Controllers))
 }
 
 /// Wraps `storage` so that it encrypts with the data key in `dir`, and creates that key on first

@@ -187,6 +187,7 @@ impl ControllerComponents {
         } = &self.options;
         Arc::new(CredentialIssuer::new(
             iam,
+            self.options.master_key.as_ref(),
             cluster_id,
             region,
             self.node_env.clone(),

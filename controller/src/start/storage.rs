@@ -20,9 +20,7 @@ pub(super) async fn open(
 ) -> Result<Arc<dyn Storage>, StartError> {
     let vault = encryption::vault(options);
     if vault.is_none() {
-        tracing::warn!(
-            "logs, snapshots and backups are not encrypted: set [environments] key, [iam] session_key or HEARTH_SESSION_KEY"
-        );
+        tracing::warn!("logs, snapshots and backups are not encrypted: there is no master key");
     }
     let (dir, options, random) = (options.data_dir.clone(), options.clone(), random.clone());
     let is_simulated = storage.simulated_sync().is_some();

@@ -57,7 +57,7 @@ pub enum ServiceError {
     /// The endpoint requires the credentials of the function's role, but the function has no
     /// identity token to exchange for them. Nothing was sent.
     #[error(
-        "there is no identity of {role} for the request: the role must be there and trust lambda.amazonaws.com, and the gateways need iam.issuer and iam.session_key"
+        "there is no identity of {role} for the request: the role must be there and trust lambda.amazonaws.com, and the gateways need iam.issuer"
     )]
     NoIdentity {
         /// The role's ARN.

@@ -371,15 +371,6 @@ fn only_account(restored: &RestoreSummary) -> Option<String> {
     }
 }
 
-/// The message that tells the operator how to supply the session key that decrypts the backup, for
-/// controllers that `hearth up` does not run. It describes the key derivation that `session_key` in
-/// the node crate implements.
-const SESSION_KEY_ADVICE: &str = "\
-the controller decrypts the backup with the old cluster's HEARTH_SESSION_KEY: have it in the environment of the controller.
-`hearth up` makes it of the secret_access_key in credentials.json; with that as SECRET:
-  printf 'hearth iam session key\\n' | openssl dgst -sha256 -hmac \"$SECRET\" -r | cut -d' ' -f1
-";
-
 /// Returns the instructions that the operator sees after a restore. With `--addr` the controller is
 /// started from its own configuration file, and otherwise by `hearth up`.
 fn advice(
@@ -396,7 +387,7 @@ fn advice(
     let mut text = format!("{}\n{list}\nrestored into {dir}\n", summary(manifest));
     if args.addr.is_none() {
         text.push_str(&format!(
-            "copy credentials.json of the old cluster to {dir}: the backup is decrypted with it\n\
+            "copy master.key of the old cluster to {dir}: the backup is decrypted with it\n\
              then start it with:  hearth up --data-dir {dir}\n"
         ));
     } else {
@@ -417,7 +408,9 @@ fn advice(
             new.data_dir.display(),
             controller_toml(data_dir, new, id, &restored.manifest.region)
         ));
-        text.push_str(SESSION_KEY_ADVICE);
+        text.push_str(
+            "set HEARTH_MASTER_KEY to the old cluster's master key: it decrypts the backup\n",
+        );
         if manifest.storage_scope().is_some() {
             text.push_str(&format!(
                 "the data directory of the storage node is {dir}/storage\n"

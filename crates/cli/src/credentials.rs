@@ -5,7 +5,6 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail};
 use hearth_node::NodeEnv;
-use hearth_node::config::Secret;
 use hearth_node::data_dir::write_atomic;
 use serde::{Deserialize, Serialize};
 
@@ -14,39 +13,22 @@ pub(crate) const ACCESS_KEY_VAR: &str = "HEARTH_ACCESS_KEY_ID";
 /// The environment variable with the secret access key.
 pub(crate) const SECRET_VAR: &str = "HEARTH_SECRET_ACCESS_KEY";
 
-/// The environment variable with the key that encrypts session tokens.
-pub(crate) const SESSION_KEY_VAR: &str = "HEARTH_SESSION_KEY";
-/// The environment variable with the key that `hearth up` derives from the root credentials, for
-/// the nodes that it starts.
-pub(crate) const DERIVED_KEY_VAR: &str = "HEARTH_DERIVED_SESSION_KEY";
-
-/// Returns the session key that `hearth up` derived from the root credentials and passed to this
-/// process. It is empty if `hearth up` did not start the process.
-pub(crate) fn derived_key() -> Secret {
-    Secret(std::env::var(DERIVED_KEY_VAR).unwrap_or_default())
-}
-
-/// Sets `key` to the session key to use: its value from the options, else the environment variable,
-/// else `derived`. Returns `derived` if another key was chosen, because stored data may still be
-/// encrypted with the derived key.
-pub(crate) fn choose_session_key(key: &mut Secret, derived: &Secret) -> Option<Secret> {
-    if key.0.is_empty() {
-        key.0 = std::env::var(SESSION_KEY_VAR).unwrap_or_default();
-    }
-    // An empty value counts as unset, because Compose files and systemd units set a variable
-    // without a value to an empty string.
-    if key.0.is_empty() {
-        key.clone_from(derived);
-    }
-    (*key != *derived && !derived.0.is_empty()).then(|| derived.clone())
-}
-
 /// The key pair of the root user.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Credentials {
     pub(crate) access_key_id: String,
     pub(crate) secret_access_key: String,
+}
+
+impl Credentials {
+    /// Returns the key pair as lines of a file of environment variables.
+    pub(crate) fn variables(&self) -> String {
+        format!(
+            "{ACCESS_KEY_VAR}={}\n{SECRET_VAR}={}\n",
+            self.access_key_id, self.secret_access_key
+        )
+    }
 }
 
 impl std::fmt::Debug for Credentials {
@@ -100,16 +82,11 @@ pub(crate) fn stored(file: &Path) -> Option<Credentials> {
 /// Generates a key pair with the lengths of AWS's: 20 and 40 characters.
 pub(crate) fn generate(node_env: &NodeEnv) -> Credentials {
     const BASE32: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
+    const BASE64: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     Credentials {
         access_key_id: format!("AKIA{}", drawn(node_env, BASE32, 16)),
-        secret_access_key: random_text(node_env, 40),
+        secret_access_key: drawn(node_env, BASE64, 40),
     }
-}
-
-/// Returns `count` random characters of base64.
-pub(crate) fn random_text(node_env: &NodeEnv, count: usize) -> String {
-    const BASE64: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    drawn(node_env, BASE64, count)
 }
 
 fn drawn(node_env: &NodeEnv, alphabet: &[u8], count: usize) -> String {
@@ -119,18 +96,4 @@ fn drawn(node_env: &NodeEnv, alphabet: &[u8], count: usize) -> String {
             char::from(alphabet[usize::try_from(draw).expect("an index into a short alphabet")])
         })
         .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_derived_key_is_kept_when_another_key_is_given() {
-        let derived = Secret("derived".into());
-        let mut key = Secret("given".into());
-        assert_eq!(choose_session_key(&mut key, &Secret::default()), None);
-        assert_eq!(choose_session_key(&mut key, &derived), Some(derived));
-        assert_eq!(key.0, "given");
-    }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use hearth_node::NodeEnv;
+use hearth_node::credentials::MasterKey;
 use hearth_node::tls::{CaBundle, CertificateAuthority, NodeName, NodeRole};
 use reqwest::{Certificate, Client, StatusCode};
 use serde_json::{Value, json};
@@ -15,12 +16,10 @@ use crate::credentials;
 
 /// The timeout for the Kubernetes API server. After a failure, Kubernetes runs the command again.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// The length of the key that encrypts sessions and environment variables.
-const SESSION_KEY_CHARS: usize = 40;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct SecretsArgs {
-    /// Name of the Secret with the root credentials and the session key.
+    /// Name of the Secret with the root credentials and the master key.
     #[arg(long)]
     root: Option<String>,
     /// Name of the Secret with the CA that signs certificates of nodes.
@@ -53,13 +52,13 @@ pub(crate) async fn run(args: SecretsArgs) -> anyhow::Result<()> {
 }
 
 /// Generates the data of the root Secret, which the Helm chart's pods read: the root credentials
-/// and the session key.
+/// and the master key.
 fn root(node_env: &NodeEnv) -> Value {
     let root = credentials::generate(node_env);
     json!({
         "access-key-id": root.access_key_id,
         "secret-access-key": root.secret_access_key,
-        "session-key": credentials::random_text(node_env, SESSION_KEY_CHARS),
+        "master-key": MasterKey::generate(&node_env.random).text().0,
     })
 }
 
@@ -173,6 +172,6 @@ mod tests {
         let text = |key: &str| root[key].as_str().unwrap().to_owned();
         assert!(text("access-key-id").starts_with("AKIA"));
         assert_eq!(text("secret-access-key").len(), 40);
-        assert_eq!(text("session-key").len(), 40);
+        text("master-key").parse::<MasterKey>().unwrap();
     }
 }

@@ -28,7 +28,7 @@ use tracing::{error, info, warn};
 
 use crate::cli::RoleArgs;
 use crate::trust::{self, CertificateRenewer, LocalNodeInfo};
-use crate::{credentials, encrypted_keys};
+use crate::{credentials, master_key};
 
 /// The offset between the sandbox uid ranges of two workers on one machine.
 const UID_STRIDE: u32 = 134_217_728;
@@ -47,11 +47,10 @@ pub(crate) async fn controller(args: RoleArgs) -> anyhow::Result<()> {
         let storage = crate::machine::ClusterSettings::storage_in(&options.machine_dir)?;
         options.backup.storage_address = storage.unwrap_or_default();
     }
-    let derived = credentials::derived_key();
     let telemetry = begin("controller", options.node_id, &mut options.telemetry)?;
     let mut stop = pin!(stop_requested(args.tied));
     let starting = Box::pin(async {
-        encrypted_keys::resolve(&mut options, &derived, &NodeEnv::system()).await?;
+        options.master_key = Some(master_key::from_env(&options.region).await?);
         let keeper = controller_cert_renewer(&options, &NodeEnv::system()).await?;
         let controller = hearth_controller::start(options, NodeEnv::system()).await?;
         anyhow::Ok((keeper, controller))
@@ -115,15 +114,13 @@ pub(crate) async fn gateway(args: RoleArgs) -> anyhow::Result<()> {
         options.access_key_id = root.access_key_id;
         options.secret_access_key = hearth_gateway::Secret(root.secret_access_key);
     }
-    let derived = credentials::derived_key();
-    let other = credentials::choose_session_key(&mut options.iam.session_key, &derived);
-    options.iam.other_session_keys.extend(other);
     if let Some(dir) = options.tls.own_dir(None) {
         trust::add_remembered_controllers(&mut options.controllers, &dir);
     }
     let telemetry = begin("gateway", options.node_id, &mut options.telemetry)?;
     let mut stop = pin!(stop_requested(args.tied));
     let starting = Box::pin(async {
+        options.master_key = Some(master_key::from_env(&options.region).await?);
         let keeper = gateway_cert_renewer(&options, &NodeEnv::system()).await?;
         let gateway = start_gateway(options, NodeEnv::system()).await?;
         anyhow::Ok((keeper, gateway))
@@ -143,11 +140,8 @@ pub(crate) async fn storage(args: RoleArgs) -> anyhow::Result<()> {
         return Ok(());
     };
     options.validate().map_err(anyhow::Error::msg)?;
-    let root = credentials::from_env()?.context(
-        "set HEARTH_ACCESS_KEY_ID and HEARTH_SECRET_ACCESS_KEY as for the gateways: the secret encrypts the objects",
-    )?;
     let keys = hearth_storage::node::NodeKeys {
-        root_secret: config::Secret(root.secret_access_key),
+        master_key: master_key::from_env(&options.region).await?,
         access_key_id: hearth_gateway::EMBEDDED_ACCESS_KEY_ID.to_owned(),
         secret_access_key: config::Secret(hearth_gateway::STORAGE_NODE_SIGNING_KEY.to_owned()),
     };

@@ -71,7 +71,7 @@ pub(crate) async fn run(args: StorageArgs) -> anyhow::Result<()> {
             let summary = backup::remove_unless_done(&temporary, downloading).await?;
             println!("{}: {}", args.out.display(), describe(summary));
             println!(
-                "keep the root credentials (/etc/hearth/secrets) in another place: they are not in the file, and a restored node needs them"
+                "keep the master key (/etc/hearth/secrets) in another place: it is not in the file, and a restored node needs it"
             );
             Ok(())
         }

@@ -178,14 +178,22 @@ spec:
       storage: {{ .size }}
 {{- end -}}
 
-{{/* The variables with the root credentials and the session key. */}}
+{{/* The variables with the root credentials. */}}
 {{- define "hearth.credentials" -}}
 - name: HEARTH_ACCESS_KEY_ID
   valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" . }}, key: access-key-id}}
 - name: HEARTH_SECRET_ACCESS_KEY
   valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" . }}, key: secret-access-key}}
-- name: HEARTH_SESSION_KEY
-  valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" . }}, key: session-key, optional: true}}
+{{- end -}}
+
+{{/* The variables with the master key, and with the key service that may have encrypted it. */}}
+{{- define "hearth.masterKey" -}}
+- name: HEARTH_MASTER_KEY
+  valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" . }}, key: master-key}}
+{{- range list "kms-url" "kms-region" "kms-access-key-id" "kms-secret-access-key" }}
+- name: HEARTH_{{ . | upper | replace "-" "_" }}
+  valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" $ }}, key: {{ . }}, optional: true}}
+{{- end }}
 {{- end -}}
 
 {{- define "hearth.headless" -}}

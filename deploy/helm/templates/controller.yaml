@@ -84,12 +84,7 @@ spec:
       containers:
         - {{- include "hearth.container" $role | nindent 10 }}
           env:
-            # The controller does not read this variable. It makes the pod wait for the Secret, which
-            # the optional key below does not.
-            - name: HEARTH_ACCESS_KEY_ID
-              valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" . }}, key: access-key-id}}
-            - name: HEARTH_SESSION_KEY
-              valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" . }}, key: session-key, optional: true}}
+            {{- include "hearth.masterKey" . | nindent 12 }}
           ports:
             - {name: grpc, containerPort: 7400}
             - {name: admin, containerPort: 7480}

@@ -1,4 +1,4 @@
-{{- /* The root credentials, the session key and the CA are created once and must never be replaced:
+{{- /* The root credentials, the master key and the CA are created once and must never be replaced:
      they encrypted what is on the volumes. They are therefore not part of the release.
      - Helm writes the objects of a release again, and a rollback writes their old content.
      - `kubectl apply` and Argo CD render the chart without a cluster. `lookup` finds nothing there,
@@ -71,7 +71,7 @@ data:
   README: |
     `helm uninstall` leaves these objects. The next release of this name uses them again.
     {{- if $root }}
-    - Secret {{ include "hearth.secret" . }}: root credentials, and the key that encrypts environment variables
+    - Secret {{ include "hearth.secret" . }}: root credentials, and the master key, which encrypts the data
     {{- end }}
     {{- if $ca }}
     - Secret {{ include "hearth.caSecret" . }}: the CA of the nodes' certificates

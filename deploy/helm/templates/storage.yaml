@@ -49,7 +49,7 @@ spec:
       containers:
         - {{- include "hearth.container" $role | nindent 10 }}
           env:
-            {{- include "hearth.credentials" . | nindent 12 }}
+            {{- include "hearth.masterKey" . | nindent 12 }}
           ports:
             - {name: http, containerPort: 7600}
             - {name: admin, containerPort: 7680}

@@ -30,9 +30,8 @@ struct Documents {
 }
 
 impl Discovery {
-    /// Builds the documents. `secrets` are the controllers' signing secrets: the current, the
-    /// previous and the next ones.
-    pub(crate) fn new(issuer: &str, secrets: &[String], cluster_id: &str) -> Self {
+    /// Builds the documents. `secret` is the controllers' signing secret.
+    pub(crate) fn new(issuer: &str, secret: &str, cluster_id: &str) -> Self {
         if issuer.is_empty() {
             return Self::default();
         }
@@ -44,10 +43,8 @@ impl Discovery {
             "id_token_signing_alg_values_supported": [IDENTITY_ALGORITHM],
             "claims_supported": ["iss", "sub", "aud", "iat", "exp", "jti", "account", "role", "function"],
         });
-        let keys = secrets
-            .iter()
-            .map(|secret| json!(IdentityKey::new(secret, cluster_id).public()));
-        let keys = json!({ "keys": keys.collect::<Vec<_>>() });
+        let key = json!(IdentityKey::new(secret, cluster_id).public());
+        let keys = json!({ "keys": [key] });
         Self(Some(Documents {
             configuration: configuration.to_string().into(),
             keys: keys.to_string().into(),
@@ -87,20 +84,19 @@ mod tests {
     }
 
     #[test]
-    fn the_issuer_leads_to_the_keys_of_all_secrets() {
-        let secrets = ["new".to_owned(), "old".to_owned()];
-        let discovery = Discovery::new("https://h/x", &secrets, "c");
+    fn the_issuer_leads_to_the_public_key() {
+        let discovery = Discovery::new("https://h/x", "hush", "c");
         let found = response_to(&discovery, Method::GET, CONFIGURATION).unwrap();
         assert_eq!(found["issuer"], "https://h/x");
         assert_eq!(found["jwks_uri"], "https://h/x/.well-known/jwks.json");
         let found = response_to(&discovery, Method::GET, KEYS).unwrap();
-        let requested = secrets.map(|secret| json!(IdentityKey::new(&secret, "c").public()));
-        assert_eq!(found["keys"], json!(requested));
+        let expected = json!(IdentityKey::new("hush", "c").public());
+        assert_eq!(found["keys"], json!([expected]));
         assert_eq!(found["keys"][0].get("d"), None, "no private half");
         for (method, path) in [(Method::POST, KEYS), (Method::GET, "/.well-known/other")] {
             assert_eq!(response_to(&discovery, method, path), None);
         }
-        let none = Discovery::new("", &[], "c");
+        let none = Discovery::new("", "hush", "c");
         assert_eq!(response_to(&none, Method::GET, CONFIGURATION), None);
     }
 }

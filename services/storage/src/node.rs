@@ -14,6 +14,7 @@ use std::{fs, io};
 use hearth_node::NodeEnv;
 use hearth_node::admin::AdminServer;
 use hearth_node::config::Secret;
+use hearth_node::credentials::{KeyPurpose, MasterKey};
 use hearth_node::data_dir::{DataDir, DataDirError, DataDirOwner, write_atomic};
 use hearth_node::disk::DiskBudget;
 use hearth_node::health::Health;
@@ -35,8 +36,8 @@ const SHUTDOWN_LIMIT: Duration = Duration::from_secs(10);
 /// The keys of a storage node, which do not come from its options.
 #[derive(Debug)]
 pub struct NodeKeys {
-    /// The secret of the root credentials. It encrypts the secret of the objects' keys.
-    pub root_secret: Secret,
+    /// The cluster's master key. It protects the secret of the objects' keys.
+    pub master_key: MasterKey,
     /// The access key with which gateways sign their requests. The next field is its secret.
     pub access_key_id: String,
     pub secret_access_key: Secret,
@@ -115,8 +116,6 @@ pub async fn start(
         metrics: metrics.clone(),
     };
     admin.spawn(node_env.net.listen(options.admin_listen).await?, &shutdown);
-    let old_keys = options.old_keys.iter().cloned();
-    let sealing_keys: Vec<Secret> = std::iter::once(keys.root_secret).chain(old_keys).collect();
     let of = |name: &str| Options {
         port: 0,
         dir: options.data_dir.join(DATA).join(name),
@@ -124,7 +123,7 @@ pub async fn start(
         account: options.account_id.clone(),
         access_key_id: keys.access_key_id.clone(),
         secret_access_key: keys.secret_access_key.clone(),
-        sealing_keys: sealing_keys.clone(),
+        sealing_keys: keys.master_key.storage_keys(KeyPurpose::Objects),
     };
     let failed = |name| move |error| NodeError::Server(name, error);
     let s3 = s3::open(of("s3"), &space, node_env).await;

@@ -171,6 +171,7 @@ impl BenchProcesses {
             .arg(role)
             .arg("--config")
             .arg(&file)
+            .env("HEARTH_MASTER_KEY", "bench-master-key-of-this-run-only")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log(dir, &format!("{role}-{id}"))?)

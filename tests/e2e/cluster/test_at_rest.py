@@ -103,7 +103,7 @@ def test_no_controller_and_no_backup_has_tenants_data_in_plain_text(tmp_path):
     assert holders(MARKER, new) == []
     with pytest.raises(SystemExit, match="encrypted with another key"):
         restored(new, tmp_path)
-    shutil.copy(data / "credentials.json", new)
+    shutil.copy(data / "master.key", new)
     again = restored(new, tmp_path)
     try:
         assert MARKER in again.client(service="scheduler", retries=4).get_schedule(Name="s")["Target"]["Input"]

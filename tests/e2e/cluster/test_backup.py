@@ -129,7 +129,7 @@ def test_a_restore_has_all_that_was_acknowledged_before_the_backup(tmp_path):
         writer.stop()
         assert not writer.errors, writer.errors[:3]
         assert "every digest is right" in done.stdout, done.stdout
-        assert "credentials.json" in done.stdout and "HEARTH_SESSION_KEY" in done.stdout, "what else is to be kept"
+        assert "master.key" in done.stdout and "HEARTH_MASTER_KEY" in done.stdout, "what else is to be kept"
         assert stat.S_IMODE(file.stat().st_mode) == 0o600
         assert [p.name for p in tmp_path.iterdir() if "backup.tar" in p.name] == ["backup.tar"]
         then = {name: described(client, name) for name in names + before}
@@ -138,7 +138,7 @@ def test_a_restore_has_all_that_was_acknowledged_before_the_backup(tmp_path):
         if writer:
             writer.stop()
         cluster.kill_everything()
-    shutil.copy(tmp_path / "c" / "data" / "credentials.json", tmp_path)
+    shutil.copy(tmp_path / "c" / "data" / "master.key", tmp_path)
     # What the workers had started ends a moment after them, and may still create files.
     until(lambda: shutil.rmtree(tmp_path / "c") is None, "the old cluster's directory is removed")
 
@@ -147,8 +147,7 @@ def test_a_restore_has_all_that_was_acknowledged_before_the_backup(tmp_path):
     hearth("restore", file, "--data-dir", data)
     new_id = json.loads((data / "cluster.json").read_text())["cluster_id"]
     assert new_id != old_id, "nodes of the old cluster cannot mix with the new"
-    # The backup's key is derived from the credentials.
-    shutil.copy(tmp_path / "credentials.json", data)
+    shutil.copy(tmp_path / "master.key", data)
     restored = start_restored(data, tmp_path)
     joining = []
     try:
@@ -275,7 +274,7 @@ def test_a_disaster_is_recovered_from_with_the_same_cluster_id(tmp_path):
     data = tmp_path / "restored"
     hearth("restore", tmp_path / "b", "--data-dir", data, "--same-cluster")
     assert json.loads((data / "cluster.json").read_text())["cluster_id"] == cluster_id
-    shutil.copy(tmp_path / "c" / "data" / "credentials.json", data)
+    shutil.copy(tmp_path / "c" / "data" / "master.key", data)
 
     def copied():
         shutil.rmtree(data / "worker-101", ignore_errors=True)

@@ -2,7 +2,6 @@
 nothing without them. The secrets of access keys are searched for with them."""
 
 import base64
-import json
 import shutil
 import subprocess
 
@@ -46,7 +45,7 @@ def test_no_disk_and_no_backup_has_them_in_clear(tmp_path):
     assert holders(MARKER, data) == [] and holders(key["SecretAccessKey"], data) == []
 
     subprocess.run([HEARTH, "restore", file, "--data-dir", tmp_path / "with"], check=True, capture_output=True)
-    shutil.copy(data / "credentials.json", tmp_path / "with")
+    shutil.copy(data / "master.key", tmp_path / "with")
     again = restored(tmp_path / "with", tmp_path)
     try:
         assert invoke(again.client(), "f")[1] == f"{MARKER}-2"
@@ -54,70 +53,24 @@ def test_no_disk_and_no_backup_has_them_in_clear(tmp_path):
         again.stop()
 
 
-def test_root_credentials_of_the_environment_replace_the_stored_ones(tmp_path, monkeypatch):
-    cluster = Cluster(tmp_path / "c").start()
-    try:
-        cluster.client(service="ssm").put_parameter(Name="p", Value=MARKER, Type="SecureString")
-    finally:
-        cluster.stop()
-    monkeypatch.setenv("HEARTH_ACCESS_KEY_ID", "AKIAOTHER")
-    monkeypatch.setenv("HEARTH_SECRET_ACCESS_KEY", "other")
-    cluster.start()
-    try:
-        assert (
-            cluster.client(service="ssm", retries=4).get_parameter(Name="p", WithDecryption=True)["Parameter"]["Value"]
-            == MARKER
-        )
-    finally:
-        cluster.stop()
-
-
-def test_a_session_key_of_the_environment_seals_them(tmp_path, monkeypatch):
-    """Each start has other keys than the one before, and one of those that sealed what there is."""
-    cluster = Cluster(tmp_path / "c")
-    starts = [
-        ({}, None),
-        ({"HEARTH_SESSION_KEY": "k" * 32}, "f0"),
-        ({"HEARTH_ACCESS_KEY_ID": "AKIAOTHER", "HEARTH_SECRET_ACCESS_KEY": "other"}, "f1"),
-    ]
-    for number, (environment, made_before) in enumerate(starts):
-        for name, value in environment.items():
-            monkeypatch.setenv(name, value)
-        cluster.start()
-        try:
-            client = cluster.client()
-            assert made_before is None or invoke(client, made_before)[1] == MARKER
-            create(client, f"f{number}", APP, Environment={"Variables": {"PASSWORD": MARKER}})
-        finally:
-            cluster.stop()
-
-
-KMS = """
-[controller.environments]
-key = "kms:{sealed}"
-[controller.environments.kms]
-url = "{url}"
-access_key_id = "000000000000"
-secret_access_key = "secret"
-"""
-
-
-def test_the_key_may_be_one_that_a_key_service_sealed(tmp_path):
+def test_the_key_may_be_one_that_a_key_service_sealed(tmp_path, monkeypatch):
     services = StandIn(tmp_path)
-    options = tmp_path / "options.toml"
     variables = {"Variables": {"PASSWORD": MARKER}}
     try:
         kms = services.client("kms")
         key = kms.create_key()["KeyMetadata"]["KeyId"]
         sealed = kms.generate_data_key_without_plaintext(KeyId=key, KeySpec="AES_256")["CiphertextBlob"]
-        options.write_text(KMS.format(url=services.url, sealed=base64.b64encode(sealed).decode()))
-        cluster = Cluster(tmp_path / "c", extra=["--options", str(options)]).start()
+        monkeypatch.setenv("HEARTH_MASTER_KEY", f"kms:{base64.b64encode(sealed).decode()}")
+        monkeypatch.setenv("HEARTH_KMS_URL", services.url)
+        monkeypatch.setenv("HEARTH_KMS_ACCESS_KEY_ID", "000000000000")
+        monkeypatch.setenv("HEARTH_KMS_SECRET_ACCESS_KEY", "secret")
+        cluster = Cluster(tmp_path / "c").start()
         try:
             create(cluster.client(), "f", APP, Environment=variables)
             assert invoke(cluster.client(), "f")[1] == MARKER
         finally:
             cluster.stop()
-        assert holders(MARKER, tmp_path / "c" / "data") == []
+        assert holders(MARKER, tmp_path / "c" / "data") == [] and not cluster.master_key_file.exists()
         # The same key is opened again.
         cluster.start()
         try:
@@ -132,37 +85,21 @@ def test_the_key_may_be_one_that_a_key_service_sealed(tmp_path):
 
 
 def test_functions_run_again_once_the_controllers_have_the_right_key_back(tmp_path):
-    options = tmp_path / "options.toml"
-    options.write_text('[controller.environments]\nkey = "the-right-key"\n')
-    # Two gateways: each node is a process of its own.
-    cluster = Cluster(tmp_path / "c", gateways=2, extra=["--options", str(options)]).start()
+    # The embedded storage would not start without the first key.
+    cluster = Cluster(tmp_path / "c", extra=["--no-storage"]).start()
 
-    def restart(role):
-        (node,) = cluster.nodes(role)
-        cluster.kill(node)
-        cluster.wait_restarted(node)
+    def restart(*keys):
+        cluster.stop()
+        cluster.master_key_file.write_text(",".join(keys))
+        return cluster.start().client(retries=4)
 
     try:
-        client = cluster.client(retries=4)
         for name in ("f", "g"):
-            create(client, name, APP, Environment={"Variables": {"PASSWORD": MARKER}})
-        (file,) = (cluster.data_dir / "data").glob("controller*.toml")
-        right = file.read_text()
-
-        def restart_controller(key, old):
-            rotated = right.replace('"the-right-key"', f'"{key}"').replace(
-                "old_keys = []", f"old_keys = {json.dumps(old)}"
-            )
-            assert all(name in rotated for name in old)
-            file.write_text(rotated)
-            restart("controller")
-
+            create(cluster.client(), name, APP, Environment={"Variables": {"PASSWORD": MARKER}})
+        old, new = cluster.master_key_file.read_text(), "k" * 32
         # One start with both keys is enough for the disk, but the variables still need the old key.
-        restart_controller("another-key", ["the-right-key"])
-        until(lambda: client.get_function(FunctionName="f"), "the controller serves")
-        restart_controller("another-key", [])
-        assert invoke(client, "f")[1] == MARKER, "the worker knows its variables"
-        restart("worker")
+        restart(new, old)
+        client = restart(new)
         with pytest.raises(client.exceptions.KMSAccessDeniedException) as refused:
             invoke(client, "f")
         assert refused.value.response["ResponseMetadata"]["HTTPStatusCode"] == 502
@@ -171,9 +108,6 @@ def test_functions_run_again_once_the_controllers_have_the_right_key_back(tmp_pa
         client.update_function_configuration(FunctionName="g", Environment={"Variables": {"PASSWORD": "new"}})
         active(client, "g")
         assert until(lambda: invoke(client, "g")[1], "the function runs") == "new"
-        restart_controller("another-key", ["the-right-key"])
-        (worker,) = cluster.nodes("worker")
-        assert until(lambda: invoke(client, "f")[1], "the function runs") == MARKER
-        assert cluster.nodes("worker") == [worker], "nobody has restarted it"
+        assert invoke(restart(new, old), "f")[1] == MARKER
     finally:
         cluster.stop()

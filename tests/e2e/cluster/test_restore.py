@@ -4,7 +4,6 @@ import concurrent.futures
 import dataclasses
 import datetime
 import hashlib
-import hmac
 import json
 import os
 import pathlib
@@ -317,8 +316,8 @@ class Sample:
 
 
 def destroy(cluster):
-    """Kills all nodes and deletes their data. Returns the keys, which an operator keeps elsewhere."""
-    keys = (cluster.data_dir / "data/credentials.json").read_text()
+    """Kills all nodes and deletes their data. Returns the master key, which an operator keeps elsewhere."""
+    keys = (cluster.data_dir / "data/master.key").read_text()
     cluster.kill_everything()
     until(lambda: shutil.rmtree(cluster.data_dir) is None, "the old cluster's directory is removed")
     return keys
@@ -328,7 +327,7 @@ def restore(backup, cluster, keys, env=None):
     """Restores a backup into the directory of a cluster that has not started yet, and returns the report."""
     done = run("restore", backup, "--data-dir", cluster.data_dir / "data", env=env)
     assert done.returncode == 0, done.stderr
-    (cluster.data_dir / "data/credentials.json").write_text(keys)
+    (cluster.data_dir / "data/master.key").write_text(keys)
     return done.stdout.split("Not restored:")
 
 
@@ -343,7 +342,7 @@ def cleanup():
 
 
 @pytest.mark.slow
-def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup, monkeypatch):
+def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup):
     old, file = cleanup(Cluster(tmp_path / "old")).start(), tmp_path / "backup.tar"
     api, pool = Services(old), concurrent.futures.ThreadPoolExecutor(8)
     create_role_and_queues(api, "schedule", "rule", "items", "records", "events", "work", "ordered.fifo", "replayed")
@@ -367,9 +366,6 @@ def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup, mo
     data, api = new.start().data_dir / "data", Services(new, retries=8)
     # The restored event runs again at once. It would use up its attempts if it had to wait for the other checks.
     api("s3").put_object(Bucket="data", Key="go")
-    # Any of the three may lead, so all need the key.
-    secret = json.loads(keys)["secret_access_key"].encode()
-    monkeypatch.setenv("HEARTH_SESSION_KEY", hmac.new(secret, b"hearth iam session key\n", "sha256").hexdigest())
     for id in (2, 3):
         one = cleanup(Joining(tmp_path, id, json.loads((data / "cluster.json").read_text())["cluster_id"], data))
         code, text, error = controllers("add", one.id, one.addr, "--data-dir", data)

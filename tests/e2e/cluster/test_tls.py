@@ -48,7 +48,8 @@ class Node:
         (self.dir / "node.toml").write_text(text)
         self.log = open(self.dir / "log", "wb")
         command = [str(HEARTH), role, "--config", str(self.dir / "node.toml")]
-        self.process = subprocess.Popen(command, stdout=self.log, stderr=self.log)
+        env = {**os.environ, "HEARTH_MASTER_KEY": "k" * 32}
+        self.process = subprocess.Popen(command, env=env, stdout=self.log, stderr=self.log)
 
     def output(self):
         return (self.dir / "log").read_text(errors="replace")

@@ -6,8 +6,8 @@ use hearth_controller::backup::{Inventory, Manifest, MessageGroupInfo, StorageSt
 
 /// The state that no backup has, with advice for each kind.
 const NEVER_INCLUDED: [&str; 6] = [
-    "keys: the backup cannot be restored without /etc/hearth/secrets (HEARTH_SESSION_KEY and the root credentials), \
-     or credentials.json of `hearth up`. Keep them in another place",
+    "keys: the backup cannot be restored without the master key (HEARTH_MASTER_KEY in /etc/hearth/secrets, \
+     or master.key of `hearth up`). Keep it in another place",
     "external servers: their buckets, tables, streams, queues, topics and container images need backups of their own",
     "the CA and the certificates of the nodes, and the options of the roles",
     "runtimes that were installed on one worker, and not with `hearth runtime install --cluster`",

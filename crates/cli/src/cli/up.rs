@@ -133,6 +133,9 @@ pub(crate) struct UpArgs {
     /// The controllers' options for the backups of this cluster's storage.
     #[arg(skip)]
     pub(crate) backup: Box<hearth_controller::BackupOptions>,
+    /// The cluster's master key, once it is loaded.
+    #[arg(skip)]
+    pub(crate) master_key: Option<hearth_node::credentials::MasterKey>,
     /// The weakest sandbox in which any function runs: native, or gvisor, which has its own kernel.
     #[arg(long, default_value = "native", help_heading = "Functions")]
     pub(crate) sandbox: hearth_core::isolation::MinimumSandbox,

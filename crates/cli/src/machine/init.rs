@@ -10,6 +10,7 @@ use hearth_controller::enrollment::{self, MACHINE_ROLE, ROLES, SECRETS_FILE, SET
 use hearth_core::isolation::MinimumSandbox;
 use hearth_node::NodeEnv;
 use hearth_node::config::Secret;
+use hearth_node::credentials::MasterKey;
 use hearth_node::tls::{CaBundle, CertificateAuthority, NodeName, NodeRole, TlsOptions};
 
 use super::configs::STORAGE_PORT;
@@ -17,7 +18,8 @@ use super::setup::{self, Membership};
 use super::{ClusterSettings, Machine, config_path, host, parse_role, read_toml};
 use crate::backup::VerifiedBackup;
 use crate::cli::MembersArgs;
-use crate::credentials::{self, ACCESS_KEY_VAR, SECRET_VAR, SESSION_KEY_VAR};
+use crate::credentials;
+use crate::master_key::MASTER_KEY_VAR;
 use crate::store::OperatorStore;
 use crate::trust::token;
 use crate::{distribution, nodes};
@@ -75,7 +77,7 @@ pub(crate) struct InitArgs {
         conflicts_with = "region"
     )]
     restore: Option<PathBuf>,
-    /// The old cluster's /etc/hearth/secrets, which decrypts the backup.
+    /// The old cluster's /etc/hearth/secrets, or any file with its line HEARTH_MASTER_KEY=...
     #[arg(long, value_name = "FILE", requires = "restore")]
     secrets: Option<PathBuf>,
 }
@@ -239,13 +241,9 @@ impl InitArgs {
 }
 
 fn new_secrets(node_env: &NodeEnv) -> String {
-    let root = credentials::generate(node_env);
-    format!(
-        "{ACCESS_KEY_VAR}={}\n{SECRET_VAR}={}\n{SESSION_KEY_VAR}={}\n",
-        root.access_key_id,
-        root.secret_access_key,
-        hex::encode(node_env.random.bytes(32))
-    )
+    let master_key = MasterKey::generate(&node_env.random).text().0;
+    let root = credentials::generate(node_env).variables();
+    format!("{root}{MASTER_KEY_VAR}={master_key}\n")
 }
 
 /// Returns the runtime archives that were installed with this executable.
@@ -277,7 +275,7 @@ async fn print_summary(machine: &Machine, store: &OperatorStore) -> anyhow::Resu
         );
     }
     println!(
-        "  secrets   /etc/hearth/secrets. Keep a copy elsewhere: backups cannot be read without it."
+        "  secrets   /etc/hearth/secrets. Keep its master key elsewhere: backups cannot be read without it."
     );
     match &cluster.storage {
         Some(at) => println!(

@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use hearth_controller::backup::NewCluster;
 use hearth_controller::enrollment::{self, SECRETS_FILE};
+use hearth_node::NodeEnv;
 use hearth_node::config::Secret;
 use hearth_node::tls::NodeRole;
 
@@ -14,13 +15,8 @@ use super::setup::Membership;
 use super::{data_path, one_line};
 use crate::backup::VerifiedBackup;
 use crate::backup::report::{Report, contents, summary};
-use crate::credentials::{ACCESS_KEY_VAR, SECRET_VAR, SESSION_KEY_VAR};
-
-/// Returns the value of a variable in the text of a secrets file.
-fn variable<'a>(secrets: &'a str, name: &str) -> Option<&'a str> {
-    let mut variables = secrets.lines().filter_map(|line| line.split_once('='));
-    variables.find_map(|(found, value)| (found == name).then_some(value))
-}
+use crate::credentials::{self, SECRET_VAR};
+use crate::master_key::{self, Variables};
 
 /// Saves a new membership with the old cluster's secrets and data. Nothing is written unless the
 /// secrets and the options fit the backup.
@@ -30,26 +26,23 @@ pub(super) async fn save(
     secrets_file: &Path,
 ) -> anyhow::Result<()> {
     let named = || secrets_file.display().to_string();
-    let secrets = std::fs::read_to_string(secrets_file).with_context(named)?;
-    for name in [ACCESS_KEY_VAR, SECRET_VAR, SESSION_KEY_VAR] {
-        let is_set = variable(&secrets, name).is_some();
-        ensure!(
-            is_set,
-            "{} lacks {name}: name a copy of /etc/hearth/secrets",
-            named()
-        );
+    let mut secrets = std::fs::read_to_string(secrets_file).with_context(named)?;
+    let variables: Variables = secrets
+        .lines()
+        .filter_map(|line| line.split_once('='))
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect();
+    let key = master_key::from_variables(&variables, &backup.manifest.region).await;
+    if !variables.contains_key(SECRET_VAR) {
+        secrets.insert_str(0, &credentials::generate(&NodeEnv::system()).variables());
     }
     let overrides = membership
         .files
         .get(&enrollment::options_file(NodeRole::Controller));
     let overrides = overrides.map_or("", |text| &text.0);
     let mut options: hearth_controller::Options = toml::from_str(overrides).map_err(one_line)?;
-    let session_key = variable(&secrets, SESSION_KEY_VAR).unwrap_or_default();
-    options.iam.session_key = Secret(session_key.to_owned());
-    // Keys that a key service decrypts are checked when the controller starts.
-    if options.environments.kms.url.is_empty() {
-        backup.manifest.check_options(&options)?;
-    }
+    options.master_key = Some(key.with_context(named)?);
+    backup.manifest.check_options(&options)?;
     membership
         .files
         .insert(SECRETS_FILE.to_owned(), Secret(secrets));

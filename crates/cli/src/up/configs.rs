@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use hearth_core::names::OtherServices;
-use hearth_node::config::{HumanDuration, Secret};
-use hearth_node::credentials::session_key;
+use hearth_node::config::HumanDuration;
 use hearth_node::data_dir::write_atomic;
 use hearth_node::telemetry::TelemetryOptions;
 use hearth_node::tls::{TlsMode, TlsOptions};
@@ -19,7 +18,7 @@ use serde::de::DeserializeOwned;
 
 use super::plan::{ClusterPlan, PlannedNode, Role};
 use crate::cli::{AuthMode, UpArgs, UpNetwork, UpTls};
-use crate::credentials::{self, Credentials};
+use crate::credentials::Credentials;
 use crate::trust::ca::CaDir;
 
 /// The share of the machine's memory for all workers together, in percent.
@@ -117,14 +116,7 @@ pub(crate) fn controller(
         ..hearth_controller::Options::default()
     };
     let mut options = with_overrides(args, node.role, options)?;
-    // The environment overrides the credentials in credentials.json, but existing data may have
-    // been encrypted with a key derived from that file. So the controller needs that key too.
-    if credentials::from_env()?.is_some()
-        && let Some(stored) = credentials::stored(&args.data_dir.join("credentials.json"))
-    {
-        let key = Secret(session_key(&stored.secret_access_key));
-        options.environments.old_keys.push(key);
-    }
+    options.master_key.clone_from(&args.master_key);
     Ok(options)
 }
 
@@ -252,6 +244,7 @@ pub(crate) fn gateway(
         options.secret_access_key = hearth_gateway::Secret(credentials.secret_access_key.clone());
     }
     let mut options = with_overrides(args, node.role, options)?;
+    options.master_key.clone_from(&args.master_key);
     options.domain = options
         .cluster_url(first.port())?
         .map(String::from)

@@ -33,8 +33,8 @@ use self::ready::ReadinessReporter;
 pub(crate) use self::storage::serve as serve_storage;
 use self::supervise::{SupervisedNode, Supervisor};
 use crate::cli::{AuthMode, UpArgs, UpTls};
-use crate::credentials;
 use crate::trust::ca::{CaDir, ensure_issued};
+use crate::{credentials, master_key};
 
 /// The ports on which web frameworks in functions usually listen.
 const FUNCTION_PORTS: [u16; 4] = [3000, 5000, 8000, 8080];
@@ -70,14 +70,9 @@ pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
     certify(&args, &cluster, &node_env)?;
     let credentials =
         credentials::load_or_create(&args.data_dir.join("credentials.json"), &node_env)?;
-    Box::pin(restore_check::check_key(
-        &args,
-        &cluster,
-        &credentials,
-        &node_env,
-    ))
-    .await?;
-    let storage = storage::start(&mut args, &cluster, &credentials, &node_env).await?;
+    args.master_key = Some(master_key::load_or_create(&args.data_dir, &cluster.region).await?);
+    restore_check::check_key(&args, &cluster)?;
+    let storage = storage::start(&mut args, &cluster, &node_env).await?;
     if let Some(file) = &args.ready_file {
         // Remove the ready file of an earlier run, because it is out of date.
         let _ = std::fs::remove_file(file);
@@ -347,7 +342,8 @@ async fn supervised(
             grace: configs::grace(args, cluster, node)?,
         });
     }
-    let supervisor = Supervisor::start(nodes, announcement.credentials, node_env)?;
+    let master_key = args.master_key.as_ref().context("there is no master key")?;
+    let supervisor = Supervisor::start(nodes, announcement.credentials, master_key, node_env)?;
     let outcome = tokio::select! {
         outcome = announcement.when_ready(&supervisor.pids, node_env) => outcome,
         outcome = interrupted() => outcome,

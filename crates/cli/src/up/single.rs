@@ -4,17 +4,14 @@ use std::pin::pin;
 
 use anyhow::Context as _;
 use hearth_node::NodeEnv;
-use hearth_node::config::Secret;
-use hearth_node::credentials::session_key;
 use tracing::{info, warn};
 
 use super::plan::{PlannedNode, Role};
 use super::ready::ReadinessReporter;
 use super::supervise::Pids;
 use super::{configs, interrupted};
-use crate::credentials::choose_session_key;
+use crate::role;
 use crate::trust::CertificateRenewer;
-use crate::{encrypted_keys, role};
 
 /// The nodes of this process, each with the task that renews its certificate.
 struct InProcessNodes {
@@ -74,9 +71,7 @@ async fn start(
             .find(|node| node.role == role)
             .context("a cluster has a node of each role")
     };
-    let mut options = configs::controller(args, cluster, node(Role::Controller)?)?;
-    let derived = Secret(session_key(&credentials.secret_access_key));
-    encrypted_keys::resolve(&mut options, &derived, node_env).await?;
+    let options = configs::controller(args, cluster, node(Role::Controller)?)?;
     let keep_controller = role::controller_cert_renewer(&options, node_env).await?;
     let controller = hearth_controller::start(options, node_env.clone())
         .await
@@ -84,9 +79,7 @@ async fn start(
     let options = configs::worker(args, cluster, node(Role::Worker)?)?;
     let keep_worker = role::worker_cert_renewer(&options, node_env).await?;
     let worker = role::start_worker(options, node_env).await?;
-    let mut options = configs::gateway(args, cluster, node(Role::Gateway)?, Some(credentials))?;
-    let other = choose_session_key(&mut options.iam.session_key, &derived);
-    options.iam.other_session_keys.extend(other);
+    let options = configs::gateway(args, cluster, node(Role::Gateway)?, Some(credentials))?;
     let keep_gateway = role::gateway_cert_renewer(&options, node_env).await?;
     let gateway = role::start_gateway(options, node_env.clone())
         .await

@@ -13,6 +13,7 @@ use anyhow::Context as _;
 use hearth_aws_client::EndpointOptions;
 use hearth_gateway::EMBEDDED_ACCESS_KEY_ID;
 use hearth_node::config::Secret;
+use hearth_node::credentials::KeyPurpose;
 use hearth_node::telemetry::{self, TelemetryOptions};
 use hearth_node::{NodeEnv, blocking};
 use hearth_storage::backup::BackupServerOptions;
@@ -28,7 +29,6 @@ use super::plan::{ClusterPlan, Role};
 use super::supervise::{BACKOFF_MAX, BACKOFF_MIN, STEADY_MS, end_child};
 use super::{configs, logs};
 use crate::cli::UpArgs;
-use crate::credentials::{self, Credentials};
 use crate::role;
 
 /// The length in bytes of the secret key with which gateways sign their requests to the storage
@@ -65,33 +65,21 @@ struct StorageProcessLauncher {
     config: ChildConfig,
 }
 
-/// Returns the keys that protect the storage servers' secret for encrypted objects. The same keys
-/// encrypt IAM users' access keys. The secret from credentials.json is included even if the
-/// environment overrides those credentials.
-fn sealing_keys(args: &UpArgs, options: &hearth_gateway::Options) -> Vec<Secret> {
-    let own = [&options.iam.key, &options.secret_access_key];
-    let own = own.into_iter().filter(|key| !key.0.is_empty()).cloned();
-    let stored = credentials::stored(&args.data_dir.join("credentials.json"));
-    let stored = stored.map(|stored| Secret(stored.secret_access_key));
-    let old = options.iam.old_keys.iter().cloned();
-    own.chain(old).chain(stored).collect()
-}
-
 /// Starts an embedded server for each storage service that has no configured endpoint, and adds its
 /// endpoint to the gateways' options. The key that gateways sign their requests with is regenerated
 /// at each start.
 pub(super) async fn start(
     args: &mut UpArgs,
     cluster: &ClusterPlan,
-    credentials: &Credentials,
     node_env: &NodeEnv,
 ) -> anyhow::Result<StorageSupervisor> {
     let storage = StorageSupervisor::default();
     let gateway = cluster.nodes.iter().find(|node| node.role == Role::Gateway);
     let gateway = gateway.context("a cluster has a gateway")?;
-    let options = configs::gateway(args, cluster, gateway, Some(credentials))?;
+    let options = configs::gateway(args, cluster, gateway, None)?;
     let has_storage_node = !options.storage.address.is_empty();
-    let (sealing_keys, configured) = (sealing_keys(args, &options), options.endpoints);
+    let master_key = options.master_key.context("there is no master key")?;
+    let configured = options.endpoints;
     if args.no_storage || has_storage_node {
         args.backup.storage_address = options.storage.address;
         return Ok(storage);
@@ -124,7 +112,7 @@ pub(super) async fn start(
             account: cluster.account_id.clone(),
             access_key_id: EMBEDDED_ACCESS_KEY_ID.to_owned(),
             secret_access_key: secret.clone(),
-            sealing_keys: sealing_keys.clone(),
+            sealing_keys: master_key.storage_keys(KeyPurpose::Objects),
         };
         servers.push((service, options));
         endpoints.push((name, endpoint));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use hearth_node::NodeEnv;
-use hearth_node::credentials::session_key;
+use hearth_node::credentials::MasterKey;
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -17,7 +17,8 @@ use tracing::{error, info, warn};
 
 use super::logs;
 use super::plan::{PlannedNode, Role};
-use crate::credentials::{ACCESS_KEY_VAR, Credentials, DERIVED_KEY_VAR, SECRET_VAR};
+use crate::credentials::{ACCESS_KEY_VAR, Credentials, SECRET_VAR};
+use crate::master_key::MASTER_KEY_VAR;
 
 /// The variable with the number of threads of a node's async runtime. tokio reads it.
 const THREADS_VAR: &str = "TOKIO_WORKER_THREADS";
@@ -123,6 +124,7 @@ impl Supervisor {
     pub(crate) fn start(
         nodes: Vec<SupervisedNode>,
         credentials: &Credentials,
+        master_key: &MasterKey,
         node_env: &NodeEnv,
     ) -> anyhow::Result<Self> {
         let executable = std::env::current_exe().context("finding the hearth executable")?;
@@ -138,6 +140,7 @@ impl Supervisor {
                 executable: executable.clone(),
                 node,
                 credentials: credentials.clone(),
+                master_key: master_key.clone(),
                 pids: supervisor.pids.clone(),
                 position,
                 ending: supervisor.ending.clone(),
@@ -163,6 +166,7 @@ struct NodeRestarter {
     executable: PathBuf,
     node: SupervisedNode,
     credentials: Credentials,
+    master_key: MasterKey,
     pids: Pids,
     position: usize,
     ending: CancellationToken,
@@ -246,9 +250,10 @@ impl NodeRestarter {
                 .env(ACCESS_KEY_VAR, &self.credentials.access_key_id)
                 .env(SECRET_VAR, &self.credentials.secret_access_key);
         }
-        if matches!(self.node.node.role, Role::Controller | Role::Gateway) {
-            let key = session_key(&self.credentials.secret_access_key);
-            command.env(DERIVED_KEY_VAR, key);
+        if self.node.node.role == Role::Worker {
+            command.env_remove(MASTER_KEY_VAR);
+        } else {
+            command.env(MASTER_KEY_VAR, self.master_key.text().0);
         }
         command
             .spawn()
@@ -327,6 +332,7 @@ mod tests {
                 access_key_id: String::new(),
                 secret_access_key: String::new(),
             },
+            master_key: MasterKey::generate(&NodeEnv::system().random),
             pids: supervisor.pids.clone(),
             position: 0,
             ending: supervisor.ending.clone(),

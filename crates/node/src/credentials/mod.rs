@@ -8,10 +8,12 @@
 //! It does not decide which caller gets which credentials, or what they allow.
 
 mod identity;
+mod master_key;
 mod session;
 mod vault;
 
 pub use identity::{IDENTITY_ALGORITHM, IdentityKey, PublicKey};
+pub use master_key::{KeyPurpose, MasterKey, MasterKeyError};
 pub use session::{Session, SessionOwner, TemporaryCredentials, new_key_id, new_secret};
+pub use vault::Vault;
 pub(crate) use vault::derived;
-pub use vault::{Vault, session_key};

@@ -35,12 +35,6 @@ pub(crate) fn derived(secret: &str, cluster_id: &str, what: &str) -> [u8; 32] {
     mac.finalize().into_bytes().into()
 }
 
-/// Derives the default key for encrypting session tokens from the gateways' secret. A controller
-/// can then be given only this key, without learning the gateways' secret.
-pub fn session_key(secret: &str) -> String {
-    hex::encode(derived(secret, "", "session key"))
-}
-
 impl Vault {
     /// Creates a vault from at least one secret. All nodes that encrypt and decrypt for each other
     /// have the same secrets.
@@ -56,13 +50,6 @@ impl Vault {
             }
         };
         Self(secrets.into_iter().map(key).collect())
-    }
-
-    /// Adds the keys of `other`, so that this vault also decrypts what `other` encrypted.
-    #[must_use]
-    pub fn with_decryption_keys(mut self, other: Self) -> Self {
-        self.0.extend(other.0);
-        self
     }
 
     /// Encrypts a value for a purpose. `open` decrypts it only if given the same `purpose`. Returns
@@ -110,14 +97,6 @@ impl VaultKey {
 mod tests {
     use super::*;
     use crate::random::SystemRandom;
-
-    /// The command is in docs/operate/backup.md: `printf 'hearth iam session key\n' | openssl dgst
-    /// -sha256 -hmac hush -r`.
-    #[test]
-    fn the_session_key_is_the_one_that_operators_compute() {
-        let expected = "a5faa1515d2370156bc8ea94a785f8e6764debc7baed92bad32fe953b1c347c7";
-        assert_eq!(session_key("hush"), expected);
-    }
 
     #[test]
     fn sealed_data_opens_only_with_its_key_and_purpose() {

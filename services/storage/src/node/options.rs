@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use hearth_node::config::{DocumentedOptions, Secret};
+use hearth_node::config::DocumentedOptions;
 use hearth_node::telemetry::TelemetryOptions;
 use hearth_node::tls::TlsOptions;
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,6 @@ pub struct NodeOptions {
     pub controllers: Vec<String>,
     pub region: String,
     pub account_id: String,
-    pub old_keys: Vec<Secret>,
     pub tls: TlsOptions,
     pub telemetry: TelemetryOptions,
 }
@@ -36,7 +35,6 @@ impl Default for NodeOptions {
             controllers: vec!["127.0.0.1:7400".to_owned()],
             region: "us-east-1".to_owned(),
             account_id: "000000000000".to_owned(),
-            old_keys: Vec::new(),
             tls: TlsOptions::default(),
             telemetry: TelemetryOptions::default(),
         }
@@ -71,7 +69,7 @@ impl NodeOptions {
 impl DocumentedOptions for NodeOptions {
     const SAMPLE: &'static str = concat!(
         r#"# A storage node serves S3, DynamoDB and Kinesis to the gateways. It is one replica: take backups (`hearth storage backup`).
-# It needs the root credentials in HEARTH_ACCESS_KEY_ID and HEARTH_SECRET_ACCESS_KEY, because their secret encrypts the objects.
+# It needs the cluster's master key in HEARTH_MASTER_KEY, which encrypts the objects.
 
 # This node's number, unique in the cluster. Default 301.
 node_id = 301
@@ -88,8 +86,6 @@ controllers = ["127.0.0.1:7400"]
 # The region and the account, as in the gateways' options. They cannot change later. Default us-east-1 and 000000000000.
 region = "us-east-1"
 account_id = "000000000000"
-# Former secrets of the root credentials. If the secret has changed, the node needs the one of its first start. Default none.
-old_keys = []
 
 # TLS to gateways, operators and controllers.
 [tls]

@@ -145,9 +145,8 @@ fn secret(
         return Ok(secret);
     };
     let opened = FileSecret::open(vault, &String::from_utf8_lossy(&encrypted));
-    let text = "the objects are encrypted, and the secret of the root credentials is another one \
-        than at the first start: name the old secret in `old_keys` of the storage node, or for \
-        `hearth up` in that of the gateway's table `iam`";
+    let text = "the objects are encrypted with another key. Provide the master key of the first \
+        start: as master.key in the data directory of `hearth up`, or as HEARTH_MASTER_KEY";
     Ok(opened.ok_or_else(|| std::io::Error::other(text))?)
 }
 
